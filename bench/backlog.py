@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import rota
 from rota import Item
-from rota.records import NewTally, WorkerReport
+from rota.core.models import NewTally, WorkerReport
 from rota.testing import ManualClock
 
 JOBS = 2_000_000

@@ -204,7 +204,7 @@ def files(durability: str) -> Iterator[NewStore]:
 def databases() -> Iterator[NewStore]:
     """Create databases. Each version has a server, so that the work of all its processes can be counted."""
     sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
-    from postgres.server import Server
+    from support.postgres import Server
 
     with ExitStack() as stack:
         servers = {}

@@ -24,16 +24,16 @@ from typing import Any
 
 import hiredis
 
+from rota.core.models import NewJob
+from rota.core.rules import DEFAULT_STAMP
+from rota.core.validation import new_worker_id
 from rota.engines import open_engine
-from rota.engines.valkey.control import key_prefix
+from rota.engines.valkey.admin import key_prefix
 from rota.engines.valkey.functions import Functions
 from rota.engines.valkey.jobs import read_claims, to_claim, write_job, write_request
-from rota.names import new_worker_id
-from rota.records import NewJob
-from rota.rules import DEFAULT_STAMP
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
-from valkey.server import Server
+from support.valkey import Server
 
 PAYLOAD = '"' + "x" * 118 + '"'
 GROUPS = 100_000

@@ -105,7 +105,7 @@ def main() -> None:
         return
 
     sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
-    from valkey.server import Server
+    from support.valkey import Server
 
     rates: dict[str, list[float]] = {library: [] for library in WORK}
     server = Server()

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from textwrap import dedent, fill
 
-from rota import contract
 from rota.cli import exits, values
 from rota.cli.parser import COMMANDS, CommandParser
+from rota.engines import protocol
 
 ROOT = Path(__file__).resolve().parent.parent
 _SECTION = re.compile(r"^## .+?(?=\n## |\Z)", re.DOTALL | re.MULTILINE)
@@ -26,13 +26,13 @@ _REGION = re.compile(r"(<!-- generated: (?P<name>[\w-]+) -->\n).*?(<!-- end: (?P
 # The contract is in the docstrings of its Protocols.
 _SOURCES = (
     contract,
-    contract.QueueEngine,
-    contract.LimitsEngine,
-    contract.ScheduleEngine,
-    contract.BatchEngine,
-    contract.WatchingEngine,
-    contract.MovingEngine,
-    contract.Engine,
+    protocol.QueueEngine,
+    protocol.LimitsEngine,
+    protocol.ScheduleEngine,
+    protocol.BatchEngine,
+    protocol.WatchingEngine,
+    protocol.MovingEngine,
+    protocol.Engine,
 )
 
 # -- The contract ------------------------------------------------------------------------------------------------------

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from postgres.databases import Databases
-    from postgres.server import Server
-    from valkey.server import Server as ValkeyServer
+    from support.databases import Databases
+    from support.postgres import Server
+    from support.valkey import Server as ValkeyServer
 
 # They need a browser, and run only if they are named: ``pytest tests/browser``.
 collect_ignore = ["browser"]
@@ -52,7 +52,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         (chosen if long == config.getoption("long") else others).append(item)
     # The shortest tests are those of the conformance suite. They run last, so that all processes end at the same time.
     chosen.reverse()
-    chosen.sort(key=lambda item: item.path.parent.name == "contract")
+    chosen.sort(key=lambda item: item.path.parent.name == "conformance")
     items[:] = chosen
     if others:
         config.hook.pytest_deselected(items=others)
@@ -77,7 +77,7 @@ def seed(request: pytest.FixtureRequest) -> str:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the table of the conformance suite. With ``pytest -n``, the reporting process loads only this conftest."""
-    from contract.tally import count, table
+    from conformance.tally import count, table
 
     ends = terminalreporter.stats
     reports = [one for end in ("passed", "failed", "error") for one in ends.get(end, ())]
@@ -134,7 +134,7 @@ def url(engine: str, sqlite_file: Path, request: pytest.FixtureRequest) -> str:
 @pytest.fixture(scope="session")
 def postgres_server() -> Iterator[Server]:
     """A running server; the run fails where there is none."""
-    from postgres.server import Server
+    from support.postgres import Server
 
     server = Server()
     try:
@@ -146,7 +146,7 @@ def postgres_server() -> Iterator[Server]:
 @pytest.fixture(scope="session")
 def postgres_databases(postgres_server: Server) -> Iterator[Databases]:
     """Databases with the schema in place."""
-    from postgres.databases import Databases
+    from support.databases import Databases
 
     databases = Databases(postgres_server)
     yield databases
@@ -196,7 +196,7 @@ def alter_database(postgres_server: Server) -> Iterator[Callable[[str, str], Non
 @pytest.fixture(scope="session")
 def valkey_server() -> Iterator[ValkeyServer]:
     """A running server; the run fails where there is none."""
-    from valkey.server import Server
+    from support.valkey import Server
 
     server = Server()
     try:

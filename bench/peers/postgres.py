@@ -103,7 +103,7 @@ def _server(url: str | None) -> Iterator[str]:
         yield url
         return
     sys.path.insert(0, str(ROOT / "tests"))
-    from postgres.server import Server
+    from support.postgres import Server
 
     running = Server(durable=True)
     try:

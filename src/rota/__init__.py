@@ -8,8 +8,16 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from rota.clock import Clock
-from rota.codecs import Codec, JsonCodec
+from rota.client._sync.batch import Batch
+from rota.client._sync.job import Job
+from rota.client._sync.queue import Queue
+from rota.client._sync.store import Store
+from rota.client._sync.transaction import Transaction
+from rota.client._sync.transport import Lease, Transport
+from rota.client.opening import aopen, open
+from rota.core.clock import Clock
+from rota.core.codecs import Codec, JsonCodec
+from rota.core.rates import Rate
 from rota.errors import (
     EngineBusy,
     EngineFull,
@@ -26,24 +34,20 @@ from rota.errors import (
     TransactionAborted,
     TransactionError,
 )
-from rota.rates import Rate
-from rota.store.batch import Batch
-from rota.store.job import Job
-from rota.store.opening import aopen, open
-from rota.store.queue import Queue
-from rota.store.store import Store
-from rota.store.transaction import Transaction
-from rota.store.transport import Lease, Transport
 
 if TYPE_CHECKING:
     from rota.app import App
-    from rota.store.batch_async import AsyncBatch
-    from rota.store.causes import Cause, Dead, Redriven
-    from rota.store.job_async import AsyncJob
-    from rota.store.queue_async import AsyncQueue
-    from rota.store.schedules import Schedules
-    from rota.store.schedules_async import AsyncSchedules
-    from rota.store.snapshots import (
+    from rota.client._async.batch import AsyncBatch
+    from rota.client._async.job import AsyncJob
+    from rota.client._async.queue import AsyncQueue
+    from rota.client._async.schedules import AsyncSchedules
+    from rota.client._async.store import AsyncStore
+    from rota.client._async.transaction import AsyncTransaction
+    from rota.client._async.transport import AsyncLease, AsyncTransport
+    from rota.client._sync.schedules import Schedules
+    from rota.client.causes import Cause, Dead, Redriven
+    from rota.client.monitoring import Action, Backlog, Found, QueueOverview, RunningJob, Tally, WorkerRecord
+    from rota.client.records import (
         BatchStats,
         Explanation,
         Failure,
@@ -55,16 +59,12 @@ if TYPE_CHECKING:
         QueueStats,
         Schedule,
     )
-    from rota.store.store_async import AsyncStore
-    from rota.store.transaction_async import AsyncTransaction
-    from rota.store.transport_async import AsyncLease, AsyncTransport
-    from rota.store.watching import Action, Backlog, Found, QueueOverview, RunningJob, Tally, WorkerRecord
-    from rota.tasks.current import CurrentJob, current_job
+    from rota.core.serialization import TypedCodec
+    from rota.tasks.context import CurrentJob, current_job
     from rota.tasks.outcomes import Fail, Retry, Snooze
     from rota.tasks.resources import Resource
     from rota.tasks.result import Result
     from rota.tasks.task import Task
-    from rota.typed import TypedCodec
     from rota.worker.health import QueueHealth, WorkerHealth
 
 __version__ = "0.1.0"
@@ -72,47 +72,47 @@ __version__ = "0.1.0"
 # These are imported when they are first used, because asyncio and dataclasses would double the time that importing Rota
 # takes.
 _ON_DEMAND = {
-    "Action": "rota.store.watching",
+    "Action": "rota.client.monitoring",
     "App": "rota.app",
-    "AsyncBatch": "rota.store.batch_async",
-    "AsyncJob": "rota.store.job_async",
-    "AsyncLease": "rota.store.transport_async",
-    "AsyncQueue": "rota.store.queue_async",
-    "AsyncSchedules": "rota.store.schedules_async",
-    "AsyncStore": "rota.store.store_async",
-    "AsyncTransaction": "rota.store.transaction_async",
-    "AsyncTransport": "rota.store.transport_async",
-    "Backlog": "rota.store.watching",
-    "BatchStats": "rota.store.snapshots",
-    "Cause": "rota.store.causes",
-    "CurrentJob": "rota.tasks.current",
-    "Dead": "rota.store.causes",
-    "Explanation": "rota.store.snapshots",
+    "AsyncBatch": "rota.client._async.batch",
+    "AsyncJob": "rota.client._async.job",
+    "AsyncLease": "rota.client._async.transport",
+    "AsyncQueue": "rota.client._async.queue",
+    "AsyncSchedules": "rota.client._async.schedules",
+    "AsyncStore": "rota.client._async.store",
+    "AsyncTransaction": "rota.client._async.transaction",
+    "AsyncTransport": "rota.client._async.transport",
+    "Backlog": "rota.client.monitoring",
+    "BatchStats": "rota.client.records",
+    "Cause": "rota.client.causes",
+    "CurrentJob": "rota.tasks.context",
+    "Dead": "rota.client.causes",
+    "Explanation": "rota.client.records",
     "Fail": "rota.tasks.outcomes",
-    "Failure": "rota.store.snapshots",
-    "Found": "rota.store.watching",
-    "Group": "rota.store.snapshots",
-    "Item": "rota.store.snapshots",
-    "JobPage": "rota.store.snapshots",
-    "JobRecord": "rota.store.snapshots",
-    "Limit": "rota.store.snapshots",
+    "Failure": "rota.client.records",
+    "Found": "rota.client.monitoring",
+    "Group": "rota.client.records",
+    "Item": "rota.client.records",
+    "JobPage": "rota.client.records",
+    "JobRecord": "rota.client.records",
+    "Limit": "rota.client.records",
     "QueueHealth": "rota.worker.health",
-    "QueueOverview": "rota.store.watching",
-    "QueueStats": "rota.store.snapshots",
-    "Redriven": "rota.store.causes",
+    "QueueOverview": "rota.client.monitoring",
+    "QueueStats": "rota.client.records",
+    "Redriven": "rota.client.causes",
     "Resource": "rota.tasks.resources",
     "Result": "rota.tasks.result",
     "Retry": "rota.tasks.outcomes",
-    "RunningJob": "rota.store.watching",
-    "Schedule": "rota.store.snapshots",
-    "Schedules": "rota.store.schedules",
+    "RunningJob": "rota.client.monitoring",
+    "Schedule": "rota.client.records",
+    "Schedules": "rota.client._sync.schedules",
     "Snooze": "rota.tasks.outcomes",
-    "Tally": "rota.store.watching",
+    "Tally": "rota.client.monitoring",
     "Task": "rota.tasks.task",
-    "TypedCodec": "rota.typed",
+    "TypedCodec": "rota.core.serialization",
     "WorkerHealth": "rota.worker.health",
-    "WorkerRecord": "rota.store.watching",
-    "current_job": "rota.tasks.current",
+    "WorkerRecord": "rota.client.monitoring",
+    "current_job": "rota.tasks.context",
 }
 
 __all__ = [

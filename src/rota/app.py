@@ -7,26 +7,26 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Itera
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from rota import names, rules, units
-from rota.codecs import Codec
-from rota.rates import Rate
-from rota.records import NewJob
-from rota.store import arguments
-from rota.store.core import check_codec
-from rota.store.store import Store
+from rota.client import arguments
+from rota.client._sync.store import Store
+from rota.client.session import check_codec
+from rota.core import rules, units, validation
+from rota.core.codecs import Codec
+from rota.core.models import NewJob
+from rota.core.rates import Rate
+from rota.core.units import Duration
 from rota.tasks import enqueueing
 from rota.tasks.binding import Binding
 from rota.tasks.registry import Declaration, JobHandler, Registry
 from rota.tasks.resources import Resource
 from rota.tasks.result import Result, Results
 from rota.tasks.task import Errors, Task, TaskDecorator, TaskDefinition, make_policy
-from rota.units import Duration
 
 if TYPE_CHECKING:
-    from rota.store.batch import Batch
-    from rota.store.batch_async import AsyncBatch
-    from rota.store.snapshots import Item
-    from rota.store.store_async import AsyncStore
+    from rota.client._async.batch import AsyncBatch
+    from rota.client._async.store import AsyncStore
+    from rota.client._sync.batch import Batch
+    from rota.client.records import Item
     from rota.testing.apps import Testing
     from rota.worker.health import WorkerHealth
     from rota.worker.program import Program
@@ -127,7 +127,7 @@ class App:
     ) -> Callable[[F], F]:
         if callable(queue):
             raise TypeError(f'name the queue, as in @app.handler("name"), got the function {queue!r}')
-        names.name(queue, "queue")
+        validation.name(queue, "queue")
         seconds = None if timeout is None else units.seconds(units.positive(timeout, "timeout"))
 
         def register(function: F) -> F:
@@ -179,7 +179,7 @@ class App:
             own["visibility"] = units.positive(visibility, "visibility")
         if min_priority is not None:
             own["min_priority"] = units.priority(min_priority, "min_priority")
-        self._registry.set_options(names.name(name, "queue"), line | own)
+        self._registry.set_options(validation.name(name, "queue"), line | own)
 
     def schedule(
         self,
@@ -200,13 +200,13 @@ class App:
         unless it is given. ``store.schedules.put`` describes the other options. It is for code that runs later, such as
         a request. Contract: S.
         """
-        from rota.store import plans
+        from rota.core import schedules
 
         options: dict[str, Any] = {"tz": tz, "missed": missed, "within": within, "overlap": overlap, "jitter": jitter}
-        plans.check_item(item)
+        schedules.check_item(item)
         # The payload is converted when a worker opens the store. All else is checked here, where the mistake is.
-        plans.make_plan(when, NewJob(None, rules.DEFAULT_STAMP), **options)
-        name = names.name(name or item.name or item.queue or "default", "name")
+        schedules.make_plan(when, NewJob(None, rules.DEFAULT_STAMP), **options)
+        name = validation.name(name or item.name or item.queue or "default", "name")
         caller = sys._getframe(1)
         module = caller.f_globals.get("__name__", "")
         self._registry.add_schedule(Declaration(name, when, item, options, module, caller.f_code))
@@ -262,7 +262,7 @@ class App:
 
     def enqueue_many(self, items: Iterable[Item[R]], *, tx: object = None) -> list[Result[R]]:
         """Store all items, as ``task.item(…)`` returns them, or none."""
-        from rota.store.snapshots import Item
+        from rota.client.records import Item
 
         entries = []
         for item in items:

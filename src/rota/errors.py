@@ -6,7 +6,7 @@ import copyreg
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from rota.store.snapshots import JobRecord
+    from rota.client.records import JobRecord
 
 
 def reduce_error(error: BaseException) -> tuple[Any, ...]:

@@ -11,8 +11,8 @@ from starlette.routing import Mount
 
 import rota
 import rota.web
-from patience import PATIENCE
-from postgres.server import Server
+from support.postgres import Server
+from support.wait import PATIENCE
 
 from .crawling import crawl
 from .shop import Shop

@@ -11,10 +11,10 @@ import psycopg
 import pytest
 
 import rota
-from patience import until
-from postgres.pooler import pooler
-from postgres.server import Server
 from rota.cli import doctor
+from support.pooler import pooler
+from support.postgres import Server
+from support.wait import until
 
 from .conftest import Cli
 

@@ -14,7 +14,7 @@ from rota.cli import exits, main
 from rota.cli.output import duration_text, error_line, escape, relative_text, table_lines, time_text
 from rota.cli.parser import COMMANDS, build_parser
 from rota.cli.values import duration
-from rota.masking import masked
+from rota.core.redaction import masked
 
 from .conftest import Cli, Shell
 

@@ -12,9 +12,9 @@ import pytest
 
 import rota
 from cli.conftest import Cli, Shell, Terminal
-from patience import PATIENCE, until
-from rota.contract import Engine
-from rota.store import moving
+from rota.client import transfer as moving
+from rota.engines.protocol import Engine
+from support.wait import PATIENCE, until
 
 
 def test_a_copy_says_what_it_did_and_can_be_taken_back(cli: Cli, store: rota.Store, tmp_path: Path) -> None:

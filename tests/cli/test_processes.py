@@ -16,9 +16,9 @@ from urllib.request import HTTPCookieProcessor, build_opener
 
 import pytest
 
-from patience import PATIENCE, until
 from rota.cli import exits, work_command
 from rota.cli.work_group import ProcessGroup
+from support.wait import PATIENCE, until
 
 from .conftest import Shell
 from .test_run import states

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 import rota
-from patience import PATIENCE, until
 from rota.cli import exits
 from rota.cli.progress import Look, find_obstacle, speed_text
+from support.wait import PATIENCE, until
 
 from .conftest import Cli, Shell, Terminal
 

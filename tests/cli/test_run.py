@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from patience import PATIENCE, until
 from rota.cli import exits
+from support.wait import PATIENCE, until
 
 from .conftest import Result, Shell
 

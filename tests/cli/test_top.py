@@ -10,8 +10,8 @@ from collections.abc import Callable
 import pytest
 
 import rota
-from patience import PATIENCE, until
 from rota.cli import exits
+from support.wait import PATIENCE, until
 
 from .conftest import Cli, Shell, Terminal
 

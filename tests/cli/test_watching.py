@@ -12,10 +12,10 @@ import pytest
 import uvicorn
 
 import rota
-from rota import rules
 from rota.cli import exits, main
-from rota.records import WorkerReport
-from rota.units import MICROSECONDS
+from rota.core import rules
+from rota.core.models import WorkerReport
+from rota.core.units import MICROSECONDS
 
 from .conftest import Cli
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import rota
-from patience import not_hanging, until
 from rota.cli import exits
+from support.wait import not_hanging, until
 
 from .conftest import Cli
 

@@ -15,8 +15,8 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 
 import rota
-from draining import drain
 from rota.testing import ManualClock
+from support.drain import drain
 
 # Another test in this process may have configured Django already.
 if not settings.configured:

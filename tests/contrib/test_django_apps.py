@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import rota
-from patience import PATIENCE, until
+from support.wait import PATIENCE, until
 
 SETTINGS = """
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "rota.db"}}

@@ -15,7 +15,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 
 import rota
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 from .project import Project, connections, database_settings, databases, framework, override_settings, tasks
 

@@ -16,7 +16,7 @@ from django.db import transaction
 
 import rota
 from rota.contrib.django.management.commands.rota_worker import Command
-from rota.wakeups import queue_address
+from rota.core.notifier import queue_address
 
 from .project import Project, databases, framework, project
 

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 
 def test_the_page_is_a_view_behind_a_login(tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ from urllib.request import urlopen
 import pytest
 
 import rota
-from patience import until
 from rota.cli.parser import COMMANDS, build_parser
+from support.wait import until
 from worker.http import Samples, samples
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from patience import until
-from postgres import conda_forge
+from support import conda_forge
+from support.wait import until
 
 
 @pytest.fixture

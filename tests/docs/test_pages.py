@@ -12,7 +12,7 @@ import pytest
 from runner import WrongExample, read_blocks, run_page
 
 import rota
-from rota.testing import tck
+from conformance import suite as tck
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.md")])

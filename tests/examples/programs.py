@@ -17,7 +17,7 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import Request, build_opener
 
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 # Everything is on this machine, so proxies in the environment are ignored.

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from rota.contract import Engine
 from rota.engines import open_engine
+from rota.engines.protocol import Engine
 
 ENGINES = ("memory", "sqlite", "postgresql", "valkey")
 _MEMORY_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
@@ -40,12 +40,12 @@ def new_server_url(name: str) -> Iterator[str]:
     """Start a server if this engine needs one, and return the URL of an empty database."""
     server: Any
     if name == "postgresql":
-        from postgres.server import Server as Postgres
+        from support.postgres import Server as Postgres
 
         server = Postgres()
         url = server.dsn(server.create_database())
     elif name == "valkey":
-        from valkey.server import Server as Valkey
+        from support.valkey import Server as Valkey
 
         server = Valkey()
         url = server.url()

@@ -7,7 +7,7 @@ from typing import Any, Self
 
 from model.inspecting import Model
 from model.line import Job
-from rota.records import Claim, Position, RedrivenRow, Settlement
+from rota.core.models import Claim, Position, RedrivenRow, Settlement
 
 Place = tuple[int, int, int, int]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from model.line import Job
 from model.operations import Operations
-from rota.records import GroupRow, JobFilter, JobRow, StatsRow
+from rota.core.models import GroupRow, JobFilter, JobRow, StatsRow
 
 
 class Model(Operations):

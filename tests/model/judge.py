@@ -22,9 +22,9 @@ from typing import Any
 from model.inspecting import Model
 from model.side import Clock, Difference, Side
 from model.transaction import ModelTransaction
-from rota.contract import Engine
+from rota.core.explain import explain
+from rota.engines.protocol import Engine
 from rota.errors import KeyTaken, LeaseLost, RotaError
-from rota.explanations import explain
 
 _numbers = itertools.count(1)
 

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from rota.records import LineOptions, Suspension
+from rota.core.models import LineOptions, Suspension
 
 NO_LIMIT = 2**62
 

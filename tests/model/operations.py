@@ -1,4 +1,4 @@
-"""The operations of the model that change jobs, as ``rota.contract.QueueEngine`` describes them."""
+"""The operations of the model that change jobs, as ``rota.engines.protocol.QueueEngine`` describes them."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from model.line import Job, Line
+from rota.core.models import Claim, JobFilter, NewJob, Position, RedrivenRow, Settlement, Suspension
 from rota.errors import KeyTaken, LeaseLost
-from rota.records import Claim, JobFilter, NewJob, Position, RedrivenRow, Settlement, Suspension
 
 
 class Operations(Line):

@@ -21,7 +21,7 @@ from model.judge import Judge, Step
 from model.shrinking import shrink
 from model.side import Clock, Difference
 from model.traces import Author
-from rota.contract import Engine
+from rota.engines.protocol import Engine
 
 
 def find_difference(

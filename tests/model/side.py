@@ -6,8 +6,8 @@ import json
 import re
 from typing import Any
 
-from rota.contract import EngineTransaction, QueueEngine
-from rota.records import Claim, GroupRow, JobFilter, JobRow, NewJob, Position, Settlement, Stamp, Suspension
+from rota.core.models import Claim, GroupRow, JobFilter, JobRow, NewJob, Position, Settlement, Stamp, Suspension
+from rota.engines.protocol import EngineTransaction, QueueEngine
 
 STAMP = Stamp(visibility=10, max_attempts=3, backoff=1, keep_done=0, keep_dead=None)
 UNKNOWN_ID = 0

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from model.side import STAMP, Clock
-from rota.contract import Engine
-from rota.records import Claim, NewJob, Settlement
+from rota.core.models import Claim, NewJob, Settlement
+from rota.engines.protocol import Engine
 
 LIMIT = 2
 _names = itertools.count(1)

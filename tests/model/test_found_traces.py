@@ -8,7 +8,7 @@ import pytest
 
 from model.judge import Judge
 from model.side import Clock
-from rota.contract import Engine
+from rota.engines.protocol import Engine
 
 
 @pytest.fixture

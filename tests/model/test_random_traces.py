@@ -10,7 +10,7 @@ from model.inspecting import Model
 from model.missing_checks import MISSING_CHECKS, MissingCheck, is_noticed
 from model.run import explain_difference, find_difference
 from model.side import Clock
-from rota.contract import Engine
+from rota.engines.protocol import Engine
 
 
 @pytest.mark.parametrize(

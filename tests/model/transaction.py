@@ -8,7 +8,7 @@ from model.inspecting import Model
 
 
 class ModelTransaction:
-    """What the model needs of ``rota.contract.EngineTransaction``."""
+    """What the model needs of ``rota.engines.protocol.EngineTransaction``."""
 
     def __init__(self, model: Model) -> None:
         self.model = model

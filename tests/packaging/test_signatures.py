@@ -13,7 +13,8 @@ import public_api
 import pytest
 
 import rota
-from rota.store import store, store_async
+from rota.client._async import store as store_async
+from rota.client._sync import store
 
 ROOT = Path(__file__).resolve().parents[2]
 SYNC_MODULES = runpy.run_path(str(ROOT / "tools" / "make_sync.py"))["modules"]()

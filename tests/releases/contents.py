@@ -6,7 +6,7 @@ from typing import Any
 
 import rota
 from rota import Dead, Item
-from rota.records import NewTally, WorkerReport
+from rota.core.models import NewTally, WorkerReport
 from rota.testing import ManualClock
 
 WRITTEN_AT = 1_800_000_000

@@ -22,7 +22,7 @@ sys.path.insert(0, str(HERE.parent))
 
 def main() -> None:
     """Write the texts for both databases."""
-    from postgres.server import Server
+    from support.postgres import Server
 
     folder = HERE / rota.__version__
     folder.mkdir(exist_ok=True)

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from multiprocessing.connection import Connection
 
 import rota
-from patience import FOREVER
+from support.wait import FOREVER
 
 app = rota.App("memory://")
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import rota
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 
 def test_every_exception_is_retried_until_no_attempt_is_left(app: rota.App, jobs: Any) -> None:

@@ -15,7 +15,7 @@ from sqlalchemy.orm import Session
 from starlette.background import BackgroundTask
 
 import rota
-from patience import PATIENCE, until
+from support.wait import PATIENCE, until
 from tasks import processes, sessions
 
 

@@ -11,7 +11,7 @@ from starlette.testclient import TestClient
 
 import rota
 import rota.web
-from rota.records import NewTally, WorkerReport
+from rota.core.models import NewTally, WorkerReport
 from rota.testing import ManualClock
 
 HOME = "http://127.0.0.1"

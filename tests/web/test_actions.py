@@ -12,7 +12,7 @@ import pytest
 
 import rota
 from rota.cli.parser import build_parser
-from rota.store.store_async import AsyncStore
+from rota.client._async.store import AsyncStore
 from rota.testing import ManualClock
 from rota.web.views.actions import ACTIONS, Fields, command_line
 

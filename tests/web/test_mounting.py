@@ -11,8 +11,8 @@ from starlette.routing import Mount
 
 import rota
 import rota.web
-from patience import until
 from rota.web.proxies import behind
+from support.wait import until
 
 from .conftest import Browser
 

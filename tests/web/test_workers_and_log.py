@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import rota
-from rota.records import WorkerReport
+from rota.core.models import WorkerReport
 from rota.testing import ManualClock
 
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 import rota
-from rota.records import Settlement
+from rota.core.models import Settlement
 from rota.worker.chores import ChoresThread, look_at_batches
 
 ENDS = ("ack", "ack", "ack", "ack", "result", "transaction", "transaction", "fail", "retry", "cancel", "expire")

@@ -16,11 +16,11 @@ from typing import Any
 import pytest
 
 import rota
-from draining import drain
-from patience import PATIENCE
-from patience import until as until
 from rota.tasks.registry import JobHandler
 from rota.testing import ManualClock
+from support.drain import drain
+from support.wait import PATIENCE
+from support.wait import until as until
 
 _PROGRAM = Path(__file__).with_name("program.py")
 # For what a worker does in the same way on each engine.

@@ -8,8 +8,8 @@ from collections import Counter
 import pytest
 
 import rota
-from forking import Fork
-from patience import until
+from support.forks import Fork
+from support.wait import until
 
 from .batch_storm import ENDS, make_item, take_part
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 import rota
-from patience import FOREVER, PATIENCE
+from support.wait import FOREVER, PATIENCE
 
 from .faults import Faults
 from .running import ANY_ENGINE, Worker, counts, is_empty, record, until

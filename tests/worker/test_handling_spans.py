@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import rota
-from telemetry import Spans, collected_spans, ids
+from support.telemetry import Spans, collected_spans, ids
 
 from . import in_processes
 from .running import Running, Worker, counts, until

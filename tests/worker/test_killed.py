@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rota
-from patience import FOREVER, PATIENCE
+from support.wait import FOREVER, PATIENCE
 
 from .running import Program, calls, is_empty, until
 

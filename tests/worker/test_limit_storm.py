@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 import rota
-from forking import Fork
-from patience import until
 from rota.testing import ManualClock
+from support.forks import Fork
+from support.wait import until
 
 from .limit_storm import QUEUES, take_part
 
@@ -198,4 +198,4 @@ def test_racing_processes_do_not_exceed_a_shared_rate(
 
     times = sorted(begin for spans in storm.logged().values() for begin, _ in spans)
     assert len(times) > 5
-    assert_within(times, rota.rates.parse(rate))
+    assert_within(times, rota.core.rates.parse(rate))

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 import rota
-from patience import FOREVER
 from rota.worker.logs import log
+from support.wait import FOREVER
 
 from .running import Running, Worker, as_style, counts, until
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import rota
-from patience import FOREVER, PATIENCE
+from support.wait import FOREVER, PATIENCE
 
 from .running import Worker, counts, is_empty, record, until, worker_threads
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 import rota
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 from .running import Running, Worker, until
 

@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 import pytest
 
 import rota
-from postgres.proxy import proxy
-from postgres.server import Server
-from valkey.server import Server as ValkeyServer
+from support.postgres import Server
+from support.proxy import proxy
+from support.valkey import Server as ValkeyServer
 
 from .running import Running, Worker, is_empty, until
 

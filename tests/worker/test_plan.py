@@ -167,5 +167,5 @@ class TestStopping:
 def test_the_plan_imports_no_clock_and_no_random_numbers() -> None:
     tree = ast.parse(Path(plan.__file__).read_text())
     imports = {node.module for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)}
-    assert imports == {"__future__", "typing", "rota.records", "rota.tasks.outcomes", "rota.worker.failures"}
+    assert imports == {"__future__", "typing", "rota.core.models", "rota.tasks.outcomes", "rota.worker.failures"}
     assert not any(isinstance(node, ast.Import) for node in ast.walk(tree))

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 import rota
-from patience import FOREVER, PATIENCE
 from rota.worker import probes
+from support.wait import FOREVER, PATIENCE
 
 from .http import address_of, get, samples, value
 from .running import Running, Worker, until

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import rota
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 from . import results
 from .in_library import of_library

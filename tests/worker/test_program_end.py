@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import rota
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 IN_A_DAEMON_THREAD = """
 import asyncio, sys, threading, time

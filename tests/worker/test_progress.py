@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 
 import rota
-from patience import FOREVER, PATIENCE
 from rota.worker import plan
+from support.wait import FOREVER, PATIENCE
 
 from .in_processes import act, app
 from .running import Running, counts, until

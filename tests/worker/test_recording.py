@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import rota
-from patience import FOREVER, PATIENCE
 from rota.worker import plan, runtime
+from support.wait import FOREVER, PATIENCE
 
 from .faults import Fault, Faults
 from .running import ANY_ENGINE, Worker, as_style, counts, is_empty, record, until

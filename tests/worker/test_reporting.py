@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 import rota
-from patience import PATIENCE, until
 from rota.errors import EngineUnavailable, OutcomeUnknown
 from rota.testing import ManualClock
 from rota.worker import reporting
+from support.wait import PATIENCE, until
 
 from .running import Program, Worker
 

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import rota
-from patience import PATIENCE
+from support.wait import PATIENCE
 
 from .running import Worker, as_style, counts, is_empty, record, until
 

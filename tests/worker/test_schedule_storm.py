@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 import rota
-from forking import PROCESSES
-from patience import PATIENCE, until
+from support.forks import PROCESSES
+from support.wait import PATIENCE, until
 
 from .schedule_storm import SharedClock, work
 

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 import rota
-from patience import PATIENCE, until
 from rota.testing import ManualClock
 from rota.worker import chores, scheduling
 from rota.worker.scheduling import Scheduler
+from support.wait import PATIENCE, until
 
 from .running import Running, Worker, worker_threads
 

@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 import rota
-from patience import FOREVER, PATIENCE, not_hanging
 from rota.worker import runtime
+from support.wait import FOREVER, PATIENCE, not_hanging
 
 from .running import ANY_ENGINE, Program, Worker, calls, counts, record, until, worker_threads
 

@@ -10,8 +10,8 @@ from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import count_text, counted, shell_command
 from rota.cli.parser import add_queue, add_yes
 from rota.cli.session import Session
-from rota.records import State
-from rota.store.causes import Dead
+from rota.client.causes import Dead
+from rota.core.models import State
 
 # -- Jobs --------------------------------------------------------------------------------------------------------------
 

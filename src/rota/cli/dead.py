@@ -21,9 +21,9 @@ from rota.cli.output import (
 )
 from rota.cli.parser import add_page, add_queue, add_yes
 from rota.cli.session import Session, read_all
+from rota.client.causes import Dead, Redriven
+from rota.core.models import Reason
 from rota.errors import RotaError
-from rota.records import Reason
-from rota.store.causes import Dead, Redriven
 
 _FILTERS = ("error", "cause", "name", "group", "reason", "since", "until")
 # So many suspended groups are named.

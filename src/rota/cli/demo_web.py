@@ -18,7 +18,7 @@ import rota
 from rota.cli.demo import Programs
 from rota.cli.exits import OK, USAGE, CommandError
 from rota.cli.session import Session
-from rota.records import NewTally, WorkerReport
+from rota.core.models import NewTally, WorkerReport
 from rota.testing import ManualClock
 
 _WORKERS = ("blue-1", "blue-2")

@@ -19,7 +19,7 @@ from rota.cli.session import Session
 from rota.errors import EngineUnavailable
 
 if TYPE_CHECKING:
-    from rota.contract import Engine
+    from rota.engines.protocol import Engine
 
 # From when on something that holds vacuum back is a danger: seconds, or the transactions since then.
 LONG, MANY = 3600, 1_000_000

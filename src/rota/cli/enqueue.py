@@ -13,8 +13,8 @@ from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import counted
 from rota.cli.parser import add_queue
 from rota.cli.session import Session
+from rota.client.records import Item
 from rota.errors import PayloadError
-from rota.store.snapshots import Item
 
 
 def enqueue_options(parser: argparse.ArgumentParser) -> None:

@@ -8,7 +8,6 @@ import re
 from functools import partial
 from typing import Any, get_args
 
-from rota import rules
 from rota.cli import values
 from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import (
@@ -24,9 +23,10 @@ from rota.cli.output import (
 )
 from rota.cli.parser import add_page, add_queue
 from rota.cli.session import Session, read_all
-from rota.records import State
-from rota.store.queue import Queue
-from rota.store.snapshots import Explanation, JobRecord, count_old_failures
+from rota.client._sync.queue import Queue
+from rota.client.records import Explanation, JobRecord, count_old_failures
+from rota.core import rules
+from rota.core.models import State
 
 _GONE = "it has ended, or it was never enqueued"
 

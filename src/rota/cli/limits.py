@@ -10,7 +10,7 @@ from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import print_fields, print_json, relative_text, shell_command
 from rota.cli.parser import add_queue
 from rota.cli.session import Session
-from rota.records import OnDead
+from rota.core.models import OnDead
 
 _DEFAULT = "default"
 _UNLIMITED = "none"

@@ -16,16 +16,16 @@ from rota.cli.exits import INTERRUPTED, NOT_FOUND, USAGE, CommandError
 from rota.cli.output import counted, shell_command, time_text
 from rota.cli.session import Session, who
 from rota.cli.values import url
-from rota.contract.moving import HeldJob
+from rota.client import moving_files, transfer
+from rota.core.redaction import masked
+from rota.core.units import seconds
+from rota.engines.protocol.moving import HeldJob
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
-from rota.masking import masked
-from rota.store import moving, moving_files
-from rota.units import seconds
 
 if TYPE_CHECKING:
     from rota import Store
-    from rota.contract import Engine
-    from rota.store.moving import State
+    from rota.client.transfer import State
+    from rota.engines.protocol import Engine
 
 # How often the command says what it does, in seconds.
 _INTERVAL, _WAITING_INTERVAL = 0.2, 10.0
@@ -51,7 +51,7 @@ def copy(arguments: argparse.Namespace, session: Session) -> int | None:
     session.url = arguments.source or session.url
     source = session.open()
     if arguments.undo:
-        went_on = moving.go_on(source._core.engine)
+        went_on = transfer.go_on(source._core.engine)
         text = "hands out its jobs again" if went_on else "has not been copied, so nothing was changed"
         session.answer(went_on, f"{session.shown_url} {text}")
         if went_on:
@@ -72,13 +72,13 @@ def _copy(arguments: argparse.Namespace, session: Session, source: Store, target
     progress = Progress(session)
     try:
         with progress:
-            state = moving.copy(old, new, progress)
+            state = transfer.copy(old, new, progress)
             # What producers have written meanwhile.
-            state = moving.copy(old, new, progress)
+            state = transfer.copy(old, new, progress)
     except (KeyboardInterrupt, Exception) as error:
         # A ``ValueError`` says itself what to do. It is also raised if the old store hands out its jobs again.
         is_final = isinstance(error, ValueError)
-        if progress.has_begun and (not is_final or moving.read_note(old, "to")):
+        if progress.has_begun and (not is_final or transfer.read_note(old, "to")):
             again = "" if is_final else "the same command goes on with the copy, and "
             session.note(f"{session.shown_url} hands out no jobs now: {again}{undo} goes back to the old store")
         if isinstance(error, KeyboardInterrupt):
@@ -106,7 +106,7 @@ def _follow(session: Session, old: Engine, new: Engine, state: State) -> None:
         while True:
             jobs = state.counts["job"]
             try:
-                state = moving.copy(old, new, lambda state, held: None)
+                state = transfer.copy(old, new, lambda state, held: None)
                 has_failed = False
             except (EngineUnavailable, EngineBusy, OutcomeUnknown) as error:
                 if not has_failed:
@@ -179,7 +179,7 @@ def _open(name: str, mode: str, stream: Any) -> Iterator[Any]:
 
 def _read_counts(target: Engine) -> dict[str, int]:
     """Return how many records an earlier run of the same command has stored."""
-    counts: dict[str, int] = moving.read_note(target, "from").get("counts", {})
+    counts: dict[str, int] = transfer.read_note(target, "from").get("counts", {})
     return counts
 
 

@@ -18,8 +18,8 @@ from datetime import datetime
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, TextIO
 
-from rota import rules
-from rota.records import State
+from rota.core import rules
+from rota.core.models import State
 
 if TYPE_CHECKING:
     from rota import Group, QueueStats

@@ -11,7 +11,7 @@ from rota.cli import values
 from rota.cli.apps import load
 from rota.cli.exits import FAILED, OK, CommandError
 from rota.cli.session import Session
-from rota.masking import masked, place_of
+from rota.core.redaction import masked, place_of
 
 
 def run_options(parser: argparse.ArgumentParser) -> None:

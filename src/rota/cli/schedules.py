@@ -7,13 +7,13 @@ import dataclasses
 from datetime import datetime
 from typing import Any
 
-from rota import slots
 from rota.cli import values
 from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import duration_text, error_line, print_json, print_table, relative_text, shell_command, time_text
 from rota.cli.parser import add_page
 from rota.cli.session import Session, read_all
-from rota.store.snapshots import Schedule, is_late
+from rota.client.records import Schedule, is_late
+from rota.core import cron
 
 
 def schedules_options(parser: argparse.ArgumentParser) -> None:
@@ -66,7 +66,7 @@ def _there(schedule: Schedule, instant: float) -> str:
     """Return an instant in the time zone of the schedule, unless that is a number of seconds."""
     if not isinstance(schedule.when, str):
         return ""
-    local = datetime.fromtimestamp(instant, slots.find_zone(schedule.tz))
+    local = datetime.fromtimestamp(instant, cron.find_zone(schedule.tz))
     return f"{local:%a %Y-%m-%d %H:%M} {schedule.tz}"
 
 

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from rota.cli.exits import FAILED, NOT_FOUND, USAGE, CommandError
 from rota.cli.output import escape, print_json, print_table
+from rota.client.session import StoreUrl
+from rota.core.redaction import masked, place_of
+from rota.core.units import seconds
 from rota.errors import EngineUnavailable, RotaError
-from rota.masking import masked, place_of
-from rota.store.core import StoreUrl
-from rota.units import seconds
 
 if TYPE_CHECKING:
     from rota import App, Queue, Store
-    from rota.contract import Engine
+    from rota.engines.protocol import Engine
 
 T = TypeVar("T")
 _PAGE = 200

@@ -6,7 +6,6 @@ import argparse
 import dataclasses
 from functools import partial
 
-from rota import rules
 from rota.cli.output import (
     count_text,
     duration_text,
@@ -18,8 +17,9 @@ from rota.cli.output import (
 )
 from rota.cli.parser import add_page, add_queue
 from rota.cli.session import Session, read_all
-from rota.store.queue import Queue
-from rota.store.snapshots import Group
+from rota.client._sync.queue import Queue
+from rota.client.records import Group
+from rota.core import rules
 
 
 def stats_options(parser: argparse.ArgumentParser) -> None:

@@ -16,12 +16,12 @@ from rota.cli import values
 from rota.cli.exits import OK
 from rota.cli.output import count_text, duration_text, escape, is_screen, relative_text, suspension_text, table_lines
 from rota.cli.session import Session
+from rota.core.units import MICROSECONDS
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
-from rota.units import MICROSECONDS
 
 if TYPE_CHECKING:
     from rota import QueueStats, Store
-    from rota.records import MemoryRow
+    from rota.core.models import MemoryRow
 
 # How much is read at most, so that a look at a large store stays cheap, and how much of it is shown.
 _MOST_QUEUES, _SHOWN_QUEUES = 100, 15

@@ -7,7 +7,7 @@ import time
 from argparse import ArgumentTypeError
 from datetime import datetime
 
-from rota import rates
+from rota.core import rates
 
 HELP = """\
 A TIME is a number of seconds, or 250ms, 90s, 5m, 2h or 1d. An INSTANT is a TIME from now, or a date and time with its

@@ -12,11 +12,11 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from rota import names, units
-from rota.clock import wall_clock
-from rota.contract import Engine
+from rota.core import units, validation
+from rota.core.clock import wall_clock
+from rota.core.redaction import masked, masked_text
+from rota.engines.protocol import Engine
 from rota.errors import EngineUnavailable
-from rota.masking import masked, masked_text
 
 _URL = re.compile(r"([a-z][a-z0-9+.-]*)://([^?]*)(?:\?(.*))?", re.DOTALL | re.IGNORECASE)
 _ACCEPTED = (
@@ -62,7 +62,7 @@ def _open_memory(url: str, name: str, options: dict[str, Any], now: Callable[[],
     if codec not in (None, "json"):
         raise ValueError(f"codec in {url!r} must be 'json', got {codec!r}")
     _refuse_unknown(url, options, "codec, create, migrate")
-    shared = names.name(name, "name of a shared memory store") if name else None
+    shared = validation.name(name, "name of a shared memory store") if name else None
     engine = _open("memory", shared, url=url, now=now or wall_clock)
     engine.durable = codec is not None
     return engine

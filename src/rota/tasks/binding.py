@@ -7,13 +7,13 @@ import threading
 import weakref
 from typing import Any
 
-from rota import forks
-from rota.masking import masked_text
-from rota.store import opening
-from rota.store.core import StoreUrl
-from rota.store.queue import Queue
-from rota.store.store import Store
-from rota.store.store_base import StoreBase
+from rota.client import opening
+from rota.client._sync.queue import Queue
+from rota.client._sync.store import Store
+from rota.client.session import StoreUrl
+from rota.client.store_base import StoreBase
+from rota.core import forks
+from rota.core.redaction import masked_text
 
 
 class Binding:

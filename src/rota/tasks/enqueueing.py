@@ -6,12 +6,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from rota.store.queue import Queue
-from rota.store.transaction_base import Tx
+from rota.client._sync.queue import Queue
+from rota.client.transaction_base import Tx
 
 if TYPE_CHECKING:
-    from rota.store.snapshots import Item
-    from rota.store.store import Store
+    from rota.client._sync.store import Store
+    from rota.client.records import Item
 
 
 def enqueue(queue: Queue, payload: Any, *, tx: Tx = None, **options: Any) -> int:

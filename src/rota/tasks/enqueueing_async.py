@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from rota.store.queue_async import AsyncQueue
-from rota.store.transaction_base import Tx
+from rota.client._async.queue import AsyncQueue
+from rota.client.transaction_base import Tx
 
 if TYPE_CHECKING:
-    from rota.store.snapshots import Item
-    from rota.store.store_async import AsyncStore
+    from rota.client._async.store import AsyncStore
+    from rota.client.records import Item
 
 
 async def enqueue(queue: AsyncQueue, payload: Any, *, tx: Tx = None, **options: Any) -> int:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from rota import rules, units
+from rota.client import arguments
+from rota.core import rules, units
+from rota.core.models import Pause
+from rota.core.units import Duration
 from rota.errors import reduce_error
-from rota.records import Pause
-from rota.store import arguments
-from rota.units import Duration
 
 
 class Retry(Exception):

@@ -10,17 +10,17 @@ from threading import get_ident
 from types import CodeType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from rota.codecs import Codec
-from rota.masking import masked
+from rota.core.codecs import Codec
+from rota.core.redaction import masked
+from rota.core.units import Duration
 from rota.tasks.binding import Binding
 from rota.tasks.resources import Resource
 from rota.tasks.task import TaskDefinition
-from rota.units import Duration
 
 if TYPE_CHECKING:
-    from rota.records import NewBatch, NewJob
-    from rota.store.queue import Queue
-    from rota.store.snapshots import Item
+    from rota.client._sync.queue import Queue
+    from rota.client.records import Item
+    from rota.core.models import NewBatch, NewJob
 
 # A queue with jobs cannot change these options.
 _FIRST_OPTIONS = ("ordered", "partitions")
@@ -275,7 +275,7 @@ class Registry:
 
     def make_batch(self, items: Iterable[Item[Any]], then: Item[Any]) -> BatchJobs:
         """Return the jobs of a batch and its follow-up. Raises ``ValueError`` if they are not in one queue."""
-        from rota.store.snapshots import Item
+        from rota.client.records import Item
 
         jobs: list[NewJob] = []
         queues: dict[str, None] = {}

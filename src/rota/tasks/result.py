@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from rota.store.awaited import Awaited
-from rota.units import Duration
+from rota.client.awaited import Awaited
+from rota.core.units import Duration
 
 if TYPE_CHECKING:
-    from rota.store.queue import Queue
-    from rota.store.queue_async import AsyncQueue
-    from rota.store.snapshots import JobRecord
+    from rota.client._async.queue import AsyncQueue
+    from rota.client._sync.queue import Queue
+    from rota.client.records import JobRecord
     from rota.tasks.registry import Registry
     from rota.tasks.task import TaskDefinition
 

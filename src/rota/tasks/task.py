@@ -8,18 +8,18 @@ from contextlib import suppress
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, ParamSpec, Protocol, TypeVar, overload
 
-from rota import names, units
-from rota.rules import DEFAULT_STAMP
-from rota.store import arguments
+from rota.client import arguments
+from rota.core import units, validation
+from rota.core.rules import DEFAULT_STAMP
+from rota.core.units import Duration, Instant
 from rota.tasks.enqueueing import enqueue
 from rota.tasks.result import Result
-from rota.units import Duration, Instant
 
 if TYPE_CHECKING:
-    from rota.store.queue import Queue
-    from rota.store.queue_async import AsyncQueue
-    from rota.store.snapshots import Item
-    from rota.tasks.parameters import Parameters
+    from rota.client._async.queue import AsyncQueue
+    from rota.client._sync.queue import Queue
+    from rota.client.records import Item
+    from rota.tasks.arguments import Parameters
     from rota.tasks.registry import Registry
 
 P = ParamSpec("P")
@@ -59,7 +59,7 @@ def make_policy(*, timeout: Duration | None = None, **options: Any) -> Policy:
     if unknown := options.keys() - {*Policy._fields}:
         raise TypeError(f"a task has no option {min(unknown)!r}, only: name, {', '.join(Policy._fields)}")
     policy = Policy(timeout=seconds, **options)
-    names.name(policy.queue, "queue")
+    validation.name(policy.queue, "queue")
     arguments.stamp(DEFAULT_STAMP, max_attempts=policy.max_attempts, backoff=policy.backoff, keep_done=policy.keep_done)
     units.priority(policy.priority)
     for name in ("retry_on", "fail_on"):
@@ -86,7 +86,7 @@ class TaskDefinition:
             )
         self.registry = registry
         self.function: Callable[..., Any] = function
-        self.name = names.name(function.__name__ if name is None else name, "name")
+        self.name = validation.name(function.__name__ if name is None else name, "name")
         self.policy = policy
         self.is_async = bool(flags & COROUTINE)
         self.place = _place(function)
@@ -100,7 +100,7 @@ class TaskDefinition:
     def parameters(self) -> Parameters:
         """The parameters and the result. They are read when they are first used, because that takes a while."""
         if self._parameters is None:
-            from rota.tasks.parameters import Parameters
+            from rota.tasks.arguments import Parameters
 
             self._parameters = Parameters(self.name, self.function)
         return self._parameters
@@ -248,7 +248,7 @@ class Enqueuer(Generic[P, R]):
 
     def item(self, /, *args: P.args, **kwargs: P.kwargs) -> Item[R]:
         """Return the job that ``enqueue`` would store, for ``app.enqueue_many`` and for comparisons in tests."""
-        from rota.store.snapshots import Item
+        from rota.client.records import Item
 
         for option in ("tx", "if_taken"):
             if option in self._options:

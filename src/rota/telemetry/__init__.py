@@ -18,7 +18,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from rota.records import Claim, NewJob
+from rota.core.models import Claim, NewJob
 
 if TYPE_CHECKING:
     from rota.telemetry import spans

@@ -12,7 +12,7 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.context import Context
 from opentelemetry.trace import INVALID_SPAN, Link, Span, SpanKind, StatusCode
 
-from rota.records import Claim, NewJob
+from rota.core.models import Claim, NewJob
 from rota.telemetry import MODULES
 
 # Importing ``rota`` here would be a circle.

@@ -6,9 +6,9 @@ import math
 import os
 from typing import Any
 
-from rota import units
-from rota.store.snapshots import Item, JobRecord
-from rota.store.store import Store
+from rota.client._sync.store import Store
+from rota.client.records import Item, JobRecord
+from rota.core import units
 from rota.tasks.binding import Binding
 from rota.testing.clock import ManualClock
 

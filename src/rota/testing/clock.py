@@ -6,7 +6,7 @@ import threading
 import weakref
 from collections.abc import Callable
 
-from rota import units
+from rota.core import units
 
 _START = 1_700_000_000
 

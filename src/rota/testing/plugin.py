@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from rota.testing import ManualClock
 
 # Without this, the tests of the conformance suite would fail without showing the values that they compared.
-pytest.register_assert_rewrite("rota.testing.tck")
+pytest.register_assert_rewrite("conformance.suite")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -17,9 +17,9 @@ except ImportError as error:
     raise ImportError(f"rota.web needs the package {error.name}: pip install 'rota[web]'") from error
 
 from rota.app import App
-from rota.store.snapshots import JobRecord
-from rota.store.store import Store
-from rota.store.store_async import AsyncStore
+from rota.client._async.store import AsyncStore
+from rota.client._sync.store import Store
+from rota.client.records import JobRecord
 from rota.web import security
 from rota.web.frame import Frame
 from rota.web.views import PAGES

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from markupsafe import Markup
 
-from rota.rules import COUNT_LIMIT, DIED
-from rota.store.snapshots import is_late
+from rota.client.records import is_late
+from rota.core.rules import COUNT_LIMIT, DIED
 from rota.web.figures import GROWS
 from rota.web.texts import clock, counted, number, period, words
 
 if TYPE_CHECKING:
-    from rota.store.causes import Cause
-    from rota.store.snapshots import Group, Schedule
-    from rota.store.watching import QueueOverview
+    from rota.client.causes import Cause
+    from rota.client.monitoring import QueueOverview
+    from rota.client.records import Group, Schedule
 
 # Workers are restarted all the time, and then jobs wait for a moment.
 _WITHOUT_WORKER = 10

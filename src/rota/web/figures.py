@@ -6,11 +6,11 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from rota.rules import COUNT_LIMIT
+from rota.core.rules import COUNT_LIMIT
 from rota.web.texts import span
 
 if TYPE_CHECKING:
-    from rota.store.watching import Backlog, Tally
+    from rota.client.monitoring import Backlog, Tally
 
 MINUTE = 60
 GROWS = "grows"

@@ -19,13 +19,14 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 
-from rota import errors, names, rules, units
+from rota import errors
 from rota.app import App
-from rota.masking import masked, place_of
-from rota.store.core import DEFAULT_URL
-from rota.store.snapshots import JobRecord
-from rota.store.store import Store
-from rota.store.store_async import AsyncStore
+from rota.client._async.store import AsyncStore
+from rota.client._sync.store import Store
+from rota.client.records import JobRecord
+from rota.client.session import DEFAULT_URL
+from rota.core import rules, units, validation
+from rota.core.redaction import masked, place_of
 from rota.tasks.binding import Binding
 from rota.web import texts
 from rota.web.security import Authorize
@@ -93,7 +94,7 @@ class Context:
     def get(self, name: str) -> str | None:
         """Return a value of the address, or ``None`` if it is missing or empty."""
         try:
-            return names.optional_name(self.request.query_params.get(name) or None, name)
+            return validation.optional_name(self.request.query_params.get(name) or None, name)
         except ValueError as error:
             raise HTTPException(400, f"The address is wrong: {error}.") from None
 

@@ -7,13 +7,13 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from rota.records import State
+from rota.core.models import State
 from rota.web.texts import clock, counted, number, words
 
 if TYPE_CHECKING:
-    from rota.store.causes import Redriven
-    from rota.store.snapshots import JobRecord
-    from rota.store.watching import Action
+    from rota.client.causes import Redriven
+    from rota.client.monitoring import Action
+    from rota.client.records import JobRecord
 
 PERIODS = {"1h": 3_600, "1d": 86_400, "7d": 604_800}
 """How far back filters go, as ``--since`` of the command takes them."""

@@ -6,11 +6,11 @@ import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from rota.client._sync.store import Store
+from rota.core.notifier import WORKERS, ThreadWaiter, Wakeups
+from rota.core.units import seconds
 from rota.errors import StoreClosed
-from rota.store.store import Store
 from rota.tasks.registry import Registry
-from rota.units import seconds
-from rota.wakeups import WORKERS, ThreadWaiter, Wakeups
 from rota.worker import plan
 from rota.worker.background import BackgroundThread
 from rota.worker.logs import WARNING, log

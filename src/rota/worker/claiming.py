@@ -6,9 +6,9 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from rota.clock import monotonic
+from rota.client._sync.waiting import POLL, elapsed_since, pause_until
+from rota.core.clock import monotonic
 from rota.errors import EngineBusy, EngineUnavailable, RotaError, SchemaMismatch, StoreClosed
-from rota.store.waiting import POLL, elapsed_since, pause_until
 from rota.worker import plan
 from rota.worker.background import BackgroundThread
 from rota.worker.logs import INFO, WARNING, log

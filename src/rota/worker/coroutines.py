@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from sys import modules
 from typing import TYPE_CHECKING, Any
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.worker.logs import WARNING, job_fields, log
 from rota.worker.plan import EndedBy
 from rota.worker.runners import Runner

@@ -12,8 +12,8 @@ import traceback
 from types import TracebackType
 from typing import Any
 
-from rota import rules
-from rota.store.awaited import Awaited
+from rota.client.awaited import Awaited
+from rota.core import rules
 from rota.tasks import outcomes
 from rota.tasks.outcomes import Fail, Retry, Snooze
 

@@ -7,10 +7,10 @@ import inspect
 from collections.abc import Callable, Sequence
 from typing import Any, Literal
 
-from rota import units
-from rota.codecs import Codec
-from rota.store.store import Store
-from rota.tasks.current import running_job
+from rota.client._sync.store import Store
+from rota.core import units
+from rota.core.codecs import Codec
+from rota.tasks.context import running_job
 from rota.tasks.registry import JobHandler, Registry, first_options, running_app
 from rota.tasks.resources import Resource, opened, opened_async
 from rota.tasks.task import TaskDefinition

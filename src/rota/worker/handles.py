@@ -6,15 +6,15 @@ import asyncio
 import threading
 from typing import TYPE_CHECKING, Any
 
-from rota import rules
-from rota.records import Outcome
-from rota.store.job import Job
-from rota.store.job_async import AsyncJob
-from rota.store.transaction_base import TransactionBase
+from rota.client._async.job import AsyncJob
+from rota.client._sync.job import Job
+from rota.client.transaction_base import TransactionBase
+from rota.core import rules
+from rota.core.models import Outcome
 
 if TYPE_CHECKING:
-    from rota.codecs import Codec
-    from rota.store.store import Store
+    from rota.client._sync.store import Store
+    from rota.core.codecs import Codec
     from rota.tasks.task import TaskDefinition
 
 

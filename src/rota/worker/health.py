@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 from typing import Literal
 
-from rota.records import Outcome
+from rota.core.models import Outcome
 
 State = Literal["idle", "opening", "working", "stopping"]
 

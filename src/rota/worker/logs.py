@@ -11,8 +11,8 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from rota.codecs import find_refused
-from rota.conversion.values import name_of
+from rota.core.codecs import find_refused
+from rota.core.conversion.values import name_of
 from rota.worker.failures import ProcessError, first_frame
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, get_args
 
 import rota
-from rota.records import State
+from rota.core.models import State
 from rota.worker.health import DURATION_BOUNDS, QueueHealth, WorkerHealth
 
 if TYPE_CHECKING:

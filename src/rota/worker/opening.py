@@ -8,8 +8,8 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 
+from rota.client._sync.store import Store
 from rota.errors import EngineBusy, EngineUnavailable
-from rota.store.store import Store
 from rota.tasks.binding import Binding
 from rota.worker import plan
 from rota.worker.logs import INFO, WARNING, log
@@ -67,12 +67,12 @@ def _check_moved(store: Store) -> None:
 
     Log a warning if the jobs of the store have moved to another one, because this worker would wait for ever.
     """
-    from rota.store import moving
+    from rota.client import transfer
 
     engine = store._core.engine
     try:
-        moving.check_complete(engine)
+        transfer.check_complete(engine)
     except ValueError as error:
         raise EngineBusy(str(error)) from None
-    if moving.read_note(engine, "to").get("stays"):
+    if transfer.read_note(engine, "to").get("stays"):
         log(WARNING, "store_moved", store=engine.url)

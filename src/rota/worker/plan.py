@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, NamedTuple
 
-from rota.records import Outcome, Pause
+from rota.core.models import Outcome, Pause
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.worker.failures import CannotRun, ProcessError, cause_text, error_text
 

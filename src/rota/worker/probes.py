@@ -9,7 +9,7 @@ from contextlib import suppress
 from threading import Lock, Thread
 from typing import TYPE_CHECKING
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.worker import metrics
 from rota.worker.endpoint import Endpoint, Page
 from rota.worker.health import WorkerHealth

@@ -21,10 +21,10 @@ from multiprocessing.connection import Connection, wait
 from multiprocessing.reduction import ForkingPickler
 from typing import TYPE_CHECKING, Any
 
-from rota import forks, rules
-from rota.clock import monotonic
-from rota.records import Claim
-from rota.store.store import Store
+from rota.client._sync.store import Store
+from rota.core import forks, rules
+from rota.core.clock import monotonic
+from rota.core.models import Claim
 from rota.tasks.binding import Binding
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.registry import Registry, running_app

@@ -9,11 +9,11 @@ from collections.abc import Callable
 from contextlib import closing, nullcontext, suppress
 from typing import TYPE_CHECKING, Any
 
-from rota import forks, names, units
-from rota.store.store import Store
+from rota.client._sync.store import Store
+from rota.core import forks, units, validation
+from rota.core.units import Duration
 from rota.tasks.registry import Registry
 from rota.tasks.resources import opened_async
-from rota.units import Duration
 from rota.worker import loops
 from rota.worker.chores import make_chores
 from rota.worker.handlers import QueueHandlers, find_handlers
@@ -35,7 +35,7 @@ class Program:
         self._registry = registry
         self.stopped_by: tuple[int, ...] = ()
         """The numbers of the signals that stopped the last run."""
-        self._worker_id = names.new_worker_id()
+        self._worker_id = validation.new_worker_id()
         self._runtime: Runtime | None = None
         self._give_up: Callable[[], None] | None = None
         """Cancels the functions of resources, while they are open."""
@@ -76,7 +76,7 @@ class Program:
                 raise RuntimeError("the worker of this app is running already")
             self._close()
             self.is_running = self._has_run = True
-            self._worker_id = names.optional_name(worker_id, "worker_id") or self._worker_id
+            self._worker_id = validation.optional_name(worker_id, "worker_id") or self._worker_id
         try:
             self._registry.import_modules()
             # This checks the tasks, too.

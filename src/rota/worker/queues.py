@@ -13,14 +13,14 @@ from operator import attrgetter
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Any
 
-from rota import records, rules, units
-from rota.clock import monotonic
+from rota.client.job_base import new_progress
+from rota.core import models, rules, units
+from rota.core.clock import monotonic
+from rota.core.notifier import Address, ThreadWaiter, queue_address
+from rota.core.units import MICROSECONDS
 from rota.errors import PayloadError, RotaError
-from rota.store.job_base import new_progress
+from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.outcomes import Fail, Retry
-from rota.tasks.parameters import PayloadMismatch
-from rota.units import MICROSECONDS
-from rota.wakeups import Address, ThreadWaiter, queue_address
 from rota.worker import plan
 from rota.worker.failures import ProcessError, advise_on_unknown_name, error_text, only_error
 from rota.worker.handlers import Handler, QueueHandlers
@@ -41,7 +41,7 @@ from rota.worker.logs import (
 from rota.worker.plan import EndedBy, Settlement
 
 if TYPE_CHECKING:
-    from rota.store.store import Store
+    from rota.client._sync.store import Store
     from rota.worker.runners import Runner
 
 # How many dead jobs are read at once.
@@ -76,7 +76,7 @@ class Delivery:
         self.handler = handler
         self.job = job
         """What the handler gets."""
-        self.claim: records.Claim = job._claim
+        self.claim: models.Claim = job._claim
         self.claimed_at = claimed_at
         """When the claim was made or last renewed, on the monotonic clock, which was read before the call."""
         self.started_at = 0.0
@@ -258,10 +258,10 @@ class WorkedQueue:
             self.store.configure(self.name, **changed)
         for name, value in changed.items():
             # Another value than the default may have been set while workers ran.
-            if stored[name] != records.LineOptions._field_defaults[name]:
+            if stored[name] != models.LineOptions._field_defaults[name]:
                 log(WARNING, "queue_option_changed", queue=self.name, option=name, before=stored[name], now=value)
 
-    def _find_other_handler(self, claim: records.Claim, now: float) -> Delivery:
+    def _find_other_handler(self, claim: models.Claim, now: float) -> Delivery:
         handler = self.handlers.find_other(claim.name)
         known = handler or self.handlers.all[0]
         if known not in self._makers:
@@ -326,7 +326,7 @@ class WorkedQueue:
         self.core.wakeups.wake(*woken)
         return valid
 
-    def _settlement(self, delivery: Delivery) -> records.Settlement:
+    def _settlement(self, delivery: Delivery) -> models.Settlement:
         claim, settlement = delivery.claim, delivery.settlement
         assert settlement is not None
         outcome, error, delay, result, pause = settlement
@@ -338,7 +338,7 @@ class WorkedQueue:
                 # A codec may raise anything.
                 delivery.settlement = plan.ACK
                 log_dropped_result(delivery, error_type(failure), describe_type(result))
-        return records.Settlement(claim, outcome, microseconds, rules.clean_error(error), text, pause)
+        return models.Settlement(claim, outcome, microseconds, rules.clean_error(error), text, pause)
 
     def count_ended(self, deliveries: Sequence[Delivery]) -> None:
         """Note how long the handlers of these jobs took, if they have ended."""
@@ -402,7 +402,7 @@ class WorkedQueue:
 
         If a job has died in another way, its worker has done so.
         """
-        selected = records.JobFilter("dead", reason=rules.MAX_ATTEMPTS, since=since, until=until)
+        selected = models.JobFilter("dead", reason=rules.MAX_ATTEMPTS, since=since, until=until)
         after: int | None = None
         while page := self._engine.jobs(selected, _PAGE, after):
             after = page[-1].id
@@ -446,17 +446,17 @@ class WorkedQueue:
         if expired:
             log(WARNING, "jobs_expired", queue=self.name, count=expired, see=self.core.command("dead", self.name))
 
-    def outlook(self, elapsed: int) -> records.Outlook:
+    def outlook(self, elapsed: int) -> models.Outlook:
         """Return when a claim that found nothing, and began so many microseconds ago, may find a job."""
         outlook = self._engine.outlook(elapsed)
         self.ends_count = outlook.ends_count
         return outlook
 
-    def tallies(self) -> dict[str | None, records.NewTally]:
+    def tallies(self) -> dict[str | None, models.NewTally]:
         """Return what has become of the jobs of each task since the run began."""
         with self.lock:
             return {
-                name: records.NewTally(
+                name: models.NewTally(
                     queue=self.name,
                     name=name,
                     done=task.outcomes["ack"],

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Iterable, Sequence
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.errors import EngineBusy, OutcomeUnknown, StoreClosed
 from rota.worker import plan
 from rota.worker.background import BackgroundThread

@@ -11,7 +11,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Sequence
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.errors import StoreClosed
 from rota.worker import plan
 from rota.worker.background import BackgroundThread

@@ -14,15 +14,15 @@ from heapq import nsmallest
 from typing import TYPE_CHECKING
 
 import rota
-from rota import rules
+from rota.core import rules
+from rota.core.models import NewTally, WorkerReport
 from rota.errors import OutcomeUnknown, StoreClosed
-from rota.records import NewTally, WorkerReport
 from rota.worker.background import BackgroundThread
 from rota.worker.logs import DEBUG, log
 from rota.worker.queues import WorkedQueue
 
 if TYPE_CHECKING:
-    from rota.store.store import Store
+    from rota.client._sync.store import Store
 
 # In seconds.
 _INTERVAL = 10.0

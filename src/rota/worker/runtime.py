@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Literal
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.tasks.resources import run_on_loop
 from rota.worker import plan
 from rota.worker.chores import Chore, ChoresThread
@@ -30,7 +30,7 @@ from rota.worker.sweeping import Sweeper
 from rota.worker.threads import ThreadRunner
 
 if TYPE_CHECKING:
-    from rota.store.store import Store
+    from rota.client._sync.store import Store
 
 Order = Literal["finish", "stop", "signal", "now", "loop closed"]
 _LOOK = 0.02

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from rota import rules
+from rota.client._sync.store import Store
+from rota.core import rules
+from rota.core import schedules as plans
+from rota.core.models import ScheduleRow
+from rota.core.notifier import queue_address
+from rota.core.units import LIMIT, seconds
 from rota.errors import EngineBusy, PayloadError, PayloadTooLarge
-from rota.records import ScheduleRow
-from rota.store import plans
-from rota.store.store import Store
 from rota.tasks.registry import Registry
-from rota.units import LIMIT, seconds
-from rota.wakeups import queue_address
 from rota.worker.logs import DEBUG, WARNING, log
 
 # How many schedules are read at once.

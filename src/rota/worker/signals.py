@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from rota import forks
+from rota.core import forks
 from rota.worker.coroutines import Abandoned
 
 if TYPE_CHECKING:

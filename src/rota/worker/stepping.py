@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Any
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.tasks.outcomes import Retry, Snooze
 from rota.tasks.registry import Registry
 from rota.tasks.resources import opened, opened_async, run_on_loop
@@ -23,7 +23,7 @@ from rota.worker.queues import Delivery, WorkedQueue
 from rota.worker.tracing import trace
 
 if TYPE_CHECKING:
-    from rota.store.store import Store
+    from rota.client._sync.store import Store
 
 # See ``rota.app``.
 __tracebackhide__ = True

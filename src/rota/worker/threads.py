@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.worker.failures import CannotRun
 from rota.worker.plan import EndedBy
 from rota.worker.processes import Process, ProcessDied, find_process

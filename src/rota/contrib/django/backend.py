@@ -16,7 +16,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.utils import timezone
 from django.utils.crypto import get_random_string
 
-from rota import rules, units
+from rota.client import arguments
 from rota.contrib.django import databases, results
 from rota.contrib.django.framework import (
     DEFAULT_TASK_QUEUE_NAME,
@@ -28,7 +28,7 @@ from rota.contrib.django.framework import (
     TaskResultStatus,
     signals,
 )
-from rota.store import arguments
+from rota.core import rules, units
 
 _DEFAULTS = {"max_attempts": 1, "backoff": 5, "keep_done": 86_400, "keep_dead": None}
 _OPTIONS = ("database", "url", "store", *_DEFAULTS)

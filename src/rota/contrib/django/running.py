@@ -13,7 +13,6 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 
 import rota
-from rota import units
 from rota.contrib.django import results
 from rota.contrib.django.backend import RotaBackend
 from rota.contrib.django.framework import (
@@ -23,8 +22,9 @@ from rota.contrib.django.framework import (
     signals,
     task_backends,
 )
+from rota.core import units
+from rota.core.units import Duration
 from rota.tasks.registry import JobHandler
-from rota.units import Duration
 from rota.worker.handlers import DEFAULT_CONCURRENCY
 
 logger = logging.getLogger(__name__)

@@ -16,8 +16,8 @@ from starlette.requests import Request
 
 import rota.web
 from rota.app import App
-from rota.store.snapshots import JobRecord
-from rota.store.store import Store
+from rota.client._sync.store import Store
+from rota.client.records import JobRecord
 
 _REQUEST = "rota.django_request"
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from rota import rules
-from rota.engines.memory import control
+from rota.core import rules
+from rota.core.models import BatchRow, NewBatch, NewJob
+from rota.engines.memory import admin
 from rota.engines.memory.changes import Changes
-from rota.engines.memory.enqueueing import enqueue_one
+from rota.engines.memory.enqueue import enqueue_one
 from rota.engines.memory.line import Line
 from rota.engines.memory.undoing import Refused
-from rota.records import BatchRow, NewBatch, NewJob
 
 if TYPE_CHECKING:
     from rota.engines.memory.data import Data
@@ -113,7 +113,7 @@ def enqueue_batch(
     line: Line, now: int, data: Data, jobs: Sequence[NewJob], new: NewBatch, changes: Changes | None
 ) -> int:
     """Store all jobs and their batch, or nothing."""
-    control.join(data.line(new.queue), now, new.options, data.lines)
+    admin.join(data.line(new.queue), now, new.options, data.lines)
     number = next(line.numbers)
     planned = Changes() if changes is None else changes
     try:
@@ -137,14 +137,14 @@ def cancel(line: Line, now: int, batch: Batch) -> int:
     follow_up = target.jobs.get(batch.follow_up_id or 0)
     if follow_up is not None and follow_up.claim is None:
         target.check_unlocked([follow_up.id])
-        control.delete(target, now, follow_up)
+        admin.delete(target, now, follow_up)
     if batch.ended_at is None:
         line.undo.note(setattr, batch, "ended_at", None)
         batch.ended_at = now
         for number in batch.dead:
             line.keep(number, line.ended[number])
     for number in pending:
-        control.delete(line, now, line.jobs[number])
+        admin.delete(line, now, line.jobs[number])
     return len(pending)
 
 
@@ -176,7 +176,7 @@ def find(
 
 
 class MemoryBatches:
-    """``rota.contract.BatchEngine`` in memory."""
+    """``rota.engines.protocol.BatchEngine`` in memory."""
 
     __slots__ = ("_engine",)
 

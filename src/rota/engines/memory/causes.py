@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from rota import rules
-from rota.engines.memory.inspecting import is_selected
+from rota.core import rules
+from rota.core.models import CauseRow, JobFilter
 from rota.engines.memory.line import Line
-from rota.records import CauseRow, JobFilter
+from rota.engines.memory.queries import is_selected
 
 
 def failures(line: Line, now: int, selected: JobFilter, limit: int) -> list[CauseRow]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from rota.core.models import Claim
 from rota.engines.memory.jobs import Job
 from rota.engines.memory.line import Line
-from rota.records import Claim
 
 
 class JobLock(NamedTuple):

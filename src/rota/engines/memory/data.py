@@ -9,16 +9,16 @@ from collections.abc import Callable
 from itertools import count
 from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
 
-from rota import forks
-from rota.clock import monotonic
-from rota.engines.interrupts import wait_for
+from rota.core import forks
+from rota.core.clock import monotonic
+from rota.core.models import ScheduleRow
+from rota.core.notifier import ChannelQueue, Wakeups
+from rota.engines.base.interrupts import wait_for
 from rota.engines.memory.limits import Limits
 from rota.engines.memory.line import Line
+from rota.engines.memory.monitoring import Watched
 from rota.engines.memory.undoing import Refused, Undo
-from rota.engines.memory.watching import Watched
 from rota.errors import EngineBusy
-from rota.records import ScheduleRow
-from rota.wakeups import ChannelQueue, Wakeups
 
 if TYPE_CHECKING:
     from rota.engines.memory.batches import Batch
@@ -76,7 +76,7 @@ class Data:
         self.limits = Limits(self.lines)
         self.watched = Watched()
         self.move_note: str | None = None
-        """How far a copy to or from this store is, see ``rota.store.moving``."""
+        """How far a copy to or from this store is, see ``rota.client.transfer``."""
         self.channels: dict[ChannelQueue, None] = {}
         self.wakeups = Wakeups(reaches_others=False)
         self.engines: set[object] = set()

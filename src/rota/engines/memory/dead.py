@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import zip_longest
 
-from rota import rules
+from rota.core import rules
+from rota.core.models import Position, RedrivenRow
 from rota.engines.memory.line import Line
-from rota.records import Position, RedrivenRow
 
 
 def sweep(line: Line, now: int) -> int:

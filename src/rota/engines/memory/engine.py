@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, ParamSpec, TypeVar, cast
 
-from rota.clock import monotonic
-from rota.contract import EngineTransaction, MovingEngine
+from rota.core.clock import monotonic
+from rota.core.models import LimitRow
+from rota.core.notifier import ChannelQueue
 from rota.engines.memory import limits
 from rota.engines.memory.batches import MemoryBatches
 from rota.engines.memory.data import Data
+from rota.engines.memory.monitoring import MemoryWatching
 from rota.engines.memory.queue import MemoryQueue
 from rota.engines.memory.schedules import MemorySchedules
-from rota.engines.memory.transactions import MemoryTransaction
-from rota.engines.memory.watching import MemoryWatching
+from rota.engines.memory.transaction import MemoryTransaction
+from rota.engines.protocol import EngineTransaction, MovingEngine
 from rota.errors import EngineBusy, StoreClosed
-from rota.records import LimitRow
-from rota.wakeups import ChannelQueue
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -37,7 +37,7 @@ class ClosedData:
 
 
 class MemoryEngine:
-    """``rota.contract.Engine`` in the memory of this process. It starts no thread."""
+    """``rota.engines.protocol.Engine`` in the memory of this process. It starts no thread."""
 
     def __init__(self, url: str, data: Data, close: Callable[[], None]) -> None:
         self.url = url
@@ -67,7 +67,7 @@ class MemoryEngine:
     @property
     def moving(self) -> MovingEngine:
         # It is imported here, because most programs never move a store.
-        from rota.engines.memory.moving import MemoryMoving
+        from rota.engines.memory.dump import MemoryMoving
 
         return MemoryMoving(self.data)
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from rota import rules
+from rota.core import rules
+from rota.core.models import Claim, JobRow, Reason, Stamp, State
 from rota.engines.memory.undoing import Undo
-from rota.records import Claim, JobRow, Reason, Stamp, State
 
 if TYPE_CHECKING:
     from rota.engines.memory.batches import Batch

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from rota import rules
+from rota.core import rules
 from rota.engines.memory.jobs import Job
 from rota.engines.memory.sorting import Sorted
 from rota.engines.memory.undoing import Undo

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from rota import rates, rules
+from rota.core import rates, rules
+from rota.core.models import LimitRow
 from rota.engines.memory.jobs import Group, Job
 from rota.engines.memory.levels import Levels
 from rota.engines.memory.undoing import Refused
-from rota.records import LimitRow
 
 if TYPE_CHECKING:
     from rota.engines.memory.line import Line

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
-from rota import rates, rules
+from rota.core import rates, rules
+from rota.core.models import Reason, Suspension
 from rota.engines.memory import limits
 from rota.engines.memory.jobs import HOLDS_PLACE, Ended, Group, Job
 from rota.engines.memory.keys import Keys
@@ -18,7 +19,6 @@ from rota.engines.memory.limits import Limit, Limits
 from rota.engines.memory.sorting import Sorted
 from rota.engines.memory.undoing import Refused, Undo
 from rota.errors import EngineBusy
-from rota.records import Reason, Suspension
 
 # Obsolete entries are removed when there are so many more of them than jobs.
 _OBSOLETE = 500

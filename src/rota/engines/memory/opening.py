@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from rota import forks
+from rota.core import forks
 from rota.engines.memory.data import Data
 from rota.engines.memory.engine import MemoryEngine
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, TypeVarTuple
 
-from rota import rules
-from rota.engines.memory import batches, causes, claiming, control, dead, enqueueing, inspecting, settling
+from rota.core import rules
+from rota.core.models import Claim, NewBatch, NewJob, Settlement
+from rota.engines.memory import admin, batches, causes, dead, queries, settle
+from rota.engines.memory import claim as claiming
+from rota.engines.memory import enqueue as enqueueing
 from rota.engines.memory.line import Line
-from rota.records import Claim, NewBatch, NewJob, Settlement
 
 if TYPE_CHECKING:
     from rota.engines.memory.engine import MemoryEngine
@@ -39,7 +41,7 @@ def reading(operation: Callable[Concatenate[Line, int, P], T]) -> Callable[Conca
 
 
 class MemoryQueue:
-    """``rota.contract.QueueEngine`` in memory."""
+    """``rota.engines.protocol.QueueEngine`` in memory."""
 
     __slots__ = ("engine", "line", "name", "options")
 
@@ -53,36 +55,36 @@ class MemoryQueue:
     def join(self) -> Line:
         """Store the options that this handle names, and return the data (L9)."""
         data = self.engine.data
-        data.run(data.line(self.name), control.join, self.options, data.lines)
+        data.run(data.line(self.name), admin.join, self.options, data.lines)
         self.line = data.lines[self.name]
         return self.line
 
     # These are called most, so they run themselves.
     enqueue = enqueueing.enqueue
     claim = claiming.claim
-    ack = settling.ack
-    ack_many = settling.ack_many
+    ack = settle.ack
+    ack_many = settle.ack_many
 
-    cancel = writing(control.cancel)
-    run_now = writing(control.run_now)
-    suspend = writing(control.suspend)
-    resume = writing(control.resume)
+    cancel = writing(admin.cancel)
+    run_now = writing(admin.run_now)
+    suspend = writing(admin.suspend)
+    resume = writing(admin.resume)
     redrive = writing(dead.redrive)
     plan = writing(dead.plan)
-    purge = writing(control.purge)
-    configure = writing(control.configure)
-    get = watch = reading(inspecting.get)
-    peek = reading(inspecting.peek)
-    jobs = reading(inspecting.jobs)
-    horizon = reading(inspecting.horizon)
-    find = reading(inspecting.find)
-    find_key = reading(inspecting.find_key)
+    purge = writing(admin.purge)
+    configure = writing(admin.configure)
+    get = watch = reading(queries.get)
+    peek = reading(queries.peek)
+    jobs = reading(queries.jobs)
+    horizon = reading(queries.horizon)
+    find = reading(queries.find)
+    find_key = reading(queries.find_key)
     failures = reading(causes.failures)
     foresee = reading(dead.foresee)
-    groups = reading(inspecting.groups)
-    situation = reading(inspecting.situation)
-    stats = reading(inspecting.stats)
-    outlook = reading(inspecting.outlook)
+    groups = reading(queries.groups)
+    situation = reading(queries.situation)
+    stats = reading(queries.stats)
+    outlook = reading(queries.outlook)
 
     def sweep(self) -> int:
         buried = 0
@@ -101,15 +103,15 @@ class MemoryQueue:
         return self._write(batches.enqueue_batch, self.engine.data, jobs, batch, None)
 
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
-        return self._write(settling.settle_all, settlements, strict, None)
+        return self._write(settle.settle_all, settlements, strict, None)
 
     def ack_ids(self, ids: Sequence[int], worker_id: str, *, strict: bool = False) -> int:
-        return self._write(settling.ack_ids, ids, worker_id, strict, None)
+        return self._write(settle.ack_ids, ids, worker_id, strict, None)
 
     def heartbeat(
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> list[int | None]:
-        return self._write(settling.heartbeat, claims, extend, progress, None)
+        return self._write(settle.heartbeat, claims, extend, progress, None)
 
     def _write(self, operation: Callable[[Line, int, *Ts], T], *arguments: *Ts) -> T:
         return self.engine.data.run(self.line or self.join(), operation, *arguments)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from rota.engines.memory import enqueueing
+from rota.core.models import NewJob, ScheduleRow
+from rota.engines.memory import enqueue
 from rota.engines.memory.changes import Changes
 from rota.engines.memory.line import Line
 from rota.engines.memory.undoing import Refused
 from rota.errors import EngineBusy
-from rota.records import NewJob, ScheduleRow
 
 if TYPE_CHECKING:
     from rota.engines.memory.data import Data
@@ -25,7 +25,7 @@ class ReservedSchedule(NamedTuple):
 
 
 class MemorySchedules:
-    """``rota.contract.ScheduleEngine`` in memory. With ``changes``, its operations belong to a transaction."""
+    """``rota.engines.protocol.ScheduleEngine`` in memory. With ``changes``, its operations belong to a transaction."""
 
     def __init__(self, engine: MemoryEngine, changes: Changes | None = None) -> None:
         self._engine = engine
@@ -101,7 +101,7 @@ def _replace(
         present = reserved.row
     if (present and present.version) != (old and old.version):
         return None
-    ids = enqueueing.enqueue_many(line, now, jobs, changes)
+    ids = enqueue.enqueue_many(line, now, jobs, changes)
     if new is not None:
         new = new._replace(version=next(line.numbers), last_job=abs(ids[-1]) if ids else new.last_job)
     if changes is None:

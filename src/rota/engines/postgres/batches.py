@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from rota import rules
-from rota.engines import deferred
-from rota.engines.operations import operation, reading
+from rota.core import rules
+from rota.core.models import BatchRow, NewBatch, NewJob
+from rota.engines.base import deferred
+from rota.engines.base.operations import operation, reading
+from rota.engines.base.server import ServerPart
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.arrays import texts
-from rota.engines.postgres.enqueueing import columns
-from rota.engines.server import ServerPart
-from rota.engines.statements import Statement, Steps
-from rota.records import BatchRow, NewBatch, NewJob
+from rota.engines.postgres.enqueue import columns
 
 ENQUEUE = Statement(f"SELECT {{schema}}.enqueue_batch({', '.join(['%s'] * 19)})")
 CANCEL = Statement("SELECT {schema}.cancel_batch(%s, %s)")
@@ -33,7 +33,7 @@ def enqueue(now: int | None, queue: str, jobs: Sequence[NewJob], batch: NewBatch
 
 
 class PostgresBatches(ServerPart):
-    """``rota.contract.BatchEngine`` of one schema."""
+    """``rota.engines.protocol.BatchEngine`` of one schema."""
 
     @reading
     def get(self, batch_id: int) -> Steps[BatchRow | None]:

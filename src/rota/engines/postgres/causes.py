@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from rota import rules
-from rota.engines.statements import Statement, Steps
-from rota.records import CauseRow, JobFilter
+from rota.core import rules
+from rota.core.models import CauseRow, JobFilter
+from rota.engines.base.statements import Statement, Steps
 
 NOW = Statement("SELECT {schema}.clock(%s)")
 FAILURES = Statement("SELECT * FROM {schema}.failures(%s, %s, %s, %s, %s, %s, %s, %s, %s, %s)")

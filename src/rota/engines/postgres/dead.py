@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from rota.core.models import Position, RedrivenRow
+from rota.core.rules import CLEANING_LIMIT
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.arrays import numbers
-from rota.engines.statements import Statement, Steps
-from rota.records import Position, RedrivenRow
-from rota.rules import CLEANING_LIMIT
 
 BURY_EXPIRED = Statement("SELECT {schema}.bury_expired(%s, %s, %s)")
 FORGET_ENDED = Statement("SELECT {schema}.forget_ended(%s, %s, %s)")

@@ -6,9 +6,27 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
 
-from rota import forks, rules
-from rota.clock import wall_clock
-from rota.contract import (
+from rota.core import forks, rules
+from rota.core.clock import wall_clock
+from rota.core.models import LimitRow
+from rota.engines.base import driving
+from rota.engines.base.operations import operation, reading
+from rota.engines.base.pool import Pool
+from rota.engines.base.server import ServerEngine
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.postgres import diagnostics, external, limits, migrations
+from rota.engines.postgres import transaction as transactions
+from rota.engines.postgres.address import Address
+from rota.engines.postgres.batches import PostgresBatches
+from rota.engines.postgres.connection import Connector, check_product
+from rota.engines.postgres.errors import Failures
+from rota.engines.postgres.executor import Runner, Texts
+from rota.engines.postgres.monitoring import PostgresWatching
+from rota.engines.postgres.notifier import NOTIFY, PostgresWakeups
+from rota.engines.postgres.queue import PostgresQueue
+from rota.engines.postgres.schedules import PostgresSchedules
+from rota.engines.postgres.sessions import Session
+from rota.engines.protocol import (
     BatchEngine,
     EngineTransaction,
     MovingEngine,
@@ -16,24 +34,7 @@ from rota.contract import (
     ScheduleEngine,
     WatchingEngine,
 )
-from rota.engines import driving
-from rota.engines.operations import operation, reading
-from rota.engines.pool import Pool
-from rota.engines.postgres import adopting, facts, limits, migrating, transactions
-from rota.engines.postgres.address import Address
-from rota.engines.postgres.batches import PostgresBatches
-from rota.engines.postgres.connecting import Connector, check_product
-from rota.engines.postgres.failures import Failures
-from rota.engines.postgres.queue import PostgresQueue
-from rota.engines.postgres.running import Runner, Texts
-from rota.engines.postgres.schedules import PostgresSchedules
-from rota.engines.postgres.sessions import Session
-from rota.engines.postgres.waking import NOTIFY, PostgresWakeups
-from rota.engines.postgres.watching import PostgresWatching
-from rota.engines.server import ServerEngine
-from rota.engines.statements import Statement, Steps
 from rota.errors import EngineUnavailable
-from rota.records import LimitRow
 
 _QUEUES = Statement('SELECT name FROM {schema}.queue_names() AS n (name) ORDER BY name COLLATE "C"')
 
@@ -101,9 +102,9 @@ class PostgresEngine(ServerEngine):
                     lasting=True,
                 )
             if migrate or create:
-                migrating.migrate(connection, self.schema, self.failures, only_create=not migrate)
-            found = migrating.read_version(connection, self.schema, self.failures)
-            migrating.check_version(found, self.schema, self.url)
+                migrations.migrate(connection, self.schema, self.failures, only_create=not migrate)
+            found = migrations.read_version(connection, self.schema, self.failures)
+            migrations.check_version(found, self.schema, self.url)
         except BaseException:
             connection.close()
             raise
@@ -138,7 +139,7 @@ class PostgresEngine(ServerEngine):
     def moving(self) -> MovingEngine:
         """The contents of the store, for another one."""
         # It is imported here, because most programs never move a store.
-        from rota.engines.postgres.moving import PostgresMoving
+        from rota.engines.postgres.dump import PostgresMoving
 
         return cast(MovingEngine, PostgresMoving(self))
 
@@ -182,19 +183,19 @@ class PostgresEngine(ServerEngine):
 
     def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
         """Return operations on the caller's own connection (X4)."""
-        return adopting.adopt(self, connection, asynchronous=asynchronous)
+        return external.adopt(self, connection, asynchronous=asynchronous)
 
     @reading
     def locate(self) -> Steps[tuple[Any, ...]]:
         """Return which database of which running server the connections of this engine lead to."""
-        (location,) = yield adopting.LOCATION, ()
+        (location,) = yield external.LOCATION, ()
         self.location = tuple(location)
         return self.location
 
     @reading
     def facts(self) -> Steps[dict[str, Any]]:
         """Return what ``rota doctor`` shows of this engine."""
-        found = yield from facts.gather()
+        found = yield from diagnostics.gather()
         return found | {
             "place": self.place,
             "schema": self.schema,

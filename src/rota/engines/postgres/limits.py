@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from rota import rates, rules
+from rota.core import rates, rules
+from rota.core.models import LimitRow, LineOptions, Outlook
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.arrays import texts
-from rota.engines.statements import Statement, Steps
-from rota.records import LimitRow, LineOptions, Outlook
 
 DEFINE = Statement("SELECT {schema}.define_limit(%s, %s, %s, %s, %s, %s)")
 LIST = Statement(

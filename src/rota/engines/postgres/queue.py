@@ -6,21 +6,24 @@ import copy
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
 
-from rota.engines.driving import Interrupt
-from rota.engines.operations import Runner, operation, reading
-from rota.engines.postgres import batches, causes, claiming, control, dead, enqueueing, inspecting, limits, settling
-from rota.engines.server import PartOwner, ServerPart
-from rota.engines.statements import Steps
-from rota.records import (
+from rota.core.models import (
     Claim,
     JobRow,
     NewBatch,
     NewJob,
     Settlement,
 )
+from rota.engines.base.driving import Interrupt
+from rota.engines.base.operations import Runner, operation, reading
+from rota.engines.base.server import PartOwner, ServerPart
+from rota.engines.base.statements import Steps
+from rota.engines.postgres import admin, batches, causes, dead, limits, queries
+from rota.engines.postgres import claim as claiming
+from rota.engines.postgres import enqueue as enqueueing
+from rota.engines.postgres import settle as settling
 
 if TYPE_CHECKING:
-    from rota.engines.postgres.waking import PostgresWakeups
+    from rota.engines.postgres.notifier import PostgresWakeups
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -84,7 +87,7 @@ class PostgresQueue(ServerPart):
 
     def _store_options(self) -> Steps[None]:
         if not self._has_stored_options:
-            yield from control.store_options(self._now(), self.name, self._options)
+            yield from admin.store_options(self._now(), self.name, self._options)
             self._has_stored_options = True
 
     def bind(self, runner: Runner) -> PostgresQueue:
@@ -104,26 +107,26 @@ class PostgresQueue(ServerPart):
     settle = operation(of_queue(settling.settle))
     ack_ids = operation(of_queue(settling.ack_ids))
     heartbeat = operation(of_queue(settling.heartbeat))
-    suspend = operation(of_queue(control.suspend, stores_options=True))
-    configure = operation(of_queue(control.configure, stores_options=True))
+    suspend = operation(of_queue(admin.suspend, stores_options=True))
+    configure = operation(of_queue(admin.configure, stores_options=True))
     redrive = operation(of_queue(dead.redrive, stores_options=True))
-    cancel = operation(of_queue(control.cancel))
-    run_now = operation(of_queue(control.run_now))
-    resume = operation(of_queue(control.resume))
-    purge = operation(of_queue(control.purge))
+    cancel = operation(of_queue(admin.cancel))
+    run_now = operation(of_queue(admin.run_now))
+    resume = operation(of_queue(admin.resume))
+    purge = operation(of_queue(admin.purge))
     sweep = operation(of_queue(dead.sweep))
     plan = operation(of_queue(dead.plan))
-    get = reading(of_queue(inspecting.get))
-    peek = reading(of_queue(inspecting.peek))
-    jobs = reading(of_queue(inspecting.jobs))
-    horizon = reading(of_queue(inspecting.horizon))
-    find = reading(of_queue(inspecting.find))
-    find_key = reading(of_queue(inspecting.find_key))
+    get = reading(of_queue(queries.get))
+    peek = reading(of_queue(queries.peek))
+    jobs = reading(of_queue(queries.jobs))
+    horizon = reading(of_queue(queries.horizon))
+    find = reading(of_queue(queries.find))
+    find_key = reading(of_queue(queries.find_key))
     failures = reading(of_queue(causes.failures))
     foresee = reading(of_queue(dead.foresee))
-    groups = reading(of_queue(inspecting.groups))
-    situation = reading(of_queue(inspecting.situation))
-    stats = reading(of_queue(inspecting.stats))
+    groups = reading(of_queue(queries.groups))
+    situation = reading(of_queue(queries.situation))
+    stats = reading(of_queue(queries.stats))
     outlook = reading(of_queue(limits.outlook))
 
     @operation
@@ -139,7 +142,7 @@ class PostgresQueue(ServerPart):
     def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
         yield from self._store_options()
         if batch.options:
-            yield from control.store_options(self._now(), batch.queue, batch.options)
+            yield from admin.store_options(self._now(), batch.queue, batch.options)
         id = yield from batches.enqueue(self._now(), self.name, jobs, batch)
         yield from self._fill_line(jobs)
         return id
@@ -163,5 +166,5 @@ class PostgresQueue(ServerPart):
     @reading
     def watch(self, job_id: int) -> Steps[JobRow | None]:
         if not self._wakeups.notifies:
-            return (yield from inspecting.get(self._now(), self.name, job_id))
-        return (yield from inspecting.watch(self.name, job_id, self._wakeups.channel))
+            return (yield from queries.get(self._now(), self.name, job_id))
+        return (yield from queries.watch(self.name, job_id, self._wakeups.channel))

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from rota import rules
-from rota.engines.operations import operation, reading
-from rota.engines.postgres import enqueueing
+from rota.core import rules
+from rota.core.models import NewJob, ScheduleRow
+from rota.engines.base.operations import operation, reading
+from rota.engines.base.server import ServerPart
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.postgres import enqueue
 from rota.engines.postgres.arrays import texts
-from rota.engines.server import ServerPart
-from rota.engines.statements import Statement, Steps
-from rota.records import NewJob, ScheduleRow
 
 _COLUMNS = ", ".join(ScheduleRow._fields)
 _WITH_TIME = f"SELECT now, {_COLUMNS} FROM (SELECT {{schema}}.clock(%s) AS now) AS c LEFT JOIN"
@@ -49,7 +49,7 @@ class PostgresSchedules(ServerPart):
         self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], *, wait: bool = True
     ) -> Steps[list[int] | None]:
         version, row = old and old.version, new or (None,) * len(ScheduleRow._fields)
-        values, keys = enqueueing.columns(jobs) if jobs else ((None,) * _JOB_VALUES, ())
+        values, keys = enqueue.columns(jobs) if jobs else ((None,) * _JOB_VALUES, ())
         ((is_replaced, ids),) = yield REPLACE, (self._now(), wait, name, version, *row, *values, *keys)
         if ids is None:
             assert new is not None

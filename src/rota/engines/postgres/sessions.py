@@ -25,11 +25,11 @@ from psycopg.types.bool import BoolDumper, BoolLoader
 from psycopg.types.numeric import Int8Dumper, IntLoader
 from psycopg.types.string import StrDumperUnknown, TextLoader
 
-from rota import forks
-from rota.clock import monotonic
-from rota.engines.driving import Reply, Waits
-from rota.engines.pool import FINISHING_LIMIT, IDLE_LIMIT
-from rota.engines.statements import Statement
+from rota.core import forks
+from rota.core.clock import monotonic
+from rota.engines.base.driving import Reply, Waits
+from rota.engines.base.pool import FINISHING_LIMIT, IDLE_LIMIT
+from rota.engines.base.statements import Statement
 
 # Preparing takes a round trip, so it is worth it only for statements that are used often.
 _USES_BEFORE_PREPARING = 5

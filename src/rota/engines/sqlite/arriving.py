@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.lines import Line
 from rota.engines.sqlite.places import BESIDE, DELAYED, EXPIRED, FORGET_TURNS, READY, STAND, refresh
-from rota.engines.statements import Statement, Steps
 
 ADD_GROUP = Statement("INSERT INTO rota_groups (id, queue, name, priority) VALUES (?, ?, ?, ?)", False)
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from rota import rules
-from rota.engines import deferred
-from rota.engines.sqlite import enqueueing
+from rota.core import rules
+from rota.core.models import BatchRow, NewBatch, NewJob
+from rota.engines.base import deferred
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.sqlite import enqueue
 from rota.engines.sqlite.lines import Handle, take_number
 from rota.engines.sqlite.options import open_line
-from rota.engines.statements import Statement, Steps
-from rota.records import BatchRow, NewBatch, NewJob
 
 # The jobs that this transaction has enqueued after the number was drawn. Those whose keys were taken are older.
 JOIN = Statement("UPDATE rota_jobs SET batch = ?1 WHERE id > ?1", False)
@@ -31,7 +31,7 @@ def enqueue_batch(now: int, handle: Handle, jobs: Sequence[NewJob], new: NewBatc
     if new.options:
         yield from open_line(now, Handle(new.queue, new.options))
     number = yield from take_number()
-    yield from enqueueing.enqueue_many(now, handle, jobs)
+    yield from enqueue.enqueue_many(now, handle, jobs)
     total = yield JOIN, (number,)
     follow_up = json.dumps(deferred.to_document(new.follow_up))
     yield ADD, (number, new.name, line.queue, new.when, now, total, new.queue, follow_up)
@@ -54,7 +54,7 @@ def follow_up_if_ended(now: int, batch: int) -> Steps[None]:
         handle, job = Handle(queue, {}), deferred.from_document(json.loads(text))
         if job.group is None and (yield from open_line(now, handle)).transport:
             job = job._replace(group=str(batch))
-        yield END, (now, (yield from enqueueing.enqueue(now, handle, job)), batch)
+        yield END, (now, (yield from enqueue.enqueue(now, handle, job)), batch)
 
 
 # -- Old batches and inspection ----------------------------------------------------------------------------------------

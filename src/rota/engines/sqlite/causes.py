@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import cache
 from typing import Any, NamedTuple
 
-from rota import rules
+from rota.core import rules
+from rota.core.models import CauseRow, JobFilter
+from rota.core.units import LIMIT
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.lines import Handle
 from rota.engines.sqlite.options import find_line
-from rota.engines.statements import Statement, Steps
-from rota.records import CauseRow, JobFilter
-from rota.units import LIMIT
 
 
 class Statements(NamedTuple):

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from rota.clock import wall_clock
+from rota.core.clock import wall_clock
+from rota.core.units import MICROSECONDS
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.queue import Runner
-from rota.engines.statements import Statement, Steps
-from rota.units import MICROSECONDS
 
 KEPT = 60 * MICROSECONDS
 _PAGE = 1_000

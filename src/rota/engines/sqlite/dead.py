@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import zip_longest
 
-from rota import rules
+from rota.core import rules
+from rota.core.models import Position, Reason, RedrivenRow, State
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite import batches, keys, limits
-from rota.engines.sqlite.enqueueing import StoredJob, store
+from rota.engines.sqlite.enqueue import StoredJob, store
 from rota.engines.sqlite.lines import SUSPEND_GROUP, Handle, Line, is_suspended, take_number
 from rota.engines.sqlite.options import find_line, open_line
 from rota.engines.sqlite.places import COLUMNS, Job, refresh
-from rota.engines.statements import Statement, Steps
-from rota.records import Position, Reason, RedrivenRow, State
 
 # Columns that live and ended jobs share.
 _SHARED = """id, queue, priority, run_at, enqueued_at, expires_at, attempts, releases, visibility, max_attempts,

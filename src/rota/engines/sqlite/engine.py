@@ -7,20 +7,20 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, ParamSpec, TypeVar
 
-from rota import forks
-from rota.contract import EngineTransaction, MovingEngine
-from rota.engines.sqlite import adopting, channels, facts, inspecting, limits, transactions
-from rota.engines.sqlite.calls import Calls, only_reads
-from rota.engines.sqlite.connections import Connection, Reader, Writer
+from rota.core import forks
+from rota.core.models import LimitRow
+from rota.core.notifier import Wakeups
+from rota.engines.base.calls import Calls, only_reads
+from rota.engines.protocol import EngineTransaction, MovingEngine
+from rota.engines.sqlite import channels, diagnostics, external, limits, queries, transaction
+from rota.engines.sqlite.connection import Connection, Reader, Writer
+from rota.engines.sqlite.monitoring import SqliteWatching
+from rota.engines.sqlite.notifier import SqliteWakeups
 from rota.engines.sqlite.opening import DatabaseFile, refuse_inherited
 from rota.engines.sqlite.queue import SqliteBatches, SqliteQueue
 from rota.engines.sqlite.schedules import SqliteSchedules
-from rota.engines.sqlite.transactions import SqliteTransaction
-from rota.engines.sqlite.waking import SqliteWakeups
-from rota.engines.sqlite.watching import SqliteWatching
+from rota.engines.sqlite.transaction import SqliteTransaction
 from rota.errors import RotaError
-from rota.records import LimitRow
-from rota.wakeups import Wakeups
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -90,14 +90,14 @@ class SqliteEngine:
     def moving(self) -> MovingEngine:
         """The contents of the store, for another one."""
         # It is imported here, because most programs never move a store.
-        from rota.engines.sqlite.moving import SqliteMoving
+        from rota.engines.sqlite.dump import SqliteMoving
 
         return SqliteMoving(self)
 
     @only_reads
     def queues(self) -> list[str]:
         """Return the names of the queues that have jobs, options or a suspension, in order."""
-        return self.read(inspecting.find_queues)
+        return self.read(queries.find_queues)
 
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> None:
         """Define a limit that queues share, or change it."""
@@ -120,13 +120,13 @@ class SqliteEngine:
     def facts(self) -> dict[str, Any]:
         """Return what ``rota doctor`` shows of this engine."""
         log_bytes = self.writer.checkpointer.log_size()
-        return self._reader.use(lambda cursor: facts.gather(cursor.connection, self.file, log_bytes))
+        return self._reader.use(lambda cursor: diagnostics.gather(cursor.connection, self.file, log_bytes))
 
     # -- Transactions --------------------------------------------------------------------------------------------------
 
     def begin(self) -> SqliteTransaction:
         """Begin a transaction."""
-        return transactions.begin(self.writer, self.now, self._transaction_calls)
+        return transaction.begin(self.writer, self.now, self._transaction_calls)
 
     def begin_async(self) -> Awaitable[SqliteTransaction]:
         """Begin a transaction without blocking the event loop."""
@@ -134,7 +134,7 @@ class SqliteEngine:
 
     def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
         """Return operations on the caller's own connection."""
-        return adopting.adopt(self.file, self.now, connection, asynchronous=asynchronous)
+        return external.adopt(self.file, self.now, connection, asynchronous=asynchronous)
 
     # -- Event loops ---------------------------------------------------------------------------------------------------
 

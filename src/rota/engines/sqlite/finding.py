@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import lru_cache
 from heapq import merge
 
-from rota import rules
+from rota.core import rules
+from rota.core.models import JobFilter, JobRow, State
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.keys import find_taken
 from rota.engines.sqlite.lines import Handle, Line
 from rota.engines.sqlite.options import find_line
-from rota.engines.statements import Statement, Steps
-from rota.records import JobFilter, JobRow, State
 
 IS_PENDING = "token IS NULL"
 # The second index is empty unless claims have lapsed.

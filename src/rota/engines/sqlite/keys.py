@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from rota import rules
+from rota.core import rules
+from rota.core.models import NewJob
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.lines import Handle, Line
 from rota.engines.sqlite.places import COLUMNS, Job, put_back
-from rota.engines.statements import Statement, Steps
 from rota.errors import KeyTaken
-from rota.records import NewJob
 
 TAKE = Statement("INSERT OR REPLACE INTO rota_keys (queue, key, job, until) VALUES (?, ?, ?, ?)", False)
 HAS_KEY = "j.id = k.job AND j.key = k.key AND (j.key_until IS NOT NULL OR j.claimed_at IS NULL)"

@@ -6,12 +6,12 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from rota import rates, rules
+from rota.core import rates, rules
+from rota.core.models import Claim, LimitRow
+from rota.core.rates import Rate
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.lines import Line
 from rota.engines.sqlite.places import READY, STAND
-from rota.engines.statements import Statement, Steps
-from rota.rates import Rate
-from rota.records import Claim, LimitRow
 
 
 class Limit(NamedTuple):

@@ -6,10 +6,10 @@ import json
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from rota import rates, rules
-from rota.engines.statements import Statement, Steps
-from rota.rates import Rate
-from rota.records import LineOptions
+from rota.core import rates, rules
+from rota.core.models import LineOptions
+from rota.core.rates import Rate
+from rota.engines.base.statements import Statement, Steps
 
 NO_LIMIT = 2**62
 

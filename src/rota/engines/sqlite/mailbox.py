@@ -14,8 +14,8 @@ import stat
 import tempfile
 from contextlib import suppress
 
-from rota.clock import monotonic
-from rota.wakeups import Address
+from rota.core.clock import monotonic
+from rota.core.notifier import Address
 
 # The longest address is a prefix and a name of 255 characters, four bytes each. Some systems send at most 2,048 bytes.
 _LARGEST = 2_000

@@ -16,11 +16,11 @@ from contextlib import closing
 from typing import Literal, TypeVar
 from urllib.parse import quote
 
-from rota import forks
-from rota.clock import monotonic
-from rota.engines.interrupts import wait_for
-from rota.engines.sqlite.failures import cannot_create, is_busy, is_too_old, translate
-from rota.engines.sqlite.migrating import forget_statistics, migrate, schema_version
+from rota.core import forks
+from rota.core.clock import monotonic
+from rota.engines.base.interrupts import wait_for
+from rota.engines.sqlite.errors import cannot_create, is_busy, is_too_old, translate
+from rota.engines.sqlite.migrations import forget_statistics, migrate, schema_version
 from rota.errors import EngineBusy, EngineUnavailable
 
 T = TypeVar("T")

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from rota import rules
+from rota.core import rules
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite import limits
 from rota.engines.sqlite.lines import Handle, Line, named_options, read_line
 from rota.engines.sqlite.places import change_limit
-from rota.engines.statements import Statement, Steps
 
 FIND = Statement("SELECT id, options, value FROM rota_queues CROSS JOIN rota_counter WHERE name = ?")
 ADD = Statement("INSERT OR IGNORE INTO rota_queues (name, options) VALUES (?, '{}')", False)

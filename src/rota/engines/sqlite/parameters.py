@@ -9,7 +9,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
-from rota.engines.statements import Statement, Steps, rewrite
+from rota.engines.base.statements import Statement, Steps, rewrite
 
 T = TypeVar("T")
 

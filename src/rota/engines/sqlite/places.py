@@ -11,10 +11,10 @@ import json
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from rota import rules
+from rota.core import rules
+from rota.core.models import Claim
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.lines import NO_LIMIT, Line, is_suspended
-from rota.engines.statements import Statement, Steps
-from rota.records import Claim
 
 # The parts of a group, each in order.
 # BESIDE: running, in a group where several jobs may run.

@@ -5,23 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 
-from rota import rules
-from rota.engines.sqlite import (
-    batches,
-    causes,
-    claiming,
-    control,
-    dead,
-    enqueueing,
-    finding,
-    inspecting,
-    options,
-    settling,
-)
-from rota.engines.sqlite.calls import only_reads
+from rota.core import rules
+from rota.core.models import BatchRow, Claim, JobFilter, JobRow, Settlement
+from rota.engines.base.calls import only_reads
+from rota.engines.base.statements import Steps
+from rota.engines.sqlite import admin, batches, causes, dead, finding, options, queries
+from rota.engines.sqlite import claim as claiming
+from rota.engines.sqlite import enqueue as enqueueing
+from rota.engines.sqlite import settle as settling
 from rota.engines.sqlite.lines import Handle, last_number
-from rota.engines.statements import Steps
-from rota.records import BatchRow, Claim, JobFilter, JobRow, Settlement
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -77,10 +69,10 @@ class SqliteQueue:
     settle = writing(settling.settle)
     ack_ids = writing(settling.ack_ids)
     heartbeat = writing(settling.heartbeat)
-    cancel = writing(control.cancel)
-    run_now = writing(control.run_now)
-    suspend = writing(control.suspend)
-    resume = writing(control.resume)
+    cancel = writing(admin.cancel)
+    run_now = writing(admin.run_now)
+    suspend = writing(admin.suspend)
+    resume = writing(admin.resume)
     redrive = writing(dead.redrive)
     plan = writing(dead.plan)
     configure = writing(options.configure)
@@ -91,10 +83,10 @@ class SqliteQueue:
     find_key = reading(finding.find_key)
     failures = reading(causes.failures)
     foresee = reading(dead.foresee)
-    groups = reading(inspecting.groups)
-    situation = reading(inspecting.situation)
-    stats = reading(inspecting.stats)
-    outlook = reading(inspecting.outlook)
+    groups = reading(queries.groups)
+    situation = reading(queries.situation)
+    stats = reading(queries.stats)
+    outlook = reading(queries.outlook)
 
     def claim(self, worker_id: str, n: int, visibility: int | None, min_priority: int | None) -> list[Claim]:
         claims: list[Claim] | None = [] if n <= 0 else None
@@ -119,11 +111,11 @@ class SqliteQueue:
     def purge(self, selected: JobFilter) -> int:
         # Jobs that come meanwhile stay, such as the follow-up of a batch that ends here.
         last = self.runner.read(last_number)
-        return in_rounds(self.runner, control.purge, self.handle, selected, last)
+        return in_rounds(self.runner, admin.purge, self.handle, selected, last)
 
     def peek(self, n: int) -> list[JobRow]:
-        rows = self.runner.read(inspecting.peek, self.handle, n)
-        return self.runner.write(inspecting.peek_behind, self.handle, n) if rows is None else rows
+        rows = self.runner.read(queries.peek, self.handle, n)
+        return self.runner.write(queries.peek_behind, self.handle, n) if rows is None else rows
 
 
 class SqliteBatches:
@@ -141,7 +133,7 @@ class SqliteBatches:
         return self._engine.read(batches.find, name, limit, before)
 
     def cancel(self, batch_id: int) -> int:
-        return in_rounds(self._engine, control.cancel_batch, batch_id)
+        return in_rounds(self._engine, admin.cancel_batch, batch_id)
 
     def look(self) -> int | None:
         """Forget old batches. The follow-ups need no look, because each settlement decides on them."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from rota.engines.sqlite import enqueueing
-from rota.engines.sqlite.calls import only_reads
+from rota.core.models import NewJob, ScheduleRow
+from rota.engines.base.calls import only_reads
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.sqlite import enqueue
 from rota.engines.sqlite.lines import Handle, take_number
-from rota.engines.statements import Statement, Steps
-from rota.records import NewJob, ScheduleRow
 
 if TYPE_CHECKING:
     from rota.engines.sqlite.queue import Runner
@@ -24,7 +24,7 @@ DELETE = Statement("DELETE FROM rota_schedules WHERE name = ? AND version = ?", 
 
 
 class SqliteSchedules:
-    """``rota.contract.ScheduleEngine`` in a database file."""
+    """``rota.engines.protocol.ScheduleEngine`` in a database file."""
 
     def __init__(self, runner: Runner) -> None:
         self._runner = runner
@@ -71,7 +71,7 @@ def _replace(
         return None
     ids: list[int] = []
     if new is not None:
-        ids = yield from enqueueing.enqueue_many(now, Handle(new.queue, {}), jobs)
+        ids = yield from enqueue.enqueue_many(now, Handle(new.queue, {}), jobs)
         version = yield from take_number()
         new = new._replace(version=version, last_job=abs(ids[-1]) if ids else new.last_job)
         if not (yield INSERT, new):

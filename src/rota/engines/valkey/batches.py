@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from rota import rules
-from rota.engines.operations import operation, reading
-from rota.engines.server import ServerPart
-from rota.engines.statements import Statement, Steps
-from rota.engines.valkey.control import store_options
-from rota.engines.valkey.enqueueing import check_stored, write_jobs
-from rota.engines.valkey.facts import read_clock
+from rota.core import rules
+from rota.core.models import BatchRow, NewBatch, NewJob
+from rota.engines.base.operations import operation, reading
+from rota.engines.base.server import ServerPart
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.valkey.admin import store_options
+from rota.engines.valkey.diagnostics import read_clock
+from rota.engines.valkey.enqueue import check_stored, write_jobs
 from rota.engines.valkey.jobs import to_id, write_job
 from rota.engines.valkey.limits import STORE
 from rota.engines.valkey.partitions import queue_name, split_jobs
-from rota.records import BatchRow, NewBatch, NewJob
 
 ENQUEUE = Statement("enqueue_batch")
 LIST = Statement("list_batches")
@@ -46,7 +46,7 @@ def write_batch(batch: NewBatch, target: str) -> tuple[str | int | bytes, ...]:
 
 
 class ValkeyBatches(ServerPart):
-    """``rota.contract.BatchEngine`` on a Valkey server."""
+    """``rota.engines.protocol.BatchEngine`` on a Valkey server."""
 
     @reading
     def get(self, batch_id: int) -> Steps[BatchRow | None]:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from rota import rules
-from rota.engines.statements import Statement, Steps
-from rota.engines.valkey.facts import read_clock
-from rota.engines.valkey.inspecting import get, write_filter
-from rota.records import CauseRow, JobFilter
+from rota.core import rules
+from rota.core.models import CauseRow, JobFilter
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.valkey.diagnostics import read_clock
+from rota.engines.valkey.queries import get, write_filter
 
 LIST_DEATHS = Statement("list_deaths")
 FIRST_DEATH = Statement("first_death")

@@ -10,7 +10,7 @@ from binascii import crc_hqx
 from collections.abc import Sequence
 from typing import Any
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.engines.valkey.address import Address
 from rota.engines.valkey.limits import STORE
 from rota.engines.valkey.sessions import Session

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Any
 
-from rota.engines.statements import Statement, Steps
+from rota.core.models import Position, RedrivenRow
+from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.jobs import to_id
-from rota.records import Position, RedrivenRow
 
 SWEEP = Statement("sweep")
 REDRIVE = Statement("redrive")

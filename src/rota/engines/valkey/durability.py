@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-from rota.engines.statements import Statement, Steps
+from rota.engines.base.statements import Statement, Steps
 from rota.errors import EngineUnavailable
 
 _log = logging.getLogger("rota.valkey")

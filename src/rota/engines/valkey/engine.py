@@ -8,9 +8,14 @@ from typing import Any, cast
 
 import hiredis
 
-from rota import forks
-from rota.clock import wall_clock
-from rota.contract import (
+from rota.core import forks
+from rota.core.clock import wall_clock
+from rota.core.models import LimitRow
+from rota.engines.base.operations import operation, reading
+from rota.engines.base.pool import Pool
+from rota.engines.base.server import ServerEngine
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.protocol import (
     BatchEngine,
     EngineTransaction,
     MovingEngine,
@@ -18,26 +23,21 @@ from rota.contract import (
     ScheduleEngine,
     WatchingEngine,
 )
-from rota.engines.operations import operation, reading
-from rota.engines.pool import Pool
-from rota.engines.server import ServerEngine
-from rota.engines.statements import Statement, Steps
-from rota.engines.valkey import durability, facts, limits
+from rota.engines.valkey import diagnostics, durability, limits
 from rota.engines.valkey.address import Address
+from rota.engines.valkey.admin import list_queues
 from rota.engines.valkey.batches import ValkeyBatches
-from rota.engines.valkey.control import list_queues
-from rota.engines.valkey.failures import Failures
+from rota.engines.valkey.dump import ValkeyMoving
+from rota.engines.valkey.errors import Failures
+from rota.engines.valkey.executor import Runner
 from rota.engines.valkey.functions import Functions
-from rota.engines.valkey.moving import ValkeyMoving
+from rota.engines.valkey.monitoring import ValkeyWatching
+from rota.engines.valkey.notifier import ValkeyWakeups
 from rota.engines.valkey.primaries import connect
 from rota.engines.valkey.queue import ValkeyQueue
-from rota.engines.valkey.running import Runner
 from rota.engines.valkey.schedules import ValkeySchedules
 from rota.engines.valkey.sessions import Session
-from rota.engines.valkey.transactions import Pins, ValkeyTransaction
-from rota.engines.valkey.waking import ValkeyWakeups
-from rota.engines.valkey.watching import ValkeyWatching
-from rota.records import LimitRow
+from rota.engines.valkey.transaction import Pins, ValkeyTransaction
 
 _PUBLISH = Statement("PUBLISH")
 
@@ -105,7 +105,7 @@ class ValkeyEngine(ServerEngine):
             # The servers of a cluster are checked when they are first used.
             yield from durability.check(self.url, wanted_durability, is_cluster=False)
         asked_at = wall_clock()
-        self.set_clock(asked_at, (yield from facts.read_clock(None)))
+        self.set_clock(asked_at, (yield from diagnostics.read_clock(None)))
 
     def connect_listener(self) -> Session:
         """Return a new connection for messages."""
@@ -183,7 +183,7 @@ class ValkeyEngine(ServerEngine):
     @reading
     def facts(self) -> Steps[dict[str, Any]]:
         """Return what ``rota doctor`` shows of this engine."""
-        found = yield from facts.gather()
+        found = yield from diagnostics.gather()
         return found | {
             "place": self.place,
             "clock_ahead_seconds": self.clock_ahead_seconds,

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from rota.clock import monotonic
-from rota.records import Outlook
-from rota.units import MICROSECONDS
-from rota.wakeups import queue_address
+from rota.core.clock import monotonic
+from rota.core.models import Outlook
+from rota.core.notifier import queue_address
+from rota.core.units import MICROSECONDS
 
 if TYPE_CHECKING:
-    from rota.engines.valkey.waking import ValkeyWakeups
+    from rota.engines.valkey.notifier import ValkeyWakeups
 
 # An answer counts for so many microseconds, so that a job is found within a second if a wake-up is lost.
 _VALIDITY = 900_000

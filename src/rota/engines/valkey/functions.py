@@ -16,7 +16,7 @@ from typing import Any
 
 import hiredis
 
-from rota.engines.driving import Waits
+from rota.engines.base.driving import Waits
 from rota.engines.valkey.sessions import Session
 
 # These make the data grow. With the memory full, the server refuses them, and everything that makes room goes on.

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Any
 
-from rota import rules
-from rota.contract.moving import MovedJob
-from rota.records import Claim, JobRow, NewJob, Reason, Stamp, State, Suspension
+from rota.core import rules
+from rota.core.models import Claim, JobRow, NewJob, Reason, Stamp, State, Suspension
+from rota.engines.protocol.moving import MovedJob
 
 _RECORD = Struct(">qqiHBIqqIH")
 _CALLERS_PART = Struct(">iHBIqqIH")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from rota import rates
-from rota.engines.statements import Statement, Steps
-from rota.records import LimitRow, LineOptions
+from rota.core import rates
+from rota.core.models import LimitRow, LineOptions
+from rota.engines.base.statements import Statement, Steps
 
 DEFINE = Statement("define_limit")
 LIST = Statement("list_limits")

@@ -7,8 +7,8 @@ from itertools import chain
 from math import inf
 from typing import Any, TypeVar
 
-from rota import rules
-from rota.records import CauseRow, JobRow, Outlook
+from rota.core import rules
+from rota.core.models import CauseRow, JobRow, Outlook
 
 T = TypeVar("T")
 

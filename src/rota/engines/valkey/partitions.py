@@ -11,10 +11,10 @@ from collections.abc import Iterable, Sequence
 from urllib.parse import unquote
 from zlib import crc32
 
-from rota.engines.statements import Statement, Steps
+from rota.core.models import NewJob
+from rota.core.rules import MAX_PARTITIONS
+from rota.engines.base.statements import Statement, Steps
 from rota.errors import TransactionError
-from rota.records import NewJob
-from rota.rules import MAX_PARTITIONS
 
 GET = Statement("GET")
 

@@ -6,7 +6,7 @@ import time
 
 import hiredis
 
-from rota.clock import monotonic
+from rota.core.clock import monotonic
 from rota.engines.valkey.address import Address, Sentinels
 from rota.engines.valkey.sessions import Session
 

@@ -7,25 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from rota.clock import monotonic
-from rota.engines.operations import operation, reading
-from rota.engines.server import PartOwner, ServerPart
-from rota.engines.statements import Steps
-from rota.engines.valkey import batches, causes, claiming, control, dead, enqueueing, inspecting, merging, settling
-from rota.engines.valkey.foresight import Foresight
-from rota.engines.valkey.limits import STORE
-from rota.engines.valkey.partitions import (
-    check_together,
-    find_prefixes,
-    key_prefix,
-    of_id,
-    of_text,
-    only,
-    split_ids,
-    split_jobs,
-)
-from rota.errors import EngineUnavailable, OutcomeUnknown
-from rota.records import (
+from rota.core.clock import monotonic
+from rota.core.models import (
     CauseRow,
     Claim,
     GroupRow,
@@ -40,11 +23,30 @@ from rota.records import (
     Situation,
     StatsRow,
 )
-from rota.rules import MAX_PARTITIONS
-from rota.wakeups import queue_address
+from rota.core.notifier import queue_address
+from rota.core.rules import MAX_PARTITIONS
+from rota.engines.base.operations import operation, reading
+from rota.engines.base.server import PartOwner, ServerPart
+from rota.engines.base.statements import Steps
+from rota.engines.valkey import admin, batches, causes, dead, merging, queries, settle
+from rota.engines.valkey import claim as claiming
+from rota.engines.valkey import enqueue as enqueueing
+from rota.engines.valkey.foresight import Foresight
+from rota.engines.valkey.limits import STORE
+from rota.engines.valkey.partitions import (
+    check_together,
+    find_prefixes,
+    key_prefix,
+    of_id,
+    of_text,
+    only,
+    split_ids,
+    split_jobs,
+)
+from rota.errors import EngineUnavailable, OutcomeUnknown
 
 if TYPE_CHECKING:
-    from rota.engines.valkey.waking import ValkeyWakeups
+    from rota.engines.valkey.notifier import ValkeyWakeups
 
 T = TypeVar("T")
 
@@ -83,7 +85,7 @@ class ValkeyQueue(ServerPart):
 
     def _create(self) -> Steps[list[str]]:
         """Store the options that the handle names, also if the queue is new."""
-        prefixes = yield from control.store_options(self._now(), self.name, self.options)
+        prefixes = yield from admin.store_options(self._now(), self.name, self.options)
         self._known[self.name], self._has_stored_options = prefixes, True
         return prefixes
 
@@ -218,7 +220,7 @@ class ValkeyQueue(ServerPart):
         )
 
     def _settle_in(self, prefix: str, settlements: Sequence[Settlement], strict: bool) -> Steps[list[bool]]:
-        return (yield from settling.settle(self._now(), prefix, self.name, settlements, strict))
+        return (yield from settle.settle(self._now(), prefix, self.name, settlements, strict))
 
     @operation
     def ack_ids(self, ids: Sequence[int], worker_id: str, *, strict: bool = False) -> Steps[int]:
@@ -228,7 +230,7 @@ class ValkeyQueue(ServerPart):
         return count
 
     def _ack_ids_in(self, prefix: str, ids: Sequence[int], worker_id: str, strict: bool) -> Steps[int]:
-        return (yield from settling.ack_ids(self._now(), prefix, self.name, ids, worker_id, strict))
+        return (yield from settle.ack_ids(self._now(), prefix, self.name, ids, worker_id, strict))
 
     @operation
     def heartbeat(
@@ -247,17 +249,17 @@ class ValkeyQueue(ServerPart):
     def _renew_in(
         self, prefix: str, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
     ) -> Steps[list[int | None]]:
-        return (yield from settling.heartbeat(self._now(), prefix, claims, extend, progress))
+        return (yield from settle.heartbeat(self._now(), prefix, claims, extend, progress))
 
     # -- Control -------------------------------------------------------------------------------------------------------
 
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:
-        return (yield from control.cancel(self._now(), (yield from self._of(job_id)), job_id))
+        return (yield from admin.cancel(self._now(), (yield from self._of(job_id)), job_id))
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:
-        return (yield from control.run_now(self._now(), (yield from self._of(job_id)), job_id))
+        return (yield from admin.run_now(self._now(), (yield from self._of(job_id)), job_id))
 
     @operation
     def suspend(self, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
@@ -266,7 +268,7 @@ class ValkeyQueue(ServerPart):
         def suspend(prefixes: list[str]) -> Steps[bool | None]:
             changed = False
             for prefix in prefixes if group is None else [of_text(prefixes, group)]:
-                answer = yield from control.suspend(now, prefix, group, reason, until)
+                answer = yield from admin.suspend(now, prefix, group, reason, until)
                 if answer is None:
                     return None
                 changed = changed or answer
@@ -279,17 +281,17 @@ class ValkeyQueue(ServerPart):
         prefixes = yield from self._partitions()
         changed = False
         for prefix in prefixes if group is None else [of_text(prefixes, group)]:
-            changed = (yield from control.resume(self._now(), prefix, group)) or changed
+            changed = (yield from admin.resume(self._now(), prefix, group)) or changed
         return changed
 
     @operation
     def purge(self, selected: JobFilter) -> Steps[int]:
-        return sum((yield from self._each(lambda prefix: control.purge(self._now(), prefix, selected))))
+        return sum((yield from self._each(lambda prefix: admin.purge(self._now(), prefix, selected))))
 
     @operation
     def configure(self, changes: dict[str, Any]) -> Steps[None]:
         yield from self._stored()
-        self._known[self.name] = yield from control.configure(self._now(), self.name, changes)
+        self._known[self.name] = yield from admin.configure(self._now(), self.name, changes)
 
     # -- Dead letters --------------------------------------------------------------------------------------------------
 
@@ -313,19 +315,19 @@ class ValkeyQueue(ServerPart):
 
     @reading
     def get(self, job_id: int) -> Steps[JobRow | None]:
-        return (yield from inspecting.get(self._now(), (yield from self._of(job_id)), job_id))
+        return (yield from queries.get(self._now(), (yield from self._of(job_id)), job_id))
 
     @reading
     def watch(self, job_id: int) -> Steps[JobRow | None]:
-        return (yield from inspecting.get(self._now(), (yield from self._of(job_id)), job_id, awaits=True))
+        return (yield from queries.get(self._now(), (yield from self._of(job_id)), job_id, awaits=True))
 
     @reading
     def peek(self, n: int) -> Steps[list[JobRow]]:
-        return merging.first_in_line((yield from self._each(lambda prefix: inspecting.peek(self._now(), prefix, n))), n)
+        return merging.first_in_line((yield from self._each(lambda prefix: queries.peek(self._now(), prefix, n))), n)
 
     @reading
     def jobs(self, selected: JobFilter, limit: int, after: int | None) -> Steps[list[JobRow]]:
-        found = yield from self._each(lambda prefix: inspecting.jobs(prefix, selected, limit, after))
+        found = yield from self._each(lambda prefix: queries.jobs(prefix, selected, limit, after))
         return merging.lowest(found, limit, lambda row: row.id)
 
     @reading
@@ -342,22 +344,22 @@ class ValkeyQueue(ServerPart):
 
     @reading
     def horizon(self, after: int | None) -> Steps[int | None]:
-        found = yield from self._each(lambda prefix: inspecting.horizon(prefix, after))
+        found = yield from self._each(lambda prefix: queries.horizon(prefix, after))
         return min((last for last in found if last is not None), default=None)
 
     @reading
     def find(self, selected: JobFilter, limit: int, after: int | None) -> Steps[list[int]]:
-        found = yield from self._each(lambda prefix: inspecting.find(prefix, selected, limit, after))
+        found = yield from self._each(lambda prefix: queries.find(prefix, selected, limit, after))
         return merging.lowest(found, limit, lambda job_id: job_id)
 
     @reading
     def find_key(self, key: str) -> Steps[int | None]:
-        found = yield from self._each(lambda prefix: inspecting.find_key(self._now(), prefix, key))
+        found = yield from self._each(lambda prefix: queries.find_key(self._now(), prefix, key))
         return next(filter(None, found), None)
 
     @reading
     def groups(self, limit: int, after: str | None, suspended: bool = False) -> Steps[list[GroupRow]]:
-        found = yield from self._each(lambda prefix: inspecting.groups(self._now(), prefix, limit, after, suspended))
+        found = yield from self._each(lambda prefix: queries.groups(self._now(), prefix, limit, after, suspended))
         return merging.lowest(found, limit, lambda row: row.name)
 
     @reading
@@ -367,16 +369,16 @@ class ValkeyQueue(ServerPart):
             prefix = prefixes[0] if group is None else of_text(prefixes, group)
         else:
             prefix = of_id(prefixes, job_id)
-        return (yield from inspecting.situation(self._now(), prefix, job_id, group))
+        return (yield from queries.situation(self._now(), prefix, job_id, group))
 
     @reading
     def stats(self) -> Steps[StatsRow]:
-        return (yield from inspecting.stats(self._now(), (yield from self._partitions())))
+        return (yield from queries.stats(self._now(), (yield from self._partitions())))
 
     @reading
     def outlook(self, elapsed: int = 0) -> Steps[Outlook]:
         found: list[Outlook] = []
         for place in self._group_by_server((yield from self._partitions())):
             known = self._foresight.recall(place)
-            found += [known] if known else (yield from inspecting.outlooks(self._now(), place, elapsed))
+            found += [known] if known else (yield from queries.outlooks(self._now(), place, elapsed))
         return merging.outlooks(found)

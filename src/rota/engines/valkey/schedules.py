@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Any, Protocol
 
-from rota.engines.operations import operation, reading
-from rota.engines.server import PartOwner, ServerPart
-from rota.engines.statements import Statement, Steps
-from rota.engines.valkey import control
-from rota.engines.valkey.enqueueing import check_stored, write_jobs
+from rota.core.models import NewJob, ScheduleRow
+from rota.engines.base.operations import operation, reading
+from rota.engines.base.server import PartOwner, ServerPart
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.valkey import admin
+from rota.engines.valkey.enqueue import check_stored, write_jobs
 from rota.engines.valkey.limits import STORE
 from rota.engines.valkey.partitions import check_together, key_prefix, read_prefixes, split_jobs
-from rota.records import NewJob, ScheduleRow
 
 READ = Statement("read_schedule")
 LIST = Statement("list_schedules")
@@ -30,7 +30,7 @@ class Owner(PartOwner, Protocol):
 
 
 class ValkeySchedules(ServerPart):
-    """``rota.contract.ScheduleEngine`` on a Valkey server."""
+    """``rota.engines.protocol.ScheduleEngine`` on a Valkey server."""
 
     def __init__(self, owner: Owner) -> None:
         super().__init__(owner)
@@ -73,7 +73,7 @@ class ValkeySchedules(ServerPart):
         yield from self._check(new)
         if jobs:
             # The jobs of a schedule have the same group and key.
-            prefix = next(iter(split_jobs((yield from control.store_options(now, queue, {})), jobs)))
+            prefix = next(iter(split_jobs((yield from admin.store_options(now, queue, {})), jobs)))
         reply = yield REPLACE, (prefix, now, name, old.version if old else 0, *write_schedule(new), *write_jobs(jobs))
         return None if reply == [b"changed"] else check_stored(queue, reply)
 

@@ -13,10 +13,10 @@ from typing import Any
 
 import hiredis
 
-from rota.clock import monotonic
-from rota.engines import driving
-from rota.engines.driving import Reply, Waits
-from rota.engines.pool import FINISHING_LIMIT, IDLE_LIMIT
+from rota.core.clock import monotonic
+from rota.engines.base import driving
+from rota.engines.base.driving import Reply, Waits
+from rota.engines.base.pool import FINISHING_LIMIT, IDLE_LIMIT
 from rota.engines.valkey.address import Address
 
 # So long a change may take to reach the replicas, in milliseconds.

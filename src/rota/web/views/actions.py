@@ -16,11 +16,11 @@ from urllib.parse import parse_qsl
 from starlette.exceptions import HTTPException
 from starlette.responses import RedirectResponse, Response
 
+from rota.client._async.store import AsyncStore
+from rota.client.causes import Dead
+from rota.core.models import State
+from rota.core.units import seconds
 from rota.errors import RotaError
-from rota.records import State
-from rota.store.causes import Dead
-from rota.store.store_async import AsyncStore
-from rota.units import seconds
 from rota.web.frame import Context, Page
 from rota.web.redriving import PERIODS
 from rota.web.security import refuse_forged

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from starlette.exceptions import HTTPException
 
-from rota.store.causes import Cause, Dead
+from rota.client.causes import Cause, Dead
 from rota.web.charts import Chart, chart
 from rota.web.frame import Context, Page
 from rota.web.redriving import PERIODS, check, find_last, has_others, next_options, redriven, rest, trial

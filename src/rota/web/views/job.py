@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 from starlette.exceptions import HTTPException
 from starlette.responses import RedirectResponse
 
-from rota import rules
-from rota.store.snapshots import Explanation, Failure, JobRecord, count_old_failures
-from rota.store.watching import Found
+from rota.client.monitoring import Found
+from rota.client.records import Explanation, Failure, JobRecord, count_old_failures
+from rota.core import rules
 from rota.web.frame import Context, Page
 from rota.web.texts import counted, moment, number, relative, span
 from rota.web.views.actions import Offer, offer

@@ -8,12 +8,12 @@ from typing import Any, NamedTuple, get_args
 
 from starlette.exceptions import HTTPException
 
-from rota import rules
-from rota.records import State
-from rota.store.causes import Dead
-from rota.store.queue_async import AsyncQueue
-from rota.store.snapshots import Explanation, JobRecord, QueueStats
-from rota.store.watching import QueueOverview
+from rota.client._async.queue import AsyncQueue
+from rota.client.causes import Dead
+from rota.client.monitoring import QueueOverview
+from rota.client.records import Explanation, JobRecord, QueueStats
+from rota.core import rules
+from rota.core.models import State
 from rota.web.frame import Context, Page
 from rota.web.redriving import PERIODS
 from rota.web.texts import relative, span

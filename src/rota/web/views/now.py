@@ -7,10 +7,10 @@ from collections import Counter, defaultdict
 from functools import partial
 from typing import NamedTuple
 
-from rota.rules import COUNT_LIMIT
-from rota.store.causes import Cause, Dead
-from rota.store.snapshots import Schedule
-from rota.store.watching import Backlog, QueueOverview, Tally, WorkerRecord
+from rota.client.causes import Cause, Dead
+from rota.client.monitoring import Backlog, QueueOverview, Tally, WorkerRecord
+from rota.client.records import Schedule
+from rota.core.rules import COUNT_LIMIT
 from rota.web.attention import MOST_GROUPS, Now, QueueNow, find_problems, headline
 from rota.web.charts import Chart, chart
 from rota.web.figures import PerMinute, empty_in, per_minute, rate

@@ -7,8 +7,8 @@ from datetime import datetime
 
 from starlette.exceptions import HTTPException
 
-from rota import slots
-from rota.store.snapshots import JobRecord, Schedule, is_late
+from rota.client.records import JobRecord, Schedule, is_late
+from rota.core import cron
 from rota.web.frame import Context, Page
 from rota.web.texts import clock, counted, moment, relative, span
 from rota.web.views.actions import offer
@@ -81,4 +81,4 @@ def _there(schedule: Schedule, instant: float) -> str:
     """Return an instant in the time zone of the schedule, unless that is UTC."""
     if not isinstance(schedule.when, str) or schedule.tz == "UTC":
         return ""
-    return f"{datetime.fromtimestamp(instant, slots.find_zone(schedule.tz)):%a %H:%M} {schedule.tz}"
+    return f"{datetime.fromtimestamp(instant, cron.find_zone(schedule.tz)):%a %H:%M} {schedule.tz}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from markupsafe import Markup
 
-from rota.store.store_async import AsyncStore
+from rota.client._async.store import AsyncStore
 from rota.web.frame import Context, Page
 from rota.web.texts import counted
 

@@ -1,0 +1,1 @@
+"""The async client API, from which the sync API is generated."""

@@ -1,0 +1,1 @@
+"""The sync client API, generated from the async API."""

@@ -1,0 +1,65 @@
+"""``Job``."""
+# Written by tools/make_sync.py from the module with the same name and "_async": edit that one.
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from rota.client.job_base import JobBase
+from rota.client.transaction_base import Tx, in_transaction
+from rota.core.models import Pause
+from rota.core.units import Duration
+
+if TYPE_CHECKING:
+    from rota.client._sync.queue import Error, Queue
+
+
+class Job(JobBase):
+    """A claim: the job, and the right to work on it until ``claim_expires_at``.
+
+    The calls that end or renew the claim return ``False`` and change nothing if it is no longer valid. With ``tx=``
+    they raise ``LeaseLost`` instead. Contract: Q6, Q7, X3.
+    """
+
+    __slots__ = ()
+    _queue: Queue
+
+    def ack(self, result: Any = None, *, tx: Tx = None) -> bool:
+        """End the job as done. It is kept with its result for ``keep_done`` seconds."""
+        queue, claim = self._queue, self._claim
+        if result is not None or tx is not None or in_transaction():
+            return queue.ack(self, result, tx=tx)
+        # The same in the usual case.
+        valid = queue._engine.ack(claim)
+        wakeups = queue._core.wakeups
+        if valid and (wakeups._waiters or wakeups.reaches_others):
+            if claim.group is None:
+                # Its end makes no other job claimable.
+                wakeups.wake(claim.id)
+            else:
+                wakeups.wake(queue._address, claim.id)
+        return valid
+
+    def retry(
+        self, error: Error | None = None, delay: Duration | None = None, *, pause: Pause | None = None, tx: Tx = None
+    ) -> bool:
+        """Run the job again after ``delay`` seconds, or else after the backoff. It dies if no attempt is left.
+
+        ``pause="group"`` or ``"queue"`` starts no other job of its group or queue until then either. Contract: R4.
+        """
+        return self._queue.retry(self, error, delay, pause=pause, tx=tx)
+
+    def fail(self, error: Error | None = None, *, tx: Tx = None) -> bool:
+        """Make the job a dead letter now."""
+        return self._queue.fail(self, error, tx=tx)
+
+    def release(self, *, delay: Duration | None = None, pause: Pause | None = None, tx: Tx = None) -> bool:
+        """Give the job back without using an attempt, ready as before or after ``delay`` seconds.
+
+        ``pause`` does what it does for ``retry``, and needs a ``delay``.
+        """
+        return self._queue.release(self, delay=delay, pause=pause, tx=tx)
+
+    def heartbeat(self, extend: Duration | None = None, *, tx: Tx = None) -> bool:
+        """Set the deadline to ``extend`` seconds from now, or else to the visibility of this claim."""
+        return self._queue.heartbeat(self, extend, tx=tx)

@@ -1,0 +1,1 @@
+"""Data types and pure rules shared by every layer."""

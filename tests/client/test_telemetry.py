@@ -1,0 +1,196 @@
+"""Spans of stores in an application that uses OpenTelemetry, and the context that travels with a job."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+import rota
+from rota import telemetry
+from rota.core.models import Claim
+from support.telemetry import Spans, collected_spans, ids, imported_api, parent_of
+
+HEADERS = {"traceparent": "00-" + "1" * 32 + "-" + "2" * 16 + "-01"}
+
+
+@pytest.fixture
+def spans(monkeypatch: pytest.MonkeyPatch) -> Iterator[Spans]:
+    """The application collects its spans here."""
+    with collected_spans(monkeypatch) as spans:
+        yield spans
+
+
+def headers(queue: Any) -> list[dict[str, str]]:
+    """Claim all jobs and return their headers."""
+    return [job.headers for job in queue.claim_batch("worker", 10)]
+
+
+def test_enqueue_makes_a_span_and_the_job_carries_its_context(queue: Any, spans: Spans) -> None:
+    number = queue.enqueue("hello", headers={"mine": "x"})
+
+    span = spans.one("enqueue mail")
+    assert (span.kind.name, span.parent, span.status.is_unset) == ("PRODUCER", None, True)
+    assert dict(span.attributes) == {
+        "messaging.system": "rota",
+        "messaging.destination.name": "mail",
+        "messaging.operation.name": "enqueue",
+        "messaging.operation.type": "send",
+        "messaging.message.id": str(number),
+    }
+    (found,) = headers(queue)
+    assert found.keys() == {"mine", "traceparent"}
+    assert parent_of(found) == ids(span)
+
+
+def test_many_jobs_share_one_span(queue: Any, spans: Spans) -> None:
+    queue.enqueue_many([1, rota.Item(2, headers={"mine": "x"}), 3])
+
+    span = spans.one("enqueue mail")
+    assert span.attributes["messaging.batch.message_count"] == 3
+    assert [parent_of(found) for found in headers(queue)] == [ids(span)] * 3
+
+
+def test_a_transport_keeps_the_object_itself(store: Any, spans: Spans) -> None:
+    event = object()
+    store.transport("events").publish("ada", event)
+
+    lease = store.transport("events").claim()
+    assert lease.event is event
+    assert parent_of(lease.headers) == ids(spans.one("enqueue events"))
+
+
+def test_the_span_belongs_to_the_request_that_enqueues(spans: Spans) -> None:
+    from opentelemetry import trace
+
+    with rota.open("memory://") as store, trace.get_tracer("app").start_as_current_span("request") as request:
+        store.queue("mail").enqueue(1)
+        assert trace.get_current_span() is request
+    assert ids(spans.one("enqueue mail").parent) == ids(request)
+
+
+def test_headers_of_the_caller_win(queue: Any, spans: Spans) -> None:
+    queue.enqueue(1, headers=HEADERS)
+    queue.enqueue_many([rota.Item(2, headers=HEADERS)])
+
+    assert headers(queue) == [HEADERS, HEADERS]
+
+
+def test_an_error_of_the_store_is_the_error_of_the_span(queue: Any, spans: Spans) -> None:
+    queue.enqueue(1, key="k")
+    with pytest.raises(rota.KeyTaken):
+        queue.enqueue(2, key="k", if_taken="raise")
+
+    _, span = spans.all("enqueue mail")
+    assert span.attributes["error.type"] == "KeyTaken"
+    assert span.status.description.startswith("KeyTaken: job 1 of queue 'mail' has the key 'k'")
+    assert [event.name for event in span.events] == ["exception"]
+
+
+def test_without_a_tracer_the_current_context_travels(queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    from opentelemetry import context, propagate
+
+    with imported_api(monkeypatch), rota.open("memory://") as store:
+        queue = store.queue("mail")
+        queue.enqueue("without")
+        token = context.attach(propagate.extract(HEADERS))
+        queue.enqueue("with")
+        context.detach(token)
+        assert headers(queue) == [{}, HEADERS]
+
+
+def test_a_broken_propagator_does_not_keep_a_job_from_being_stored(
+    queue: Any, spans: Spans, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    from opentelemetry import propagate
+
+    monkeypatch.setattr(propagate, "inject", lambda carrier: 1 / 0)
+    queue.enqueue(1)
+
+    assert headers(queue) == [{}]
+    assert [record.name for record in caplog.records] == ["rota.telemetry"]
+
+
+# -- The worker's side -------------------------------------------------------------------------------------------------
+
+
+def claim(**options: Any) -> Claim:
+    """Return a claimed job with this trace's context, or other headers."""
+    with rota.open("memory://") as store:
+        store.queue("mail").enqueue(1, **{"headers": HEADERS, **options})
+        job = store.queue("mail").claim_one()
+        assert job is not None
+        return job._claim
+
+
+def type_name(error: BaseException | None) -> str | None:
+    return None if error is None else type(error).__name__
+
+
+def test_the_span_of_a_run_is_linked_to_the_one_that_enqueued_the_job(spans: Spans) -> None:
+    from opentelemetry import trace
+
+    job = claim(group="ada", name="welcome")
+    with trace.get_tracer("app").start_as_current_span("worker"), telemetry.process("mail", job, type_name):
+        current = trace.get_current_span()
+
+    span = spans.one("process mail")
+    assert ids(span) == ids(current)
+    assert (span.kind.name, span.parent, span.status.is_unset) == ("CONSUMER", None, True)
+    assert [ids(link.context) for link in span.links] == [parent_of(HEADERS)]
+    assert dict(span.attributes) == {
+        "messaging.system": "rota",
+        "messaging.destination.name": "mail",
+        "messaging.operation.name": "process",
+        "messaging.operation.type": "process",
+        "messaging.message.id": str(job.id),
+        "messaging.rota.job.name": "welcome",
+        "messaging.rota.job.group": "ada",
+        "messaging.rota.job.attempts": 1,
+    }
+
+
+def test_a_run_that_fails_is_an_error_unless_the_worker_says_otherwise(spans: Spans) -> None:
+    with pytest.raises(ZeroDivisionError), telemetry.process("mail", claim(), type_name):
+        raise ZeroDivisionError("why")
+    with telemetry.process("mail", claim(), lambda error: "timeout"):
+        pass
+    with pytest.raises(ZeroDivisionError), telemetry.process("mail", claim(), lambda error: None):
+        raise ZeroDivisionError
+
+    found = [(span.attributes.get("error.type"), span.status.description) for span in spans.all("process mail")]
+    assert found == [("ZeroDivisionError", "ZeroDivisionError: why"), ("timeout", "timeout"), (None, None)]
+
+
+def test_the_handler_has_the_baggage_of_the_job(spans: Spans) -> None:
+    from opentelemetry import baggage
+
+    with telemetry.process("mail", claim(headers={"baggage": "tenant=ada"}), type_name):
+        assert baggage.get_baggage("tenant") == "ada"
+    assert baggage.get_baggage("tenant") is None
+
+
+def test_without_a_tracer_the_handler_has_the_context_of_the_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    from opentelemetry import trace
+
+    job = claim()
+    with imported_api(monkeypatch), telemetry.process("mail", job, type_name):
+        assert ids(trace.get_current_span()) == parent_of(HEADERS)
+
+
+def test_rota_does_not_import_opentelemetry() -> None:
+    code = (
+        "import asyncio, sys, rota\n"
+        "async def enqueue():\n"
+        "    async with rota.aopen('memory://') as store:\n"
+        "        await store.queue('q').enqueue_many([1, 2])\n"
+        "asyncio.run(enqueue())\n"
+        "with rota.open('memory://') as store:\n"
+        "    store.queue('q').enqueue(1)\n"
+        "print([name for name in sys.modules if 'opentelemetry' in name or 'telemetry.spans' in name])\n"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert done.stdout == "[]\n"

@@ -1,0 +1,192 @@
+"""What a claim hands out, and how long it is valid."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from conformance.suite.fixtures import claimed
+from rota import Item
+from rota.testing.clock import ManualClock
+
+SETTLEMENTS = ["ack", "retry", "fail", "release", "heartbeat"]
+
+
+def test_a_claimed_job_belongs_to_one_worker_until_its_deadline(queue: Any, clock: ManualClock) -> None:
+    """Contract: Q4."""
+    id = queue.enqueue({"to": "ada"}, group="ada", name="send", priority=3, expires=60, headers={"trace": "1"})
+    clock.advance(5)
+
+    job = queue.claim_one("worker-1")
+
+    assert (job.id, job.queue, job.group, job.name, job.payload) == (id, "mail", "ada", "send", {"to": "ada"})
+    assert (job.priority, job.attempts, job.max_attempts, job.releases, job.headers) == (3, 1, 3, 0, {"trace": "1"})
+    assert (job.run_at, job.enqueued_at, job.expires_at) == (1000.0, 1000.0, 1060.0)
+    assert (job.worker_id, job.claimed_at, job.claim_expires_at, job.last_error) == ("worker-1", 1005, 1305, None)
+    record = queue.get_job(id)
+    assert (record.state, record.attempts, record.worker_id) == ("processing", 1, "worker-1")
+    assert (record.claimed_at, record.claim_expires_at) == (1005, 1305)
+    assert queue.claim_one() is None
+
+
+def test_a_claim_can_have_its_own_visibility(queue: Any) -> None:
+    """The next claim has that of the job again. Contract: Q4."""
+    queue.enqueue("x", visibility=20)
+
+    job = queue.claim_one(visibility=3)
+    assert job.claim_expires_at == 1003
+    assert job.release()
+    assert queue.claim_one().claim_expires_at == 1020
+
+
+def test_a_claim_can_leave_out_low_priorities(queue: Any) -> None:
+    """Contract: L1, Q4."""
+    queue.enqueue_many([Item("normal"), Item("high", priority=5), Item("higher", priority=6, group="a")])
+
+    assert [job.payload for job in queue.claim_batch("worker", 9, min_priority=5)] == ["higher", "high"]
+    assert queue.claim_one(min_priority=1) is None
+    assert queue.claim_one(min_priority=0).payload == "normal"
+
+
+def test_a_worker_needs_an_id(queue: Any) -> None:
+    """Without one, the store makes one. Contract: Q4."""
+    queue.enqueue("x")
+
+    with pytest.raises(ValueError, match="worker_id must not be empty"):
+        queue.claim_one("")
+    with pytest.raises(ValueError, match="worker_id must not be empty"):
+        queue.claim_batch("", 1)
+
+    assert queue.claim_one().worker_id
+
+
+def test_a_claim_makes_lapsed_jobs_without_attempts_dead_letters(queue: Any, clock: ManualClock) -> None:
+    """Contract: Q4."""
+    queue.enqueue_many([Item("last attempt", max_attempts=1), "next"])
+    queue.claim_one(visibility=10)
+
+    clock.advance(10)
+    assert claimed(queue) == ["next"]
+    assert queue.dead_letters() == []
+    clock.advance(0.000001)
+    assert claimed(queue) == []
+
+    (dead,) = queue.dead_letters()
+    assert (dead.payload, dead.reason) == ("last attempt", "max attempts exceeded")
+
+
+@pytest.mark.parametrize("end", ["lapse", "retry", "both"])
+def test_a_job_runs_as_often_as_max_attempts_says(queue: Any, clock: ManualClock, end: str) -> None:
+    """Claiming a lapsed job uses an attempt, like any claim. Contract: Q5."""
+    queue.enqueue("x", max_attempts=4)
+
+    attempts = []
+    while (job := queue.claim_one(visibility=10)) is not None:
+        attempts.append(job.attempts)
+        if end == "retry" or (end == "both" and job.attempts % 2):
+            assert job.retry("failed", delay=0)
+        clock.advance(11)
+
+    assert attempts == [1, 2, 3, 4]
+    assert [dead.reason for dead in queue.dead_letters()] == ["max attempts exceeded"]
+
+
+def test_a_job_can_have_unlimited_attempts(store: Any) -> None:
+    """Contract: Q5."""
+    queue = store.queue("mail", max_attempts=None)
+    queue.enqueue("x")
+
+    for attempt in range(1, 20):
+        job = queue.claim_one()
+        assert job.attempts == attempt
+        assert job.retry(delay=0)
+
+
+def test_a_lapsed_job_is_delivered_again(queue: Any, clock: ManualClock) -> None:
+    """Contract: Q3, Q5."""
+    queue.enqueue("x")
+    first = queue.claim_one("worker-1", visibility=10)
+
+    clock.advance(10.000001)
+    second = queue.claim_one("worker-2")
+
+    assert (second.id, second.attempts, second.worker_id) == (first.id, 2, "worker-2")
+    assert not first.ack()
+    assert second.ack()
+
+
+@pytest.mark.parametrize("settlement", SETTLEMENTS)
+def test_a_claim_is_valid_at_its_deadline_and_not_one_microsecond_later(
+    queue: Any, clock: ManualClock, settlement: str
+) -> None:
+    """Contract: Q6."""
+    queue.enqueue_many([1, 2])
+    in_time, too_late = queue.claim_batch("worker", 2, visibility=10)
+
+    clock.advance(10)
+    assert queue.claim_one() is None
+    assert getattr(in_time, settlement)() is True
+
+    clock.advance(0.000001)
+    before = queue.get_job(too_late.id)
+    assert getattr(too_late, settlement)() is False
+    assert queue.get_job(too_late.id) == before
+    assert too_late.id in [job.id for job in queue.claim_batch("worker", 2)]
+
+
+@pytest.mark.parametrize("settlement", SETTLEMENTS)
+def test_a_claim_that_another_one_replaced_is_not_valid(queue: Any, clock: ManualClock, settlement: str) -> None:
+    """Also if the same worker has claimed the job again. Contract: Q6."""
+    queue.enqueue("x")
+    old = queue.claim_one("worker", visibility=10)
+    clock.advance(11)
+    new = queue.claim_one("worker")
+
+    assert getattr(old, settlement)() is False
+
+    assert new.ack()
+
+
+@pytest.mark.parametrize("end", ["ack", "retry", "fail", "release"])
+def test_a_claim_is_spent_after_it_was_settled(queue: Any, end: str) -> None:
+    """Contract: Q7."""
+    queue.enqueue("x", keep_done=60)
+    job = queue.claim_one()
+    assert getattr(job, end)()
+    before = queue.get_job(job.id)
+
+    for settlement in SETTLEMENTS:
+        assert getattr(job, settlement)() is False
+
+    assert queue.get_job(job.id) == before
+
+
+@pytest.mark.parametrize("visibility", [0.02, 0.4])
+def test_the_next_claim_gets_a_lapsed_job(open_store: Callable[..., Any], visibility: float) -> None:
+    """The server's clock decides here, and no other call looks for lapsed claims before. Contract: Q3, C3, L4."""
+    queue = open_store(clock=None).queue("mail")
+    first, _ = queue.enqueue_many(["x", "y"])
+
+    assert queue.claim_one(visibility=visibility).id == first
+    time.sleep(visibility + 0.01)
+    job = queue.claim_one(visibility=60)
+    assert (job.id, job.attempts) == (first, 2)
+    assert job.heartbeat(visibility)
+    time.sleep(visibility + 0.01)
+    assert [job.payload for job in queue.peek()] == ["x", "y"]
+    assert [job.attempts for job in queue.claim_batch("worker", 2)] == [3, 1]
+
+
+def test_an_expired_job_is_never_handed_out(queue: Any, clock: ManualClock) -> None:
+    """Also not after its claim has lapsed. Contract: Q3, Q12."""
+    queue.enqueue_many([Item("a", expires=10), Item("b", expires=10)])
+
+    clock.advance(9.999999)
+    assert claimed(queue, 1) == ["a"]
+    clock.advance(0.000001)
+    assert queue.claim_one() is None
+    clock.advance(1000)
+    assert queue.claim_one() is None

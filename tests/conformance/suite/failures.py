@@ -1,0 +1,314 @@
+"""Dead letters by cause: found with filters, and run again in portions."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import rota
+from conformance.suite.fixtures import worked_off
+from rota import Dead, Item
+from rota.core import rules
+from rota.testing.clock import ManualClock
+
+# A traceback as workers store it. Only the last place outside of libraries belongs to the cause.
+_TRACEBACK = """\
+Traceback (most recent call last):
+  File "/srv/app/shop/mails.py", line {line}, in deliver
+    server.connect(host)
+  File "/usr/lib/python3.11/smtplib.py", line 341, in connect
+    raise error
+{error}"""
+
+
+def traceback(error: str, line: int = 41) -> str:
+    """Return the traceback of an error in ``deliver``."""
+    return _TRACEBACK.format(line=line, error=error)
+
+
+def bury(queue: Any, errors: dict[Any, str | None]) -> list[int]:
+    """Enqueue jobs, let each fail with its error, and return their ids."""
+    ids: list[int] = queue.enqueue_many([*errors])
+    failed = dict(zip(ids, errors.values(), strict=True))
+    while (job := queue.claim_one("worker")) is not None:
+        assert job.fail(failed[job.id])
+    return ids
+
+
+def test_failures_groups_dead_letters_by_cause(queue: Any, clock: ManualClock) -> None:
+    """The values in messages do not matter, but the place does. Contract: D2."""
+    ids = bury(queue, {n: traceback(f"smtplib.SMTPTimeout: no answer to {n}") for n in range(3)})
+    clock.advance(61)
+    ids += bury(
+        queue, {"other place": traceback("smtplib.SMTPTimeout: no answer", line=50), "last": traceback("SMTPTimeout")}
+    )
+
+    first, second = queue.failures()
+
+    assert (first.error, first.place, first.message) == ("SMTPTimeout", "deliver, shop/mails.py:41", "")
+    assert (first.count, first.capped, first.first_at, first.last_at, first.example) == (4, False, 1000, 1061, ids[4])
+    assert (len(first.minutes), first.minutes[-3:], sum(first.minutes)) == (60, [0, 3, 1], 4)
+    assert (second.count, second.place, second.message) == (1, "deliver, shop/mails.py:50", "no answer")
+    assert {queue.get_job(id).cause for id in (ids[0], ids[4])} == {first.cause}
+    assert queue.failures(limit=1) == [first]
+
+
+def test_a_job_with_the_longest_names_can_die(open_store: Callable[..., Any]) -> None:
+    """Contract: P4, D2."""
+    rng = random.Random(0)
+    queue, group, name, key, error = (
+        "".join(chr(rng.randrange(0x20000, 0x2A000)) for _ in range(255)) for _ in "12345"
+    )
+    jobs = open_store().queue(queue)
+    id = jobs.enqueue(1, group=group, name=name, key=key)
+
+    assert jobs.claim_one("worker").fail(error)
+
+    (found,) = jobs.failures(Dead(group=group, name=name))
+    assert found.example == id
+
+
+@pytest.mark.parametrize(
+    ("error", "cause"),
+    [
+        ("no mailbox 'ada' at 10.0.0.1", "no mailbox … at …"),
+        ("ValueError: id 7 is taken\nDETAIL: more", "ValueError: id … is taken"),
+        ("a\0b\x1b[1m\u202e\n<script>", "a\ufffdb …"),
+        ("\n", "failed"),
+        (None, "failed"),
+    ],
+)
+def test_an_error_without_a_traceback_is_a_cause_without_its_values(queue: Any, error: str, cause: str) -> None:
+    """Contract: D2."""
+    bury(queue, {"x": error})
+
+    (found,) = queue.failures()
+    assert (found.cause, found.place) == (cause, None)
+    assert queue.failures(Dead(cause=found.cause)) == [found]
+
+
+def test_every_dead_letter_has_a_cause(queue: Any, clock: ManualClock) -> None:
+    """Also one that expired or whose worker crashed: the last real error, or else the reason. Contract: D1, D2."""
+    queue.enqueue_many(
+        [Item("expired", expires=5), Item("lapsed", max_attempts=1), Item("retried", max_attempts=2, group="a")]
+    )
+    assert {job.payload: job for job in queue.claim_batch("worker", 3)}["retried"].retry("busy", delay=0)
+    assert queue.claim_one("worker", visibility=10).payload == "retried"
+    clock.advance(400)
+    assert queue.sweep_expired() == 1
+    assert queue.claim_one() is None
+
+    assert [(one.cause, one.count) for one in queue.failures()] == [
+        ("busy", 1),
+        ("expired", 1),
+        ("max attempts exceeded", 1),
+    ]
+    assert queue.jobs("pending") == []
+
+
+def test_a_job_that_is_not_dead_has_no_cause(queue: Any) -> None:
+    """Contract: D2, D3."""
+    (id,) = bury(queue, {"x": "broken"})
+
+    queue.redrive([id])
+
+    assert queue.get_job(id).cause is None
+    assert queue.failures() == []
+
+
+def test_counts_of_failures_stop_at_10_000(large_queue: Any, clock: ManualClock) -> None:
+    """When the first and the last one died is exact. Then each minute counts up to 166. Contract: D2."""
+    large_queue.enqueue_many([Item("x", expires=0)] * 10_000)
+    assert large_queue.sweep_expired() == 10_000
+    (cause,) = large_queue.failures()
+    assert (cause.count, cause.capped) == (10_000, False)
+    assert cause.minutes[-1] == 10_000
+
+    clock.advance(60)
+    last = large_queue.enqueue("x", expires=0)
+    assert large_queue.sweep_expired() == 1
+
+    (cause,) = large_queue.failures()
+    assert (cause.count, cause.capped, cause.first_at, cause.last_at) == (10_000, True, 1000, 1060)
+    assert (cause.example, cause.minutes[-3:]) == (last, [0, 166, 1])
+
+
+FILTERS: dict[str, tuple[dict[str, Any], list[str]]] = {
+    "all": ({}, ["a", "b", "c", "d"]),
+    "error in the text": ({"error": "answer from mx"}, ["b"]),
+    "error in the cause": ({"error": "deliver, shop"}, ["b", "c"]),
+    "name": ({"name": "send"}, ["a", "b"]),
+    "group": ({"group": "x"}, ["a", "c"]),
+    "name and group": ({"name": "send", "group": "x"}, ["a"]),
+    "since": ({"since": 1010}, ["b", "c", "d"]),
+    "since, a moment later": ({"since": 1010.000001}, ["c", "d"]),
+    "until": ({"until": 1020}, ["a", "b"]),
+    "until, a moment later": ({"until": 1020.000001}, ["a", "b", "c"]),
+    "reason": ({"reason": "expired"}, ["d"]),
+    "cause": ({"cause": "SMTPTimeout (deliver, shop/mails.py:41)"}, ["b", "c"]),
+    "all at once": ({"error": "SMTP", "group": "x", "since": 1015, "until": 1025, "reason": "failed"}, ["c"]),
+    "nothing": ({"error": "%"}, []),
+}
+
+
+def bury_four(queue: Any, clock: ManualClock) -> None:
+    """Leave four dead letters, one every ten seconds, and a live job."""
+    errors = ["broken", traceback("SMTPTimeout: no answer from mx"), traceback("SMTPTimeout: busy")]
+    for payload, name, group, error in zip("abc", ["send", "send", None], ["x", None, "x"], errors, strict=True):
+        queue.enqueue(payload, name=name, group=group)
+        assert queue.claim_one().fail(error)
+        clock.advance(10)
+    queue.enqueue("d", expires=0)
+    assert queue.sweep_expired() == 1
+    queue.enqueue("alive", name="send", group="x")
+
+
+@pytest.mark.parametrize("name", FILTERS)
+def test_dead_letters_can_be_filtered(queue: Any, clock: ManualClock, name: str) -> None:
+    """The same in every call. Contract: D2, D3."""
+    bury_four(queue, clock)
+    options, payloads = FILTERS[name]
+    where = Dead(**options)
+    found = queue.dead_letters(where)
+
+    assert [job.payload for job in found] == payloads
+    assert queue.dead_letters(where, limit=1, after=found[0].id if found else None) == found[1:2]
+    assert sum(one.count for one in queue.failures(where)) == len(payloads)
+    assert queue.redrive(where=where, dry_run=True).ids == [job.id for job in found]
+    assert queue.purge("dead", where=where) == len(payloads)
+    assert queue.stats().dead == 4 - len(payloads)
+    assert queue.stats().pending == 1
+
+
+def test_a_wrong_filter_is_refused(queue: Any) -> None:
+    """Contract: C6, D2, D3."""
+    for call in (queue.dead_letters, queue.failures, lambda where: queue.redrive(where=where)):
+        with pytest.raises(TypeError, match=r"rota\.Dead"):
+            call("SMTPTimeout")
+        with pytest.raises(ValueError, match="'expired'"):
+            call(Dead(reason="late"))  # type: ignore[arg-type]
+        with pytest.raises(TypeError, match="since"):
+            call(Dead(since="1h"))  # type: ignore[arg-type]
+        with pytest.raises(ValueError, match="error must not be empty"):
+            call(Dead(error=""))
+    for state, group in ((None, None), ("pending", None), ("dead", "a")):
+        with pytest.raises(ValueError, match="where="):
+            queue.purge(state, group=group, where=Dead())
+    for arguments in ({}, {"ids": [1], "where": Dead()}):
+        with pytest.raises(TypeError, match="either ids or where="):
+            queue.redrive(**arguments)
+    with pytest.raises(ValueError, match="rate"):
+        queue.redrive(where=Dead(), rate="fast")
+    with pytest.raises(ValueError, match="10,000 jobs a second"):
+        queue.redrive(where=Dead(), rate=0)
+
+
+def test_redrive_in_three_steps(queue: Any, clock: ManualClock) -> None:
+    """Look, try some, then run the rest at a rate. Contract: D3."""
+    ids = bury(queue, {n: "SMTPTimeout: busy" if n % 2 else "KeyError: 'x'" for n in range(10)})
+    where = Dead(error="SMTPTimeout")
+
+    assert queue.redrive(where=where, dry_run=True).ids == ids[1::2]
+    assert queue.stats().dead == 10
+    assert queue.redrive(where=where, limit=2).ids == [ids[1], ids[3]]
+    assert queue.redrive(where=where, rate=2).count == 3
+
+    assert [queue.get_job(id).run_at for id in ids[1::2]] == [1000, 1000, 1000, 1000.5, 1001]
+    assert [one.error for one in queue.failures()] == ["KeyError"]
+    assert [job.payload for job in queue.claim_batch("worker", 10)] == [1, 3, 5]
+    clock.advance(1)
+    assert [job.payload for job in queue.claim_batch("worker", 10)] == [7, 9]
+
+
+def test_a_large_redrive_goes_in_rounds(queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rate holds over all of them, and a job that dies again at once is not redriven twice. Contract: D3."""
+    monkeypatch.setattr(rules, "CLEANING_LIMIT", 3)
+    ids = bury(queue, dict.fromkeys(range(8), "broken"))
+
+    assert queue.redrive(where=Dead(), rate=rota.Rate(10, per=1), position="tail").count == 8
+
+    assert [job.run_at for job in queue.jobs("pending")] == [1000 + n / 10 for n in range(8)]
+    assert queue.jobs("pending")[0].id > ids[-1]
+
+
+def test_a_redrive_that_was_cut_off_can_go_on(queue: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
+    """At the same rate. Contract: D3, C11."""
+    monkeypatch.setattr(rules, "CLEANING_LIMIT", 3)
+    ids = bury(queue, dict.fromkeys(range(8), "broken"))
+
+    class Interrupted(Exception):
+        pass
+
+    spread: Callable[..., list[int]] = rules.spread
+
+    def interrupted(start: int, rate: Any, first: int, count: int) -> list[int]:
+        if first == 6:
+            raise Interrupted
+        return spread(start, rate, first, count)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(rules, "spread", interrupted)
+        with pytest.raises(Interrupted):
+            queue.redrive(where=Dead(), rate=10)
+
+    assert (queue.stats().pending, queue.stats().dead) == (6, 2)
+    clock.advance(0.25)
+    assert queue.redrive(where=Dead(), rate=10).ids == ids[6:]
+    assert [job.run_at for job in queue.jobs("pending")] == [1000 + n / 10 for n in range(8)]
+
+
+def test_a_job_that_expired_before_its_time_is_redriven_now(queue: Any) -> None:
+    """Contract: D3."""
+    id = queue.enqueue("late", delay=60, expires=0)
+    assert queue.sweep_expired() == 1
+
+    assert queue.redrive([id], rate=10).count == 1
+
+    assert queue.claim_one().payload == "late"
+
+
+def test_two_redrives_at_once_take_each_job_once(queue: Any, in_thread: Any) -> None:
+    """Contract: D3, Q13."""
+    ids = bury(queue, dict.fromkeys(range(30), "broken"))
+
+    redrives = [in_thread(queue.redrive, where=Dead(), limit=limit) for limit in (None, 20)]
+
+    assert sorted(id for redrive in redrives for id in redrive.result().ids) == ids
+
+
+def test_an_ordered_group_keeps_its_order_when_it_is_redriven(store: Any, clock: ManualClock) -> None:
+    """Also at a rate. Contract: D3, L5."""
+    queue = store.queue("orders", ordered=True)
+    queue.enqueue_many(Item(n, group="a") for n in range(6))
+    for end in ("fail", "ack", "fail", "fail"):
+        assert getattr(queue.claim_one(), end)()
+
+    assert queue.redrive(where=Dead(), rate="1/s").count == 3
+
+    assert worked_off(queue) == [0]
+    clock.advance(10)
+    assert worked_off(queue) == [2, 3, 4, 5]
+
+
+def test_a_dry_run_says_what_will_happen(queue: Any) -> None:
+    """Suspended groups, and keys that other jobs have taken. Contract: D3, Q15."""
+    for payload in ("old", "older"):
+        queue.enqueue(payload, key="a", key_ttl=0, group=payload)
+        assert queue.claim_one().fail("broken")
+    queue.enqueue("free", key="b", key_ttl=0)
+    assert queue.claim_one().fail("broken")
+    foreseen = queue.redrive(where=Dead(), dry_run=True)
+    # The second job finds that the first one has taken the key.
+    assert (foreseen.count, foreseen.keys_taken, foreseen.suspended_groups) == (3, 1, [])
+
+    queue.enqueue("new", key="a", key_ttl=0)
+    queue.suspend("old")
+    foreseen = queue.redrive(where=Dead(), dry_run=True)
+    assert queue.stats().dead == 3
+
+    assert queue.redrive(where=Dead()) == foreseen
+    assert (foreseen.count, foreseen.keys_taken, foreseen.suspended_groups) == (3, 2, ["old"])
+    assert [job.key for job in queue.jobs("pending")] == [None, None, "b", "a"]

@@ -1,0 +1,230 @@
+"""How many jobs run at the same time, and what is known of limits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from conformance.suite.fixtures import claimed
+from rota import Item, Rate
+from rota.testing.clock import ManualClock
+
+
+def test_a_queue_runs_no_more_jobs_than_its_limit(store: Any) -> None:
+    """Contract: R1."""
+    queue = store.queue("line", max_running=3)
+    queue.enqueue_many([Item(n, group="ab"[n % 2] if n % 3 else None) for n in range(9)])
+
+    running = queue.claim_batch("worker", 9)
+    assert len(running) == 3
+    assert queue.claim_one("another worker") is None
+
+    assert running[0].ack()
+    assert len(queue.claim_batch("another worker", 9)) == 1
+
+
+@pytest.mark.parametrize("end", ["ack", "retry", "release", "fail", "cancel"])
+def test_the_end_of_a_job_makes_room_for_another(store: Any, end: str) -> None:
+    """Contract: R1."""
+    queue = store.queue("line", max_running=1)
+    queue.enqueue_many([1, 2])
+    job = queue.claim_one()
+
+    assert queue.cancel(job.id) if end == "cancel" else getattr(job, end)()
+
+    assert len(claimed(queue)) == 1
+
+
+def test_a_crash_makes_room_at_the_deadline(store: Any, clock: ManualClock) -> None:
+    """The lapsed job is handed out again, also while the limit is reached otherwise. Contract: R1."""
+    queue = store.queue("line", max_running=2)
+    queue.enqueue_many([1, 2, 3])
+    queue.claim_one("crashed", visibility=10)
+    renewed = queue.claim_one("worker", visibility=10)
+    clock.advance(9)
+    assert renewed.heartbeat()
+
+    clock.advance(1)
+    assert queue.claim_one() is None
+    clock.advance(0.000001)
+    assert claimed(queue) == [1]
+
+
+def test_a_job_without_attempts_left_dies_and_makes_room(store: Any, clock: ManualClock) -> None:
+    """Contract: R1."""
+    queue = store.queue("line", max_running=1, max_attempts=1)
+    queue.enqueue_many([1, 2])
+    queue.claim_one("crashed", visibility=10)
+
+    clock.advance(11)
+
+    assert claimed(queue) == [2]
+    assert [job.payload for job in queue.dead_letters()] == [1]
+
+
+def test_queues_share_a_limit(store: Any, clock: ManualClock) -> None:
+    """Each of them keeps its own limit, too. A crash in one queue makes room in the other. Contract: R1."""
+    store.limit("api", max_running=3)
+    mail = store.queue("mail", limits=["api"])
+    reports = store.queue("reports", limits=["api"], max_running=2)
+    mail.enqueue_many([1, 2, 3, 4, 5])
+    reports.enqueue_many([1, 2, 3, 4, 5])
+
+    assert len(reports.claim_batch("worker", 5)) == 2
+    (job,) = mail.claim_batch("crashed", 5, visibility=10)
+    assert (job.payload, claimed(mail), claimed(reports)) == (1, [], [])
+
+    clock.advance(11)
+    assert claimed(reports) == []
+    assert claimed(mail) == [1]
+
+
+def test_a_crash_in_one_queue_makes_room_in_another(store: Any, clock: ManualClock) -> None:
+    """Its claim can not be renewed any more. Contract: R1."""
+    store.limit("api", max_running=1)
+    mail, reports = store.queue("mail", limits=["api"]), store.queue("reports", limits=["api"])
+    mail.enqueue(1)
+    reports.enqueue(2)
+    crashed = mail.claim_one("crashed", visibility=10)
+
+    clock.advance(10)
+    assert reports.claim_one() is None
+    clock.advance(0.000001)
+    assert claimed(reports) == [2]
+
+    assert not crashed.heartbeat()
+    assert mail.claim_one() is None
+
+
+def test_a_limit_changes_while_jobs_run(store: Any) -> None:
+    """After it is lowered, no job starts until fewer jobs run. Contract: R1, L9."""
+    store.limit("api", max_running=1)
+    queue = store.queue("line", limits=["api"])
+    queue.enqueue_many(range(9))
+    running = queue.claim_batch("worker", 9)
+    assert len(running) == 1
+
+    store.limit("api", max_running=4)
+    running += queue.claim_batch("worker", 9)
+    assert len(running) == 4
+
+    store.limit("api", max_running=2)
+    for job in running[:2]:
+        assert job.ack()
+        assert queue.claim_one() is None
+    assert running[2].ack()
+    assert claimed(queue) == [4]
+
+    store.limit("api")
+    assert claimed(queue) == [5, 6, 7, 8]
+
+
+def test_a_new_limit_counts_the_jobs_that_run_already(store: Any) -> None:
+    """Contract: R1."""
+    queue = store.queue("line")
+    queue.enqueue_many(range(5))
+    running = queue.claim_batch("worker", 2)
+
+    store.configure("line", max_running=2)
+    assert queue.claim_one() is None
+    assert running[0].ack()
+    assert claimed(queue) == [2]
+
+    store.limit("api", max_running=1)
+    store.configure("line", max_running=None, limits=["api"])
+    assert running[1].ack()
+    assert queue.claim_one() is None
+
+
+def test_a_queue_comes_to_a_shared_limit_with_the_jobs_that_it_runs(store: Any) -> None:
+    """Contract: R1, L10."""
+    store.limit("api", max_running=2)
+    old, new = store.queue("old", limits=["api"]), store.queue("new")
+    for queue in (old, new):
+        queue.enqueue_many([1, 2, 3])
+    assert claimed(old, 1) == claimed(new, 1) == [1]
+
+    store.configure("new", limits=["api"])
+
+    assert old.claim_one() is None
+    assert new.claim_one() is None
+
+
+def test_groups_take_turns_under_a_limit_of_the_queue(store: Any) -> None:
+    """A group that runs as many jobs as it may does not stand before the others. Contract: R3, L2."""
+    queue = store.queue("line", max_running=3, max_running_per_group=1)
+    queue.enqueue_many([Item(f"{group}{n}", group=group) for group in "abcd" for n in range(2)])
+
+    first, *_ = jobs = queue.claim_batch("worker", 9)
+    assert [job.payload for job in jobs] == ["a0", "b0", "c0"]
+    assert first.ack()
+    assert claimed(queue) == ["d0"]
+
+
+def test_a_limit_that_does_not_exist_is_refused(store: Any) -> None:
+    """Contract: R1."""
+    with pytest.raises(ValueError, match=r"limit 'api', which does not exist.*store\.limit"):
+        store.queue("line", limits=["api"]).enqueue(1)
+    assert store.queue("line").jobs() == []
+
+
+# -- What is known of the wait -----------------------------------------------------------------------------------------
+
+
+def test_a_waiting_call_returns_when_the_rate_allows_a_job(open_store: Callable[..., Any]) -> None:
+    """Contract: R3, C4."""
+    clock = ManualClock(1000, autojump=True)
+    queue = open_store(clock=clock).queue("line", rate="6/m")
+    queue.enqueue_many([1, 2, 3])
+
+    assert [queue.claim_one(wait=60).claimed_at for _ in range(3)] == [1000, 1009.9, 1019.9]
+
+
+def test_explain_and_stats_name_the_limit_and_its_next_instant(store: Any, clock: ManualClock) -> None:
+    """Contract: R3, Q14."""
+    store.limit("api", max_running=2, rate=Rate(6, per=60, burst=2))
+    queue = store.queue("line", limits=["api"])
+    queue.enqueue_many([1, 2, 3])
+    jobs = queue.claim_batch("worker", 3)
+    waiting = queue.jobs("pending")[0].id
+
+    explanation = queue.explain(waiting)
+    assert not explanation.claimable
+    assert explanation.reason == "the limit 'api' allows 2 running jobs, and 2 run"
+    assert (queue.stats().suspended, queue.stats().reason) == (False, explanation.reason)
+    assert [(limit.name, limit.max_running, limit.rate, limit.running) for limit in store.limits()] == [
+        ("api", 2, "6/m burst 2", 2)
+    ]
+
+    assert all(job.ack() for job in jobs)
+    explanation = queue.explain(waiting)
+    assert (explanation.claimable, explanation.reason) == (False, "the rate of the limit 'api' is 6/m burst 2")
+    assert explanation.until == queue.stats().until == queue.stats().next_due_at == store.limits()[0].next_start_at
+    assert explanation.until == 1009.9
+    assert queue.peek() == []
+
+    clock.advance(10)
+    assert queue.explain(waiting).claimable
+    assert [job.id for job in queue.peek()] == [waiting]
+
+
+def test_explain_and_groups_say_which_limit_holds_back_a_group(store: Any, clock: ManualClock) -> None:
+    """Contract: R3, Q14."""
+    queue = store.queue("line", rate_per_group="6/m", max_running_per_group=1)
+    queue.enqueue_many([Item(n, group="a") for n in range(2)])
+    job = queue.claim_one()
+    (group,) = queue.groups()
+    assert (group.suspended, group.reason, group.until) == (False, "its group already runs 1 of 1 jobs", None)
+
+    assert job.ack()
+    (group,) = queue.groups()
+    explanation = queue.explain(group="a")
+    assert (group.reason, group.until) == ("the rate of its group is 6/m", 1009.9)
+    assert (explanation.reason, explanation.until) == (group.reason, group.until)
+    assert queue.stats().next_due_at == 1009.9
+
+    clock.advance(10)
+    assert queue.explain(group="a").claimable
+    assert queue.groups()[0].reason is None

@@ -1,0 +1,232 @@
+"""What operators see: workers, tallies, backlogs and actions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import rota
+from conformance.suite.fixtures import PATIENCE
+from rota.core.models import NewTally, WorkerReport
+from rota.core.units import MICROSECONDS
+from rota.testing.clock import ManualClock
+
+Report = Callable[..., None]
+HOURS = 3600
+
+
+def tally(
+    name: str | None = None, *, queue: str = "mail", done: int = 0, failed: int = 0, retried: int = 0
+) -> NewTally:
+    """Return counts of jobs that took half a second each."""
+    duration = (done + failed + retried) * MICROSECONDS // 2
+    return NewTally(queue, name, done, failed, retried, duration)
+
+
+def rows(tallies: list[Any]) -> list[tuple[Any, ...]]:
+    return [(one.at, one.queue, one.name, one.done, one.failed, one.retried, one.seconds) for one in tallies]
+
+
+# -- Workers -----------------------------------------------------------------------------------------------------------
+
+
+def test_workers_are_listed_until_they_end(store: Any, clock: ManualClock, report: Report) -> None:
+    """Contract: W1."""
+    assert store.workers() == []
+    report(worker="b", busy=1, running=[(17, "mail", "digest", 1000 * MICROSECONDS)])
+    report(worker="a", host="other")
+    clock.advance(10)
+    report(worker="b", busy=0)
+
+    first, second = store.workers()
+
+    assert (first.id, first.host, first.started_at, first.seen_at) == ("a", "other", 1000, 1000)
+    assert (second.id, second.started_at, second.seen_at) == ("b", 1000, 1010)
+    assert (second.version, second.process, second.queues, second.concurrency) == ("1", 7, ["mail"], 5)
+    assert (second.busy, second.running) == (0, [])
+    report(worker="a", ended=True)
+    report(worker="unknown", ended=True)
+    assert [worker.id for worker in store.workers()] == ["b"]
+
+
+def test_a_worker_shows_what_it_runs(store: Any, report: Report) -> None:
+    """Contract: W1."""
+    report(busy=1, running=[(17, "mail", None, 999 * MICROSECONDS)])
+
+    (worker,) = store.workers()
+
+    assert (worker.busy, worker.running) == (1, [rota.RunningJob(17, "mail", None, 999.0)])
+
+
+def test_a_worker_that_gives_no_sign_of_life_is_lost(store: Any, clock: ManualClock, report: Report) -> None:
+    """Contract: W1."""
+    report(worker="killed")
+    clock.advance(30)
+    assert [worker.lost for worker in store.workers()] == [False]
+    clock.advance(0.000001)
+    assert [worker.lost for worker in store.workers()] == [True]
+
+    clock.set(1000 + 2 * HOURS)
+    report(worker="other")
+    assert [worker.id for worker in store.workers()] == ["killed", "other"]
+    clock.advance(0.000001)
+    report(worker="other")
+    assert [worker.id for worker in store.workers()] == ["other"]
+
+
+# -- Tallies -----------------------------------------------------------------------------------------------------------
+
+
+def test_tallies_of_several_workers_are_added_up(store: Any, clock: ManualClock, report: Report) -> None:
+    """For each minute and queue, and for each task if wanted. Contract: W2."""
+    clock.set(1079)
+    report(tally("digest", done=3, retried=1), tally("invoice", failed=1), worker="a")
+    report(tally("digest", done=2), tally(done=1), tally(queue="images", done=9), worker="b")
+    clock.set(1080)
+    report(tally("digest", done=1), worker="a")
+
+    assert rows(store.tallies()) == [
+        (1020, "images", None, 9, 0, 0, 4.5),
+        (1020, "mail", None, 6, 1, 1, 4),
+        (1080, "mail", None, 1, 0, 0, 0.5),
+    ]
+    assert rows(store.tallies("mail", by_task=True)) == [
+        (1020, "mail", None, 1, 0, 0, 0.5),
+        (1020, "mail", "digest", 5, 0, 1, 3),
+        (1020, "mail", "invoice", 0, 1, 0, 0.5),
+        (1080, "mail", "digest", 1, 0, 0, 0.5),
+    ]
+    assert [one.at for one in store.tallies(minutes=1)] == [1080]
+    assert store.tallies("unknown") == []
+
+
+def test_tallies_and_backlogs_are_kept_for_two_hours(store: Any, clock: ManualClock, report: Report) -> None:
+    """Contract: W2, W3."""
+    clock.set(1020)
+    report(tally(done=1))
+    clock.set(1020 + 2 * HOURS - 60)
+    report(tally(done=2))
+
+    assert [one.done for one in store.tallies(minutes=120)] == [1, 2]
+    assert [one.at for one in store.backlogs(minutes=120)] == [1020, 1020 + 2 * HOURS - 60]
+    assert [one.done for one in store.tallies(minutes=119)] == [2]
+    clock.set(1020 + 2 * HOURS + 1)
+    report()
+    clock.set(1020)
+    assert [one.done for one in store.tallies()] == [2]
+    with pytest.raises(ValueError, match="minutes"):
+        store.tallies(minutes=121)
+
+
+def test_workers_that_report_at_once_lose_no_count(
+    store: Any, rota_url: str, clock: ManualClock, in_thread: Callable[..., Any]
+) -> None:
+    """Contract: W2, W3."""
+    stores = [rota.open(rota_url, clock=clock) for _ in range(4)]
+    names = [f"task-{number}" for number in range(20)]
+
+    def work(number: int) -> None:
+        for _ in range(10):
+            # Each worker has another order.
+            tallies = [tally(name, queue=f"q{len(name)}", done=1) for name in names[number:] + names[:number]]
+            queues = ["a", "b", "c"][:: 1 if number % 2 else -1]
+            stores[number]._core.engine.watching.report(WorkerReport(f"w{number}", None, queues, tallies))
+
+    for future in [in_thread(work, number) for number in range(4)]:
+        future.result(PATIENCE)
+    for other in stores:
+        other.close()
+
+    assert [one.done for one in store.tallies(by_task=True)] == [40] * 20
+    assert [one.queue for one in store.backlogs()] == ["a", "b", "c"]
+
+
+# -- Backlogs ----------------------------------------------------------------------------------------------------------
+
+
+def test_ready_jobs_are_counted_once_a_minute(store: Any, queue: Any, clock: ManualClock, report: Report) -> None:
+    """Contract: W3."""
+    queue.enqueue_many(["a", "b", rota.Item("later", delay=1)])
+    report(worker="a")
+    clock.set(1019)
+    report(worker="b")
+    clock.set(1020)
+    report(worker="b")
+
+    assert store.backlogs() == [rota.Backlog(960, "mail", 2), rota.Backlog(1020, "mail", 3)]
+    assert store.backlogs("mail", minutes=1) == [rota.Backlog(1020, "mail", 3)]
+    assert store.backlogs("other") == []
+
+
+def test_the_overview_shows_how_each_queue_is_doing(store: Any, clock: ManualClock) -> None:
+    """Contract: W5."""
+    assert store.overview() == []
+    mails, orders = store.queue("mails"), store.queue("orders", ordered=True)
+    mails.enqueue_many([rota.Item(number, delay=number) for number in range(5)])
+    orders.enqueue_many([rota.Item(number, group="a") for number in range(3)])
+    clock.advance(2)
+    # No claim has looked at the delayed jobs yet.
+    assert store.overview()[0].ready == mails.stats().ready == 3
+    mails.claim_one().fail()
+    mails.claim_one()
+    orders.suspend("a")
+    orders.suspend(reason="the printer is out of paper", until=1100)
+
+    first, second = store.overview()
+
+    assert (first.name, first.ready, first.running, first.oldest_ready_age, first.has_dead) == ("mails", 1, 1, 0, True)
+    assert (first.suspended, first.since, first.until, first.reason) == (False, None, None, None)
+    assert (second.name, second.ready, second.running, second.has_dead) == ("orders", 3, 0, False)
+    assert (second.suspended, second.since, second.until) == (True, 1002, 1100)
+    assert second.reason == "the printer is out of paper"
+    assert (first.has_suspended_groups, second.has_suspended_groups) == (False, True)
+
+
+def test_the_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: ManualClock) -> None:
+    """Contract: W6."""
+    mails, orders = store.queue("mails", max_attempts=1, keep_done=60), store.queue("orders")
+    job = mails.enqueue("a", key="cover", group="ada")
+    other = orders.enqueue("b", key=str(job), group="ada")
+    gone = orders.enqueue("c", key="gone", key_ttl=60)
+    orders.cancel(gone)
+    orders.suspend("eve")
+
+    assert store.search("cover") == [rota.Found("mails", job)]
+    assert store.search(str(job)) == [rota.Found("mails", job), rota.Found("orders", other)]
+    assert store.search("ada") == [rota.Found("mails", None), rota.Found("orders", None)]
+    assert store.search("eve") == [rota.Found("orders", None)]
+    assert store.search("gone") == store.search("ad") == store.search("9" * 30) == []
+    mails.claim_one().fail("broken")
+    orders.claim_one().ack()
+    assert store.search("ada") == [rota.Found("mails", None)]
+    assert store.search(str(job)) == [rota.Found("mails", job)]
+
+
+# -- Actions -----------------------------------------------------------------------------------------------------------
+
+
+def test_actions_are_listed_newest_first(store: Any, clock: ManualClock) -> None:
+    """Contract: W4."""
+    assert store.actions() == []
+    store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
+    clock.advance(1)
+    store.log_action("eve\0\ud800", "rota limits set api --rate 60/m")
+
+    newest, first = store.actions()
+
+    assert (first.at, first.who, first.command) == (1000, "ada@laptop", "rota redrive mails 17")
+    assert (first.queue, first.outcome, first.ids) == ("mails", "1 job", [17])
+    assert (newest.at, newest.who[:3], newest.queue, newest.outcome, newest.ids) == (1001, "eve", None, None, [])
+    assert store.actions(limit=1) == [newest]
+    assert store.actions(before=newest.id) == [first]
+
+
+def test_actions_have_no_passwords(store: Any) -> None:
+    """Contract: W4."""
+    store.log_action("ada", "rota suspend mails --reason 'see postgresql://ada:secret@db/shop'")
+
+    (action,) = store.actions()
+
+    assert action.command == "rota suspend mails --reason 'see postgresql://ada:***@db/shop'"

@@ -1,0 +1,150 @@
+"""Numbers outside their range, batches of any size, and ids that never come back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from conformance.suite.fixtures import claimed
+from rota import Item
+from rota.testing.clock import ManualClock
+
+
+def test_a_number_outside_its_range_is_refused_before_any_effect(queue: Any) -> None:
+    """Contract: C6."""
+    wrong: list[tuple[str, Any, type[Exception]]] = [
+        ("visibility", 0, ValueError),
+        ("max_attempts", 0, ValueError),
+        ("backoff", -1, ValueError),
+        ("keep_done", -1, ValueError),
+        ("key_ttl", -1, ValueError),
+        ("priority", 2**31, ValueError),
+        ("priority", -(2**31), ValueError),
+        ("delay", 10**30, ValueError),
+        ("run_at", -(10**30), ValueError),
+        ("priority", 1.5, TypeError),
+        ("max_attempts", "3", TypeError),
+    ]
+    for option, value, error in wrong:
+        with pytest.raises(error, match=option):
+            queue.enqueue_many(["x", Item("y", **{option: value})])
+
+    assert queue.jobs() == []
+
+
+def test_the_largest_numbers_are_stored(queue: Any) -> None:
+    """Contract: C6."""
+    far = 3_999_999_999_000
+    job = queue.get_job(queue.enqueue("x", priority=2**31 - 1, max_attempts=2**31 - 1, run_at=-far, expires=far))
+    assert (job.priority, job.max_attempts, job.run_at, job.expires_at) == (2**31 - 1, 2**31 - 1, -far, far + 1000)
+
+    claim = queue.claim_one(visibility=far)
+    assert claim.claim_expires_at == far + 1000
+    assert claim.retry(delay=far)
+    assert queue.get_job(claim.id).run_at == far + 1000
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+def test_the_lowest_priority_comes_last(store: Any, ordered: bool) -> None:
+    """Contract: C6, L1."""
+    lowest = 1 - 2**31
+    queue = store.queue("line", ordered=ordered)
+    queue.enqueue_many([Item("x", group="a", priority=lowest), Item("y", group="b", priority=2**31 - 1)])
+
+    assert queue.claim_one(min_priority=lowest + 1).payload == "y"
+    job = queue.claim_one(min_priority=lowest)
+    assert job.priority == lowest
+    assert job.retry(delay=0)
+    assert queue.claim_one().id == job.id
+
+
+def test_none_means_not_given_and_zero_is_zero(store: Any) -> None:
+    """For ``max_attempts`` of a queue, ``None`` means unlimited, and for ``keep_dead`` for ever. Contract: C6."""
+    queue = store.queue("mail", max_attempts=None, keep_dead=7, backoff=0)
+
+    plain = queue.get_job(queue.enqueue("x", max_attempts=None, keep_dead=None, backoff=None, delay=None, run_at=None))
+    zero = queue.get_job(queue.enqueue("x", keep_dead=0))
+
+    assert (plain.max_attempts, plain.keep_dead, plain.backoff, plain.run_at) == (None, 7, 0, 1000)
+    assert zero.keep_dead == 0
+    assert store.queue("mail", keep_dead=None).enqueue("x")
+
+
+@pytest.mark.parametrize("n", [0, -1])
+def test_a_batch_of_no_jobs_is_empty(queue: Any, n: int) -> None:
+    """Contract: C6."""
+    queue.enqueue("x")
+
+    assert queue.claim_batch("worker", n) == queue.peek(n) == queue.jobs(limit=n) == queue.page(limit=n).jobs == []
+
+
+def test_a_batch_has_no_largest_number(queue: Any) -> None:
+    """Contract: C6."""
+    number = queue.enqueue("x")
+
+    for n in (2**63 - 1, 2**64):
+        assert [job.id for job in queue.page(limit=n).jobs] == [job.id for job in queue.peek(n)] == [number]
+        assert [job.id for job in queue.claim_batch("worker", n) if job.release()] == [number]
+
+
+def test_a_batch_can_have_50_000_jobs(large_queue: Any) -> None:
+    """Contract: C6."""
+    ids = large_queue.enqueue_many(range(50_000))
+    assert ids == sorted(set(ids))
+
+    jobs = large_queue.claim_batch("worker", 50_001)
+    assert [job.id for job in jobs] == ids
+    assert large_queue.heartbeat_batch(jobs) == []
+    assert large_queue.ack_batch(jobs, "worker") == 50_000
+
+
+def test_a_claim_comes_back_full_behind_thousands_of_jobs_that_cannot_run(large_queue: Any, clock: ManualClock) -> None:
+    """Cleaning goes in rounds, until the claim can hand out what was asked for. Contract: C8."""
+    large_queue.enqueue_many(Item("lapsed", max_attempts=1, priority=2, group=f"group {n % 9}") for n in range(1500))
+    assert len(large_queue.claim_batch("worker", 1500, visibility=1)) == 1500
+    large_queue.enqueue_many(Item("expired", expires=5, priority=1) for _ in range(1500))
+    large_queue.enqueue_many(range(10))
+    clock.advance(5)
+
+    assert claimed(large_queue, 10) == list(range(10))
+
+    # The claim takes expired jobs out of the line, and only the sweep makes them dead letters.
+    assert (large_queue.stats().dead, large_queue.stats().pending) == (1500, 1500)
+    assert large_queue.sweep_expired() == 1500
+    assert large_queue.stats().dead == 3000
+
+
+def test_ids_grow_in_the_whole_store_and_are_not_used_again(open_store: Callable[..., Any], store: Any) -> None:
+    """Not those of jobs that have ended, and not those of a transaction that was rolled back. Contract: C10."""
+    one, two = store.queue("one"), store.queue("two")
+    ids = [one.enqueue("x"), two.enqueue("x"), one.enqueue("x")]
+    for job in (*one.claim_batch("worker", 2), two.claim_one()):
+        assert job.ack()
+    with store.transaction() as tx:
+        ids.append(one.enqueue("x", tx=tx))
+        tx.rollback()
+    ids += one.enqueue_many(["x", "x"])
+    ids.append(open_store().queue("three").enqueue("x"))
+
+    assert ids == sorted(set(ids))
+
+
+def test_an_old_claim_of_the_same_worker_settles_nothing(queue: Any) -> None:
+    """Claims have numbers that are never used again. Contract: C10, Q6."""
+    queue.enqueue("x")
+    old = queue.claim_one("worker")
+    assert old.release()
+    new = queue.claim_one("worker")
+    assert (new.id, new.worker_id, new.attempts, new.claimed_at) == (
+        old.id,
+        old.worker_id,
+        old.attempts,
+        old.claimed_at,
+    )
+
+    assert not old.heartbeat()
+    assert not old.ack()
+    assert queue.ack_batch([old], "worker") == 0
+    assert new.ack()

@@ -1,0 +1,125 @@
+"""A queue is a line, and groups take turns."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from conformance.suite.fixtures import claimed, worked_off
+from rota import Item
+from rota.testing.clock import ManualClock
+
+
+def test_jobs_run_by_priority_then_in_the_order_in_which_they_became_ready(queue: Any, clock: ManualClock) -> None:
+    """Contract: L1."""
+    queue.enqueue("delayed", delay=20)
+    queue.enqueue("first")
+    clock.advance(10)
+    queue.enqueue("second")
+    queue.enqueue("urgent", priority=1)
+    queue.enqueue("unimportant", priority=-1)
+    clock.advance(10)
+    queue.enqueue("same time as the delayed one")
+
+    assert claimed(queue, 4) == ["urgent", "first", "second", "delayed"]
+    assert claimed(queue) == ["same time as the delayed one", "unimportant"]
+
+
+def test_jobs_keep_their_order_while_the_clock_stands_still(queue: Any) -> None:
+    """Contract: L1."""
+    queue.enqueue_many(range(100))
+
+    assert worked_off(queue) == list(range(100))
+
+
+def test_a_job_steps_into_the_line_when_it_is_ready(queue: Any, clock: ManualClock) -> None:
+    """Contract: L1, Q3."""
+    queue.enqueue("x", delay=10)
+
+    clock.advance(9.999999)
+    assert queue.claim_one() is None
+    clock.advance(0.000001)
+    assert queue.claim_one().payload == "x"
+
+
+def test_groups_take_turns(queue: Any) -> None:
+    """Contract: L2."""
+    for group, n in (("ada", 3), ("bob", 2), ("eve", 2)):
+        queue.enqueue_many(Item(f"{group} {i}", group=group) for i in range(n))
+
+    assert worked_off(queue) == ["ada 0", "bob 0", "eve 0", "ada 1", "bob 1", "eve 1", "ada 2"]
+
+
+def test_a_small_tenant_starts_as_soon_as_a_worker_is_free(queue: Any, clock: ManualClock) -> None:
+    """All workers are busy with the 10,000 jobs of another tenant. Contract: L2."""
+    queue.enqueue_many(Item("large", group="large") for _ in range(10_000))
+    busy = queue.claim_batch("worker", 20)
+    assert {job.group for job in busy} == {"large"}
+    clock.advance(1)
+    queue.enqueue_many(Item("small", group="small") for _ in range(3))
+
+    started = []
+    for job in busy[:6]:
+        assert job.ack()
+        started.append(queue.claim_one("worker").group)
+
+    assert "small" in started[:2]
+    assert Counter(started) == {"small": 3, "large": 3}
+
+
+def test_jobs_without_a_group_do_not_wait_for_turns(queue: Any, clock: ManualClock) -> None:
+    """Contract: L2."""
+    queue.enqueue_many([Item("a1", group="a"), Item("a2", group="a"), Item("a3", group="a"), "x", "y", "z"])
+    clock.advance(1)
+
+    assert claimed(queue) == ["a1", "x", "y", "z", "a2", "a3"]
+
+
+def test_a_group_stands_in_the_line_since_its_last_claim(queue: Any, clock: ManualClock) -> None:
+    """Contract: L2."""
+    queue.enqueue_many([Item("a1", group="a"), Item("a2", group="a")])
+    clock.advance(10)
+    queue.enqueue("before the claim")
+    clock.advance(10)
+    assert claimed(queue, 1) == ["a1"]
+    clock.advance(10)
+    queue.enqueue("after the claim")
+
+    assert claimed(queue) == ["before the claim", "a2", "after the claim"]
+
+
+def test_a_past_run_at_does_not_move_a_group_forward(queue: Any, clock: ManualClock) -> None:
+    """A group stands in the line since the enqueue of its next job at the earliest. Contract: L2."""
+    queue.enqueue("x")
+    clock.advance(10)
+    queue.enqueue("a", group="a", run_at=0)
+    queue.enqueue("alone", run_at=0)
+
+    assert claimed(queue) == ["alone", "x", "a"]
+
+
+def test_a_delayed_job_of_a_group_stands_in_the_line_since_its_ready_time(queue: Any, clock: ManualClock) -> None:
+    """Contract: L2."""
+    queue.enqueue("a", group="a", delay=20)
+    clock.advance(10)
+    queue.enqueue("x")
+    clock.advance(20)
+    queue.enqueue("y")
+
+    assert claimed(queue) == ["x", "a", "y"]
+
+
+def test_urgent_jobs_use_up_no_turns_of_the_normal_ones(queue: Any, clock: ManualClock) -> None:
+    """One tenant enqueues urgent jobs all the time. Its normal jobs run as often as those of others. Contract: L2."""
+    for group in ("ada", "bob", "eve"):
+        queue.enqueue_many(Item("normal", group=group) for _ in range(20))
+
+    normal = Counter[str]()
+    for _ in range(30):
+        clock.advance(1)
+        queue.enqueue("urgent", group="ada", priority=1)
+        assert queue.claim_one().payload == "urgent"
+        clock.advance(1)
+        normal[queue.claim_one().group] += 1
+
+    assert normal == {"ada": 10, "bob": 10, "eve": 10}

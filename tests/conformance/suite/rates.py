@@ -1,0 +1,242 @@
+"""How often jobs start."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from conformance.suite.fixtures import claimed, worked_off
+from rota import Item, Rate
+from rota.testing.clock import ManualClock
+
+
+def starts(queue: Any, clock: ManualClock, seconds: float, step: float = 0.25) -> list[float]:
+    """Work off a queue for some time, looking every ``step`` seconds, and return when its jobs started."""
+    began, found = clock.now(), []
+    while clock.now() - began < seconds:
+        for job in queue.claim_batch("worker", 100):
+            found.append(job.claimed_at - began)
+            job.ack()
+        clock.advance(step)
+    return found
+
+
+def test_jobs_start_evenly_at_the_rate_of_their_queue(store: Any, clock: ManualClock) -> None:
+    """Contract: R2."""
+    queue = store.queue("line", rate="60/m")
+    queue.enqueue_many(range(20))
+
+    assert starts(queue, clock, 5) == [0, 1, 2, 3, 4]
+
+
+def test_a_rate_is_exact_to_the_microsecond(store: Any, clock: ManualClock) -> None:
+    """The first start counts as if it were 0.1 s late. Contract: R2, C1."""
+    queue = store.queue("line", rate="1/m")
+    queue.enqueue_many(range(20))
+
+    assert claimed(queue) == [0]
+    for number, seconds in enumerate([59.9, 60, 60], 1):
+        clock.advance(seconds - 0.000001)
+        assert queue.claim_one() is None
+        clock.advance(0.000001)
+        assert claimed(queue) == [number]
+
+
+def test_a_burst_starts_at_once_and_comes_back_with_time(store: Any, clock: ManualClock) -> None:
+    """There are no windows at whose border twice as many jobs start. Contract: R2."""
+    queue = store.queue("line", rate=Rate(60, per=60, burst=5))
+    queue.enqueue_many(range(200))
+
+    assert len(claimed(queue)) == 5
+    clock.advance(3)
+    assert len(claimed(queue)) == 3
+    clock.advance(3600)
+    assert len(claimed(queue)) == 5
+    assert len(starts(queue, clock, 60)) == 59
+
+
+def test_late_starts_lose_no_capacity(store: Any, clock: ManualClock) -> None:
+    """A start may be late by half the interval, at most 0.1 s. Contract: R2."""
+    queue = store.queue("line", rate="10/s")
+    queue.enqueue_many(range(1000))
+
+    assert len(starts(queue, clock, 10, step=0.03)) == 100 + 1
+
+
+@pytest.mark.parametrize("end", ["retry", "release", "crash"])
+def test_every_claim_counts_for_the_rate(store: Any, clock: ManualClock, end: str) -> None:
+    """Contract: R2."""
+    queue = store.queue("line", rate="6/m")
+    queue.enqueue(1)
+    job = queue.claim_one("worker", visibility=1)
+
+    assert end == "crash" or (job.retry(delay=0) if end == "retry" else job.release())
+
+    clock.advance(9.8)
+    assert queue.claim_one() is None
+    clock.advance(0.2)
+    assert claimed(queue) == [1]
+
+
+def test_queues_share_a_rate(store: Any, clock: ManualClock) -> None:
+    """A new rate holds at once, also after a much slower one. Contract: R2."""
+    store.limit("api", rate="1/h")
+    mail, reports = store.queue("mail", limits=["api"]), store.queue("reports", limits=["api"])
+    mail.enqueue_many([1, 2])
+    reports.enqueue_many([1, 2])
+    assert (claimed(mail), claimed(reports)) == ([1], [])
+
+    clock.advance(60)
+    store.limit("api", rate="1/s")
+    clock.advance(1)
+
+    assert (claimed(reports), claimed(mail)) == ([1], [])
+    clock.advance(1)
+    assert (claimed(mail), claimed(reports)) == ([2], [])
+
+
+def test_a_rate_goes_on_after_the_clock_went_back(store: Any, clock: ManualClock) -> None:
+    """Contract: R2, C9."""
+    queue = store.queue("line", rate="1/m")
+    queue.enqueue_many([Item(n, run_at=0) for n in (1, 2)])
+    assert len(claimed(queue, 1)) == 1
+
+    clock.set(10)
+    assert queue.claim_one() is None
+    clock.advance(60)
+
+    assert queue.claim_one() is not None
+
+
+def test_a_group_waits_no_longer_than_its_rate_says_after_the_clock_went_back(store: Any, clock: ManualClock) -> None:
+    """Contract: R2, C9."""
+    queue = store.queue("line", rate_per_group=Rate(1, per=60, burst=2))
+    queue.enqueue_many([Item(n, group="a", run_at=0) for n in range(5)])
+    assert worked_off(queue) == [0, 1]
+
+    clock.set(10)
+    assert claimed(queue) == []
+    assert queue.explain(group="a").until == 70
+    clock.advance(60)
+    assert worked_off(queue) == [2]
+    clock.advance(60)
+    assert worked_off(queue) == [3]
+
+
+def test_each_group_has_its_own_rate(store: Any, clock: ManualClock) -> None:
+    """A group that waits for it holds up no other. Contract: R2, R3."""
+    queue = store.queue("line", rate_per_group="1/s")
+    queue.enqueue_many([Item(f"{group}{n}", group=group) for group in "ab" for n in range(3)])
+    queue.enqueue_many(["x", "y"])
+
+    assert sorted(claimed(queue)) == ["a0", "b0", "x", "y"]
+    clock.advance(0.899999)
+    queue.enqueue("c0", group="c")
+    assert claimed(queue) == ["c0"]
+    clock.advance(0.000001)
+    assert claimed(queue) == ["a1", "b1"]
+    assert queue.peek() == []
+
+
+def test_jobs_that_wait_for_the_rate_of_their_group_are_ready(store: Any) -> None:
+    """Contract: R2, W3."""
+    queue = store.queue("line", rate_per_group="1/s")
+    queue.enqueue_many(Item(n, group="a") for n in range(3))
+    assert claimed(queue) == [0]
+    assert queue.stats().ready == 2
+
+
+def test_peek_leaves_out_groups_that_wait_for_their_rate(store: Any, clock: ManualClock) -> None:
+    """Contract: R2, Q14."""
+    queue = store.queue("line", rate_per_group="1/s")
+    queue.enqueue_many([Item(f"{group}{n}", group=group, priority=ord(group)) for group in "abc" for n in range(2)])
+    assert claimed(queue, 2) == ["c0", "b0"]
+
+    queue.enqueue("low", priority=-1)
+
+    assert [job.payload for job in queue.peek(1)] == ["a0"]
+    assert [job.payload for job in queue.peek()] == ["a0", "low"]
+
+
+@pytest.mark.parametrize("options", [{"max_running_per_group": 1}, {"max_running_per_group": 2}, {"ordered": True}])
+def test_the_rate_of_a_group_goes_with_its_other_limits(
+    store: Any, clock: ManualClock, options: dict[str, Any]
+) -> None:
+    """Contract: R2, L3, L5."""
+    queue = store.queue("line", rate_per_group=Rate(1, per=1, burst=2), **options)
+    queue.enqueue_many([Item(n, group="a") for n in range(9)])
+
+    assert worked_off(queue) == [0, 1]
+    clock.advance(1)
+    assert worked_off(queue) == [2]
+    assert starts(queue, clock, 3) == [1, 2]
+
+
+def test_a_group_is_forgotten_but_not_its_rate(store: Any, clock: ManualClock) -> None:
+    """Contract: R2, L8."""
+    queue = store.queue("line", rate_per_group="1/s")
+    queue.enqueue(1, group="a")
+    assert worked_off(queue) == [1]
+    assert queue.groups() == []
+
+    queue.enqueue(2, group="a")
+    assert claimed(queue) == []
+    clock.advance(1)
+    assert claimed(queue) == [2]
+
+
+def test_a_new_rate_of_groups_holds_for_those_that_wait(store: Any, clock: ManualClock) -> None:
+    """Contract: R2, L9."""
+    queue = store.queue("line", rate_per_group="1/h")
+    queue.enqueue_many([Item(n, group="a") for n in range(4)])
+    assert claimed(queue) == [0]
+    assert queue.claim_one() is None
+
+    store.configure("line", rate_per_group="1/s")
+    clock.advance(1)
+    assert claimed(queue) == [1]
+    assert queue.claim_one() is None
+
+    store.configure("line", rate_per_group=None)
+    assert claimed(queue) == [2, 3]
+
+
+def test_an_urgent_job_does_not_pass_the_rate_of_its_group(store: Any, clock: ManualClock) -> None:
+    """Contract: R2, L4."""
+    queue = store.queue("line", rate_per_group="1/s")
+    queue.enqueue_many([Item(n, group="a") for n in range(3)])
+    assert claimed(queue) == [0]
+
+    queue.enqueue("urgent", group="a", priority=5)
+    assert queue.claim_one() is None
+    clock.advance(1)
+    assert claimed(queue) == ["urgent"]
+
+
+def test_wrong_limits_are_refused(store: Any) -> None:
+    """Contract: R2, C6."""
+    wrong: list[dict[str, Any]] = [
+        {"rate": "10001/s"},
+        {"rate": "60"},
+        {"rate": "0/s"},
+        {"rate_per_group": "1/week"},
+        {"max_running": 0},
+        {"limits": [""]},
+    ]
+    for options in wrong:
+        with pytest.raises(ValueError, match=next(iter(options)).rstrip("s")):
+            store.queue("line", **options)
+
+
+def test_a_transport_has_no_rate_per_group(store: Any, transport: Any) -> None:
+    """Its queue can have the other limits. Contract: R2."""
+    for _ in range(2):
+        transport.publish("a", 1)
+    transport.publish("b", 1)
+    with pytest.raises(ValueError, match="rate_per_group"):
+        store.configure("events", rate_per_group="1/s")
+
+    store.configure("events", max_running=1)
+    assert transport.claim() is not None
+    assert transport.claim() is None

@@ -1,0 +1,98 @@
+"""Jobs that pause their group or queue."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from conformance.suite.fixtures import claimed
+from rota import Item
+from rota.testing.clock import ManualClock
+
+
+@pytest.mark.parametrize("end", ["retry", "release"])
+def test_a_job_can_pause_its_group(store: Any, clock: ManualClock, end: str) -> None:
+    """A released job uses no attempt. Contract: R4."""
+    queue = store.queue("line")
+    queue.enqueue_many([Item(n, group="a") for n in range(3)])
+    queue.enqueue("other", group="b")
+
+    job = queue.claim_one()
+    assert getattr(job, end)(delay=20, pause="group")
+
+    assert claimed(queue) == ["other"]
+    (group,) = [group for group in queue.groups() if group.suspended]
+    assert (group.name, group.reason, group.until) == ("a", f"job {job.id} asked for it", 1020)
+    clock.advance(20)
+    first = queue.claim_batch("worker", 9)
+    assert sorted(job.payload for job in first) == [0, 1, 2]
+    assert {job.attempts for job in first if job.payload == 0} == {1 if end == "release" else 2}
+
+
+def test_a_job_can_pause_its_queue(store: Any, clock: ManualClock) -> None:
+    """Contract: R4."""
+    queue = store.queue("line")
+    queue.enqueue_many([1, 2])
+
+    assert queue.claim_one().retry("429", delay=20, pause="queue")
+
+    assert queue.claim_one() is None
+    assert queue.stats().until == queue.stats().next_due_at == 1020
+    clock.advance(20)
+    assert sorted(claimed(queue)) == [1, 2]
+
+
+def test_a_pause_does_not_shorten_a_suspension(store: Any) -> None:
+    """Contract: R4."""
+    queue = store.queue("line")
+    queue.enqueue_many([Item(n, group="a") for n in range(9)])
+    jobs = queue.claim_batch("worker", 5)
+
+    queue.suspend("a", reason="by hand", until=1030)
+    assert jobs[0].retry(delay=20, pause="group")
+    assert (queue.groups()[0].reason, queue.groups()[0].until) == ("by hand", 1030)
+    assert jobs[1].retry(delay=40, pause="group")
+    assert queue.groups()[0].until == 1040
+    queue.suspend("a", reason="by hand")
+    assert jobs[2].retry(delay=60, pause="group")
+    assert (queue.groups()[0].reason, queue.groups()[0].until) == ("by hand", None)
+
+
+def test_a_pause_of_no_group_only_delays_the_job(queue: Any, clock: ManualClock) -> None:
+    """Contract: R4."""
+    queue.enqueue_many([1, 2])
+
+    assert queue.claim_one().retry(delay=20, pause="group")
+
+    assert claimed(queue) == [2]
+    clock.advance(20)
+    assert claimed(queue) == [1]
+
+
+def test_a_pause_comes_with_its_transaction(store: Any) -> None:
+    """Contract: R4, X1."""
+    queue = store.queue("line")
+    queue.enqueue_many([1, 2])
+    job = queue.claim_one()
+
+    with store.transaction() as tx:
+        assert job.retry(delay=20, pause="queue", tx=tx)
+        tx.rollback()
+    assert not queue.stats().suspended
+
+    with store.transaction() as tx:
+        assert job.retry(delay=20, pause="queue", tx=tx)
+    assert queue.stats().suspended
+
+
+def test_a_pause_needs_a_time(queue: Any) -> None:
+    """Contract: R4."""
+    queue.enqueue(1)
+    job = queue.claim_one()
+
+    with pytest.raises(ValueError, match="needs a delay"):
+        job.release(pause="group")
+    with pytest.raises(ValueError, match="pause must be"):
+        job.retry(pause="world")
+    assert job.ack()

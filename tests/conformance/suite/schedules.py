@@ -1,0 +1,464 @@
+"""Schedules enqueue jobs at their slots, each of them once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+
+import rota
+from conformance.suite.fixtures import PATIENCE, claimed, worked_off
+from rota import Item
+from rota.testing.clock import ManualClock
+
+Work = Callable[[], int]
+MAIL = Item("digest", queue="mail")
+DAY = 86_400
+PRAGUE = ZoneInfo("Europe/Prague")
+
+
+def slots_of(queue: Any) -> list[str]:
+    """Claim all jobs and return their slots."""
+    return [job.headers["rota-slot"] for job in queue.claim_batch("worker", 10_000)]
+
+
+# -- Slots -------------------------------------------------------------------------------------------------------------
+
+
+def test_a_schedule_enqueues_one_job_at_each_slot(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S1, S3."""
+    store.schedules.put("digest", 60, MAIL)
+    clock.set(1059.999999)
+    work()
+    assert claimed(queue) == []
+
+    clock.set(1060)
+    work()
+    work()
+    (job,) = queue.claim_batch("worker", 10)
+    assert (job.payload, job.headers) == ("digest", {"rota-slot": "1970-01-01T00:17:40Z"})
+    assert store.schedules.get("digest").next_at == 1120
+
+
+def test_workers_that_race_enqueue_each_slot_once(
+    store: Any, queue: Any, clock: ManualClock, rota_url: str, in_thread: Any
+) -> None:
+    """Contract: S1."""
+    for number in range(5):
+        store.schedules.put(f"s{number}", 60, Item(number, queue="mail"), missed="all")
+    workers = [rota.App(rota.open(rota_url, clock=clock)) for _ in range(4)]
+    for minutes in range(3, 31, 3):
+        clock.set(1000 + 60 * minutes)
+        for future in [in_thread(worker.drain) for worker in workers]:
+            future.result(PATIENCE)
+        workers[0].drain()
+    for worker in workers:
+        worker.store.close()
+
+    jobs = queue.claim_batch("worker", 1000)
+    assert len({(job.payload, job.headers["rota-slot"]) for job in jobs}) == len(jobs) == 5 * 30
+
+
+@pytest.mark.parametrize(
+    ("options", "jobs"),
+    [({}, 1), ({"missed": "all"}, 144), ({"within": 60}, 0), ({"missed": "all", "within": 3600}, 6)],
+)
+def test_after_a_day_without_workers(
+    store: Any, queue: Any, clock: ManualClock, work: Work, options: Any, jobs: int
+) -> None:
+    """``missed="latest"`` runs the newest slot, ``"all"`` each of them, oldest first. Contract: S2."""
+    store.schedules.put("report", "*/10 * * * *", MAIL, **options)
+    clock.set(1200 + DAY - 1)
+    work()
+
+    slots = slots_of(queue)
+    assert len(slots) == jobs
+    assert slots == sorted(slots)
+    assert not slots or slots[-1] == "1970-01-02T00:10:00Z"
+
+
+def test_a_slot_that_is_too_late_is_left_out(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S2."""
+    for name, late in (("a", 60), ("b", 59.999999)):
+        store.schedules.put(name, 600, Item(name, queue="mail"), within=late)
+    clock.set(1660)
+    work()
+    assert claimed(queue) == ["a"]
+
+
+def test_schedules_go_on_after_the_clock_was_years_ahead(
+    store: Any, queue: Any, clock: ManualClock, work: Work
+) -> None:
+    """Also one that was created then. Contract: S1, C9."""
+    store.schedules.put("daily", "0 1 * * *", Item("daily", queue="mail"))
+    store.schedules.put("old", 60, Item("old", queue="mail"))
+    clock.set(1000 + 3000 * DAY)
+    store.schedules.put("new", 60, Item("new", queue="mail"))
+    work()
+    assert sorted(worked_off(queue)) == ["daily", "old"]
+
+    clock.set(3500)
+    work()
+    clock.set(3600)
+    work()
+    assert sorted(worked_off(queue)) == ["daily", "new", "old"]
+
+
+def test_a_clock_that_goes_back_a_little_repeats_no_slot(
+    store: Any, queue: Any, clock: ManualClock, work: Work
+) -> None:
+    """Contract: S1, C9."""
+    store.schedules.put("digest", 600, MAIL)
+    for now, jobs in ((4600, 1), (1600, 0), (4599, 0), (5200, 1)):
+        clock.set(now)
+        work()
+        assert len(worked_off(queue)) == jobs
+
+
+@pytest.mark.parametrize(
+    ("day", "night", "hours"),
+    [("2026-03-29", "2026-03-29T01:00:00Z", 23), ("2026-10-25", "2026-10-25T00:30:00Z", 25)],
+)
+def test_nights_in_which_clocks_change(
+    store: Any, queue: Any, clock: ManualClock, work: Work, day: str, night: str, hours: int
+) -> None:
+    """A time of day comes once, and each hour of real time comes. Contract: S3, S5."""
+    midnight = datetime.fromisoformat(day).replace(tzinfo=PRAGUE)
+    clock.set(midnight - timedelta(minutes=1))
+    store.schedules.put("daily", "30 2 * * *", MAIL, tz="Europe/Prague")
+    store.schedules.put("hourly", "0 * * * *", Item("hour", queue="hours"), tz="Europe/Prague")
+    end = (midnight + timedelta(days=1)).timestamp()
+    while clock.now() + 1200 < end:
+        clock.advance(1200)
+        work()
+
+    assert slots_of(queue) == [night]
+    assert len(slots_of(store.queue("hours"))) == hours
+
+
+def test_numbers_of_seconds_count_from_the_first_put(store: Any, clock: ManualClock) -> None:
+    """Contract: S3."""
+    store.schedules.put("poll", 90, MAIL)
+    clock.advance(100)
+    store.schedules.put("poll", timedelta(seconds=60), MAIL)
+    assert store.schedules.next("poll", 3) == [1120, 1180, 1240]
+    assert store.schedules.get("poll").next_at == 1120
+
+
+def test_slots_end_with_the_calendar(store: Any, clock: ManualClock) -> None:
+    """Contract: S3."""
+    clock.set(datetime(9997, 7, 1, tzinfo=UTC))
+    store.schedules.put("report", "@yearly", MAIL)
+    assert store.schedules.next("report", 10_000) == [
+        datetime(year, 1, 1, tzinfo=UTC).timestamp() for year in (9998, 9999)
+    ]
+
+
+def test_a_retried_job_keeps_its_slot(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S3."""
+    store.schedules.put("digest", 60, Item("x", queue="mail", headers={"lang": "cs"}))
+    clock.set(1065)
+    work()
+    queue.claim_one().retry(delay=0)
+    assert queue.claim_one().headers == {"lang": "cs", "rota-slot": "1970-01-01T00:17:40Z"}
+
+
+def test_a_clock_goes_through_years(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S5."""
+    clock.set(datetime(2026, 1, 1, tzinfo=UTC))
+    store.schedules.put("bill", "0 6 1 * *", MAIL, missed="all")
+    store.schedules.put("yearly", "@yearly", Item("x", queue="years"))
+    for year in (2027, 2028, 2029, 2030):
+        clock.set(datetime(year, 1, 2, tzinfo=UTC))
+        work()
+    assert len(slots_of(queue)) == 49
+    assert slots_of(store.queue("years")) == [f"{year}-01-01T00:00:00Z" for year in (2027, 2028, 2029, 2030)]
+
+
+# -- Definitions -------------------------------------------------------------------------------------------------------
+
+
+def test_a_scheduled_job_has_the_options_of_its_item(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S3, Q1."""
+    options: dict[str, Any] = {"group": "g", "name": "n", "priority": 3, "max_attempts": 7, "keep_done": 9, "key": "k"}
+    store.schedules.put("full", 60, Item({"a": [1]}, queue="mail", delay=5, **options))
+    clock.set(1060)
+    work()
+    (record,) = queue.jobs()
+    assert (record.payload, record.run_at) == ({"a": [1]}, 1065)
+    assert {name: getattr(record, name) for name in options} == options
+
+
+def test_the_same_definition_again_changes_nothing(store: Any, clock: ManualClock) -> None:
+    """It does not undo a pause. Contract: S4."""
+    store.schedules.put("digest", "0 7 * * *", MAIL)
+    assert store.schedules.pause("digest", reason="holidays")
+    before = store.schedules.get("digest")
+
+    clock.advance(DAY)
+    store.schedules.put("digest", "0 7 * * *", MAIL)
+    assert store.schedules.get("digest") == before
+    assert (before.paused, before.reason) == (True, "holidays")
+
+
+def test_another_definition_applies_from_now_on(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """If only the job changes, a slot that is due stays, and gets the new one. Contract: S4."""
+    store.schedules.put("digest", 60, Item("old", queue="mail"))
+    clock.set(1070)
+    store.schedules.put("digest", 60, Item("new", queue="mail"))
+    work()
+    assert claimed(queue) == ["new"]
+
+    clock.set(1130)
+    store.schedules.put("digest", "0 * * * *", MAIL)
+    work()
+    assert claimed(queue) == []
+    assert store.schedules.get("digest").next_at == 3600
+
+
+def test_a_declared_schedule_needs_a_worker_that_declares_it(
+    queue: Any, clock: ManualClock, rota_url: str, work: Work
+) -> None:
+    """It goes on while old and new workers run side by side, and ends with the last old one. Contract: S4."""
+    with rota.open(rota_url, clock=clock) as store:
+        old = rota.App(store)
+        old.schedule(60, MAIL, name="digest")
+        old.drain()
+        for now, worker, jobs in ((1060, work, 0), (1061, old.drain, 1), (1120, old.drain, 1), (1240, work, 0)):
+            clock.set(now)
+            worker()
+            assert len(worked_off(queue)) == jobs
+        schedule = store.schedules.get("digest")
+        assert schedule is not None
+        assert schedule.declared
+
+        # One that was put stays until it is deleted.
+        store.schedules.put("digest", 60, MAIL)
+        work()
+        assert len(worked_off(queue)) == 1
+
+
+def test_schedules_are_listed_by_name(store: Any) -> None:
+    """Contract: S4."""
+    for name in "cab":
+        store.schedules.put(name, "@daily", Item(name, queue="mail"), tz="Europe/Prague", missed="all", jitter=30)
+    assert [schedule.name for schedule in store.schedules.list()] == ["a", "b", "c"]
+    assert [schedule.name for schedule in store.schedules.list(limit=1, after="a")] == ["b"]
+
+    schedule = store.schedules.get("a")
+    assert (schedule.when, schedule.tz, schedule.missed, schedule.jitter) == ("@daily", "Europe/Prague", "all", 30)
+    assert (schedule.item.payload, schedule.item.queue, schedule.next_at) == ("a", "mail", DAY - 3600)
+    assert store.schedules.get("d") is None
+
+
+def test_a_schedule_that_cannot_work_is_refused(store: Any) -> None:
+    """Contract: S6, C6."""
+    wrong: list[tuple[Any, dict[str, Any], type[Exception]]] = [
+        ("0 0 31 2 *", {}, ValueError),
+        ("0 0 7 * * *", {}, ValueError),
+        ("0 7 * * *", {"tz": "Europe/Praha"}, ValueError),
+        ("0 7 * * *", {"missed": "some"}, ValueError),
+        ("0 7 * * *", {"within": -1}, ValueError),
+        ("0 7 * * *", {"within": 0}, ValueError),
+        (0, {}, ValueError),
+        (0.5, {}, ValueError),
+        (60, {"tz": "Europe/Prague"}, ValueError),
+        (True, {}, TypeError),
+        (None, {}, TypeError),
+    ]
+    for when, options, error in wrong:
+        with pytest.raises(error):
+            store.schedules.put("wrong", when, MAIL, **options)
+    assert store.schedules.list() == []
+
+
+@pytest.mark.parametrize("item", ["x", Item("x", run_at=5)])
+def test_only_an_item_without_a_time_can_be_scheduled(store: Any, item: Any) -> None:
+    """Contract: S6."""
+    with pytest.raises((TypeError, ValueError), match="item"):
+        store.schedules.put("wrong", 60, item)
+
+
+# -- Control -----------------------------------------------------------------------------------------------------------
+
+
+def test_slots_of_a_pause_are_left_out(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S6."""
+    schedules = store.schedules
+    schedules.put("digest", 60, MAIL, missed="all")
+    assert schedules.pause("digest")
+    assert not schedules.pause("digest")
+    clock.set(1190)
+    work()
+    assert schedules.resume("digest")
+    assert not schedules.resume("digest")
+    work()
+    assert claimed(queue) == []
+
+    clock.set(1240)
+    work()
+    assert slots_of(queue) == ["1970-01-01T00:20:40Z"]
+
+
+@pytest.mark.parametrize(
+    ("missed", "slots"), [("all", ["17:40", "18:40", "21:40", "23:40", "24:40"]), ("latest", ["24:40"])]
+)
+def test_slots_that_were_due_before_a_pause_get_their_jobs_after_it(
+    store: Any, queue: Any, clock: ManualClock, work: Work, missed: Any, slots: list[str]
+) -> None:
+    """Also after several pauses without a worker, and after a change of the job. Contract: S1, S6."""
+    schedules = store.schedules
+    schedules.put("digest", 60, Item("old", queue="mail"), missed=missed)
+    for paused_at, resumed_at in ((1120, 1299), (1300, 1419), (1420, 1430)):
+        clock.set(paused_at)
+        assert schedules.pause("digest")
+        clock.set(resumed_at)
+        assert schedules.resume("digest")
+    schedules.put("digest", 60, MAIL, missed=missed)
+    before = schedules.get("digest")
+    schedules.put("digest", 60, MAIL, missed=missed)
+    assert schedules.get("digest") == before
+    clock.set(1480)
+    work()
+    jobs = queue.claim_batch("worker", 10)
+    assert [job.headers["rota-slot"] for job in jobs] == [f"1970-01-01T00:{slot}Z" for slot in slots]
+    assert {job.payload for job in jobs} == {"digest"}
+    assert schedules.get("digest").next_at == 1540
+
+
+def test_run_now_enqueues_a_job_and_moves_no_slot(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Also during a pause. Contract: S6."""
+    store.schedules.put("digest", 60, MAIL)
+    store.schedules.pause("digest")
+    clock.set(1030)
+    assert store.schedules.run_now("digest") == queue.jobs()[0].id == store.schedules.get("digest").last_job
+    assert slots_of(queue) == ["1970-01-01T00:17:10Z"]
+    assert store.schedules.get("digest").next_at == 1060
+
+
+def test_a_scheduled_job_with_a_taken_key_is_the_one_that_has_it(
+    store: Any, queue: Any, clock: ManualClock, work: Work
+) -> None:
+    """Contract: S6, Q15."""
+    job = queue.enqueue("by hand", key="sync")
+    store.schedules.put("sync", 60, Item("x", queue="mail", key="sync"))
+    assert store.schedules.run_now("sync") == job
+    clock.set(1060)
+    work()
+    assert store.schedules.get("sync").last_job == job
+    assert claimed(queue) == ["by hand"]
+
+
+def test_overlap_skip_leaves_out_slots_while_the_last_job_is_there(
+    store: Any, queue: Any, clock: ManualClock, work: Work
+) -> None:
+    """Contract: S6."""
+    store.schedules.put("sync", 60, MAIL, overlap="skip", missed="all")
+    for now in (1060, 1120):
+        clock.set(now)
+        work()
+    job = queue.claim_one()
+    clock.set(1180)
+    work()
+    assert queue.claim_one() is None
+
+    assert job.ack()
+    work()
+    assert queue.claim_one() is None
+    clock.set(1240)
+    work()
+    assert slots_of(queue) == ["1970-01-01T00:20:40Z"]
+
+
+def test_jitter_delays_the_job_but_not_its_slot(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S6."""
+    store.schedules.put("poll", 60, MAIL, jitter=30, missed="all")
+    clock.set(1000 + 60 * 50)
+    work()
+    records = queue.jobs(limit=100)
+    delays = {record.run_at - clock.now() for record in records}
+    assert len(records) == 50
+    assert len(delays) > 10
+    assert 0 <= min(delays) <= max(delays) <= 30
+    assert records[0].headers == {"rota-slot": "1970-01-01T00:17:40Z"}
+
+
+def test_a_deleted_schedule_enqueues_nothing_more(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Its jobs stay. Contract: S4."""
+    store.schedules.put("digest", 60, MAIL)
+    clock.set(1060)
+    work()
+    assert store.schedules.delete("digest")
+    assert not store.schedules.delete("digest")
+    clock.set(1120)
+    work()
+    assert worked_off(queue) == ["digest"]
+
+
+def test_calls_for_an_unknown_schedule_change_nothing(store: Any) -> None:
+    """Contract: S6."""
+    schedules = store.schedules
+    assert not schedules.pause("x")
+    assert not schedules.resume("x")
+    assert schedules.run_now("x") is None
+    assert schedules.next("x", 3) == []
+
+
+# -- Transactions ------------------------------------------------------------------------------------------------------
+
+
+def test_a_schedule_changes_with_its_transaction(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+    """Contract: S4, X1."""
+    with store.transaction() as tx:
+        store.schedules.put("bill", 60, MAIL, tx=tx)
+        tx.rollback()
+    assert store.schedules.list() == []
+
+    with store.transaction() as tx:
+        store.schedules.put("bill", 60, Item("old", queue="mail"), tx=tx)
+        store.schedules.put("bill", 60, MAIL, tx=tx)
+        store.schedules.run_now("bill", tx=tx)
+    assert claimed(queue) == ["digest"]
+    clock.set(1060)
+    work()
+    assert claimed(queue) == ["digest"]
+
+    with store.transaction() as tx:
+        assert store.schedules.delete("bill", tx=tx)
+        assert not store.schedules.delete("bill", tx=tx)
+        store.schedules.put("bill", 90, MAIL, tx=tx)
+    assert store.schedules.get("bill").when == 90
+
+
+def test_undoing_a_part_of_a_transaction_restores_its_schedules(store: Any) -> None:
+    """Contract: S4, X1."""
+    store.schedules.put("bill", 60, MAIL)
+    with store.transaction() as tx:
+        store.schedules.pause("bill", reason="outer", tx=tx)
+        with suppress(ZeroDivisionError), tx.savepoint():
+            store.schedules.delete("bill", tx=tx)
+            raise ZeroDivisionError
+    assert store.schedules.get("bill").reason == "outer"
+
+
+def test_a_schedule_cannot_bypass_the_open_transaction(store: Any) -> None:
+    """Contract: X1."""
+    with store.transaction(), pytest.raises(rota.TransactionError):
+        store.schedules.put("bill", 60, MAIL)
+
+
+def test_a_schedule_in_a_transport_needs_a_group(store: Any) -> None:
+    """Contract: S1."""
+    store.transport("events").publish("a", "first")
+
+    with pytest.raises(ValueError, match="'events' is a transport"):
+        store.schedules.put("daily", 60, Item("x", queue="events"))
+    assert store.schedules.list() == []
+
+    with store.transaction() as tx:
+        store.schedules.put("daily", 60, Item("x", queue="events", group="a"), tx=tx)
+    assert store.schedules.get("daily") is not None

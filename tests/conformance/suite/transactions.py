@@ -1,0 +1,371 @@
+"""Transactions: everything in them happens together, or not at all."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import wait
+from typing import Any
+
+import pytest
+
+import rota
+from conformance.suite.fixtures import PATIENCE, claimed, worked_off
+from rota.errors import EngineBusy, LeaseLost, TransactionError
+from rota.testing.clock import ManualClock
+
+
+def rolled_back(store: Any, act: Callable[[Any], object]) -> None:
+    """Do something in a transaction that an exception ends."""
+
+    def fail() -> None:
+        with store.transaction() as tx:
+            act(tx)
+            raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError):
+        fail()
+
+
+def test_everything_in_a_transaction_becomes_visible_at_its_commit(store: Any, queue: Any) -> None:
+    """Contract: X1."""
+    queue.enqueue_many(range(6))
+    acked, retried, failed, released, *batch = queue.claim_batch("worker", 6)
+    transport = store.transport("events")
+
+    with store.transaction() as tx:
+        assert acked.ack(tx=tx)
+        assert retried.retry("later", 60, tx=tx)
+        assert failed.fail("broken", tx=tx)
+        assert released.release(tx=tx)
+        assert queue.ack_batch([batch[0], batch[1].id], "worker", tx=tx) == 2
+        queue.enqueue("new", tx=tx)
+        queue.enqueue_many(["new", "new"], tx=tx)
+        transport.publish("a", "event", tx=tx)
+        assert [job.state for job in queue.jobs()] == ["processing"] * 6
+        assert tx.committed is False
+
+    assert tx.committed is True
+    assert [(job.payload, job.state) for job in queue.jobs()] == [
+        (1, "pending"),
+        (2, "dead"),
+        (3, "pending"),
+        *[("new", "pending")] * 3,
+    ]
+    assert transport.claim().event == "event"
+
+
+def test_jobs_that_a_transaction_gives_back_or_replaces_can_expire_before_its_commit(
+    store: Any, queue: Any, clock: ManualClock
+) -> None:
+    """Contract: X1, Q3, Q12."""
+    queue.enqueue("released", expires=10)
+    job = queue.claim_one()
+    queue.enqueue("waits", key="k", expires=10)
+
+    with store.transaction() as tx:
+        job.release(tx=tx)
+        queue.enqueue("replaced", key="k", if_taken="replace", tx=tx)
+        clock.advance(10)
+
+    assert queue.claim_one() is None
+    assert queue.sweep_expired() == 2
+
+
+def test_a_transaction_acks_ids_whose_claims_it_has_renewed(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: X1, Q9."""
+    queue.enqueue("x", visibility=10)
+    job = queue.claim_one("worker")
+
+    with store.transaction() as tx:
+        job.heartbeat(60, tx=tx)
+        clock.advance(20)
+        assert queue.ack_batch([job.id], "worker", tx=tx) == 1
+
+    assert queue.jobs() == []
+
+
+def test_the_jobs_of_a_group_that_were_enqueued_together_are_handed_out_one_after_another(
+    store: Any, queue: Any
+) -> None:
+    """Contract: L11, X1."""
+    with store.transaction() as tx:
+        queue.enqueue_many([rota.Item(number, group="ada") for number in range(3)], tx=tx)
+
+    assert worked_off(queue) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("outcome", ["ack", "retry", "release"])
+def test_a_key_stays_taken_by_a_job_that_the_same_transaction_has_settled(store: Any, queue: Any, outcome: str) -> None:
+    """Until its time is over, and by a job that runs again in any case. Contract: Q15, X1."""
+    first = queue.enqueue("first", key="k", key_ttl=60 if outcome == "ack" else 0)
+    job = queue.claim_one()
+
+    with store.transaction() as tx:
+        assert getattr(job, outcome)(tx=tx)
+        assert queue.enqueue("second", key="k", tx=tx) == first
+
+    assert [job.payload for job in queue.jobs()] == ["first"] * (outcome != "ack")
+
+
+def test_a_waiting_job_that_was_found_by_its_key_is_as_before_after_a_rollback(store: Any, queue: Any) -> None:
+    """Contract: Q15, X1."""
+    first = queue.enqueue("first", key="k", key_ttl=0, expires=60)
+    rolled_back(store, lambda tx: queue.enqueue("second", key="k", tx=tx))
+    job = queue.claim_one()
+    assert job.id == first
+    assert job.release()
+
+    with store.transaction() as tx:
+        assert queue.enqueue("second", key="k", tx=tx) == first
+        with pytest.raises(LeaseLost):
+            job.ack(tx=tx)
+
+    assert claimed(queue) == ["first"]
+
+
+def test_a_rollback_undoes_everything(store: Any, queue: Any, clock: ManualClock) -> None:
+    """A claim has its old deadline again, which may have passed. Contract: X1, X2."""
+    queue.enqueue_many([1, 2, 3])
+    jobs = queue.claim_batch("worker", 3, visibility=10)
+    before = queue.jobs()
+
+    def act(tx: Any) -> None:
+        queue.enqueue("new", tx=tx)
+        assert jobs[0].ack(tx=tx)
+        assert jobs[1].fail(tx=tx)
+        assert jobs[2].heartbeat(100, tx=tx)
+
+    rolled_back(store, act)
+
+    assert queue.jobs() == before
+    assert jobs[0].ack()
+    clock.advance(10.000001)
+    assert not jobs[1].ack()
+    assert claimed(queue) == [2, 3]
+
+
+def test_a_transaction_can_be_rolled_back_inside_its_block(store: Any, queue: Any) -> None:
+    """Contract: X1."""
+    with store.transaction() as tx:
+        queue.enqueue("undone", tx=tx)
+        tx.rollback()
+        queue.enqueue("after the transaction")
+        with pytest.raises(TransactionError, match="has ended"):
+            queue.enqueue("too late", tx=tx)
+
+    assert tx.committed is False
+    assert claimed(queue) == ["after the transaction"]
+
+
+def test_a_savepoint_is_undone_alone(store: Any, queue: Any) -> None:
+    """Contract: X1."""
+    queue.enqueue("running")
+    job = queue.claim_one()
+
+    def fail(tx: Any) -> None:
+        with tx.savepoint():
+            queue.enqueue("undone", key="a", tx=tx)
+            assert job.fail(tx=tx)
+            raise ZeroDivisionError
+
+    with store.transaction() as tx:
+        queue.enqueue("before", tx=tx)
+        with pytest.raises(ZeroDivisionError):
+            fail(tx)
+        with tx.savepoint():
+            queue.enqueue("after", key="a", tx=tx)
+        assert job.ack(tx=tx)
+
+    assert worked_off(queue) == ["before", "after"]
+    assert queue.dead_letters() == []
+
+
+def test_times_count_from_the_call_and_not_from_the_transaction(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: C7, X1."""
+    with store.transaction() as tx:
+        clock.advance(5)
+        id = queue.enqueue("x", delay=10, tx=tx)
+        clock.advance(7)
+
+    job = queue.get_job(id)
+    assert (job.enqueued_at, job.run_at) == (1005, 1015)
+
+
+def test_calls_that_would_bypass_the_transaction_are_refused(store: Any, queue: Any) -> None:
+    """Reads are free. Contract: X1."""
+    queue.enqueue("x")
+    job = queue.claim_one()
+
+    with store.transaction():
+        for call in (lambda: queue.enqueue("y"), queue.claim_one, job.ack, job.heartbeat, queue.sweep_expired):
+            with pytest.raises(TransactionError, match="pass tx="):
+                call()
+        assert [job.payload for job in queue.jobs()] == ["x"]
+
+    assert job.ack()
+
+
+def test_tasks_and_threads_started_in_a_transaction_cannot_bypass_it(rota_url: str) -> None:
+    """Contract: X1."""
+
+    async def main() -> None:
+        async with rota.aopen(rota_url) as store:
+            queue, outside = store.queue("mail"), asyncio.Event()
+            with rota.open(rota_url) as sync_store:
+                async with store.transaction():
+                    with pytest.raises(TransactionError):
+                        await asyncio.create_task(queue.enqueue("task"))
+                    with pytest.raises(TransactionError):
+                        await asyncio.to_thread(sync_store.queue("mail").enqueue, "thread")
+
+                    async def enqueue_later() -> None:
+                        await outside.wait()
+                        await queue.enqueue("after the transaction")
+
+                    task = asyncio.create_task(enqueue_later())
+                outside.set()
+                await task
+            assert [job.payload for job in await queue.jobs()] == ["after the transaction"]
+
+    asyncio.run(main())
+
+
+def test_a_wrong_tx_is_refused(open_store: Callable[..., Any], store: Any, queue: Any) -> None:
+    """Contract: X4."""
+    for wrong in ("connection", 1, object()):
+        with pytest.raises(TypeError):
+            queue.enqueue("x", tx=wrong)
+    with pytest.raises(TransactionError, match="has not begun"):
+        queue.enqueue("x", tx=store.transaction())
+    other = open_store()
+    with other.transaction() as tx, pytest.raises(TransactionError, match="tx= is a transaction of"):
+        queue.enqueue("x", tx=tx)
+
+    assert queue.jobs() == []
+
+
+# -- Settlements -------------------------------------------------------------------------------------------------------
+
+
+def test_a_job_that_a_transaction_has_settled_belongs_to_it_until_its_end(
+    store: Any, clock: ManualClock, in_thread: Callable[..., Any]
+) -> None:
+    """Also after its deadline and its expiry. Contract: X2."""
+    queue = store.queue("line", max_running_per_group=1)
+    queue.enqueue("first", group="a", visibility=10, expires=50)
+    queue.enqueue("second", group="a")
+    job = queue.claim_one()
+
+    with store.transaction() as tx:
+        assert job.ack(tx=tx)
+        clock.advance(60)
+        calls = [in_thread(queue.claim_one), in_thread(queue.sweep_expired), in_thread(queue.cancel, job.id)]
+        wait(calls, timeout=0.05)
+
+    outcomes = [call.exception(PATIENCE) or call.result() for call in calls]
+    # Engines with one writer let other writes wait for the transaction.
+    assert outcomes[0] is None or isinstance(outcomes[0], EngineBusy) or outcomes[0].payload == "second"
+    assert outcomes[1] == 0 or isinstance(outcomes[1], EngineBusy)
+    assert outcomes[2] is False or isinstance(outcomes[2], EngineBusy)
+    assert [job.payload for job in queue.jobs()] == ["second"]
+
+
+def test_heartbeats_pass_over_a_job_that_a_transaction_has_locked(
+    store: Any, queue: Any, in_thread: Callable[..., Any]
+) -> None:
+    """It is neither renewed nor lost. Contract: Q7, X2."""
+    queue.enqueue_many([1, 2])
+    locked, free = queue.claim_batch("worker", 2)
+
+    with store.transaction() as tx:
+        assert locked.ack(tx=tx)
+        beats = in_thread(queue.heartbeat_batch, [locked, free])
+        wait([beats], timeout=0.05)
+        lost_before_the_end = beats.result() if beats.done() and not beats.exception() else []
+        tx.rollback()
+
+    assert lost_before_the_end == []
+    assert beats.exception(PATIENCE) or beats.result() == []
+    assert locked.ack()
+    assert free.ack()
+
+
+def test_a_settlement_that_is_not_valid_raises_in_a_transaction(store: Any, queue: Any) -> None:
+    """So no effect is committed without its ack. Contract: X3."""
+    queue.enqueue("x")
+    lost = queue.claim_one()
+    assert lost.release()
+
+    with store.transaction() as tx:
+        for settle in (lost.ack, lost.retry, lost.fail, lost.release, lost.heartbeat):
+            with pytest.raises(LeaseLost):
+                settle(tx=tx)
+
+    def act() -> None:
+        with store.transaction() as tx:
+            queue.enqueue("effect", tx=tx)
+            lost.ack(tx=tx)
+
+    with pytest.raises(LeaseLost):
+        act()
+    assert claimed(queue) == ["x"]
+
+
+def test_one_lost_claim_makes_a_whole_batch_fail_in_a_transaction(store: Any, queue: Any) -> None:
+    """Nothing changes. Contract: X3."""
+    queue.enqueue_many([1, 2, 3])
+    first, second, lost = queue.claim_batch("worker", 3)
+    assert lost.release()
+
+    with store.transaction() as tx:
+        for batch in ([first, second, lost], [first, lost.id], [first.id, second.id, lost.id]):
+            with pytest.raises(LeaseLost):
+                queue.ack_batch(batch, "worker", tx=tx)
+
+    assert queue.ack_batch([first, second, lost], "worker") == 2
+
+
+def test_a_renewal_counts_although_the_old_deadline_passes_before_the_commit(
+    store: Any, queue: Any, clock: ManualClock
+) -> None:
+    """Contract: Q7, X2."""
+    queue.enqueue("x", group="a")
+    job = queue.claim_one(visibility=1)
+
+    with store.transaction() as tx:
+        assert job.heartbeat(10, tx=tx)
+        clock.advance(5)
+
+    assert queue.claim_one() is None
+    assert job.ack()
+
+
+def test_a_claim_that_its_transaction_has_renewed_ends_at_the_new_deadline(
+    store: Any, queue: Any, clock: ManualClock
+) -> None:
+    """Contract: X2, Q6."""
+    queue.enqueue_many([1, 2])
+    one, other = queue.claim_batch("worker", 2, visibility=60)
+    with store.transaction() as tx:
+        for job in (one, other):
+            assert job.heartbeat(5, tx=tx)
+        clock.advance(5)
+        assert one.ack(tx=tx)
+        clock.advance(0.000001)
+        with pytest.raises(rota.LeaseLost):
+            other.ack(tx=tx)
+
+
+def test_a_claim_is_spent_in_its_own_transaction(store: Any, queue: Any) -> None:
+    """Contract: Q7, X3."""
+    queue.enqueue("x")
+    job = queue.claim_one()
+
+    with store.transaction() as tx:
+        assert job.heartbeat(60, tx=tx)
+        assert job.ack(tx=tx)
+        with pytest.raises(LeaseLost):
+            job.ack(tx=tx)
+
+    assert queue.jobs() == []

@@ -1,0 +1,20 @@
+"""The conformance suite covers the whole contract."""
+
+from __future__ import annotations
+
+from conformance import suite as tck
+
+# Without P5 and P6, which are about tasks (see tests/tasks), R5, which is about cost, and section M, which is about two
+# stores (see tests/moving).
+CLAUSES = {"C": 11, "L": 12, "Q": 16, "T": 6, "R": 4, "D": 4, "P": 4, "X": 8, "S": 6, "B": 3, "W": 6}
+ALL = {f"{section}{number}" for section, last in CLAUSES.items() for number in range(1, last + 1)} | {"E"}
+TESTS = {name: getattr(tck, name) for name in tck.__all__ if name.startswith("test_")}
+
+
+def test_each_clause_is_named_by_a_test() -> None:
+    named = {clause for test in TESTS.values() for clause in tck.clauses_of(test)}
+    assert (sorted(ALL - named), sorted(named - ALL)) == ([], [])
+
+
+def test_each_test_names_its_clauses() -> None:
+    assert [name for name, test in TESTS.items() if not tck.clauses_of(test)] == []

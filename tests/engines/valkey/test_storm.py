@@ -1,0 +1,130 @@
+"""Servers and processes are killed while others work: nothing that was confirmed is lost, comes back or overtakes."""
+
+from __future__ import annotations
+
+import json
+import random
+import subprocess
+import sys
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+from math import inf
+from pathlib import Path
+
+import pytest
+
+import rota
+from support.wait import PATIENCE, until
+
+from .server import Cluster, Server
+from .storm import Event
+
+PROCESSES = 4
+
+
+class Processes:
+    """The processes of a storm. Each writes a log of its own."""
+
+    def __init__(self, url: str, partitions: int, folder: Path) -> None:
+        self._arguments = url, str(partitions)
+        self._folder = folder
+        self._logs: list[Path] = []
+        self._running = [self._start() for _ in range(PROCESSES)]
+        until(lambda: all(log.exists() and log.stat().st_size for log in self._logs))
+
+    def _start(self) -> subprocess.Popen[bytes]:
+        seed = str(len(self._logs))
+        self._logs.append(self._folder / f"{seed}.log")
+        return subprocess.Popen(
+            [sys.executable, "-m", "engines.valkey.storm", *self._arguments, seed, self._logs[-1]],
+            stdin=subprocess.PIPE,
+            cwd=Path(__file__).parents[2],
+        )
+
+    def kill_one(self) -> None:
+        """Kill the oldest process, and start another one."""
+        with self._running.pop(0) as process:
+            process.kill()
+        self._running.append(self._start())
+
+    def count_acks(self) -> int:
+        """Return how many acks were confirmed."""
+        return sum(log.read_text().count("acked") for log in self._logs if log.exists())
+
+    def events(self) -> list[Event]:
+        """Return what all processes have noted."""
+        return [Event(*json.loads(line)) for log in self._logs if log.exists() for line in log.read_text().splitlines()]
+
+    def end(self) -> None:
+        """Let all processes finish."""
+        for process in self._running:
+            assert process.stdin is not None
+            process.stdin.close()
+            assert process.wait(PATIENCE) == 0
+
+    def close(self) -> None:
+        """Kill all processes."""
+        for process in self._running:
+            with process:
+                process.kill()
+
+
+def find_overtaken(events: Iterable[Event]) -> Iterator[tuple[Event, Event]]:
+    """Yield jobs that were claimed before the job ahead of them could have ended, and that job."""
+    groups: dict[str, dict[int, dict[str, Event]]] = defaultdict(lambda: defaultdict(dict))
+    for event in sorted(events):
+        if event.group is not None:
+            groups[event.group][event.id].setdefault(event.kind, event)
+    for jobs in groups.values():
+        for (_, first), (_, second) in pairwise(sorted(jobs.items())):
+            ended_at = first["tried"].at if "tried" in first else inf
+            if "claimed" in second and second["claimed"].at < ended_at:
+                yield next(iter(first.values())), second["claimed"]
+
+
+@pytest.mark.parametrize(
+    ("place", "partitions", "kills"),
+    [
+        ("one server", 1, 2),
+        pytest.param("one server", 1, 15, marks=pytest.mark.long),
+        pytest.param("one server", 4, 10, marks=pytest.mark.long),
+        pytest.param("a cluster", 4, 10, marks=pytest.mark.long),
+    ],
+)
+def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, place: str, partitions: int, kills: int) -> None:
+    """Contract: C10, L5, L11, L12, Q13."""
+    owner = Server(durable=True) if place == "one server" else Cluster(durable=True)
+    servers = [owner] if isinstance(owner, Server) else owner.servers
+    url = owner.url().replace("snapshot", "full")
+    processes = Processes(url, partitions, tmp_path)
+    try:
+        for number in range(kills):
+            time.sleep(1)
+            server = random.Random(number).choice(servers)
+            server.crash()
+            server.start()
+            processes.kill_one()
+        until(lambda: processes.count_acks() > 100)
+        processes.end()
+        events = processes.events()
+        with rota.open(url) as store:
+            queue = store.queue("storm")
+            left = set[int]()
+            time.sleep(2.1)
+            while jobs := queue.claim_batch("last", 1000, wait=3):
+                left.update(job.id for job in jobs)
+                assert queue.ack_batch(jobs, "last") == len(jobs)
+            assert queue.stats().pending == queue.stats().processing == 0
+    finally:
+        processes.close()
+        owner.close()
+
+    counts: dict[str, Counter[int]] = defaultdict(Counter)
+    for event in events:
+        counts[event.kind][event.id] += 1
+    assert counts["enqueued"].keys() - counts["tried"].keys() - left == set(), "lost"
+    assert counts["acked"].keys() & left == set(), "back after their ack"
+    assert [id for kind in ("enqueued", "acked") for id, count in counts[kind].items() if count > 1] == [], "doubled"
+    assert list(find_overtaken(events)) == []

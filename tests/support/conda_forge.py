@@ -1,0 +1,45 @@
+"""Servers from conda-forge, for machines without them.
+
+``python tests/support/conda_forge.py [PACKAGE VERSION]`` prints the folder of its programs, by default PostgreSQL's.
+
+The programs are installed once for each user and version, and stay.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+import shutil
+import sys
+from pathlib import Path
+
+VERSION = 18
+
+
+def find_binaries(package: str = "postgresql", version: int | str = VERSION) -> Path:
+    """The folder of a package's programs, installed by the first caller."""
+    # What root installs must be readable for the user that runs the server.
+    cache = Path.home() / ".cache" if os.geteuid() else Path("/var/cache")
+    folder = cache / "rota-tests" / f"{package}-{version}"
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with open(folder.with_suffix(".lock"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (complete := folder / "complete").exists():
+            shutil.rmtree(folder, ignore_errors=True)
+            asyncio.run(_install(f"{package} {version}.*", folder))
+            complete.touch()
+    return folder / "bin"
+
+
+async def _install(spec: str, folder: Path) -> None:
+    import rattler
+
+    records = await rattler.solve(
+        sources=["conda-forge"], specs=[spec], virtual_packages=rattler.VirtualPackage.detect()
+    )
+    await rattler.install(records, target_prefix=folder, show_progress=False)
+
+
+if __name__ == "__main__":
+    print(find_binaries(*sys.argv[1:]))

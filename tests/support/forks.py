@@ -1,0 +1,47 @@
+"""Processes that start quickly, because they are forks of one that has imported Rota."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from support.wait import PATIENCE
+
+PROCESSES = multiprocessing.get_context("forkserver")
+PROCESSES.set_forkserver_preload(
+    ["rota.worker.program", "rota.client._sync.schedules", "rota.engines.sqlite", "rota.engines.postgres"]
+)
+
+
+class Fork:
+    """A process that calls a function. It can see when its standard input is closed."""
+
+    def __init__(self, function: Callable[..., object], *arguments: Any) -> None:
+        reader, self._input = PROCESSES.Pipe(duplex=False)
+        self._process = PROCESSES.Process(target=_call, args=(reader, function, arguments), daemon=True)
+        self._process.start()
+        reader.close()
+        self.pid = self._process.pid
+
+    def kill(self) -> None:
+        """Kill it as the system does when memory is short."""
+        self._process.kill()
+        self._process.join(PATIENCE)
+        self._input.close()
+
+    def finish(self) -> None:
+        """Close its standard input, and wait for its end."""
+        self._input.close()
+        self._process.join(PATIENCE)
+        # Its traceback is on stderr.
+        assert self._process.exitcode == 0
+
+
+def _call(reader: Any, function: Callable[..., object], arguments: tuple[Any, ...]) -> None:
+    os.dup2(reader.fileno(), 0)
+    reader.close()
+    sys.stdin = os.fdopen(0, closefd=False)
+    function(*arguments)

@@ -1,0 +1,237 @@
+"""A real Valkey or Redis server for the tests.
+
+``ROTA_TEST_VALKEY`` is the program to start, such as Debian's ``redis-server``. Otherwise it is conda-forge's Valkey.
+``ROTA_TEST_VALKEY_OPTIONS`` is for the stores, such as ``functions=false``.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import socket
+import subprocess
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import hiredis
+
+from support import conda_forge
+from support.postgres import _die_with_parent
+from support.wait import until
+
+_MEMORY_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
+
+
+def find_program() -> Path:
+    """The server's program."""
+    given = os.environ.get("ROTA_TEST_VALKEY")
+    return Path(given) if given else conda_forge.find_binaries("valkey-server", 9) / "valkey-server"
+
+
+def find_port() -> int:
+    """Return a port that is free at this moment."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        port: int = probe.getsockname()[1]
+        return port
+
+
+class Server:
+    """A server of our own. ``durable``: it syncs each write, for tests that kill it."""
+
+    _common: tuple[str, ...] = ("--save", "", "--databases", "1001", "--repl-diskless-sync-delay", "0")
+
+    def __init__(self, program: Path | None = None, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
+        self.program = program or find_program()
+        self.folder = Path(tempfile.mkdtemp(prefix="rota-valkey-", dir=None if durable else _MEMORY_DISK))
+        self.port = find_port()
+        log = ("--appendonly", "yes", "--appendfsync", "always") if durable else ()
+        self._settings = (*self._common, *log, *settings)
+        self.start()
+
+    def start(self) -> None:
+        """Start it, also after ``crash``; returns when it answers."""
+        place = "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder
+        with open(self.folder / "log", "ab") as log:
+            self.process = subprocess.Popen(
+                [self.program, *self._file(), *place, *self._settings],
+                stdout=log,
+                stderr=log,
+                preexec_fn=_die_with_parent,
+            )
+        until(self._answers)
+
+    def _file(self) -> list[Path]:
+        """Return the file with settings that the server rewrites."""
+        return []
+
+    def _answers(self) -> bool:
+        assert self.process.poll() is None, (self.folder / "log").read_text()
+        try:
+            return bool(self.execute("PING") == b"PONG")
+        except OSError:
+            return False
+
+    def crash(self) -> None:
+        """Kill it."""
+        self.process.kill()
+        self.process.wait()
+
+    def close(self) -> None:
+        """Stop it and remove its data."""
+        self.crash()
+        shutil.rmtree(self.folder, ignore_errors=True)
+
+    def start_replica(self) -> Server:
+        """Start a replica, which has everything when this returns."""
+        replica = Server(settings=("--replicaof", "127.0.0.1", str(self.port)))
+        until(lambda: b"master_link_status:up" in replica.execute("INFO", "replication"))
+        return replica
+
+    def url(self, database: int = 0) -> str:
+        """The URL of a database. Tests accept that nothing survives a crash."""
+        options = os.environ.get("ROTA_TEST_VALKEY_OPTIONS")
+        return f"valkey://127.0.0.1:{self.port}/{database}?durability=snapshot" + (f"&{options}" if options else "")
+
+    def execute(self, *command: str | int | bytes, database: int = 0) -> Any:
+        """Run one command and return its reply."""
+        reader = hiredis.Reader()
+        with socket.create_connection(("127.0.0.1", self.port), 10) as connection:
+            connection.sendall(hiredis.pack_command(("SELECT", database)) + hiredis.pack_command(command))
+            replies: list[Any] = []
+            while len(replies) < 2:
+                reader.feed(connection.recv(65536))
+                while (reply := reader.gets()) is not False:
+                    replies.append(reply)
+        return replies[1]
+
+    def count_calls(self, act: Callable[[], object]) -> int:
+        """Return how many functions are called meanwhile."""
+        self.execute("CONFIG", "RESETSTAT")
+        act()
+        return self.calls()
+
+    def calls(self) -> int:
+        """How many functions were called since ``CONFIG RESETSTAT``."""
+        found = re.search(rb"cmdstat_(?:fcall|evalsha):calls=(\d+)", self.execute("INFO", "commandstats"))
+        return int(found[1]) if found else 0
+
+
+class ClusterServer(Server):
+    """One server of a cluster."""
+
+    _common = ("--save", "", "--cluster-enabled", "yes", "--cluster-node-timeout", "60000")
+
+    def __init__(self, *, durable: bool = False) -> None:
+        self.bus = find_port()
+        super().__init__(durable=durable, settings=("--cluster-port", str(self.bus)))
+        self.name: str = self.execute("CLUSTER", "MYID").decode()
+
+
+class Cluster:
+    """Three primaries."""
+
+    def __init__(self, *, durable: bool = False) -> None:
+        self.servers = [ClusterServer(durable=durable) for _ in range(3)]
+        first = self.servers[0]
+        for number, server in enumerate(self.servers):
+            server.execute("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
+            server.execute("CLUSTER", "ADDSLOTSRANGE", number * 5461, 16383 if number == 2 else number * 5461 + 5460)
+            server.execute("CLUSTER", "MEET", "127.0.0.1", first.port, first.bus)
+        until(lambda: all(self._is_ready(server) for server in self.servers))
+
+    def _is_ready(self, server: Server) -> bool:
+        info = server.execute("CLUSTER", "INFO")
+        return b"cluster_state:ok" in info and b"cluster_size:3" in info
+
+    def url(self) -> str:
+        """The URL of the store."""
+        places = ",".join(f"127.0.0.1:{server.port}" for server in self.servers)
+        return f"valkey+cluster://{places}?{self.servers[0].url().partition('?')[2]}"
+
+    def owner(self, slot: int) -> ClusterServer:
+        """The server that has a slot."""
+        for first, last, (_, port, *_), *_ in self.servers[0].execute("CLUSTER", "SLOTS"):
+            if first <= slot <= last:
+                return next(server for server in self.servers if server.port == port)
+        raise LookupError(slot)
+
+    def move(self, slot: int, first: bytes = b"", meanwhile: Callable[[], object] = bool) -> None:
+        """Move a slot to another server, key by key. ``meanwhile`` is called when the first key has moved."""
+        source = self.owner(slot)
+        target = self.servers[self.servers.index(source) - 1]
+        assert target.execute("CLUSTER", "SETSLOT", slot, "IMPORTING", source.name) == b"OK"
+        assert source.execute("CLUSTER", "SETSLOT", slot, "MIGRATING", target.name) == b"OK"
+        while keys := source.execute("CLUSTER", "GETKEYSINSLOT", slot, 1000):
+            key = first if first in keys else keys[0]
+            reply = source.execute("MIGRATE", "127.0.0.1", target.port, key, 0, 60000)
+            assert reply in (b"OK", b"NOKEY"), reply
+            meanwhile()
+            meanwhile = bool
+        for server in (target, source, *self.servers):
+            assert server.execute("CLUSTER", "SETSLOT", slot, "NODE", target.name) == b"OK"
+
+    def move_at_once(self, slot: int) -> None:
+        """Move a slot to another server as a whole, which only Valkey 9 does."""
+        source = self.owner(slot)
+        target = self.servers[self.servers.index(source) - 1]
+        reply = source.execute("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.name)
+        if "unknown subcommand" in str(reply):
+            self.move(slot)
+            return
+        assert reply == b"OK", reply
+        until(lambda: self.owner(slot) is target)
+
+    def add_replica(self, primary: ClusterServer) -> ClusterServer:
+        """Start a replica, which has everything when this returns."""
+        replica = ClusterServer()
+        replica.execute("CLUSTER", "MEET", "127.0.0.1", primary.port, primary.bus)
+        until(lambda: replica.execute("CLUSTER", "REPLICATE", primary.name) == b"OK")
+        until(lambda: b"master_link_status:up" in replica.execute("INFO", "replication"))
+        self.servers.append(replica)
+        return replica
+
+    def clear(self) -> None:
+        """Delete everything."""
+        for server in self.servers:
+            server.execute("FLUSHALL")
+
+    def close(self) -> None:
+        """Stop all servers."""
+        for server in self.servers:
+            server.close()
+
+
+class Sentinel(Server):
+    """Watches a primary, and lets its replica take over alone."""
+
+    _common = ()
+
+    def __init__(self, primary: Server) -> None:
+        self._primary = primary
+        super().__init__(settings=("--sentinel",))
+        until(lambda: len(self.execute("SENTINEL", "REPLICAS", "mymaster")) == 1)
+
+    def _file(self) -> list[Path]:
+        file = self.folder / "sentinel.conf"
+        file.write_text(
+            f"sentinel monitor mymaster 127.0.0.1 {self._primary.port} 1\n"
+            # A server on a busy machine can be silent for seconds, and is not down.
+            "sentinel down-after-milliseconds mymaster 60000\n"
+            # A failover that was given up begins again after twice this time, by default 6 minutes.
+            "sentinel failover-timeout mymaster 10000\n"
+        )
+        return [file]
+
+    def crash_primary(self) -> None:
+        """Kill the primary, and notice it soon."""
+        self._primary.crash()
+        assert self.execute("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 1000) == b"OK"
+
+    def url(self, database: int = 0) -> str:
+        """The URL of a database of the primary."""
+        _, _, options = super().url().partition("?")
+        return f"valkey+sentinel://127.0.0.1:{self.port}/mymaster/{database}?{options}"
