@@ -10,15 +10,15 @@ import traceback
 from collections.abc import Callable
 
 import rota
-from rota import Item
-from rota.core.models import NewTally, WorkerReport
+from rota import JobSpec
+from rota.core.models import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
 JOBS = 2_000_000
 GROUPS = 100_000
 DEAD = 20_000
 DONE = 20_000
-SUSPENDED = 1_000
+PAUSED = 1_000
 # The largest queue has half of all jobs and groups, the second a quarter, and the others share the rest.
 LARGEST, SECOND, *OTHERS = ("orders", "mails", *(f"reports-{number}" for number in range(1, 49)))
 _BATCH = 20_000
@@ -29,7 +29,7 @@ def fill(url: str, jobs: int = JOBS) -> None:
     share = jobs / JOBS
     clock = ManualClock(time.time() - 1_800)
     with rota.open(url, clock=clock) as store:
-        store.configure(LARGEST, ordered=True, on_dead="suspend")
+        store.configure(LARGEST, ordered=True, on_dead="pause")
         # The first jobs are those that end, because workers claim them first.
         mails = store.queue(SECOND, max_attempts=1, keep_done=86_400)
         _enqueue(mails, round((DEAD + DONE) * share), round(GROUPS * share / 4))
@@ -39,8 +39,8 @@ def fill(url: str, jobs: int = JOBS) -> None:
         _enqueue(mails, jobs // 4, round(GROUPS * share / 4))
         for name in OTHERS:
             _enqueue(store.queue(name), jobs // 4 // len(OTHERS), round(GROUPS * share / 4 / len(OTHERS)))
-        for number in range(round(SUSPENDED * share)):
-            store.queue(LARGEST).suspend(f"customer-{number}", reason="the card was refused")
+        for number in range(round(PAUSED * share)):
+            store.queue(LARGEST).pause(f"customer-{number}", reason="the card was refused")
 
 
 def report(url: str) -> None:
@@ -50,16 +50,16 @@ def report(url: str) -> None:
     about = {"host": "blue", "version": rota.__version__, "process": 1, "queues": queues, "concurrency": 100}
     with rota.open(url, clock=clock) as store:
         for minute in range(60):
-            tallies = [NewTally(name, f"{name}.task_{n}", 900, 3, 20, 9 * 10**8) for name in queues for n in range(3)]
-            store._core.engine.watching.report(WorkerReport("blue-0", None, queues, tallies))
+            tallies = [NewMetric(name, f"{name}.task_{n}", 900, 3, 20, 9 * 10**8) for name in queues for n in range(3)]
+            store._core.engine.monitoring.report(WorkerReport("blue-0", None, queues, tallies))
             store.log_action("ada@blue", f"rota redrive {SECOND} {minute}", queue=SECOND, outcome="1 job", ids=[minute])
             clock.advance(60)
         for number in range(50):
             running = [(id, LARGEST, f"{LARGEST}.task_1", int(time.time() * 1e6)) for id in range(20)]
             details = json.dumps(about | {"busy": 100, "running": running})
-            store._core.engine.watching.report(WorkerReport(f"blue-{number}", details, (), ()))
+            store._core.engine.monitoring.report(WorkerReport(f"blue-{number}", details, (), ()))
         for number in range(200):
-            store.schedules.put(f"report-{number}", f"{number % 60} 4 * * *", Item({}, queue=OTHERS[0]))
+            store.schedules.put(f"report-{number}", f"{number % 60} 4 * * *", JobSpec({}, queue=OTHERS[0]))
 
 
 def _enqueue(queue: rota.Queue, jobs: int, groups: int) -> None:
@@ -69,7 +69,7 @@ def _enqueue(queue: rota.Queue, jobs: int, groups: int) -> None:
         # Jobs with the same options are stored much faster.
         name = f"{queue.name}.task_{first // _BATCH % 3}"
         numbers = range(first, min(first + _BATCH, jobs))
-        queue.enqueue_many([Item({"order": number}, group=next(customers), name=name) for number in numbers])
+        queue.enqueue_many([JobSpec({"order": number}, group=next(customers), name=name) for number in numbers])
 
 
 def _end(store: rota.Store, name: str, count: int, clock: ManualClock, end: Callable[..., object]) -> None:

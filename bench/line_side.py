@@ -65,9 +65,9 @@ class GroupedJobs(Jobs):
             enqueue(PAYLOAD, group=group)
 
     def enqueue_many(self, groups: Sequence[str]) -> None:
-        from rota import Item
+        from rota import JobSpec
 
-        self.queue.enqueue_many([Item(PAYLOAD, group=group) for group in groups])
+        self.queue.enqueue_many([JobSpec(PAYLOAD, group=group) for group in groups])
 
 
 class Events(GroupedJobs):

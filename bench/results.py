@@ -41,8 +41,8 @@ def measure(url: str, tasks: int) -> list[float]:
             finish.enqueue(0).get(wait=60)
         delays = []
         for _ in range(tasks):
-            ended_at = finish.enqueue(random.uniform(0.02, 0.06)).get(wait=60)
-            delays.append((time.monotonic() - ended_at) * 1000)
+            finished_at = finish.enqueue(random.uniform(0.02, 0.06)).get(wait=60)
+            delays.append((time.monotonic() - finished_at) * 1000)
         return delays
     finally:
         app.close()

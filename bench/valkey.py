@@ -25,7 +25,7 @@ from typing import Any
 import hiredis
 
 from rota.core.models import NewJob
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.core.validation import new_worker_id
 from rota.engines import open_engine
 from rota.engines.valkey.admin import key_prefix
@@ -102,7 +102,7 @@ class Line:
     def enqueue(self, groups: Sequence[int], batch: int) -> float:
         """Enqueue a job for each group, and return how long that took."""
         records = [
-            write_job(NewJob(PAYLOAD, DEFAULT_STAMP, group=f"group-{group}" if self._groups else None))[1]
+            write_job(NewJob(PAYLOAD, DEFAULT_JOB_OPTIONS, group=f"group-{group}" if self._groups else None))[1]
             for group in groups
         ]
         return self.call("enqueue_plain", [records[at : at + batch] for at in range(0, len(records), batch)])[0]
@@ -121,7 +121,7 @@ class Line:
 def new_line(pipeline: Pipeline, server: Server, name: str, groups: int = 0) -> Line:
     """Create a queue. With groups, each has a waiting job."""
     engine = open_engine(server.url(), {}, None)
-    engine.queue(name, {}).enqueue(NewJob(PAYLOAD, DEFAULT_STAMP, group="first" if groups else None))
+    engine.queue(name, {}).enqueue(NewJob(PAYLOAD, DEFAULT_JOB_OPTIONS, group="first" if groups else None))
     engine.close()
     return Line(pipeline, name, groups)
 
@@ -149,7 +149,7 @@ def measure_cleaning(server: Server, jobs: int) -> None:
         pipeline = Pipeline(server)
         line = new_line(pipeline, server, title)
         now = time.time_ns() // 1000
-        records = write_job(NewJob(PAYLOAD, DEFAULT_STAMP, **{option: HOUR}))  # type: ignore[arg-type]
+        records = write_job(NewJob(PAYLOAD, DEFAULT_JOB_OPTIONS, **{option: HOUR}))  # type: ignore[arg-type]
         for _ in range(jobs // 1000):
             line.call("enqueue", [records * 1000], now)
         for name, values in (("claim", (write_request(WORKER, 1, None, None, False),)), ("sweep", ())):

@@ -39,9 +39,9 @@ def fill(version: str, url: str, store: Any, kind: str, jobs: int) -> None:
         alone = jobs if url.startswith("memory:") else 1
         for group in groups[:alone]:
             store.transport("q").publish(group, PAYLOAD)
-        store.queue("q").enqueue_many([rota.Item(PAYLOAD, group=group) for group in groups[alone:]])
+        store.queue("q").enqueue_many([rota.JobSpec(PAYLOAD, group=group) for group in groups[alone:]])
     elif kind == "tasks":
-        store.queue("q").enqueue_many([rota.Item({"payload": PAYLOAD}, name="handle")] * jobs)
+        store.queue("q").enqueue_many([rota.JobSpec({"payload": PAYLOAD}, name="handle")] * jobs)
     else:
         store.queue("q").enqueue_many([PAYLOAD] * jobs)
 

@@ -9,7 +9,7 @@ tests:
       - {series: 'rota_worker_info{instance="a", worker_id="1", version="1"}', values: 1x60}
       - {series: 'rota_worker_store_up{instance="a"}', values: 1x60}
       - {series: 'rota_queue_oldest_ready_seconds{instance="a", queue="mails"}', values: 200x60}
-      - {series: 'rota_queue_suspended{instance="a", queue="mails"}', values: 0x60}
+      - {series: 'rota_queue_paused{instance="a", queue="mails"}', values: 0x60}
       # Jobs have died last week, a claim was lost before, and a third of the attempts fail.
       - {series: 'rota_queue_jobs{instance="a", queue="mails", state="dead"}', values: 7x60}
       - {series: 'rota_worker_claims_lost_total{instance="a", queue="mails"}', values: 1x60}
@@ -42,15 +42,15 @@ tests:
           - labels: ALERTS{alertname="RotaStoreDown", alertstate="firing", instance="a", severity="critical"}
             value: 1
 
-  - name: jobs wait in a queue, and in one that is suspended
+  - name: jobs wait in a queue, and in one that is paused
     interval: 1m
     input_series:
       # Two workers see the first queue.
       - {series: 'rota_queue_oldest_ready_seconds{instance="a", queue="mails"}', values: 0+60x80}
       - {series: 'rota_queue_oldest_ready_seconds{instance="b", queue="mails"}', values: 0+60x80}
-      - {series: 'rota_queue_suspended{instance="a", queue="mails"}', values: 0x80}
+      - {series: 'rota_queue_paused{instance="a", queue="mails"}', values: 0x80}
       - {series: 'rota_queue_oldest_ready_seconds{instance="a", queue="reports"}', values: 0+60x80}
-      - {series: 'rota_queue_suspended{instance="a", queue="reports"}', values: 1x80}
+      - {series: 'rota_queue_paused{instance="a", queue="reports"}', values: 1x80}
     promql_expr_test:
       - {eval_time: 10m, expr: 'ALERTS{alertstate="firing", queue!=""}'}
       - eval_time: 59m
@@ -61,7 +61,7 @@ tests:
       - eval_time: 60m
         expr: ALERTS{alertstate="firing", queue="reports"}
         exp_samples:
-          - labels: ALERTS{alertname="RotaQueueSuspended", alertstate="firing", queue="reports", severity="warning"}
+          - labels: ALERTS{alertname="RotaQueuePaused", alertstate="firing", queue="reports", severity="warning"}
             value: 1
 
   - name: jobs die, in one queue more than are counted

@@ -24,7 +24,7 @@ groups:
       - alert: RotaQueueWaits
         expr: >-
           max by (queue) (rota_queue_oldest_ready_seconds) > 300
-          unless on (queue) max by (queue) (rota_queue_suspended) == 1
+          unless on (queue) max by (queue) (rota_queue_paused) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -33,12 +33,12 @@ groups:
             There are too few workers, or a limit holds the jobs back. `rota explain {{ $labels.queue }}` says which,
             and `rota top` shows what the workers do.
 
-      - alert: RotaQueueSuspended
-        expr: max by (queue) (rota_queue_suspended) == 1
+      - alert: RotaQueuePaused
+        expr: max by (queue) (rota_queue_paused) == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: Queue {{ $labels.queue }} has been suspended for an hour
+          summary: Queue {{ $labels.queue }} has been paused for an hour
           description: If that was forgotten, run `rota resume {{ $labels.queue }}`.
 
       # The number stops at 10,000.

@@ -6,7 +6,6 @@ These are the regions between ``<!-- generated: NAME -->`` and ``<!-- end: NAME 
 from __future__ import annotations
 
 import argparse
-import inspect
 import re
 import sys
 import tomllib
@@ -16,33 +15,9 @@ from textwrap import dedent, fill
 
 from rota.cli import exits, values
 from rota.cli.parser import COMMANDS, CommandParser
-from rota.engines import protocol
 
 ROOT = Path(__file__).resolve().parent.parent
-_SECTION = re.compile(r"^## .+?(?=\n## |\Z)", re.DOTALL | re.MULTILINE)
 _REGION = re.compile(r"(<!-- generated: (?P<name>[\w-]+) -->\n).*?(<!-- end: (?P=name) -->)", re.DOTALL)
-
-
-# The contract is in the docstrings of its Protocols.
-_SOURCES = (
-    contract,
-    protocol.QueueEngine,
-    protocol.LimitsEngine,
-    protocol.ScheduleEngine,
-    protocol.BatchEngine,
-    protocol.WatchingEngine,
-    protocol.MovingEngine,
-    protocol.Engine,
-)
-
-# -- The contract ------------------------------------------------------------------------------------------------------
-
-
-def clauses() -> str:
-    """Return the sections of the contract."""
-    texts = [inspect.getdoc(source) or "" for source in _SOURCES]
-    sections = [section.strip() for text in texts for section in _SECTION.findall(text)]
-    return "\n\n".join(sorted(sections, key=lambda section: "CLQTRSBDWPXME".index(section[3])))
 
 
 def table(head: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> str:
@@ -127,7 +102,6 @@ def _first_sentence(page: str) -> str:
 # -- Files -------------------------------------------------------------------------------------------------------------
 
 REGIONS: dict[str, Callable[[], str]] = {
-    "clauses": clauses,
     "commands": commands,
     "command-values": command_values,
     "exit-codes": exit_codes,

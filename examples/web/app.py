@@ -31,7 +31,7 @@ async def make_report(order: Order) -> Report:
 
 @app.post("/reports", status_code=202)
 async def order_report(order: Order, idempotency_key: Annotated[str | None, Header()] = None) -> dict[str, int]:
-    result = await make_report.using(key=idempotency_key, key_ttl=86400).aenqueue(order)
+    result = await make_report.using(unique_key=idempotency_key, unique_for=86400).aenqueue(order)
     return {"id": result.id}
 
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
     from rota.client._sync.batch import Batch
-    from rota.client.records import Item
+    from rota.client.records import JobSpec
     from rota.testing.apps import Testing
     from rota.worker.health import WorkerHealth
     from rota.worker.program import Program
@@ -148,7 +148,7 @@ class App:
         rate: Rate | str | None = None,
         rate_per_group: Rate | str | None = None,
         limits: Sequence[str] | None = None,
-        on_dead: Literal["continue", "suspend"] | None = None,
+        on_dead: Literal["continue", "pause"] | None = None,
         partitions: int | None = None,
         concurrency: int | None = None,
         visibility: Duration | None = None,
@@ -161,7 +161,7 @@ class App:
         jobs of a crashed worker wait until another one takes them over (30), and it leaves jobs with a priority below
         ``min_priority`` to other workers. Contract: L9, R.
         """
-        line = arguments.line_options(
+        line = arguments.queue_options(
             ordered=ordered,
             max_running=max_running,
             max_running_per_group=max_running_per_group,
@@ -184,7 +184,7 @@ class App:
     def schedule(
         self,
         when: str | Duration,
-        item: Item[Any],
+        item: JobSpec[Any],
         *,
         name: str | None = None,
         tz: str = "UTC",
@@ -205,7 +205,7 @@ class App:
         options: dict[str, Any] = {"tz": tz, "missed": missed, "within": within, "overlap": overlap, "jitter": jitter}
         schedules.check_item(item)
         # The payload is converted when a worker opens the store. All else is checked here, where the mistake is.
-        schedules.make_plan(when, NewJob(None, rules.DEFAULT_STAMP), **options)
+        schedules.make_plan(when, NewJob(None, rules.DEFAULT_JOB_OPTIONS), **options)
         name = validation.name(name or item.name or item.queue or "default", "name")
         caller = sys._getframe(1)
         module = caller.f_globals.get("__name__", "")
@@ -260,13 +260,13 @@ class App:
         if self._programs and self._program.is_running:
             raise RuntimeError("the worker of this app is running: change its store when it has ended")
 
-    def enqueue_many(self, items: Iterable[Item[R]], *, tx: object = None) -> list[Result[R]]:
+    def enqueue_many(self, items: Iterable[JobSpec[R]], *, tx: object = None) -> list[Result[R]]:
         """Store all items, as ``task.item(…)`` returns them, or none."""
-        from rota.client.records import Item
+        from rota.client.records import JobSpec
 
         entries = []
         for item in items:
-            if not isinstance(item, Item):
+            if not isinstance(item, JobSpec):
                 raise TypeError(f"enqueue_many takes items, as task.item(…) returns them, got {item!r:.80}")
             entries.append((self._registry.find(item.name), item))
         stored = enqueueing.enqueue_many(
@@ -279,9 +279,9 @@ class App:
 
     def enqueue_batch(
         self,
-        items: Iterable[Item[Any]],
+        items: Iterable[JobSpec[Any]],
         *,
-        then: Item[Any],
+        then: JobSpec[Any],
         when: Literal["settled", "done"] = "settled",
         name: str | None = None,
         tx: object = None,
@@ -297,9 +297,9 @@ class App:
 
     async def aenqueue_batch(
         self,
-        items: Iterable[Item[Any]],
+        items: Iterable[JobSpec[Any]],
         *,
-        then: Item[Any],
+        then: JobSpec[Any],
         when: Literal["settled", "done"] = "settled",
         name: str | None = None,
         tx: object = None,

@@ -31,13 +31,13 @@ class PayloadTooLarge(PayloadError):
     """A payload is longer than ``max_payload_bytes`` of the store (P2)."""
 
 
-class KeyTaken(RotaError):
-    """Another job has the key, and ``if_taken`` does not allow the call to return that job (Q15)."""
+class DuplicateJob(RotaError):
+    """Another job has the key, and ``on_conflict`` does not allow the call to return that job (Q15)."""
 
     def __init__(self, queue: str, key: str, job: int) -> None:
         super().__init__(
             f"job {job} of queue {queue!r} has the key {key!r}, so nothing was stored: use another key, or "
-            "if_taken='return'"
+            "on_conflict='return'"
         )
         self.job = job
         """The id of the job that has the key."""

@@ -22,7 +22,7 @@ PLACES = {
     "cancel": ("/jobs/{shop.waiting}?queue=orders", "Cancel the job…"),
     "run-now": ("/jobs/{shop.later}?queue=mails", "Run it now…"),
     "redrive": ("/jobs/{shop.dead}?queue=mails", "Redrive…"),
-    "suspend": ("/jobs?queue=mails", "Suspend…"),
+    "pause": ("/jobs?queue=mails", "Pause…"),
     "resume": ("/jobs?queue=reports", "Resume…"),
     "purge": ("/jobs?queue=mails&state=dead", "Delete jobs…"),
     "configure": ("/jobs?queue=mails", "Change limits…"),
@@ -55,7 +55,7 @@ def test_a_change_does_what_its_command_does(
         page.get_by_role("main").get_by_role("button").click()
         expect(page.get_by_role("status")).to_be_visible()
 
-        command = store.actions()[0].command
+        command = store.audit_log()[0].command
         assert command in page.get_by_role("status").inner_text()
         assert main(["--url", other_url, *shlex.split(command)[1:]]) == 0
         assert describe(other) == describe(store) != unchanged
@@ -65,6 +65,6 @@ def describe(store: rota.Store) -> Any:
     """Return what changes can change."""
     queues = [store.queue(name) for name in store.queues()]
     jobs = [(job.id, job.state, job.run_at > job.enqueued_at + 60) for queue in queues for job in queue.jobs()]
-    suspended = [(stats.suspended, stats.reason) for stats in (queue.stats() for queue in queues)]
-    options = [store._core.engine.queue(queue.name, {}).situation(None, None).options for queue in queues]
-    return jobs, suspended, options, [(one.name, one.paused, one.reason) for one in store.schedules.list()]
+    paused = [(stats.paused, stats.reason) for stats in (queue.stats() for queue in queues)]
+    options = [store._core.engine.queue(queue.name, {}).explain_input(None, None).options for queue in queues]
+    return jobs, paused, options, [(one.name, one.paused, one.reason) for one in store.schedules.list()]

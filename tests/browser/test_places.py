@@ -28,8 +28,8 @@ def test_all_links_stay_behind_a_prefix(new_context: Callable[..., BrowserContex
 
         assert len(paths) > 20
         assert all(path.startswith("/intern/rota/") for path in paths)
-        suspend(page, "/intern/rota/jobs?queue=mails")
-        assert store.queue("mails").stats().suspended
+        pause(page, "/intern/rota/jobs?queue=mails")
+        assert store.queue("mails").stats().paused
 
 
 def test_a_proxy_may_strip_the_prefix(new_context: Callable[..., BrowserContext], store: rota.Store) -> None:
@@ -44,18 +44,18 @@ def test_a_proxy_may_strip_the_prefix(new_context: Callable[..., BrowserContext]
         context.route(f"{site}/rota/**", forward)
         page = context.new_page()
         assert all(urlsplit(address).path.startswith("/rota/") for address in crawl(page, "/rota/"))
-        suspend(page, "/rota/jobs?queue=mails")
-        assert store.queue("mails").stats().suspended
+        pause(page, "/rota/jobs?queue=mails")
+        assert store.queue("mails").stats().paused
         # The page may ask for its news while the test ends.
         context.unroute_all(behavior="ignoreErrors")
 
 
-def suspend(page: Page, address: str) -> None:
-    """Suspend a queue from its page."""
+def pause(page: Page, address: str) -> None:
+    """Pause a queue from its page."""
     page.goto(address)
-    page.get_by_role("link", name="Suspend…").click()
-    page.get_by_role("button", name="Suspend").click()
-    expect(page.get_by_role("status")).to_contain_text("is suspended")
+    page.get_by_role("link", name="Pause…").click()
+    page.get_by_role("button", name="Pause").click()
+    expect(page.get_by_role("status")).to_contain_text("is paused")
 
 
 def test_a_lost_database_comes_back(new_context: Callable[..., BrowserContext]) -> None:

@@ -18,16 +18,14 @@ from .site import serve
 
 def test_a_form_of_another_site_changes_nothing(page: Page, site: str, store: rota.Store) -> None:
     store.queue("mails").enqueue(1)
-    form = (
-        f'<form method="post" action="{site}/do/suspend"><input name="queue" value="mails"><button>Win</button></form>'
-    )
+    form = f'<form method="post" action="{site}/do/pause"><input name="queue" value="mails"><button>Win</button></form>'
     with serve(Starlette(routes=[Route("/", lambda request: HTMLResponse(form))])) as other:
         for host in ("127.0.0.1", "localhost"):
             page.goto(other.replace("127.0.0.1", host))
             page.get_by_role("button").click()
 
             expect(page.get_by_role("heading", level=1)).to_have_text("This is not allowed")
-            assert not store.queue("mails").stats().suspended
+            assert not store.queue("mails").stats().paused
 
 
 def test_the_token_in_the_address_signs_in(new_context: Callable[..., BrowserContext], store: rota.Store) -> None:
@@ -47,11 +45,11 @@ def test_readers_get_no_buttons(new_context: Callable[..., BrowserContext], stor
     with serve(rota.web.app(store)) as site:
         page = new_context(base_url=site).new_page()
         page.goto("/jobs?queue=mails")
-        expect(page.get_by_role("link", name="Suspend…")).to_have_count(0)
+        expect(page.get_by_role("link", name="Pause…")).to_have_count(0)
 
-        page.goto("/do/suspend?queue=mails")
-        expect(page.get_by_role("button", name="Suspend")).to_have_count(0)
+        page.goto("/do/pause?queue=mails")
+        expect(page.get_by_role("button", name="Pause")).to_have_count(0)
         form = {"queue": "mails"}
-        answer = page.request.post("/do/suspend", form=form, headers={"Origin": site})
+        answer = page.request.post("/do/pause", form=form, headers={"Origin": site})
         assert answer.status == 403
-        assert not store.queue("mails").stats().suspended
+        assert not store.queue("mails").stats().paused

@@ -5,7 +5,7 @@ from __future__ import annotations
 from playwright.sync_api import Page
 
 import rota
-from rota import Item
+from rota import JobSpec
 
 from .crawling import crawl
 from .shop import fail
@@ -26,12 +26,12 @@ def test_names_and_texts_stay_what_they_are(page: Page, store: rota.Store) -> No
     for name in NAMES:
         queue = store.queue(name, max_attempts=1)
         options = {"group": name, "name": name, "headers": {"x-name": name}}
-        queue.enqueue_many([Item({name: name}, **options, priority=5)] * 2)
+        queue.enqueue_many([JobSpec({name: name}, **options, priority=5)] * 2)
         fail(queue, lambda name=name: {}[name])
-        queue.enqueue(name, key=name, **options)
-        queue.suspend(name, reason=name)
-        queue.suspend(reason=name)
-        store.schedules.put(name, "0 4 * * *", Item({name: name}, queue=name, name=name))
+        queue.enqueue(name, unique_key=name, **options)
+        queue.pause(name, reason=name)
+        queue.pause(reason=name)
+        store.schedules.put(name, "0 4 * * *", JobSpec({name: name}, queue=name, name=name))
         store.schedules.pause(name, reason=name)
         store.log_action(name, name, queue=name, outcome=name)
     seen = set()

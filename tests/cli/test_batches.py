@@ -15,7 +15,7 @@ from .conftest import Cli
 def batch(store: rota.Store) -> rota.Batch:
     """Four jobs, of which two have ended."""
     queue = store.queue("imports")
-    batch = queue.enqueue_batch(range(4), rota.Item("sum", queue="reports"), name="import-42", when="done")
+    batch = queue.enqueue_batch(range(4), rota.JobSpec("sum", queue="reports"), name="import-42", when="done")
     done, dead = queue.claim_batch("worker", 2)
     assert done.ack()
     assert dead.fail("no price")
@@ -23,12 +23,12 @@ def batch(store: rota.Store) -> rota.Batch:
 
 
 def test_batches_shows_how_far_they_are(cli: Cli, store: rota.Store, batch: rota.Batch) -> None:
-    other = store.queue("imports").enqueue_batch([], rota.Item("sum"))
+    other = store.queue("imports").enqueue_batch([], rota.JobSpec("sum"))
 
     head, newest, oldest = cli.ok("batches").out.splitlines()
 
     assert head.split()[:3] == ["ID", "NAME", "QUEUE"]
-    assert newest.endswith(f"job {other.stats().follow_up} of imports")
+    assert newest.endswith(f"job {other.stats().callback} of imports")
     assert oldest.split()[:3] == [str(batch.id), "import-42", "imports"]
     assert oldest.split()[-5:] == ["4", "2", "1", "1", "waits"]
     assert [one["id"] for one in cli.ok("batches", "--name", "import-42", "--json").json] == [batch.id]
@@ -50,22 +50,22 @@ def test_batch_shows_one_and_what_it_waits_for(cli: Cli, store: rota.Store, batc
     assert "waits for dead jobs" in shown
     assert "`rota dead imports`" in shown
     document = cli.ok("batch", str(batch.id), "--json").json
-    assert (document["queue"], document["total"], document["dead"], document["follow_up"]) == ("imports", 4, 1, None)
+    assert (document["queue"], document["total"], document["dead"], document["callback"]) == ("imports", 4, 1, None)
 
 
 def test_batch_cancels_what_still_waits(cli: Cli, batch: rota.Batch) -> None:
     assert cli("batch", str(batch.id), "--cancel").code == exits.USAGE
 
     assert cli.ok("batch", str(batch.id), "--cancel", "--yes").out == (
-        f"deleted 2 pending jobs of batch {batch.id}, and its follow-up\n"
+        f"deleted 2 pending jobs of batch {batch.id}, and its callback\n"
     )
 
     assert "cancelled" in cli.ok("batch", str(batch.id)).out
 
 
 def test_a_batch_that_has_ended_cannot_be_cancelled(cli: Cli, store: rota.Store) -> None:
-    batch = store.queue("imports").enqueue_batch([], rota.Item("sum"))
-    assert "and its follow-up" in cli.ok("batch", str(batch.id), "--cancel", "--yes").out
+    batch = store.queue("imports").enqueue_batch([], rota.JobSpec("sum"))
+    assert "and its callback" in cli.ok("batch", str(batch.id), "--cancel", "--yes").out
 
     assert cli.ok("batch", str(batch.id), "--cancel").out == (
         f"batch {batch.id} has ended, so there is nothing to cancel\n"

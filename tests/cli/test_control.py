@@ -14,7 +14,7 @@ from .conftest import Cli
 
 def make_dead_letters(store: rota.Store, count: int, *, group: str | None = None) -> None:
     queue = store.queue("q")
-    queue.enqueue_many([rota.Item(number, group=group and f"{group}-{number}") for number in range(count)])
+    queue.enqueue_many([rota.JobSpec(number, group=group and f"{group}-{number}") for number in range(count)])
     for job in queue.claim_batch("w", count):
         job.fail(f"error {job.id}")
 
@@ -120,21 +120,21 @@ def test_a_redrive_in_three_steps(cli: Cli, store: rota.Store) -> None:
 
 
 def test_redrive_names_what_is_not_as_before(cli: Cli, store: rota.Store) -> None:
-    queue = store.queue("q", on_dead="suspend")
-    queue.enqueue_many([rota.Item(n, group=f"it's {n}", key=str(n), key_ttl=0) for n in range(5)])
+    queue = store.queue("q", on_dead="pause")
+    queue.enqueue_many([rota.JobSpec(n, group=f"it's {n}", unique_key=str(n), unique_for=0) for n in range(5)])
     for job in queue.claim_batch("w", 5):
         job.fail("broken")
-    queue.enqueue("new", key="0")
+    queue.enqueue("new", unique_key="0")
 
     result = cli.ok("redrive", "q", "--all", "--dry-run")
 
     assert "1 job of them will have no key, because it is taken" in result.err
     assert "5 groups of them will wait until resumed: " in result.err
-    assert """`rota resume q --group 'it'"'"'s 2'`, 2 more: see `rota groups q --suspended`""" in result.err
+    assert """`rota resume q --group 'it'"'"'s 2'`, 2 more: see `rota groups q --paused`""" in result.err
 
 
 def test_redrive_can_resume_the_groups(cli: Cli, store: rota.Store) -> None:
-    cli.ok("configure", "q", "--create", "--on-dead", "suspend")
+    cli.ok("configure", "q", "--create", "--on-dead", "pause")
     make_dead_letters(store, 2, group="ada")
 
     result = cli.ok("redrive", "q", "1")
@@ -142,12 +142,12 @@ def test_redrive_can_resume_the_groups(cli: Cli, store: rota.Store) -> None:
     assert store.queue("q").claim_one() is None
 
     cli.ok("redrive", "q", "--all", "--yes", "--resume")
-    assert [group.suspended for group in store.queue("q").groups()] == [True, False]
+    assert [group.paused for group in store.queue("q").groups()] == [True, False]
 
 
 def test_purge_deletes_one_state_or_one_group(cli: Cli, store: rota.Store) -> None:
     make_dead_letters(store, 2)
-    store.queue("q").enqueue_many([rota.Item(1, group="ada"), rota.Item(2, group="bob"), 3])
+    store.queue("q").enqueue_many([rota.JobSpec(1, group="ada"), rota.JobSpec(2, group="bob"), 3])
 
     assert "delete all jobs of queue 'q' (3 pending, 2 dead)" in cli("purge", "q").err
     assert cli.ok("purge", "q", "--state", "dead", "--yes").out == "deleted 2 dead jobs of queue 'q'\n"
@@ -187,31 +187,31 @@ def test_sweep_makes_expired_jobs_dead_letters(cli: Cli, store: rota.Store) -> N
 # -- Queues and groups -------------------------------------------------------------------------------------------------
 
 
-def test_suspended_queue_or_group_hands_out_nothing(cli: Cli, store: rota.Store) -> None:
+def test_paused_queue_or_group_hands_out_nothing(cli: Cli, store: rota.Store) -> None:
     queue = store.queue("q")
-    queue.enqueue_many([rota.Item(1, group="ada"), rota.Item(2, group="bob")])
+    queue.enqueue_many([rota.JobSpec(1, group="ada"), rota.JobSpec(2, group="bob")])
 
-    cli.ok("suspend", "q", "--group", "ada", "--reason", "wrong address", "--until", "2h")
+    cli.ok("pause", "q", "--group", "ada", "--reason", "wrong address", "--until", "2h")
     assert [job.group for job in queue.claim_batch("w", 9)] == ["bob"]
     assert cli.ok("resume", "q", "--group", "ada").out == "group 'ada' of queue 'q' is resumed\n"
 
-    cli.ok("suspend", "q")
+    cli.ok("pause", "q")
     assert queue.claim_one() is None
     cli.ok("resume", "q")
     assert queue.claim_one() is not None
-    assert cli.ok("resume", "q").out == "queue 'q' was not suspended\n"
+    assert cli.ok("resume", "q").out == "queue 'q' was not paused\n"
 
 
-def test_a_misspelled_queue_is_not_suspended(cli: Cli, store: rota.Store) -> None:
+def test_a_misspelled_queue_is_not_paused(cli: Cli, store: rota.Store) -> None:
     store.queue("invoices").enqueue(1)
-    refused = cli("suspend", "invioces")
+    refused = cli("pause", "invioces")
     assert refused.code == exits.NOT_FOUND
     assert refused.err.endswith("there is no queue 'invioces'. Did you mean 'invoices'?\n")
     assert store.queues() == ["invoices"]
 
 
 def test_options_of_a_queue_are_shown_and_changed(cli: Cli, store: rota.Store) -> None:
-    shown = cli.ok("configure", "q", "--create", "--ordered", "yes", "--on-dead", "suspend", "--rate", "60/m").out
+    shown = cli.ok("configure", "q", "--create", "--ordered", "yes", "--on-dead", "pause", "--rate", "60/m").out
     assert shown.splitlines()[0] == "ordered                yes"
     with pytest.raises(ValueError, match="ordered"):
         store.queue("q", ordered=False).enqueue(1)

@@ -52,7 +52,7 @@ def test_options_are_those_of_the_library(cli: Cli, store: rota.Store) -> None:
         "n",
         "--header",
         "a=b=c",
-        "--key",
+        "--unique-key",
         "k",
     ]
     stamp = ["--max-attempts", "9", "--backoff", "250ms", "--keep-done", "1d", "--keep-dead", "5", "--group", "ada"]
@@ -61,14 +61,14 @@ def test_options_are_those_of_the_library(cli: Cli, store: rota.Store) -> None:
 
     (job,) = store.queue("q").jobs()
     assert (job.payload, job.priority, job.name, job.headers) == (1, 7, "n", {"a": "b=c"})
-    assert (job.group, job.key) == ("ada", "k")
+    assert (job.group, job.unique_key) == ("ada", "k")
     assert (job.max_attempts, job.backoff, job.keep_done, job.keep_dead) == (9, 0.25, 86_400, 5)
     assert job.run_at == pytest.approx(before + 120, abs=60)
     assert job.expires_at == pytest.approx(before + 3600, abs=60)
 
 
 def test_a_key_that_is_taken_stores_nothing_and_says_so(cli: Cli, store: rota.Store) -> None:
-    first, again = [cli.ok("enqueue", "q", "1", "--key", "daily") for _ in range(2)]
+    first, again = [cli.ok("enqueue", "q", "1", "--unique-key", "daily") for _ in range(2)]
 
     assert (first.out, first.err) == (again.out, "")
     assert f"job {first.out.strip()} has the key 'daily' already, so nothing was stored" in again.err
@@ -119,7 +119,7 @@ def test_wrong_arguments_store_nothing(cli: Cli, store: rota.Store, words: tuple
 
 
 def test_one_key_for_all_lines_of_a_file_is_refused(cli: Cli, store: rota.Store) -> None:
-    refused = cli("enqueue", "q", "--jsonl", "-", "--key", "daily", stdin="1\n2\n")
+    refused = cli("enqueue", "q", "--jsonl", "-", "--unique-key", "daily", stdin="1\n2\n")
     assert refused.code == exits.USAGE
     assert "only the first would be stored" in refused.err
     assert store.queues() == []

@@ -22,13 +22,13 @@ NASTY = "\x1b]0;owned\x07\x1b[2J\r\n\x9b31m\u202eevil\u2028"
 def fail(store: rota.Store, errors: dict[str, str]) -> None:
     """Make a dead letter in each group, with its error."""
     queue = store.queue("q")
-    queue.enqueue_many([rota.Item(f"of {group}", group=group, name=f"task-{group}") for group in errors])
+    queue.enqueue_many([rota.JobSpec(f"of {group}", group=group, name=f"task-{group}") for group in errors])
     for job in queue.claim_batch("w", len(errors)):
         job.fail(errors[job.group or ""])
 
 
 @pytest.mark.parametrize(
-    "words", [("stats",), ("jobs", "q"), ("show", "1"), ("suspend", "q"), ("purge", "q", "--yes"), ("sweep",)]
+    "words", [("stats",), ("jobs", "q"), ("show", "1"), ("pause", "q"), ("purge", "q", "--yes"), ("sweep",)]
 )
 def test_only_enqueue_creates_a_database(
     words: tuple[str, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
@@ -45,14 +45,14 @@ def test_stats_count_jobs_of_all_queues(cli: Cli, store: rota.Store) -> None:
     store.queue("mails").enqueue(1)
     store.queue("mails").enqueue(2, delay=3600)
     store.transport("orders").publish("ada", "created")
-    store.queue("orders").suspend(reason="stocktaking")
+    store.queue("orders").pause(reason="stocktaking")
 
     heads, mails, orders = cli.ok("stats").out.splitlines()
     assert heads.split("  ")[0] == "QUEUE"
     assert mails.split()[:5] == ["mails", "2", "0", "0", "0"]
     assert orders.endswith("stocktaking")
     document = cli.ok("stats", "--json").json
-    assert [(one["queue"], one["pending"], one["suspended"]) for one in document] == [
+    assert [(one["queue"], one["pending"], one["paused"]) for one in document] == [
         ("mails", 2, False),
         ("orders", 1, True),
     ]
@@ -76,13 +76,13 @@ def test_empty_queue_names_the_others(cli: Cli, store: rota.Store) -> None:
 
 def test_groups_show_jobs_and_suspensions(cli: Cli, store: rota.Store) -> None:
     queue = store.queue("q")
-    queue.enqueue_many([rota.Item(number, group=group) for number, group in enumerate("abcaa")])
-    queue.suspend("b", reason="wrong address", until=time.time() + 7200)
+    queue.enqueue_many([rota.JobSpec(number, group=group) for number, group in enumerate("abcaa")])
+    queue.pause("b", reason="wrong address", until=time.time() + 7200)
 
     _, a, b, _ = cli.ok("groups", "q").out.splitlines()
     assert a.split()[:3] == ["a", "3", "0"]
     assert b.endswith("wrong address (ends in 2h)")
-    assert [group["name"] for group in cli.ok("groups", "q", "--suspended", "--json").json] == ["b"]
+    assert [group["name"] for group in cli.ok("groups", "q", "--paused", "--json").json] == ["b"]
     page = cli.ok("groups", "q", "--limit", "1", "--after", "a")
     assert page.out.splitlines()[1].split()[0] == "b"
     assert page.err == "rota: there are more: add --after b\n"
@@ -173,20 +173,20 @@ def test_explain_names_the_command_that_helps(cli: Cli, store: rota.Store) -> No
     queue = store.queue("my mails")
     queue.enqueue("later", delay=3600)
     queue.enqueue("waits", group="it's ada")
-    queue.suspend("it's ada", reason="wrong address")
+    queue.pause("it's ada", reason="wrong address")
 
     assert "`rota run-now 'my mails' 1`" in cli.ok("explain", "my mails", "1").out
     explained = cli.ok("explain", "my mails", "--group", "it's ada").out
-    assert "its group is suspended: wrong address" in explained
+    assert "its group is paused: wrong address" in explained
     assert "`rota resume 'my mails' --group 'it'\"'\"'s ada'`" in explained
     assert cli.ok("explain", "my mails", "2", "--json").json["claimable"] is False
-    queue.suspend()
+    queue.pause()
     assert "`rota resume 'my mails'`" in cli.ok("explain", "my mails", "2").out
 
 
 def test_explain_names_the_job_that_runs_before_others_of_its_group(cli: Cli, store: rota.Store) -> None:
     queue = store.queue("q", ordered=True)
-    queue.enqueue_many([rota.Item(n, group="ada") for n in range(2)])
+    queue.enqueue_many([rota.JobSpec(n, group="ada") for n in range(2)])
     running = queue.claim_one()
     assert running is not None
 
@@ -199,8 +199,8 @@ def test_explain_names_the_queue_of_a_job_that_is_in_another_one(cli: Cli, store
     assert f"queue 'images' has no job {job}: it is in queue 'mails'" in cli("explain", "images", str(job)).err
 
 
-def test_explain_names_the_dead_job_that_suspended_its_group(cli: Cli, store: rota.Store) -> None:
-    queue = store.queue("q", on_dead="suspend")
+def test_explain_names_the_dead_job_that_paused_its_group(cli: Cli, store: rota.Store) -> None:
+    queue = store.queue("q", on_dead="pause")
     queue.enqueue("dies", group="a (b)")
     waiting = queue.enqueue("waits", group="a (b)")
     job = queue.claim_one()
@@ -209,7 +209,7 @@ def test_explain_names_the_dead_job_that_suspended_its_group(cli: Cli, store: ro
 
     for words in ((str(waiting),), ("--group", "a (b)")):
         explained = " ".join(cli.ok("explain", "q", *words).out.split())
-        assert "its group is suspended: job 1 died: failed" in explained
+        assert "its group is paused: job 1 died: failed" in explained
         assert "`rota redrive q 1`, unless it may be left out, then" in explained
         assert "`rota resume q --group 'a (b)'`" in explained
 
@@ -294,7 +294,7 @@ def test_nothing_stored_can_act_on_the_terminal(cli: Cli, store: rota.Store) -> 
     queue.enqueue(NASTY, group="g\u202e", headers={"h": "\x1b[2J"})
     for job in queue.claim_batch("w", 1):
         job.fail(NASTY)
-    queue.suspend("g\u202e", reason=NASTY)
+    queue.pause("g\u202e", reason=NASTY)
 
     for words in [("jobs", "q"), ("dead", "q"), ("failures",), ("show", "1"), ("groups", "q"), ("explain", "q", "1")]:
         for text in (cli.ok(*words).out, cli.ok(*words, "--json").out):

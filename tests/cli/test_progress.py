@@ -48,9 +48,9 @@ def test_waiting_worker_names_what_it_waits_for(store: rota.Store) -> None:
     queue, other = store.queue("q"), store.queue("other")
 
     assert find_obstacle([queue, other], "me") == "jobs"
-    other.suspend()
+    other.pause()
     other.enqueue_many([1, 2])
-    assert find_obstacle([queue, other], "me") == "2 suspended jobs"
+    assert find_obstacle([queue, other], "me") == "2 paused jobs"
     queue.enqueue("later", delay=86_400 * 3)
     assert re.fullmatch(r"a job that is due at \d{4}-\d\d-\d\d \d\d:\d\d", find_obstacle([queue, other], "me"))
     queue.enqueue_many([1, 2, 3])

@@ -13,8 +13,8 @@ from .conftest import Cli
 @pytest.fixture
 def schedules(store: rota.Store) -> rota.Schedules:
     """Two schedules."""
-    store.schedules.put("digest", "0 7 * * *", rota.Item("x", queue="mail"), tz="Asia/Tokyo")
-    store.schedules.put("poll", 3600, rota.Item("y", max_attempts=1))
+    store.schedules.put("digest", "0 7 * * *", rota.JobSpec("x", queue="mail"), tz="Asia/Tokyo")
+    store.schedules.put("poll", 3600, rota.JobSpec("y", max_attempts=1))
     return store.schedules
 
 

@@ -22,7 +22,7 @@ def test_top_without_a_terminal_prints_once(cli: Cli, store: rota.Store) -> None
     store.queue("mails").enqueue_many(range(5))
     store.queue("mails").claim_batch("w-\u202e1", 2)
     store.transport("orders").publish("ada", "created")
-    store.queue("idle").suspend(reason="stocktaking")
+    store.queue("idle").pause(reason="stocktaking")
 
     queues, jobs = cli.ok("top").out.split("\n\n")
 
@@ -115,7 +115,7 @@ def test_tables_fit_a_narrow_terminal_without_colours(
     shell: Shell, terminal: Callable[..., Terminal], words: tuple[str, ...]
 ) -> None:
     with shell.open() as store:
-        queue = store.queue("q", on_dead="suspend")
+        queue = store.queue("q", on_dead="pause")
         queue.enqueue({"text": "\x1b[31mred " * 9}, group="a long name of a group", name="a long name of a task")
         for job in queue.claim_batch("a long id of a worker", 1):
             job.fail("a long error\x1b[2J " * 9)

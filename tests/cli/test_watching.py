@@ -25,7 +25,7 @@ def test_workers_shows_what_they_run(cli: Cli, store: rota.Store) -> None:
     engine = store._core.engine
     running = [(17, "mails", "digest", engine.now() - 90 * MICROSECONDS)]
     about = {"host": "h1", "version": "0.1.0", "process": 7, "queues": ["mails", "images"], "concurrency": 5}
-    engine.watching.report(WorkerReport("w1", json.dumps(about | {"busy": 1, "running": running}), [], []))
+    engine.monitoring.report(WorkerReport("w1", json.dumps(about | {"busy": 1, "running": running}), [], []))
 
     head, line = cli.ok("workers").out.splitlines()
 
@@ -41,18 +41,18 @@ def test_log_shows_changes_as_commands(cli: Cli, store: rota.Store) -> None:
     cli.ok("jobs", "mails")
     cli.ok("configure", "mails")
     assert cli("cancel", "mails", str(first), "999").code == exits.NOT_FOUND
-    cli.ok("suspend", "mails", "--group", "it's", "--reason", "no stock")
+    cli.ok("pause", "mails", "--group", "it's", "--reason", "no stock")
     cli.ok("resume", "mails", "--json")
     cli.ok("configure", "mails", "--max-running", "5")
     cli.ok("limit", "api", "--rate", "60/m")
     cli.ok("purge", "mails", "--yes")
     assert queue.purge() == 0
 
-    actions = store.actions()
+    actions = store.audit_log()
 
     assert [action.command for action in reversed(actions)] == [
         f"rota cancel mails {first} 999",
-        "rota suspend mails --group 'it'\"'\"'s' --reason 'no stock'",
+        "rota pause mails --group 'it'\"'\"'s' --reason 'no stock'",
         "rota configure mails --max-running 5",
         "rota limit api --rate 60/m",
         "rota purge mails --yes",
@@ -86,7 +86,7 @@ def test_the_log_shows_an_interrupted_redrive(cli: Cli, store: rota.Store, monke
     queue.enqueue_many(range(3))
     for job in queue.claim_batch("w", 3):
         job.fail("broken")
-    monkeypatch.setattr(rules, "CLEANING_LIMIT", 2)
+    monkeypatch.setattr(rules, "CLEANUP_LIMIT", 2)
     parts = iter([rules.spread])
 
     def interrupt_the_second(*args: Any) -> Any:
@@ -98,7 +98,7 @@ def test_the_log_shows_an_interrupted_redrive(cli: Cli, store: rota.Store, monke
     monkeypatch.setattr(rules, "spread", interrupt_the_second)
     assert cli("redrive", "mails", "--all", "--yes").code == exits.INTERRUPTED
     assert queue.stats().dead == 1
-    (action,) = store.actions()
+    (action,) = store.audit_log()
     assert (action.command, action.outcome) == (
         "rota redrive mails --all --yes",
         "interrupted, so some of them may run again",

@@ -152,16 +152,16 @@ def test_drain_makes_expired_jobs_dead_letters(cli: Cli, store: rota.Store) -> N
     assert store.queue("q").jobs()[0].reason == "expired"
 
 
-def test_drain_names_the_queues_with_suspended_jobs(cli: Cli, store: rota.Store) -> None:
+def test_drain_names_the_queues_with_paused_jobs(cli: Cli, store: rota.Store) -> None:
     transport = store.transport("orders")
     for group in ("ada", "bob"):
         transport.publish(group, "created")
-    store.queue("orders").suspend("ada")
+    store.queue("orders").pause("ada")
 
     result = cli("work", "orders", "idle", "--drain", "--", "true")
 
     assert result.code == exits.FAILED
-    assert "the jobs that are left in orders are suspended" in result.err
+    assert "the jobs that are left in orders are paused" in result.err
     assert [group.name for group in store.queue("orders").groups()] == ["ada"]
 
 

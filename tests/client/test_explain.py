@@ -69,12 +69,12 @@ def test_jobs_that_have_ended_say_so(queue: Any, clock: ManualClock) -> None:
 def test_a_suspension_shows_its_reason_and_end(queue: Any) -> None:
     id = queue.enqueue("x", group="ada")
 
-    queue.suspend("ada", reason="their API is down", until=1600)
-    assert why(queue.explain(id)) == ("its group is suspended: their API is down", 1000.0, 1600.0)
+    queue.pause("ada", reason="their API is down", until=1600)
+    assert why(queue.explain(id)) == ("its group is paused: their API is down", 1000.0, 1600.0)
     assert queue.explain(id).advice == "end the suspension with resume('ada')"
 
-    queue.suspend()
-    assert why(queue.explain(group="ada")) == ("the queue is suspended", 1000.0, None)
+    queue.pause()
+    assert why(queue.explain(group="ada")) == ("the queue is paused", 1000.0, None)
 
 
 def test_a_full_group_names_its_running_jobs(store: Any) -> None:

@@ -103,7 +103,7 @@ def test_a_line_break_after_a_url_is_ignored(monkeypatch: pytest.MonkeyPatch, tm
         ({"clock": 5}, "clock must have a now"),
         ({"clock": ManualClock}, r"clock must be an instance.*write ManualClock\(…\)"),
         ({"rng": 5}, "rng must have a random"),
-        ({"codec": rota.Item}, "codec must be an object"),
+        ({"codec": rota.JobSpec}, "codec must be an object"),
     ],
 )
 def test_wrong_settings_are_refused(options: Any, message: str) -> None:

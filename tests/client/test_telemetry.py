@@ -47,7 +47,7 @@ def test_enqueue_makes_a_span_and_the_job_carries_its_context(queue: Any, spans:
 
 
 def test_many_jobs_share_one_span(queue: Any, spans: Spans) -> None:
-    queue.enqueue_many([1, rota.Item(2, headers={"mine": "x"}), 3])
+    queue.enqueue_many([1, rota.JobSpec(2, headers={"mine": "x"}), 3])
 
     span = spans.one("enqueue mail")
     assert span.attributes["messaging.batch.message_count"] == 3
@@ -74,19 +74,19 @@ def test_the_span_belongs_to_the_request_that_enqueues(spans: Spans) -> None:
 
 def test_headers_of_the_caller_win(queue: Any, spans: Spans) -> None:
     queue.enqueue(1, headers=HEADERS)
-    queue.enqueue_many([rota.Item(2, headers=HEADERS)])
+    queue.enqueue_many([rota.JobSpec(2, headers=HEADERS)])
 
     assert headers(queue) == [HEADERS, HEADERS]
 
 
 def test_an_error_of_the_store_is_the_error_of_the_span(queue: Any, spans: Spans) -> None:
-    queue.enqueue(1, key="k")
-    with pytest.raises(rota.KeyTaken):
-        queue.enqueue(2, key="k", if_taken="raise")
+    queue.enqueue(1, unique_key="k")
+    with pytest.raises(rota.DuplicateJob):
+        queue.enqueue(2, unique_key="k", on_conflict="raise")
 
     _, span = spans.all("enqueue mail")
-    assert span.attributes["error.type"] == "KeyTaken"
-    assert span.status.description.startswith("KeyTaken: job 1 of queue 'mail' has the key 'k'")
+    assert span.attributes["error.type"] == "DuplicateJob"
+    assert span.status.description.startswith("DuplicateJob: job 1 of queue 'mail' has the key 'k'")
     assert [event.name for event in span.events] == ["exception"]
 
 

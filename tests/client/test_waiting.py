@@ -26,7 +26,7 @@ def in_thread() -> Any:
 def waiting(store: Any) -> None:
     """Return when a call waits in this store."""
     end = time.monotonic() + PATIENCE
-    while not store._core.wakeups._waiters:
+    while not store._core.notifier._waiters:
         assert time.monotonic() < end
         time.sleep(0.001)
 
@@ -42,7 +42,7 @@ def waiting(store: Any) -> None:
         lambda store, queue, running: queue.ack_batch([running], "worker"),
         lambda store, queue, running: queue.cancel(running.id),
         lambda store, queue, running: queue.run_now(queue.jobs(name="delayed")[0].id),
-        lambda store, queue, running: queue.resume("suspended"),
+        lambda store, queue, running: queue.resume("paused"),
         lambda store, queue, running: store.configure("line", max_running_per_group=2),
         lambda store, queue, running: enqueue_in_transaction(store, queue),
     ],
@@ -57,8 +57,8 @@ def test_a_waiting_claim_is_woken(
     queue.enqueue("running", group="full")
     queue.enqueue("behind it", group="full")
     queue.enqueue("delayed", name="delayed", delay=3600)
-    queue.suspend("suspended")
-    queue.enqueue("suspended", group="suspended")
+    queue.pause("paused")
+    queue.enqueue("paused", group="paused")
     running = queue.claim_one("worker")
     claimed: Future[Any] = in_thread(queue.claim_one, wait=PATIENCE)
     waiting(store)
@@ -75,7 +75,7 @@ def enqueue_in_transaction(store: Any, queue: Any) -> None:
 
 def test_a_job_is_found_without_a_wake_up(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: X7."""
-    store._core.wakeups.wake = lambda *addresses: None
+    store._core.notifier.wake = lambda *addresses: None
     claimed = in_thread(queue.claim_one, wait=PATIENCE)
     waiting(store)
 
@@ -99,11 +99,11 @@ def test_a_listener_is_woken(store: Any, in_thread: Any, monkeypatch: pytest.Mon
 def test_a_listener_that_nobody_uses_stops_to_receive() -> None:
     with rota.open("memory://") as store:
         listener = store.listen("news")
-        assert store._core.wakeups._waiters
+        assert store._core.notifier._waiters
 
         del listener
 
-        assert not store._core.wakeups._waiters
+        assert not store._core.notifier._waiters
 
 
 def test_an_async_store_works_in_one_event_loop_after_another() -> None:

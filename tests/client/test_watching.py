@@ -14,6 +14,6 @@ def test_the_newest_10_000_actions_are_kept(url: str) -> None:
         for number in range(10_001):
             store.log_action("ada", str(number))
 
-        actions = store.actions(limit=20_000)
+        actions = store.audit_log(limit=20_000)
 
     assert (len(actions), actions[0].command, actions[-1].command) == (10_000, "10000", "1")

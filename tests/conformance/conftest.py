@@ -18,12 +18,12 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return True if collection_path.name in LONG and not config.getoption("--long") else None
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
+def pytest_itemcollected(item: pytest.JobSpec) -> None:
     mark(item)
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+def pytest_runtest_makereport(item: pytest.JobSpec, call: Any) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
     if report.skipped and is_marked(item):
         report.outcome = "failed"

@@ -14,7 +14,7 @@ _PROPERTY = "rota conformance"
 Count = Counter[tuple[str, str, str]]
 
 
-def mark(item: pytest.Item) -> None:
+def mark(item: pytest.JobSpec) -> None:
     """Note the engine and the form of a test of the suite. Its reports carry the note, also from other processes."""
     if isinstance(item, pytest.Function) and item.function.__module__.startswith("conformance.suite."):
         engine = item.module.__name__.rpartition("test_")[2]
@@ -22,7 +22,7 @@ def mark(item: pytest.Item) -> None:
         item.user_properties.append((_PROPERTY, (engine, form)))
 
 
-def is_marked(item: pytest.Item) -> bool:
+def is_marked(item: pytest.JobSpec) -> bool:
     """Return whether the test belongs to the suite."""
     return any(name == _PROPERTY for name, _ in item.user_properties)
 

@@ -62,7 +62,7 @@ def visit() -> None:
     refused = stranger.get("/ops/rota/jobs")
     assert (refused.status_code, refused.headers["Location"]) == (302, "/accounts/login/?next=/ops/rota/jobs")
     assert eve.get("/staff/jobs").status_code == 403
-    assert "Suspend…" not in bob.get("/staff/jobs?queue=mails").content.decode()
+    assert "Pause…" not in bob.get("/staff/jobs?queue=mails").content.decode()
 
     page = ada.get(f"/ops/rota/jobs/{job}")
     assert page.headers["Content-Security-Policy"].startswith("default-src 'self'")
@@ -79,7 +79,7 @@ def visit() -> None:
     done = cancel(ada, "same-origin")
     assert (done.status_code, done.headers["Location"]) == (303, "/ops/rota/jobs?queue=mails")
     assert store.queue("mails").get_job(job) is None
-    assert store.actions()[0].who == "ada"
+    assert store.audit_log()[0].who == "ada"
     assert "is cancelled" in ada.get(done.headers["Location"]).content.decode()
 
 

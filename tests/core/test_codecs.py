@@ -87,7 +87,7 @@ def test_everything_else_is_refused_naming_the_path(case: tuple[Any, str]) -> No
     assert str(refusal.value).startswith(f"{path}: ")
 
 
-@pytest.mark.parametrize("key", [1, 1.5, None, True, b"k", ("a",), Text("k")])
+@pytest.mark.parametrize("unique_key", [1, 1.5, None, True, b"k", ("a",), Text("k")])
 def test_keys_are_plain_strings(key: Any) -> None:
     with pytest.raises(PayloadError, match=r"payload\['a'\]: key"):
         codec.encode({"a": {key: 1}})

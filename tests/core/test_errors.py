@@ -22,9 +22,9 @@ def raised(function: Callable[..., Any], *args: Any, **options: Any) -> BaseExce
 def test_a_copy_of_an_error_is_the_same() -> None:
     with rota.open("memory://") as store:
         queue = store.queue("q", max_attempts=1)
-        id = queue.enqueue(1, key="k", key_ttl=60)
+        id = queue.enqueue(1, unique_key="k", unique_for=60)
         errors = [
-            raised(queue.enqueue, 1, key="k", if_taken="raise"),
+            raised(queue.enqueue, 1, unique_key="k", on_conflict="raise"),
             raised(queue.enqueue, {1}),
             rota.EngineUnavailable("gone", lasting=True),
             rota.Retry(3, "busy", pause="queue"),

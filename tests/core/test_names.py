@@ -30,7 +30,7 @@ def test_controls_and_surrogates_are_refused_anywhere(bad: str, before: str, aft
 @pytest.mark.parametrize("value", ["", "x" * 256, "é" * 256, "a\0b", "\n", "tab\t", "\x7f", "\x85", "\ud800"])
 def test_what_is_refused_says_which_rule(value: str) -> None:
     with pytest.raises(ValueError, match=r"key must (not be empty|have at most 255|not contain)"):
-        validation.name(value, "key")
+        validation.name(value, "unique_key")
 
 
 def test_the_longest_name_counts_characters_not_bytes() -> None:

@@ -67,8 +67,8 @@ import pytest
 @pytest.mark.parametrize("limit", [1, 2])
 def test_mine(rota_store, limit):
     queue = rota_store.queue("mails", max_running_per_group=limit)
-    queue.enqueue("hello", key="hello")
-    queue.suspend("ada")
+    queue.enqueue("hello", unique_key="hello")
+    queue.pause("ada")
     assert queue.claim_one().payload == "hello"
     rota_store.close()
 """)

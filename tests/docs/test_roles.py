@@ -29,9 +29,9 @@ def open_as(empty_postgres_url: str) -> Iterator[Callable[[str], rota.Store]]:
 
 def test_roles(open_as: Callable[[str], rota.Store]) -> None:
     with open_as("shop") as store:
-        orders = store.queue("orders", ordered=True, on_dead="suspend")
-        orders.enqueue("created", group="17", key="17-created")
-        orders.enqueue_many([rota.Item(number, group=str(number % 9)) for number in range(600)])
+        orders = store.queue("orders", ordered=True, on_dead="pause")
+        orders.enqueue("created", group="17", unique_key="17-created")
+        orders.enqueue_many([rota.JobSpec(number, group=str(number % 9)) for number in range(600)])
         jobs = orders.claim_batch("worker", 5)
         assert orders.heartbeat_batch(jobs) == []
         assert [jobs[0].ack(), jobs[1].retry(), jobs[2].release(), jobs[3].fail()] == [True] * 4
@@ -48,7 +48,7 @@ def test_roles(open_as: Callable[[str], rota.Store]) -> None:
         for change in (
             lambda: orders.enqueue("sent"),
             orders.claim_one,
-            orders.suspend,
+            orders.pause,
             lambda: orders.purge("pending"),
         ):
             with pytest.raises(rota.EngineUnavailable, match="the role lacks a right"):

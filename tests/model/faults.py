@@ -7,7 +7,7 @@ from typing import Any, Self
 
 from model.inspecting import Model
 from model.line import Job
-from rota.core.models import Claim, Position, RedrivenRow, Settlement
+from rota.core.models import Claim, Position, RedriveRow, Settlement
 
 Place = tuple[int, int, int, int]
 
@@ -100,7 +100,7 @@ class ExpiredJobHoldsUpGroup(Model):
         return super().is_held_back(group) or any(self.is_expired(job) for job in self.live(group))
 
 
-class DeadJobSuspendsNothing(Model):
+class DeadJobPausesNothing(Model):
     """L6"""
 
     def bury(self, job: Job, reason: str) -> None:
@@ -109,11 +109,11 @@ class DeadJobSuspendsNothing(Model):
         self.suspensions = before
 
 
-class SuspensionNeverEnds(Model):
+class PauseNeverEnds(Model):
     """L7"""
 
-    def suspend(self, group: str | None, reason: str | None, until: int | None) -> bool:
-        return super().suspend(group, reason, None)
+    def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
+        return super().pause(group, reason, None)
 
 
 class ResumedGroupGoesToTheBack(Model):
@@ -125,7 +125,7 @@ class ResumedGroupGoesToTheBack(Model):
         return super().resume(group)
 
 
-class SuspensionGoesWithLastJob(Model):
+class PauseGoesWithLastJob(Model):
     """L8"""
 
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
@@ -215,7 +215,7 @@ class JobRunsAtItsExpiry(Model):
 class LapsedJobIsTriedOnceMore(Model):
     """Q5"""
 
-    def has_no_attempts(self, job: Job) -> bool:
+    def is_exhausted(self, job: Job) -> bool:
         return job.max_attempts is not None and job.attempts > job.max_attempts
 
 
@@ -237,7 +237,7 @@ class KeyIsTakenUntilTheEnd(Model):
 class RedrivenJobKeepsItsAttempts(Model):
     """D3"""
 
-    def revive(self, job: Job, position: Position) -> RedrivenRow:
+    def revive(self, job: Job, position: Position) -> RedriveRow:
         attempts = job.attempts
         row = super().revive(job, position)
         job.attempts = attempts

@@ -8,7 +8,7 @@ from rota.core.models import GroupRow, JobFilter, JobRow, StatsRow
 
 
 class Model(Operations):
-    """A queue with all operations of ``QueueEngine``, except ``situation``, which ``Judge`` compares with the line."""
+    """A queue with all operations of ``QueueEngine``, except ``explain_input``, which ``Judge`` compares with the line."""
 
     def get(self, job_id: int) -> JobRow | None:
         return row(self.table[job_id]) if job_id in self.table else None
@@ -21,8 +21,8 @@ class Model(Operations):
         return [row(job) for job in sorted(found, key=lambda job: job.id)[:limit]]
 
     def groups(self, limit: int, after: str | None) -> list[GroupRow]:
-        suspended = {group for group in self.suspensions if group is not None and self.suspension(group)}
-        names = suspended | {job.group for job in self.live() if job.group is not None}
+        paused = {group for group in self.suspensions if group is not None and self.suspension(group)}
+        names = paused | {job.group for job in self.live() if job.group is not None}
         return [self.group(name) for name in sorted(names) if after is None or name > after][:limit]
 
     def group(self, name: str) -> GroupRow:

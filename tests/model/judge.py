@@ -24,7 +24,7 @@ from model.side import Clock, Difference, Side
 from model.transaction import ModelTransaction
 from rota.core.explain import explain
 from rota.engines.protocol import Engine
-from rota.errors import KeyTaken, LeaseLost, RotaError
+from rota.errors import DuplicateJob, LeaseLost, RotaError
 
 _numbers = itertools.count(1)
 
@@ -117,7 +117,7 @@ class Judge:
         if step.call in ("enqueue", "enqueue_many"):
             jobs = [values for values in (step.options, *step.arguments) if isinstance(values, dict)]
             groups = [values.get("group") for values in jobs]
-            old_jobs_return = any(values.get("if_taken") == "replace" for values in jobs)
+            old_jobs_return = any(values.get("on_conflict") == "replace" for values in jobs)
         elif step.call == "redrive":
             dead = [self.model.table.get(self.expected.found(number)) for number in step.arguments]
             groups = [job.group for job in dead if job is not None]
@@ -134,22 +134,22 @@ class Judge:
         if jobs := self.model.live():
             job = jobs[self.expected.calls % len(jobs)]
             number = self.expected.numbers[job.id]
-            explanation = explain(self.actual.queue.situation(self.actual.ids[number], None))
+            explanation = explain(self.actual.queue.explain_input(self.actual.ids[number], None))
             if explanation.claimable != (job in self.model.line()) and job.parked_until != self.clock():
                 raise Difference(f"explain({number}): {explanation}")
 
     def compare_next_due(self) -> None:
         """Check that an engine does not let workers sleep too long. It may wake them too early."""
-        now, latest, due = self.clock(), self.model.next_due(), self.actual.queue.outlook().due_at
+        now, latest, due = self.clock(), self.model.next_due(), self.actual.queue.next_due().due_at
         if (due is not None and due <= now) or (latest is not None and (due is None or due > latest)):
-            raise Difference(f"outlook().due_at\n  now: {now}\n  at the latest: {latest}\n  returned: {due}")
+            raise Difference(f"next_due().due_at\n  now: {now}\n  at the latest: {latest}\n  returned: {due}")
 
 
 def outcome(side: Side, step: Step) -> Any:
     """Return the result of a call, or the type of its error."""
     try:
         return getattr(side, step.call)(*step.arguments, **step.options)
-    except (KeyTaken, LeaseLost, ValueError) as error:
+    except (DuplicateJob, LeaseLost, ValueError) as error:
         return type(error).__name__
     except Difference:
         raise

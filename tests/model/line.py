@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from rota.core.models import LineOptions, Suspension
+from rota.core.models import Pause, QueueOptions
 
 NO_LIMIT = 2**62
 
@@ -54,7 +54,7 @@ class Job:
     progress: None = None
     result: str | None = None
     reason: str | None = None
-    ended_at: int | None = None
+    finished_at: int | None = None
     batch: int | None = None
     """The model has no batches."""
 
@@ -80,7 +80,7 @@ class Line:
         """All jobs by id, in any state."""
         self.keys: dict[str, tuple[int, int | None]] = {}
         """The job that has a key, and until when it has the key even if it ends earlier (Q15)."""
-        self.suspensions: dict[str | None, Suspension] = {}
+        self.suspensions: dict[str | None, Pause] = {}
         """By group. ``None`` is the whole queue."""
         self.last_claims: dict[tuple[str, int], tuple[int, int]] = {}
         """Time and token of the last claim in each group, for each priority (L2)."""
@@ -88,8 +88,8 @@ class Line:
         self.next_number = itertools.count(1).__next__
 
     @property
-    def options(self) -> LineOptions:
-        options = LineOptions(**self.stored)
+    def options(self) -> QueueOptions:
+        options = QueueOptions(**self.stored)
         if options.ordered or options.transport:
             return options._replace(ordered=True, max_running_per_group=1)
         return options
@@ -128,7 +128,7 @@ class Line:
         return min([job for job in self.live(group) if self.is_claimable(job)], key=self.rank, default=None)
 
     def is_held_back(self, group: str) -> bool:
-        """Return whether the group is suspended or runs as many jobs as it may (L3, L7)."""
+        """Return whether the group is paused or runs as many jobs as it may (L3, L7)."""
         running = sum(self.holds_place(job) for job in self.live(group))
         return self.suspension(group) is not None or running >= self.limit_per_group()
 
@@ -170,7 +170,7 @@ class Line:
     def is_expired(self, job: Job) -> bool:
         return job.expires_at is not None and job.expires_at <= self.clock()
 
-    def has_no_attempts(self, job: Job) -> bool:
+    def is_exhausted(self, job: Job) -> bool:
         return job.max_attempts is not None and job.attempts >= job.max_attempts
 
     def limit_per_group(self) -> int:
@@ -178,10 +178,10 @@ class Line:
 
     def live(self, group: str | None = None) -> list[Job]:
         """Return the pending and processing jobs of the queue or of a group."""
-        live = [job for job in self.table.values() if job.ended_at is None]
+        live = [job for job in self.table.values() if job.finished_at is None]
         return [job for job in live if group is None or job.group == group]
 
-    def suspension(self, group: str | None) -> Suspension | None:
+    def suspension(self, group: str | None) -> Pause | None:
         """Return the suspension of a group, or of the queue for ``None``, unless its time is over (L7)."""
         suspension = self.suspensions.get(group)
         if suspension is None or (suspension.until is not None and suspension.until <= self.clock()):

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from model.line import Job, Line
-from rota.core.models import Claim, JobFilter, NewJob, Position, RedrivenRow, Settlement, Suspension
-from rota.errors import KeyTaken, LeaseLost
+from rota.core.models import Claim, JobFilter, NewJob, Pause, Position, RedriveRow, Settlement
+from rota.errors import DuplicateJob, LeaseLost
 
 
 class Operations(Line):
@@ -35,7 +35,7 @@ class Operations(Line):
             enqueued_at=now,
             expires_at=None if new.expires is None else now + new.expires,
             key=new.key,
-            key_until=None if new.key_ttl is None else now + new.key_ttl,
+            key_until=None if new.unique_for is None else now + new.unique_for,
             **new.stamp._asdict(),
         )
         if job.key is not None:
@@ -47,7 +47,7 @@ class Operations(Line):
         before = self.copy()
         try:
             return [self.enqueue(job) for job in jobs]
-        except (KeyTaken, ValueError):
+        except (DuplicateJob, ValueError):
             vars(self).update(vars(before))
             raise
 
@@ -57,23 +57,23 @@ class Operations(Line):
         waits_or_runs = any(
             job.id == id
             and not self.is_expired(job)
-            and (self.is_running(job) or job.state == "pending" or not self.has_no_attempts(job))
+            and (self.is_running(job) or job.state == "pending" or not self.is_exhausted(job))
             for job in self.live()
         )
         return id if waits_or_runs or (until is not None and until > self.clock()) else None
 
     def enqueue_taken(self, new: NewJob, holder: int, run_at: int) -> int:
-        if new.if_taken == "return":
+        if new.on_conflict == "return":
             return -holder
         job = self.table.get(holder)
         if (
-            new.if_taken == "raise"
+            new.on_conflict == "raise"
             or job is None
             or job.state != "pending"
             or self.is_expired(job)
             or job.name != new.name
         ):
-            raise KeyTaken("the queue of the model", new.key or "", holder)
+            raise DuplicateJob("the queue of the model", new.key or "", holder)
         job.payload, job.run_at = new.payload, run_at
         return -holder
 
@@ -107,7 +107,7 @@ class Operations(Line):
 
     def lapsed_for_good(self) -> list[Job]:
         lapsed = [job for job in self.live() if job.state == "processing" and self.is_claimable(job)]
-        return [job for job in lapsed if self.has_no_attempts(job)]
+        return [job for job in lapsed if self.is_exhausted(job)]
 
     def hand_out(self, job: Job, worker_id: str, visibility: int | None) -> Claim:
         now = self.clock()
@@ -163,7 +163,7 @@ class Operations(Line):
             self.note_failure(job, settlement.error)
             if settlement.outcome == "fail":
                 self.bury(job, "failed")
-            elif self.has_no_attempts(job):
+            elif self.is_exhausted(job):
                 self.bury(job, "max attempts exceeded")
             else:
                 self.give_back(job, settlement.delay)
@@ -214,11 +214,11 @@ class Operations(Line):
     def bury(self, job: Job, reason: str) -> None:
         self.end(job, "dead")
         job.reason, job.last_error = reason, job.last_error or reason
-        if self.options.on_dead == "suspend" and job.group is not None and reason != "expired":
-            self.suspend(job.group, f"job {job.id} died: {reason}", None)
+        if self.options.on_dead == "pause" and job.group is not None and reason != "expired":
+            self.pause(job.group, f"job {job.id} died: {reason}", None)
 
     def end(self, job: Job, state: str) -> None:
-        job.state, job.ended_at, job.parked_until = state, self.clock(), None
+        job.state, job.finished_at, job.parked_until = state, self.clock(), None
         job.worker_id, job.claimed_at, job.claim_expires_at = None, None, None
 
     def sweep(self) -> int:
@@ -227,17 +227,17 @@ class Operations(Line):
             self.bury(job, "expired")
         for job in list(self.table.values()):
             keep = job.keep_done if job.state == "done" else job.keep_dead
-            if job.ended_at is not None and keep is not None and job.ended_at + keep <= self.clock():
+            if job.finished_at is not None and keep is not None and job.finished_at + keep <= self.clock():
                 del self.table[job.id]
         return len(expired)
 
-    def redrive(self, ids: Sequence[int], position: Position) -> list[RedrivenRow]:
+    def redrive(self, ids: Sequence[int], position: Position) -> list[RedriveRow]:
         return [self.revive(self.table.pop(id), position) for id in sorted(set(ids)) if self.is_dead(id)]
 
     def is_dead(self, id: int) -> bool:
         return id in self.table and self.table[id].state == "dead"
 
-    def revive(self, job: Job, position: Position) -> RedrivenRow:
+    def revive(self, job: Job, position: Position) -> RedriveRow:
         old_id = job.id
         if position == "tail":
             job.id = self.next_number()
@@ -246,9 +246,9 @@ class Operations(Line):
         else:
             job.key = None  # another job took it meanwhile
         job.state, job.attempts, job.run_at = "pending", 0, self.clock()
-        job.expires_at, job.ended_at, job.reason = None, None, None
+        job.expires_at, job.finished_at, job.reason = None, None, None
         self.arrive(job)
-        return RedrivenRow(job.id, old_id, job.group, job.group is not None and self.suspension(job.group) is not None)
+        return RedriveRow(job.id, old_id, job.group, job.group is not None and self.suspension(job.group) is not None)
 
     # -- Control -------------------------------------------------------------------------------------------------------
 
@@ -260,7 +260,7 @@ class Operations(Line):
 
     def purge_jobs(self, jobs: list[Job]) -> int:
         for job in jobs:
-            if job.ended_at is None:
+            if job.finished_at is None:
                 self.free_key(job)
             del self.table[job.id]
         return len(jobs)
@@ -276,9 +276,9 @@ class Operations(Line):
                 return True
         return False
 
-    def suspend(self, group: str | None, reason: str | None, until: int | None) -> bool:
+    def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
         present = self.suspension(group)
-        self.suspensions[group] = Suspension(present.since if present else self.clock(), until, reason)
+        self.suspensions[group] = Pause(present.since if present else self.clock(), until, reason)
         return present is None
 
     def resume(self, group: str | None) -> bool:

@@ -6,10 +6,10 @@ import json
 import re
 from typing import Any
 
-from rota.core.models import Claim, GroupRow, JobFilter, JobRow, NewJob, Position, Settlement, Stamp, Suspension
+from rota.core.models import Claim, GroupRow, JobFilter, JobOptions, JobRow, NewJob, Pause, Position, Settlement
 from rota.engines.protocol import EngineTransaction, QueueEngine
 
-STAMP = Stamp(visibility=10, max_attempts=3, backoff=1, keep_done=0, keep_dead=None)
+STAMP = JobOptions(visibility=10, max_attempts=3, backoff=1, keep_done=0, keep_dead=None)
 UNKNOWN_ID = 0
 ALL = JobFilter()
 
@@ -74,7 +74,7 @@ class Side:
         return self.ids.get(job, UNKNOWN_ID)
 
     def new_job(self, job: int, **values: Any) -> NewJob:
-        stamp = {name: values.pop(name) for name in Stamp._fields if name in values}
+        stamp = {name: values.pop(name) for name in JobOptions._fields if name in values}
         if "run_at" in values:
             values["run_at"] += self.clock.start
         return NewJob(payload=f'"payload {job}"', stamp=STAMP._replace(**stamp), **values)
@@ -82,7 +82,7 @@ class Side:
     def row(self, row: JobRow) -> JobRow:
         return row._replace(id=self.numbers[row.id], failures=json.loads(row.failures or "[]"))
 
-    def suspension(self, suspension: Suspension | None) -> Suspension | None:
+    def suspension(self, suspension: Pause | None) -> Pause | None:
         """Leave out the id in a reason like "job 17 died: failed". If two jobs die in one call, it may be either."""
         if suspension is None or suspension.reason is None:
             return suspension
@@ -141,8 +141,8 @@ class Side:
     def run_now(self, job: int) -> bool:
         return self.queue.run_now(self.found(job))
 
-    def suspend(self, group: str | None = None, reason: str | None = None, until: int | None = None) -> bool:
-        return self.queue.suspend(group, reason, None if until is None else self.clock.start + until)
+    def pause(self, group: str | None = None, reason: str | None = None, until: int | None = None) -> bool:
+        return self.queue.pause(group, reason, None if until is None else self.clock.start + until)
 
     def resume(self, group: str | None = None) -> bool:
         return self.queue.resume(group)
@@ -153,7 +153,7 @@ class Side:
     def redrive(self, *jobs: int, position: Position = "original") -> list[Any]:
         rows = self.queue.redrive(sorted(self.found(job) for job in jobs), position)
         numbers = [self.learn(self.numbers[row.old_id], row.id) for row in rows]
-        return [(number, row.group, row.group_suspended) for number, row in zip(numbers, rows, strict=True)]
+        return [(number, row.group, row.group_paused) for number, row in zip(numbers, rows, strict=True)]
 
     def purge(self, **selected: Any) -> int:
         return self.queue.purge(JobFilter(**selected))

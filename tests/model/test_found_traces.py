@@ -140,14 +140,14 @@ def test_group_keeps_its_turn_when_a_redriven_job_comes_before_a_waiting_one(que
     assert jobs(queue.claim("ada", n=8)) == [3, 8, 1]
 
 
-def test_a_death_suspends_its_group_anew_although_nothing_has_noted_the_end_of_the_last_suspension(
+def test_a_death_pauses_its_group_anew_although_nothing_has_noted_the_end_of_the_last_suspension(
     judged: Engine, clock: Clock
 ) -> None:
     """L6, L7"""
-    queue = Judge(judged, clock, {"on_dead": "suspend"})
+    queue = Judge(judged, clock, {"on_dead": "pause"})
     queue.enqueue(1, group="a")
     queue.claim("worker")
-    queue.suspend(group="a", until=2)
+    queue.pause(group="a", until=2)
     queue.at(5)
     queue.settle({"outcome": "fail", "job": 1})
 
@@ -166,13 +166,13 @@ def test_an_expired_message_is_not_ready_at_the_end_of_its_delay(transport: Judg
     transport.look()
 
 
-def test_group_that_is_suspended_hides_no_other_one_from_peek(judged: Engine, clock: Clock) -> None:
+def test_group_that_is_paused_hides_no_other_one_from_peek(judged: Engine, clock: Clock) -> None:
     """Q14, L7"""
     queue = Judge(judged, clock, {"ordered": True})
     queue.enqueue(1, group="a")
     queue.enqueue(2, group="b")
     queue.claim("worker", n=2)
-    queue.suspend(group="a")
+    queue.pause(group="a")
     queue.at(24)
 
     assert jobs(queue.peek(1)) == [2]

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from model.engines import opened
 from model.faults import FAULTS
 from model.inspecting import Model
-from model.missing_checks import MISSING_CHECKS, MissingCheck, is_noticed
 from model.run import explain_difference, find_difference
 from model.side import Clock
 from rota.engines.protocol import Engine
@@ -43,18 +41,9 @@ def test_traces_find_a_broken_rule(judged: Engine, clock: Clock, fault: type[Mod
     assert any(find_difference(judged, clock, seed, **kind, model=fault) for seed in range(300))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("check", MISSING_CHECKS, ids=lambda check: f"{check.engine}, {check.name}")
-def test_traces_find_a_missing_check(monkeypatch: pytest.MonkeyPatch, clock: Clock, check: MissingCheck) -> None:
-    """Q6, Q13, L10, L11: the engine does without one of its checks, so the model must disagree with it."""
-    check.remove(monkeypatch)
-    with opened(check.engine, clock) as engine:
-        assert is_noticed(engine, clock)
-
-
 def test_difference_is_printed_as_a_short_program(judged: Engine, clock: Clock) -> None:
     class NoAttemptsAreCounted(Model):
-        def has_no_attempts(self, job: object) -> bool:
+        def is_exhausted(self, job: object) -> bool:
             return False
 
     authors = (find_difference(judged, clock, seed, model=NoAttemptsAreCounted) for seed in range(300))

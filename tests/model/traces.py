@@ -20,7 +20,7 @@ RARE = {
     "ack_ids": 3,
     "cancel": 4,
     "run_now": 15,
-    "suspend": 6,
+    "pause": 6,
     "resume": 20,
     "sweep": 8,
     "redrive": 25,
@@ -49,11 +49,11 @@ class Author:
         if transactions:
             self.weights |= TRANSACTIONS
         self.features = {name for name in ("expires", "run_at", "delay", "key", "keep") if rng.random() < 0.4}
-        self.options = self.line_options()
+        self.options = self.queue_options()
         self.length = 150 if self.chance(0.05) else rng.randint(10, 60)
         self.steps: list[Step] = []
 
-    def line_options(self) -> dict[str, Any]:
+    def queue_options(self) -> dict[str, Any]:
         options: dict[str, Any] = {}
         if self.transport:
             options["transport"] = True
@@ -62,7 +62,7 @@ class Author:
         elif self.chance(0.75):
             options["max_running_per_group"] = self.rng.choice([1, 1, 2, 3])
         if self.chance(0.25):
-            options["on_dead"] = "suspend"
+            options["on_dead"] = "pause"
         if self.chance(0.15):
             options["max_running"] = self.rng.choice([1, 2, 3])
         return options
@@ -133,9 +133,9 @@ class Author:
             values["expires"] = rng.choice([0, 1, 1, 1, 2]) * self.duration()
         if "key" in self.features and self.chance(0.5):
             values["key"] = rng.choice(["k", "l"])
-            values["key_ttl"] = rng.choice([None, 0, self.duration()])
+            values["unique_for"] = rng.choice([None, 0, self.duration()])
             # The contract does not say what "replace" does to a message that holds up its group after a nack.
-            values["if_taken"] = rng.choice(["return", "raise", "return" if self.transport else "replace"])
+            values["on_conflict"] = rng.choice(["return", "raise", "return" if self.transport else "replace"])
         if "keep" in self.features:
             values["keep_done"] = rng.choice([0, self.duration()])
             values["keep_dead"] = rng.choice([None, 0, self.duration()])
@@ -205,7 +205,7 @@ class Author:
         return None if job is None else Step("ack_ids", (self.rng.choice(WORKERS), job), strict)
 
     def cancel(self) -> Step | None:
-        job = self.number(lambda job: job.ended_at is None)
+        job = self.number(lambda job: job.finished_at is None)
         return None if job is None else Step("cancel", (job,))
 
     def run_now(self) -> Step | None:
@@ -215,19 +215,19 @@ class Author:
     def group_or_queue(self) -> dict[str, Any]:
         return {"group": self.rng.choice(self.groups)} if self.chance(0.7) else {}
 
-    def suspend(self) -> Step:
+    def pause(self) -> Step:
         options = self.group_or_queue()
         if self.chance(0.5):
             options["until"] = self.time() + self.duration()
         if self.chance(0.5):
             options["reason"] = "maintenance"
-        return Step("suspend", (), options)
+        return Step("pause", (), options)
 
     def resume(self) -> Step | None:
-        suspended = [*self.judge.model.suspensions]
-        if not suspended and self.chance(0.9):
+        paused = [*self.judge.model.suspensions]
+        if not paused and self.chance(0.9):
             return None
-        group = self.rng.choice([*suspended, None])
+        group = self.rng.choice([*paused, None])
         return Step("resume", (), {} if group is None else {"group": group})
 
     def sweep(self) -> Step:
@@ -244,7 +244,7 @@ class Author:
         return Step("purge", (), {name: value for name, value in chosen.items() if self.chance(0.7)})
 
     def configure(self) -> Step:
-        changes: dict[str, Any] = {"on_dead": self.rng.choice([None, "suspend"])}
+        changes: dict[str, Any] = {"on_dead": self.rng.choice([None, "pause"])}
         if not self.transport and self.chance(0.8):
             is_ordered = "ordered" in self.options
             changes = {"ordered": None} if is_ordered else {"max_running_per_group": self.rng.choice([None, 1, 2, 3])}

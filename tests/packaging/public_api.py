@@ -16,7 +16,18 @@ from rota.testing import plugin
 FILE = Path(__file__).with_name("public_api.txt")
 MODULES = ("rota", "rota.testing", "rota.web", "rota.contrib.django")
 # Programs make objects of these classes. Rota makes those of the others.
-MADE = ["App", "Dead", "Fail", "Item", "JsonCodec", "ManualClock", "Rate", "Retry", "Snooze", "TypedCodec"]
+MADE = [
+    "App",
+    "DeadLetterFilter",
+    "Fail",
+    "JobSpec",
+    "JsonCodec",
+    "ManualClock",
+    "Rate",
+    "Retry",
+    "Snooze",
+    "TypedCodec",
+]
 SHARED_OPTIONS = ("help", "url", "app", "json")
 
 

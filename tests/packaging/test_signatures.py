@@ -44,9 +44,9 @@ def test_a_job_has_the_settling_calls_of_its_queue(name: str) -> None:
 
 
 def test_an_item_has_the_options_of_enqueue() -> None:
-    options = {name for name, *_ in parameters(rota.Queue.enqueue)} - {"self", "if_taken", "tx"}
+    options = {name for name, *_ in parameters(rota.Queue.enqueue)} - {"self", "on_conflict", "tx"}
 
-    assert {name for name, *_ in parameters(rota.Item)} - {"queue"} == options
+    assert {name for name, *_ in parameters(rota.JobSpec)} - {"queue"} == options
 
 
 @pytest.mark.parametrize("name", [name.removeprefix("Async") for name in rota.__all__ if name.startswith("Async")])

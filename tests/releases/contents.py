@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import rota
-from rota import Dead, Item
-from rota.core.models import NewTally, WorkerReport
+from rota import DeadLetterFilter, JobSpec
+from rota.core.models import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
 WRITTEN_AT = 1_800_000_000
@@ -18,14 +18,14 @@ def write(store: rota.Store, clock: ManualClock) -> None:
     _write_jobs(store, clock)
     _write_groups(store, clock)
     _write_batches(store)
-    store.schedules.put("digest", "0 7 * * mon-fri", Item("digest", queue="mails"), tz="Europe/Prague", missed="all")
-    store.schedules.put("poll", 3600, Item("poll", queue="mails", key="poll"), overlap="skip", within=DAY)
-    store.schedules.put("report", "@monthly", Item("report", queue="mails"), jitter=60)
+    store.schedules.put("digest", "0 7 * * mon-fri", JobSpec("digest", queue="mails"), tz="Europe/Prague", missed="all")
+    store.schedules.put("poll", 3600, JobSpec("poll", queue="mails", unique_key="poll"), overlap="skip", within=DAY)
+    store.schedules.put("report", "@monthly", JobSpec("report", queue="mails"), jitter=60)
     store.schedules.run_now("digest")
     store.schedules.pause("report", reason="the printer is out of paper")
     store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
-    tallies = [NewTally("mails", "send_receipt", 3, 2, 1, 1_500_000)]
-    store._core.engine.watching.report(WorkerReport("worker", None, ["mails", "steps"], tallies))
+    tallies = [NewMetric("mails", "send_receipt", 3, 2, 1, 1_500_000)]
+    store._core.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], tallies))
 
 
 def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
@@ -40,7 +40,7 @@ def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
         mails.claim_one("worker", visibility=30)
     mails.claim_one("worker")
     clock.advance(31)
-    mails.enqueue("retried", key="retried", key_ttl=DAY)
+    mails.enqueue("retried", unique_key="retried", unique_for=DAY)
     for job in mails.claim_batch("worker", 10):
         if job.payload == "retried":
             job.retry("Traceback\nTimeoutError: no answer", 600)
@@ -57,26 +57,28 @@ def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
     mails.sweep_expired()
     mails.enqueue("expires", expires=60)
     mails.enqueue("delayed", delay=120, priority=-3)
-    mails.enqueue("urgent", priority=7, key="once")
+    mails.enqueue("urgent", priority=7, unique_key="once")
     mails.enqueue("plain", run_at=WRITTEN_AT + DAY / 2)
 
 
 def _write_groups(store: rota.Store, clock: ManualClock) -> None:
     store.limit("api", max_running=2, rate="100/m")
-    store.queue("steps", ordered=True, on_dead="suspend", keep_dead=90 * DAY).enqueue_many(
-        [Item([group, number], group=group) for number in range(3) for group in ("a", "b", "c", "d")]
+    store.queue("steps", ordered=True, on_dead="pause", keep_dead=90 * DAY).enqueue_many(
+        [JobSpec([group, number], group=group) for number in range(3) for group in ("a", "b", "c", "d")]
     )
     steps = store.queue("steps", max_attempts=1)
     first, second = steps.claim_batch("worker", 3)[:2]
     first.ack()
     second.fail("the step is wrong")
-    steps.suspend("d", reason="asked by a customer", until=WRITTEN_AT + 7200)
+    steps.pause("d", reason="asked by a customer", until=WRITTEN_AT + 7200)
     calls = store.queue("calls", max_running_per_group=2, rate_per_group="1/s", limits=["api"], max_running=5)
-    calls.enqueue_many([Item([group, number], group=group, priority=number) for group in "xy" for number in range(4)])
+    calls.enqueue_many(
+        [JobSpec([group, number], group=group, priority=number) for group in "xy" for number in range(4)]
+    )
     calls.claim_batch("worker", 3)
     store.queue("paused").enqueue("later")
-    store.queue("paused").suspend(reason="until the release", until=WRITTEN_AT + 3600)
-    events = store.transport("events", max_attempts=2, on_dead="suspend")
+    store.queue("paused").pause(reason="until the release", until=WRITTEN_AT + 3600)
+    events = store.transport("events", max_attempts=2, on_dead="pause")
     for number in range(3):
         events.publish("ada", {"event": number})
         events.publish("bob", {"event": number}, priority=2)
@@ -86,11 +88,11 @@ def _write_groups(store: rota.Store, clock: ManualClock) -> None:
 
 def _write_batches(store: rota.Store) -> None:
     parts = store.queue("parts", keep_done=30 * DAY, max_attempts=1)
-    done = parts.enqueue_batch([1, 2], Item("sum", queue="parts"), name="ended")
+    done = parts.enqueue_batch([1, 2], JobSpec("sum", queue="parts"), name="ended")
     parts.ack_batch([job.id for job in parts.claim_batch("worker", 2)], "worker")
-    assert done.stats().ended_at is not None
-    parts.enqueue_batch([3, 4], Item("sum", queue="parts"), name="open")
-    parts.enqueue_batch([5, 6], Item("sum", queue="parts"), name="held up", when="done")
+    assert done.stats().finished_at is not None
+    parts.enqueue_batch([3, 4], JobSpec("sum", queue="parts"), name="open")
+    parts.enqueue_batch([5, 6], JobSpec("sum", queue="parts"), name="held up", when="done")
     parts.claim_batch("worker", 6)[-1].fail("no such part")
 
 
@@ -101,7 +103,7 @@ def read(store: rota.Store) -> dict[str, Any]:
         "schedules": store.schedules.list(),
         "slots": [store.schedules.next(schedule.name, 3) for schedule in store.schedules.list()],
         "batches": [(batch.name, batch.stats()) for batch in store.batches()],
-        "actions": store.actions(),
+        "actions": store.audit_log(),
         "overview": store.overview(),
         "tallies": store.tallies(by_task=True),
         "backlogs": store.backlogs(),
@@ -120,14 +122,14 @@ def work(store: rota.Store, clock: ManualClock) -> list[Any]:
         running = [job.id for job in queue.jobs("processing")]
         # Of the workers that had these claims, one still runs.
         done.append((name, queue.ack_batch(running[::2], "worker")))
-        done.append((name, queue.redrive(where=Dead()).count))
+        done.append((name, queue.redrive(where=DeadLetterFilter()).count))
     worker = rota.App(store)
     for _ in range(16):
         clock.advance(DAY / 4)
         worker.drain()
         for name in store.queues():
             queue = store.queue(name)
-            for group in queue.groups(suspended=True):
+            for group in queue.groups(paused=True):
                 done.append((name, group.name, queue.resume(group.name)))
             for job in queue.claim_batch("new worker", 100):
                 done.append((name, job.group, job.payload, job.attempts, job.headers, job.ack("done")))

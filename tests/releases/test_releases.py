@@ -27,7 +27,7 @@ If {0} is not released yet, and you have changed tables or tests/releases/conten
 `python tests/releases/write.py`."""
 
 # The ids of jobs and batches, which come from one counter. Actions have their own.
-_ID = re.compile(r"((?<!Action\()\b(?:id|batch|example|follow_up|last_job)=|\bjob )(\d+)")
+_ID = re.compile(r"((?<!AuditEntry\()\b(?:id|batch|example|callback|last_job)=|\bjob )(\d+)")
 
 
 @pytest.fixture

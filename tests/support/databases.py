@@ -7,9 +7,8 @@ from typing import Any
 import psycopg
 
 import rota
-
-from .server import Server
-from .sessions import KeptSessions
+from engines.postgres.sessions import KeptSessions
+from support.postgres import Server
 
 # Everything a test could have left behind but rows: definitions, rights, settings, the schema's version. Each change of
 # a function changes its ``xmin``.

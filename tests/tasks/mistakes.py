@@ -43,7 +43,7 @@ app.task(retry_on="ConnectionError")  # type: ignore[call-overload]
 
 # -- Schedules and batches -------------------------------------------------------------------------
 
-# Argument 2 to "schedule" of "App" has incompatible type "Task[[int], None, None]"; expected "Item[Any]"
+# Argument 2 to "schedule" of "App" has incompatible type "Task[[int], None, None]"; expected "JobSpec[Any]"
 app.schedule("0 7 * * *", send_receipt)  # type: ignore[arg-type]
 
 # Missing positional argument "order" in call to "item" of "Enqueuer"

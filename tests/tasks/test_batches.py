@@ -26,7 +26,7 @@ def ran(app: rota.App) -> list[Any]:
     return ran
 
 
-def item(app: rota.App, name: str, *arguments: Any) -> rota.Item[Any]:
+def item(app: rota.App, name: str, *arguments: Any) -> rota.JobSpec[Any]:
     task = app._registry.find(name)
     assert task is not None
     return task.task.item(*arguments)
@@ -55,7 +55,7 @@ def test_the_same_with_asyncio(app: rota.App, jobs: Any, ran: list[Any]) -> None
     assert ran == [1, "all"]
 
 
-def test_a_drain_finds_follow_ups_that_transactions_have_left_open(app: rota.App, jobs: Any, ran: list[Any]) -> None:
+def test_a_drain_finds_callbacks_that_transactions_have_left_open(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     """Each transaction ends one job while the others are live."""
 
     @app.task(queue="payments")
@@ -92,7 +92,7 @@ def test_a_batch_refuses_jobs_of_several_queues(app: rota.App, jobs: Any, ran: l
     assert jobs.records() == []
 
 
-def test_a_follow_up_may_be_the_first_job_of_an_ordered_queue(app: rota.App, jobs: Any, ran: list[Any]) -> None:
+def test_a_callback_may_be_the_first_job_of_an_ordered_queue(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     app.queue("reports", ordered=True)
     summarize = app._registry.find("summarize")
     assert summarize is not None
@@ -102,7 +102,7 @@ def test_a_follow_up_may_be_the_first_job_of_an_ordered_queue(app: rota.App, job
     assert app.drain() == 1
 
 
-def test_a_test_leaves_no_follow_ups(app: rota.App, url: str, ran: list[Any]) -> None:
+def test_a_test_leaves_no_callbacks(app: rota.App, url: str, ran: list[Any]) -> None:
     for _ in range(2):
         with app.testing(url) as jobs:
             app.enqueue_batch([item(app, "import_row", 1)], then=item(app, "summarize", "all"))

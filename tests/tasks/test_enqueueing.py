@@ -41,17 +41,20 @@ def test_items_equal_the_jobs_that_they_become(jobs: Any, send: Any) -> None:
     at = datetime.fromtimestamp(jobs.clock.now() + 90, UTC)
     items = [
         send.item(1),
-        send.using(delay=timedelta(minutes=1), key="k").item(2),
+        send.using(delay=timedelta(minutes=1), unique_key="k").item(2),
         send.using(run_at=at, group="ada").item(3),
         send.using(expires=0.5).item(4),
     ]
     send.enqueue(1)
-    send.using(delay=60, key="k").enqueue(2)
+    send.using(delay=60, unique_key="k").enqueue(2)
     send.using(run_at=at, group="ada").enqueue(3)
     send.using(expires=0.5).enqueue(4)
     assert jobs.enqueued() == items
     # Among items, too, it does not matter how an option is written.
-    assert [send.using(delay=60, key="k").item(2), send.using(run_at=at.timestamp(), group="ada").item(3)] == items[1:3]
+    assert [
+        send.using(delay=60, unique_key="k").item(2),
+        send.using(run_at=at.timestamp(), group="ada").item(3),
+    ] == items[1:3]
     assert send.using(delay=90, group="ada").item(3) in jobs.enqueued()
     assert send.item(2) not in jobs.enqueued()
 
@@ -78,27 +81,27 @@ def test_a_stored_job_prints_the_same_options_as_its_item(jobs: Any, send: Any) 
 
 
 def test_a_key_that_is_taken(jobs: Any, send: Any) -> None:
-    first = send.using(key="k").enqueue(1)
-    again = send.using(key="k").enqueue(2)
+    first = send.using(unique_key="k").enqueue(1)
+    again = send.using(unique_key="k").enqueue(2)
     assert (first.new, again.new, again.id) == (True, False, first.id)
-    replaced = send.using(key="k", if_taken="replace").enqueue(3)
+    replaced = send.using(unique_key="k", on_conflict="replace").enqueue(3)
     assert (replaced.new, replaced.id, first.record().payload) == (False, first.id, {"order": 3})
-    with pytest.raises(rota.KeyTaken):
-        send.using(key="k", if_taken="raise").enqueue(4)
+    with pytest.raises(rota.DuplicateJob):
+        send.using(unique_key="k", on_conflict="raise").enqueue(4)
 
 
 def test_many_at_once_or_none(app: rota.App, jobs: Any, send: Any) -> None:
     @app.task
     def other(order: int) -> None: ...
 
-    send.using(key="k").enqueue(0)
-    results = app.enqueue_many([send.item(1), other.item(2), send.using(key="k").item(3), send.item(4)])
+    send.using(unique_key="k").enqueue(0)
+    results = app.enqueue_many([send.item(1), other.item(2), send.using(unique_key="k").item(3), send.item(4)])
     assert [result.new for result in results] == [True, True, False, True]
     assert sorted(job.payload["order"] for job in jobs.records()) == [0, 1, 2, 4]
     assert {result.record().queue for result in results} == {"mails", "default"}
     assert {job.max_attempts for job in jobs.records()} == {None, 3}
     with pytest.raises(rota.PayloadTooLarge):
-        app.enqueue_many([send.item(5), rota.Item("x" * 2_000_000, queue="default")])
+        app.enqueue_many([send.item(5), rota.JobSpec("x" * 2_000_000, queue="default")])
     with pytest.raises(TypeError, match=r"takes items, as task.item\(…\) returns them, got 5"):
         app.enqueue_many([send.item(5), 5])  # type: ignore[list-item]
     assert len(jobs.records()) == 4
@@ -129,8 +132,8 @@ def test_async_calls(app: rota.App, jobs: Any) -> None:
         return 2 * number
 
     async def main() -> None:
-        first = await double.using(key="k").aenqueue(4)
-        again = await double.using(key="k").aenqueue(4)
+        first = await double.using(unique_key="k").aenqueue(4)
+        again = await double.using(unique_key="k").aenqueue(4)
         assert (first.new, again.new) == (True, False)
         waiting = asyncio.create_task(first.aget(wait=20))
         await asyncio.sleep(0.01)

@@ -221,13 +221,13 @@ def test_a_failed_task_is_logged_with_its_traceback_and_what_follows(
     def send(card: str) -> None:
         raise ValueError("declined")
 
-    app.queue("default", on_dead="suspend")
+    app.queue("default", on_dead="pause")
     with app.testing(f"sqlite:///{tmp_path}/rota.db"):
         id = send.using(group="ada").enqueue("4111-1111").id
         assert app.drain(raises=False) == 2
-    first, second, dead, suspended = [log for log in caplog.records if log.levelno == logging.WARNING]
-    assert [log.__dict__["event"] for log in (first, second, dead, suspended)] == [
-        *("handler_failed", "handler_failed", "job_dead", "group_suspended")
+    first, second, dead, paused = [log for log in caplog.records if log.levelno == logging.WARNING]
+    assert [log.__dict__["event"] for log in (first, second, dead, paused)] == [
+        *("handler_failed", "handler_failed", "job_dead", "group_paused")
     ]
     # The last event about each attempt names the command.
     shows = [f"see='rota show {id}'" in log.getMessage() for log in (first, second, dead)]
@@ -236,7 +236,7 @@ def test_a_failed_task_is_logged_with_its_traceback_and_what_follows(
     assert (first.__dict__["job_name"], first.__dict__["attempts"]) == ("send", 1)
     assert first.__dict__["next_try"] is not None
     assert second.__dict__["next_try"] is None
-    assert f"rota redrive default {id} --resume" in suspended.getMessage()
+    assert f"rota redrive default {id} --resume" in paused.getMessage()
     # The traceback begins in the task, and the log does not show what it got.
     assert caplog.text.count("Traceback") == 2
     assert "worker/" not in caplog.text.replace(__file__, "")
@@ -253,12 +253,12 @@ def test_the_log_of_other_failures(app: rota.App, caplog: pytest.LogCaptureFixtu
 
     with app.testing():
         # The option is stored by another program.
-        app.store.configure("default", on_dead="suspend")
+        app.store.configure("default", on_dead="pause")
         slow.enqueue()
         app.store.queue("default", max_attempts=1).enqueue({"card": "4111-1111"}, name="send", group="ada")
         assert app.drain(raises=False) == 2
     logs = {log.__dict__["event"]: log for log in caplog.records if log.levelno == logging.WARNING}
-    assert list(logs) == ["handler_timed_out", "handler_failed", "job_dead", "group_suspended"]
+    assert list(logs) == ["handler_timed_out", "handler_failed", "job_dead", "group_paused"]
     assert logs["handler_timed_out"].__dict__["next_try"] is not None
     assert "error=PayloadMismatch" in logs["handler_failed"].getMessage()
     # No command can open a store in memory.

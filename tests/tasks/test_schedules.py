@@ -75,7 +75,7 @@ def test_jitter_does_not_shorten_the_time_until_a_job_expires(app: rota.App) -> 
 
 
 def test_two_schedules_need_two_names(app: rota.App) -> None:
-    other = rota.Item("x", name="digest")
+    other = rota.JobSpec("x", name="digest")
     with pytest.raises(ValueError, match=r"two schedules are named 'digest'.*name="):
         app.schedule("@daily", other)
 
@@ -85,7 +85,7 @@ def test_the_same_declaration_again_is_no_mistake() -> None:
     app = rota.App()
 
     def run(module: str, minutes: int) -> None:
-        exec(f"app.schedule({60 * minutes}, item)", {"__name__": module, "app": app, "item": rota.Item("x")})
+        exec(f"app.schedule({60 * minutes}, item)", {"__name__": module, "app": app, "item": rota.JobSpec("x")})
 
     for minutes in (1, 1, 2):
         run("shop", minutes)
@@ -112,8 +112,8 @@ def test_schedules_of_an_included_app_run(url: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("when", "item"), [("0 0 31 2 *", rota.Item("x")), ("0 7 * * *", "x"), (60, rota.Item("x", run_at=5))]
+    ("when", "item"), [("0 0 31 2 *", rota.JobSpec("x")), ("0 7 * * *", "x"), (60, rota.JobSpec("x", run_at=5))]
 )
-def test_mistakes_are_found_where_they_are_made(when: str, item: rota.Item) -> None:
+def test_mistakes_are_found_where_they_are_made(when: str, item: rota.JobSpec) -> None:
     with pytest.raises((TypeError, ValueError)):
         rota.App().schedule(when, item)

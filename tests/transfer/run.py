@@ -33,7 +33,7 @@ def fill(store: rota.Store, jobs: int) -> None:
         queue = store.queue(f"queue-{number}", keep_done=86_400, **options)
         for first in range(0, jobs // 4, 1_000):
             queue.enqueue_many(
-                rota.Item(
+                rota.JobSpec(
                     {"number": one, "text": "ä" * (one % 50)},
                     group=f"group-{one % 997}" if one % 3 else None,
                     priority=one % 2,

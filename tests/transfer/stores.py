@@ -17,8 +17,8 @@ QUEUES: dict[str, dict[str, Any]] = {
     "plain": {},
     "groups": {},
     "one": {"max_running_per_group": 1},
-    "two": {"max_running_per_group": 2, "on_dead": "suspend"},
-    "ordered": {"ordered": True, "on_dead": "suspend"},
+    "two": {"max_running_per_group": 2, "on_dead": "pause"},
+    "ordered": {"ordered": True, "on_dead": "pause"},
     "limited": {"rate": "30/m", "rate_per_group": "10/m", "limits": ["api"]},
 }
 
@@ -40,8 +40,8 @@ def fill(store: rota.Store, clock: ManualClock, seed: int, steps: int = 300) -> 
                 priority=chance.choice([0, 0, 0, 5, -5]),
                 delay=chance.choice([None, None, None, 20, 500]),
                 expires=chance.choice([None, None, None, None, 5, 300]),
-                key=chance.choice([None, None, f"key-{number % 7}"]),
-                key_ttl=chance.choice([None, 0, 5, 5_000]),
+                unique_key=chance.choice([None, None, f"key-{number % 7}"]),
+                unique_for=chance.choice([None, 0, 5, 5_000]),
                 headers=chance.choice([None, {"trace": str(number)}]),
                 max_attempts=chance.choice([None, 1, 2, 3]),
             )
@@ -61,12 +61,12 @@ def fill(store: rota.Store, clock: ManualClock, seed: int, steps: int = 300) -> 
     queue = queues[0]
     with_result = queue.enqueue("with a result", keep_done=100_000)
     _batches(store, queue)
-    store.schedules.put("nightly", "30 2 * * *", rota.Item({"report": 1}, queue="plain"), tz="Europe/Berlin")
-    store.schedules.put("paused", 90, rota.Item("x", queue="new"))
+    store.schedules.put("nightly", "30 2 * * *", rota.JobSpec({"report": 1}, queue="plain"), tz="Europe/Berlin")
+    store.schedules.put("paused", 90, rota.JobSpec("x", queue="new"))
     store.schedules.pause("paused", reason="holidays")
-    store.queue("suspended").enqueue(1)
-    store.queue("suspended").suspend(reason="by a person", until=START + 100_000)
-    store.queue("groups").suspend("without jobs", reason="later")
+    store.queue("paused").enqueue(1)
+    store.queue("paused").pause(reason="by a person", until=START + 100_000)
+    store.queue("groups").pause("without jobs", reason="later")
     store.log_action("ada@office", "rota redrive plain", queue="plain", ids=[with_result])
     # No claim is valid any more.
     clock.advance(61)
@@ -87,24 +87,24 @@ def _end(job: Any, chance: random.Random) -> None:
 
 
 def _interfere(store: rota.Store, queue: rota.Queue, chance: random.Random) -> None:
-    action = chance.choice(["redrive", "sweep", "resume", "suspend", "cancel"])
+    action = chance.choice(["redrive", "sweep", "resume", "pause", "cancel"])
     if action == "redrive":
-        queue.redrive(where=rota.Dead(), limit=1)
+        queue.redrive(where=rota.DeadLetterFilter(), limit=1)
     elif action == "sweep":
         queue.sweep_expired()
     elif action == "resume":
         queue.resume("a")
-    elif action == "suspend":
-        queue.suspend("b", reason="b waits")
+    elif action == "pause":
+        queue.pause("b", reason="b waits")
     elif jobs := queue.jobs("pending", limit=1):
         queue.cancel(jobs[0].id)
 
 
 def _batches(store: rota.Store, queue: rota.Queue) -> None:
-    queue.enqueue_batch([1, 2, 3], then=rota.Item("after all", queue="plain"), name="open")
-    queue.enqueue_batch([], then=rota.Item("at once", queue="plain"), name="empty")
+    queue.enqueue_batch([1, 2, 3], then=rota.JobSpec("after all", queue="plain"), name="open")
+    queue.enqueue_batch([], then=rota.JobSpec("at once", queue="plain"), name="empty")
     failing = store.queue("failing", max_attempts=1, keep_dead=10)
-    failing.enqueue_batch([4], then=rota.Item("if done", queue="plain"), when="done")
+    failing.enqueue_batch([4], then=rota.JobSpec("if done", queue="plain"), when="done")
     failing.claim_batch("worker", 1)[0].fail("no")
 
 

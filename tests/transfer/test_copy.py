@@ -17,7 +17,7 @@ import rota
 from rota.client import moving_files
 from rota.client import transfer as moving
 from rota.core.models import WorkerReport
-from rota.engines.protocol.moving import HeldJob, MovingEngine
+from rota.engines.protocol.moving import DumpEngine, HeldJob
 from rota.testing import ManualClock
 from support.wait import PATIENCE, until
 from transfer import run
@@ -85,7 +85,7 @@ def test_a_store_is_empty_after_a_test(open_store: Open, clock: ManualClock, url
     store, unused = open_store(url), open_store("memory://")
     fill(store, clock, 0)
     store.limit("api", max_running=1)
-    last = store.queue("plain").enqueue(1, key="taken", key_ttl=1_000_000)
+    last = store.queue("plain").enqueue(1, unique_key="taken", unique_for=1_000_000)
     job = store.queue("plain", rate="1/h").claim_one("worker")
 
     store._core.engine.moving.clear()
@@ -93,7 +93,7 @@ def test_a_store_is_empty_after_a_test(open_store: Open, clock: ManualClock, url
     assert dump(store) == dump(unused)
     assert (store.limits(), store.workers(), store.tallies()) == ([], [], [])
     queue = open_store(url).queue("plain", ordered=True)
-    assert queue.enqueue(2, key="taken") > last
+    assert queue.enqueue(2, unique_key="taken") > last
     assert not job.ack()
     assert queue.claim_one("worker").payload == 2
 
@@ -115,10 +115,10 @@ def test_partitions_arrive_and_come_back(
     """Contract: L12."""
     first, between, last = open_store(valkey_url), open_store("memory://"), open_store(valkey_server.url(1000))
     queue = first.queue("imports", partitions=8, max_running_per_group=1, keep_done=600)
-    queue.enqueue_many([rota.Item(n, group=f"customer-{n % 20}", key=f"key-{n}") for n in range(60)])
+    queue.enqueue_many([rota.JobSpec(n, group=f"customer-{n % 20}", unique_key=f"key-{n}") for n in range(60)])
     for job in queue.claim_batch("worker", 12):
         assert job.ack() if job.payload % 2 else job.fail("no")
-    queue.suspend("customer-3")
+    queue.pause("customer-3")
 
     try:
         # An app has declared the queue there.
@@ -137,7 +137,7 @@ def test_jobs_that_partitions_cannot_have_are_refused_at_once(open_store: Open, 
     """Contract: L12."""
     source, target = open_store("memory://"), open_store(valkey_url)
     queue = source.queue("imports", partitions=8)
-    queue.enqueue_many([rota.Item(n, group=f"customer-{n}") for n in range(40)])
+    queue.enqueue_many([rota.JobSpec(n, group=f"customer-{n}") for n in range(40)])
 
     with pytest.raises(ValueError, match=r"cannot keep its id.*run the jobs.*rota purge imports"):
         copy(source, target)
@@ -202,7 +202,7 @@ def test_new_jobs_follow_with_their_ids_while_the_new_store_works(open_store: Op
 def test_a_batch_that_ends_when_the_store_stops_is_followed_up(open_store: Open, clock: ManualClock) -> None:
     source, copied, imported = open_store("memory://"), open_store(), open_store()
     queue = source.queue("mail", max_attempts=1)
-    queue.enqueue_batch([1], then=rota.Item("afterwards", queue="mail"))
+    queue.enqueue_batch([1], then=rota.JobSpec("afterwards", queue="mail"))
     queue.claim_one(visibility=5)
     clock.advance(10)
     file = io.StringIO()
@@ -311,7 +311,7 @@ def test_a_queue_that_begins_during_a_copy_is_stopped_too(
     engine, looks = type(source._core.engine.moving), []
     last_number = engine.last_number
 
-    def enqueue(self: MovingEngine) -> tuple[int, str]:
+    def enqueue(self: DumpEngine) -> tuple[int, str]:
         looks.append(look)
         if len(looks) == look:
             source.queue("new").enqueue("just in time")
@@ -418,7 +418,7 @@ def test_a_store_counts_as_empty_if_an_app_has_only_declared_something(open_stor
         app = make_app(target)
         app.queue("other", max_running=1)
         app.handler("other")(lambda job: None)
-        app.schedule("@hourly", rota.Item(1, queue="other"), name="hourly")
+        app.schedule("@hourly", rota.JobSpec(1, queue="other"), name="hourly")
         app.drain()
         copy(source, target)
         assert differences(dump(source), dump(target)) == []
@@ -462,7 +462,7 @@ def test_a_worker_on_the_old_store_says_so(open_store: Open, caplog: pytest.LogC
 
 def test_running_workers_are_named(open_store: Open) -> None:
     source, target = open_store(), open_store()
-    target._core.engine.watching.report(WorkerReport("green-1", "{}", [], []))
+    target._core.engine.monitoring.report(WorkerReport("green-1", "{}", [], []))
 
     with pytest.raises(ValueError, match=r"worker green-1 of .* is running: stop all its workers"):
         copy(source, target)

@@ -11,7 +11,7 @@ from starlette.testclient import TestClient
 
 import rota
 import rota.web
-from rota.core.models import NewTally, WorkerReport
+from rota.core.models import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
 HOME = "http://127.0.0.1"
@@ -20,8 +20,8 @@ HOME = "http://127.0.0.1"
 def report(store: rota.Store, queue: str, done: int = 0, **more: object) -> None:
     """Let a worker tell what became of its jobs."""
     about = {"host": "blue", "version": "1", "process": 7, "queues": [queue], "concurrency": 5, "busy": 0}
-    tally = NewTally(queue, None, done, 0, 0, 1_000)
-    store._core.engine.watching.report(
+    tally = NewMetric(queue, None, done, 0, 0, 1_000)
+    store._core.engine.monitoring.report(
         WorkerReport(f"worker-{queue}", json.dumps(about | {"running": []} | more), [queue], [tally])
     )
 

@@ -36,7 +36,7 @@ def test_a_change_is_logged_and_shown_once(browser: Browser, store: rota.Store) 
     assert "is cancelled" not in browser.get("/jobs?queue=mails").text
     assert store.queue("mails").get_job(job) is None
 
-    (action,) = store.actions()
+    (action,) = store.audit_log()
     assert (action.who, action.command, action.queue) == ("127.0.0.1", f"rota cancel mails {job}", "mails")
     assert action.ids == [job]
 
@@ -48,9 +48,9 @@ def test_a_change_succeeds_even_if_the_log_does_not_take_it(
         raise rota.EngineUnavailable("the disk is full")
 
     monkeypatch.setattr(AsyncStore, "log_action", fail)
-    assert browser.send_form("/do/suspend", queue="mails").status_code == 303
+    assert browser.send_form("/do/pause", queue="mails").status_code == 303
     page = browser.get("/jobs?queue=mails").text
-    assert "mails is suspended until it is resumed. The log will not show this: the disk is full" in page
+    assert "mails is paused until it is resumed. The log will not show this: the disk is full" in page
 
 
 def test_jobs_run_now_and_again(browser: Browser, store: rota.Store) -> None:
@@ -65,18 +65,18 @@ def test_jobs_run_now_and_again(browser: Browser, store: rota.Store) -> None:
     assert "is not dead" in act(browser, "redrive", queue="mails", id=job)
 
 
-def test_queues_and_groups_are_suspended_and_resumed(browser: Browser, store: rota.Store) -> None:
+def test_queues_and_groups_are_paused_and_resumed(browser: Browser, store: rota.Store) -> None:
     queue = store.queue("mails")
     queue.enqueue(1, group="ada")
-    page = act(browser, "suspend", queue="mails", group="ada", reason="moving", **{"for": "1h"})
-    assert "Nothing starts here because the group is suspended: moving" in page
+    page = act(browser, "pause", queue="mails", group="ada", reason="moving", **{"for": "1h"})
+    assert "Nothing starts here because the group is paused: moving" in page
     (group,) = queue.groups()
-    assert group.suspended
-    assert store.actions()[0].command == "rota suspend mails --group ada --reason moving --until 1h"
+    assert group.paused
+    assert store.audit_log()[0].command == "rota pause mails --group ada --reason moving --until 1h"
     act(browser, "resume", queue="mails", group="ada")
-    assert not queue.groups()[0].suspended
-    act(browser, "suspend", queue="mails")
-    assert queue.stats().suspended
+    assert not queue.groups()[0].paused
+    act(browser, "pause", queue="mails")
+    assert queue.stats().paused
 
 
 def test_jobs_are_deleted_by_state(browser: Browser, store: rota.Store) -> None:
@@ -95,7 +95,7 @@ def test_jobs_that_died_after_the_page_was_shown_are_not_deleted(
     browser: Browser, store: rota.Store, clock: ManualClock
 ) -> None:
     queue = store.queue("mails")
-    queue.enqueue_many([rota.Item(n, group="ada") for n in range(3)])
+    queue.enqueue_many([rota.JobSpec(n, group="ada") for n in range(3)])
 
     def die() -> None:
         queue.claim_one().fail("no")  # type: ignore[union-attr]
@@ -124,11 +124,11 @@ def test_limits_change_and_wrong_ones_are_explained_in_the_form(browser: Browser
         assert refused.status_code == 400
         assert "Nothing was changed: " in refused.text
         assert all(f'value="{value}"' in refused.text for value in fields.values())
-    assert len(store.actions()) == 2
+    assert len(store.audit_log()) == 2
 
 
 def test_schedules_run_pause_resume_and_end(browser: Browser, store: rota.Store) -> None:
-    store.schedules.put("digest", "@daily", rota.Item(1, queue="mails"))
+    store.schedules.put("digest", "@daily", rota.JobSpec(1, queue="mails"))
 
     def step(name: str, **fields: str) -> Any:
         act(browser, "schedule", name="digest", step=name, **fields)
@@ -145,7 +145,7 @@ def test_incomplete_and_overlong_forms_are_refused(browser: Browser) -> None:
     assert browser.send_form("/do/cancel", queue="mails").status_code == 400
     assert browser.send_form("/do/cancel", queue="mails", id="x").status_code == 400
     assert browser.send_form("/do/explode").status_code == 404
-    assert browser.send_form("/do/suspend", queue="mails", reason="x" * 100_000).status_code == 413
+    assert browser.send_form("/do/pause", queue="mails", reason="x" * 100_000).status_code == 413
 
 
 @pytest.mark.parametrize("name", ["mails", "--all", "-x", "a b'c", "$(id)"])

@@ -11,7 +11,7 @@ NOW = 1_000_000_000.0  # 01:46:40
 
 
 def queue(name: str = "mails", *, workers: int = 1, empty_in: str | None = None, groups: Any = (), **seen: Any) -> Any:
-    usual = {"ready": 0, "running": 0, "oldest_ready_age": None, "suspended": False, "since": None, "until": None}
+    usual = {"ready": 0, "running": 0, "oldest_ready_age": None, "paused": False, "since": None, "until": None}
     return QueueNow(SimpleNamespace(name=name, **usual | {"reason": None} | seen), workers, empty_in, groups)
 
 
@@ -54,7 +54,7 @@ def test_problems_are_sorted_by_urgency() -> None:
     assert [problem.title for problem in found] == [
         "1 job died in the last hour",
         "No worker takes jobs from reports",
-        "Group ada of orders is suspended",
+        "Group ada of orders is paused",
         "More jobs come to slow than are done",
         "Schedule nightly has missed a run",
     ]
@@ -74,7 +74,7 @@ def test_dead_jobs_are_one_line_with_the_most_frequent_cause() -> None:
 
 @pytest.mark.parametrize(
     "served",
-    [{"workers": 1}, {"running": 1}, {"suspended": True, "until": NOW + 60}, {"oldest_ready_age": 9.9}],
+    [{"workers": 1}, {"running": 1}, {"paused": True, "until": NOW + 60}, {"oldest_ready_age": 9.9}],
 )
 def test_jobs_have_no_worker_only_if_they_wait_for_one(served: dict[str, Any]) -> None:
     assert problems(queue(**{"ready": 418, "oldest_ready_age": 2_820, "workers": 0} | served)) == []
@@ -101,11 +101,11 @@ def test_jobs_that_workers_cannot_run_name_their_task() -> None:
     assert only(unknown={("mails", None), ("mails", "a")})[0] == "Workers do not have 2 tasks"
 
 
-def test_a_suspended_group_says_why_and_how_many_jobs_wait() -> None:
+def test_a_paused_group_says_why_and_how_many_jobs_wait() -> None:
     died = group("customer-31", 23, "job 17 died: failed", since=NOW - 840)
 
     assert only(queue("orders", groups=[died])) == (
-        "Group customer-31 of orders is suspended",
+        "Group customer-31 of orders is paused",
         "One of its jobs died. 23 jobs wait behind it, to keep their order.",
         "since 01:32",
     )
@@ -114,26 +114,26 @@ def test_a_suspended_group_says_why_and_how_many_jobs_wait() -> None:
     )
 
 
-def test_many_suspended_groups_of_a_queue_are_one_line() -> None:
+def test_many_paused_groups_of_a_queue_are_one_line() -> None:
     groups = [group(f"customer-{n}", since=NOW - n) for n in range(100)]
 
-    assert only(queue(groups=groups))[0] == "100+ groups of mails are suspended"
-    assert queue(groups=groups).problem == "100+ suspended"
+    assert only(queue(groups=groups))[0] == "100+ groups of mails are paused"
+    assert queue(groups=groups).problem == "100+ paused"
     assert "customer-99" in only(queue(groups=groups))[1]
 
 
 def test_a_short_pause_needs_no_attention() -> None:
     soon = {"until": NOW + 300}
 
-    assert problems(queue(groups=[group("ada", **soon)]), queue(ready=5, suspended=True, **soon)) == []
+    assert problems(queue(groups=[group("ada", **soon)]), queue(ready=5, paused=True, **soon)) == []
 
 
-def test_a_suspended_queue_needs_attention_if_jobs_wait() -> None:
-    suspended = {"suspended": True, "since": NOW - 60, "reason": "maintenance"}
+def test_a_paused_queue_needs_attention_if_jobs_wait() -> None:
+    paused = {"paused": True, "since": NOW - 60, "reason": "maintenance"}
 
-    assert problems(queue(**suspended)) == []
-    assert only(queue(ready=5, oldest_ready_age=900, empty_in="grows", workers=0, **suspended)) == (
-        "Queue mails is suspended",
+    assert problems(queue(**paused)) == []
+    assert only(queue(ready=5, oldest_ready_age=900, empty_in="grows", workers=0, **paused)) == (
+        "Queue mails is paused",
         "The reason is “maintenance”. 5 jobs are ready.",
         "since 01:45",
     )

@@ -17,8 +17,8 @@ from .conftest import report
 @pytest.fixture
 def mails(store: rota.Store, clock: ManualClock) -> rota.Queue:
     """A queue in which 25 jobs have died of one cause and 1 of another."""
-    mails = store.queue("mails", max_attempts=1, key_ttl=30)
-    mails.enqueue_many([rota.Item(number, key=f"mail-{number}") for number in range(26)])
+    mails = store.queue("mails", max_attempts=1, unique_for=30)
+    mails.enqueue_many([rota.JobSpec(number, unique_key=f"mail-{number}") for number in range(26)])
     for job in mails.claim_batch("blue-1", 25):
         job.fail(f"Timeout: no answer within {job.id} s")
     clock.advance(60)
@@ -87,7 +87,7 @@ def test_old_failures_are_left_out(browser: Any, mails: rota.Queue, clock: Manua
 
 
 def test_redrive_in_three_steps(browser: Any, store: rota.Store, mails: rota.Queue, clock: ManualClock) -> None:
-    mails.enqueue("newer", key="mail-3")
+    mails.enqueue("newer", unique_key="mail-3")
 
     page = redrive_page(browser)
 
@@ -112,7 +112,7 @@ def test_redrive_in_three_steps(browser: Any, store: rota.Store, mails: rota.Que
     page = browser.get(browser.send_form("/do/redrive", **sent | {"rate": "5"}).headers["location"])
 
     assert "15 jobs will run again, 5 a second" in page.text
-    assert [action.command.partition("--cause")[0] for action in store.actions()] == ["rota redrive mails "] * 2
+    assert [action.command.partition("--cause")[0] for action in store.audit_log()] == ["rota redrive mails "] * 2
     times = [job.run_at - clock.now() for job in mails.jobs("pending")]
     assert max(times) == pytest.approx(14 / 5)
 
@@ -155,12 +155,12 @@ def test_a_form_that_is_sent_twice_redrives_once(browser: Any, store: rota.Store
     assert len(mails.dead_letters()) == dead
 
 
-def test_suspended_groups_are_named(browser: Any, store: rota.Store) -> None:
-    orders = store.queue("orders", ordered=True, on_dead="suspend", max_attempts=1)
+def test_paused_groups_are_named(browser: Any, store: rota.Store) -> None:
+    orders = store.queue("orders", ordered=True, on_dead="pause", max_attempts=1)
     orders.enqueue(1, group="ada")
     orders.claim_one().fail("no money")
 
-    assert "Suspended groups have to be resumed afterwards: ada." in redrive_page(browser).text
+    assert "Paused groups have to be resumed afterwards: ada." in redrive_page(browser).text
 
 
 def test_readers_see_the_command_but_no_form(visit: Any, mails: rota.Queue) -> None:

@@ -26,11 +26,11 @@ def test_all_addresses_have_the_prefix(store: rota.Store, framework: str) -> Non
         browser = Browser(app)
     else:
         browser = Browser(Starlette(routes=[Mount("/ops/rota", page)]))
-    for address in ("/ops/rota/jobs", "/ops/rota/nothing", "/ops/rota/do/suspend?queue=mails"):
+    for address in ("/ops/rota/jobs", "/ops/rota/nothing", "/ops/rota/do/pause?queue=mails"):
         text = browser.get(address).text
         assert 'href="/ops/rota/jobs"' in text
         assert text.count('="/') == text.count('="/ops/rota/')
-    done = browser.send_form("/ops/rota/do/suspend", queue="mails")
+    done = browser.send_form("/ops/rota/do/pause", queue="mails")
     assert done.headers["Location"] == "/ops/rota/jobs?queue=mails"
     assert "Path=/ops/rota/" in done.headers["Set-Cookie"]
 

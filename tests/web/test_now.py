@@ -60,8 +60,8 @@ def test_without_a_worker_no_queue_gets_empty(look: Callable[[], str], store: ro
 def test_problems_are_in_the_title_and_link_to_their_page(
     look: Callable[[], str], store: rota.Store, clock: ManualClock
 ) -> None:
-    orders = store.queue("orders", ordered=True, on_dead="suspend", max_attempts=1)
-    orders.enqueue_many([rota.Item(number, group="ada & co") for number in range(3)])
+    orders = store.queue("orders", ordered=True, on_dead="pause", max_attempts=1)
+    orders.enqueue_many([rota.JobSpec(number, group="ada & co") for number in range(3)])
     orders.claim_one().fail("CardRefused: no money")
     clock.advance(60)
 
@@ -70,7 +70,7 @@ def test_problems_are_in_the_title_and_link_to_their_page(
     assert "<title>3 need attention" in text
     assert "1 job died in the last hour" in text
     assert "<code>CardRefused</code> in <code>orders</code>" in text
-    assert "Group ada &amp; co of orders is suspended" in text
+    assert "Group ada &amp; co of orders is paused" in text
     assert "2 jobs wait behind it" in text
     assert 'href="/jobs?queue=orders&amp;group=ada%20%26%20co"' in text
 
@@ -125,7 +125,7 @@ def test_queues_with_problems_come_first_and_the_others_keep_their_places(
         report(store, name)
     clock.advance(20)
     store.queue("d").enqueue(1)
-    store.queue("d").suspend()
+    store.queue("d").pause()
 
     text = look()
 

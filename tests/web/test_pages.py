@@ -36,11 +36,11 @@ def test_every_link_leads_to_a_page_that_shows_hostile_texts_as_texts(
 ) -> None:
     queue = store.queue(name, max_attempts=1)
     for payload in range(4):
-        queue.enqueue({"text": SCRIPT, "n": payload}, group=name, name=name, key=f"{payload}{name}"[:255])
+        queue.enqueue({"text": SCRIPT, "n": payload}, group=name, name=name, unique_key=f"{payload}{name}"[:255])
     queue.claim_one(name).fail(f"ValueError: {SCRIPT}")  # type: ignore[union-attr]
     queue.claim_one(name)
-    queue.suspend(name, reason=SCRIPT)
-    store.schedules.put(name, "@daily", rota.Item(SCRIPT, queue=name, name=name))
+    queue.pause(name, reason=SCRIPT)
+    store.schedules.put(name, "@daily", rota.JobSpec(SCRIPT, queue=name, name=name))
     store.schedules.pause(name, reason=SCRIPT)
 
     seen, found = set[str](), {"/jobs", "/schedules"}
@@ -89,7 +89,7 @@ def test_filters_of_the_jobs_are_in_the_address(browser: Browser, store: rota.St
     assert ids(error="KeyError") == [first]
     assert ids(since="1h") == []
     assert ids(since="1d", error="TimeoutError") == [second]
-    assert ids(cause=queue.failures(rota.Dead(error="vat_id"))[0].cause) == [first]
+    assert ids(cause=queue.failures(rota.DeadLetterFilter(error="vat_id"))[0].cause) == [first]
 
 
 def test_a_job_says_why_it_does_not_run(browser: Browser, store: rota.Store, clock: ManualClock) -> None:
@@ -115,20 +115,20 @@ def test_a_job_says_why_it_does_not_run(browser: Browser, store: rota.Store, clo
 def test_a_list_does_not_call_jobs_ready_that_their_group_holds_up(browser: Browser, store: rota.Store) -> None:
     queue = store.queue("images", ordered=True)
     first, second, third = queue.enqueue_many(
-        [rota.Item(n, group=group) for n, group in enumerate(["ada", "ada", "bob"])]
+        [rota.JobSpec(n, group=group) for n, group in enumerate(["ada", "ada", "bob"])]
     )
-    queue.suspend("bob", reason="wrong address")
+    queue.pause("bob", reason="wrong address")
 
     shown = text_of(browser.get("/jobs?queue=images").text)
     assert f"job {first} ada waits" in shown
     assert f"job {second} ada waits" in shown
-    assert f"job {third} bob suspended: wrong address" in shown
+    assert f"job {third} bob paused: wrong address" in shown
     assert f"job {third} waits" in text_of(browser.get("/jobs?queue=images&group=bob").text)
 
 
 def test_only_a_job_that_is_still_dead_is_to_be_run_again(browser: Browser, store: rota.Store) -> None:
-    queue = store.queue("orders", on_dead="suspend")
-    first, second = queue.enqueue_many([rota.Item(n, group="ada") for n in (1, 2)])
+    queue = store.queue("orders", on_dead="pause")
+    first, second = queue.enqueue_many([rota.JobSpec(n, group="ada") for n in (1, 2)])
     queue.claim_one().fail()
     addresses = ("/jobs?queue=orders&group=ada", f"/jobs/{second}?queue=orders")
 
@@ -165,8 +165,8 @@ def test_a_job_is_found_without_its_queue(browser: Browser, store: rota.Store) -
 
 
 def test_runs_within_a_minute_are_shown_with_their_seconds(browser: Browser, store: rota.Store) -> None:
-    store.schedules.put("often", 2, rota.Item(1, queue="mails"))
-    store.schedules.put("daily", "@daily", rota.Item(1, queue="mails"))
+    store.schedules.put("often", 2, rota.JobSpec(1, queue="mails"))
+    store.schedules.put("daily", "@daily", rota.JobSpec(1, queue="mails"))
     assert "22:13:22 UTC in 2 s 22:13:24 UTC in 4 s" in text_of(browser.get("/schedules?name=often").text)
     assert " 00:00 UTC in" in text_of(browser.get("/schedules?name=daily").text)
 
@@ -175,7 +175,7 @@ def test_lists_show_no_payloads_and_redact_hides_them(visit: Callable[..., Brows
     queue = store.queue("mails", keep_done=60)
     job = queue.enqueue({"to": "ada@example.com", "order": 42})
     queue.claim_one().ack("sent to ada@example.com")  # type: ignore[union-attr]
-    store.schedules.put("daily", "@daily", rota.Item("ada@example.com", queue="mails"))
+    store.schedules.put("daily", "@daily", rota.JobSpec("ada@example.com", queue="mails"))
     browser = visit(redact=lambda job: {"order": job.payload["order"]})
     for address in ("/jobs?queue=mails", f"/jobs/{job}", "/schedules?name=daily", "/schedules", "/find?q=ada"):
         assert "ada@" not in browser.get(address).text
@@ -208,7 +208,7 @@ def test_lists_show_only_the_beginning_of_a_long_error(browser: Browser, store: 
 
 
 def test_the_search_finds_ids_keys_groups_and_queues(browser: Browser, store: rota.Store) -> None:
-    job = store.queue("a").enqueue(1, key="cover-7", group="customer-1")
+    job = store.queue("a").enqueue(1, unique_key="cover-7", group="customer-1")
     store.queue("b").enqueue(1, group="customer-2")
 
     def search(text: str) -> str:

@@ -18,8 +18,8 @@ from .conftest import HOME, Browser
 FORM = {"queue": "mails"}
 
 
-def is_suspended(store: rota.Store) -> bool:
-    return store.queue("mails").stats().suspended
+def is_paused(store: rota.Store) -> bool:
+    return store.queue("mails").stats().paused
 
 
 def test_without_authorize_the_same_machine_can_read_and_change_nothing(
@@ -27,11 +27,11 @@ def test_without_authorize_the_same_machine_can_read_and_change_nothing(
 ) -> None:
     browser = visit()
     assert browser.get("/jobs").status_code == 200
-    assert "Suspend…" not in browser.get("/jobs?queue=mails").text
-    refused = browser.send_form("/do/suspend", **FORM)
+    assert "Pause…" not in browser.get("/jobs?queue=mails").text
+    refused = browser.send_form("/do/pause", **FORM)
     assert refused.status_code == 403
     assert "nothing was changed" in refused.text
-    assert not is_suspended(store)
+    assert not is_paused(store)
 
 
 @pytest.mark.parametrize(
@@ -64,8 +64,8 @@ def test_an_answer_that_is_no_yes_allows_nothing(
     with pytest.raises(TypeError, match="authorize must return True or False"):
         browser.get("/jobs")
     with pytest.raises(TypeError, match="authorize must return True or False"):
-        browser.send_form("/do/suspend", **FORM)
-    assert not is_suspended(store)
+        browser.send_form("/do/pause", **FORM)
+    assert not is_paused(store)
 
 
 def test_authorize_is_asked_for_each_action(visit: Callable[..., Browser], store: rota.Store) -> None:
@@ -73,25 +73,25 @@ def test_authorize_is_asked_for_each_action(visit: Callable[..., Browser], store
 
     async def authorize(request: Request, action: str) -> bool:
         asked.append(action)
-        return action in ("read", "suspend")
+        return action in ("read", "pause")
 
     browser = visit(authorize=authorize)
     page = browser.get("/jobs?queue=mails").text
-    assert "Suspend…" in page
+    assert "Pause…" in page
     assert "Delete jobs…" not in page
     store.queue("mails").enqueue(1)
     assert browser.send_form("/do/purge", **FORM).status_code == 403
     assert store.queue("mails").stats().pending == 1
-    assert browser.send_form("/do/suspend", **FORM).status_code == 303
-    assert is_suspended(store)
-    assert {"read", "purge", "suspend"} <= set(asked)
+    assert browser.send_form("/do/pause", **FORM).status_code == 303
+    assert is_paused(store)
+    assert {"read", "purge", "pause"} <= set(asked)
 
 
 def test_who_may_not_read_sees_nothing(visit: Callable[..., Browser]) -> None:
     browser = visit(authorize=lambda request, action: action != "read")
-    for path in ("/jobs", "/jobs/1", "/groups", "/schedules", "/find?q=1", "/do/suspend?queue=mails"):
+    for path in ("/jobs", "/jobs/1", "/groups", "/schedules", "/find?q=1", "/do/pause?queue=mails"):
         assert browser.get(path).status_code == 403
-    assert browser.send_form("/do/suspend", **FORM).status_code == 403
+    assert browser.send_form("/do/pause", **FORM).status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -107,14 +107,14 @@ def test_who_may_not_read_sees_nothing(visit: Callable[..., Browser]) -> None:
     ],
 )
 def test_forged_forms_are_refused(browser: Browser, store: rota.Store, headers: dict[str, str]) -> None:
-    refused = browser.post("/do/suspend", data=FORM, headers=headers)
+    refused = browser.post("/do/pause", data=FORM, headers=headers)
     assert refused.status_code == 403
-    assert not is_suspended(store)
+    assert not is_paused(store)
 
 
 def test_browsers_that_send_only_the_origin_can_change_something(browser: Browser, store: rota.Store) -> None:
-    browser.post("/do/suspend", data=FORM, headers={"Origin": HOME})
-    assert is_suspended(store)
+    browser.post("/do/pause", data=FORM, headers={"Origin": HOME})
+    assert is_paused(store)
 
 
 def test_all_responses_have_the_policy(browser: Browser, store: rota.Store) -> None:
@@ -151,7 +151,7 @@ def test_the_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
     assert "HttpOnly" in cookie
     assert "SameSite=lax" in cookie
     assert browser.get("/jobs").status_code == 200
-    assert browser.send_form("/do/suspend", **FORM).status_code == 303
+    assert browser.send_form("/do/pause", **FORM).status_code == 303
 
 
 def test_the_redirect_stays_on_this_host(store: rota.Store) -> None:
@@ -163,7 +163,7 @@ def test_the_owner_of_the_token_may_be_a_reader_only(store: rota.Store) -> None:
     browser = signed(store, changes=False)
     browser.get("/jobs?token=right")
     assert browser.get("/jobs").status_code == 200
-    assert browser.send_form("/do/suspend", **FORM).status_code == 403
+    assert browser.send_form("/do/pause", **FORM).status_code == 403
 
 
 def test_the_page_works_without_a_token_in_static_files(store: rota.Store) -> None:

@@ -22,9 +22,9 @@ ENDS = ("ack", "ack", "ack", "ack", "result", "transaction", "transaction", "fai
 VISIBILITY = 3
 
 
-def make_item(end: str) -> rota.Item[Any]:
+def make_item(end: str) -> rota.JobSpec[Any]:
     """Return a job that says how it ends."""
-    return rota.Item(
+    return rota.JobSpec(
         end,
         expires=0 if end == "expire" else None,
         keep_done=3600 if end == "result" else 0,
@@ -85,7 +85,7 @@ def take_part(url: str, seed: int) -> None:
     with rota.open(url) as store:
         rng = random.Random(seed)
         chores = [partial(sweep, store), partial(look_at_batches, store)]
-        thread = ChoresThread(chores, store._core.wakeups, rng.random)
+        thread = ChoresThread(chores, store._core.notifier, rng.random)
         thread.start()
         work(store, rng)
         thread.stop()

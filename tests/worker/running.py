@@ -141,10 +141,10 @@ class Program:
             self.wait()
 
 
-def calls(numbers: Iterable[int], groups: int | None = None) -> list[rota.Item]:
+def calls(numbers: Iterable[int], groups: int | None = None) -> list[rota.JobSpec]:
     """Return calls of the task in ``program.py``."""
     return [
-        rota.Item({"payload": number}, name="work", group=f"g{number % groups}" if groups else None)
+        rota.JobSpec({"payload": number}, name="work", group=f"g{number % groups}" if groups else None)
         for number in numbers
     ]
 

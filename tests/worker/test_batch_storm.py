@@ -59,17 +59,17 @@ class Workers:
     ],
     indirect=["engine"],
 )
-def test_each_batch_has_one_follow_up(store: rota.Store, url: str, batches: int) -> None:
+def test_each_batch_has_one_callback(store: rota.Store, url: str, batches: int) -> None:
     """Contract: B2."""
     rng = random.Random(batches)
     queue, then = store.queue("parts"), store.queue("then")
     workers = Workers(url)
     for number in range(batches):
         items = [make_item(rng.choice(ENDS)) for _ in range(rng.choice(SIZES))]
-        queue.enqueue_batch(items, rota.Item(number, queue="then"))
+        queue.enqueue_batch(items, rota.JobSpec(number, queue="then"))
         if number % max(20, batches // 20) == 19:
             workers.kill_one(queue)
-            ended = [stats for batch in store.batches() if (stats := batch.stats()).ended_at is not None]
+            ended = [stats for batch in store.batches() if (stats := batch.stats()).finished_at is not None]
             assert [stats for stats in ended if stats.open] == []
         if number % 100 == 0:
             until(lambda: queue.stats().pending < _MOST_PENDING)

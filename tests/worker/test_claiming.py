@@ -35,13 +35,13 @@ def noting(store: rota.Store) -> tuple[Worker, dict[Any, float]]:
     return worker, starts
 
 
-@pytest.mark.parametrize("wakeups", [True, False], ids=["with wake-ups", "without wake-ups"])
+@pytest.mark.parametrize("notifier", [True, False], ids=["with wake-ups", "without wake-ups"])
 def test_each_job_starts_when_it_is_due(
-    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, wakeups: bool
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, notifier: bool
 ) -> None:
     """Jobs that are delayed, retried or released, whose claim lapses, or whose group was parked."""
-    if not wakeups:
-        monkeypatch.setattr(store._core.wakeups, "wake", lambda *addresses: None)
+    if not notifier:
+        monkeypatch.setattr(store._core.notifier, "wake", lambda *addresses: None)
     worker, starts = noting(store)
     queue, transport = store.queue("q", max_attempts=9), store.transport("t")
     claimed: dict[str, Any] = {}
@@ -88,12 +88,12 @@ def test_claims_that_fail_are_repeated_less_and_less_often(store: rota.Store, ru
 
 def test_an_idle_worker_asks_little(store: rota.Store, running: Any) -> None:
     """X8: two claims a second for each of three queues, and as many questions for the next due time."""
-    suspended = store.queue("suspended")
-    suspended.enqueue_many([rota.Item(n, delay=60 + n / 100, expires=30) for n in range(20)])
-    suspended.suspend()
+    paused = store.queue("paused")
+    paused.enqueue_many([rota.JobSpec(n, delay=60 + n / 100, expires=30) for n in range(20)])
+    paused.pause()
     faults = Faults(store)
     worker, _ = noting(store)
-    worker.handles("suspended")(print)
+    worker.handles("paused")(print)
     running(worker)
     time.sleep(1.5)
     before = faults.calls.total()
@@ -132,7 +132,7 @@ def test_a_job_runs_where_its_task_runs_although_that_has_moved_to_another_queue
         done.add((number, threading.current_thread().name.startswith("rota-handler")))
 
     names = ("stay", "move", "stay", "move")
-    store.queue("default").enqueue_many(rota.Item({"number": n}, name=name) for n, name in enumerate(names))
+    store.queue("default").enqueue_many(rota.JobSpec({"number": n}, name=name) for n, name in enumerate(names))
     running(worker)
     until(lambda: done == {(0, False), (1, True), (2, False), (3, True)})
 
@@ -144,7 +144,9 @@ def test_a_job_that_cannot_be_handled_holds_up_no_other(store: rota.Store, runni
     queue = store.queue("q", keep_done=60, codec=Fragile())
     ids = queue.enqueue_many(
         [
-            rota.Item("bad" if number == 2 else number, name="new" if (number, bad) == (2, "unknown name") else "known")
+            rota.JobSpec(
+                "bad" if number == 2 else number, name="new" if (number, bad) == (2, "unknown name") else "known"
+            )
             for number in range(1, 6)
         ]
     )

@@ -40,7 +40,7 @@ def test_the_jobs_of_a_group_run_in_order_and_one_at_a_time(
         for number in range(60):
             store.transport("q").publish(f"g{number % 3}", number)
     else:
-        items = [rota.Item(number, group=f"g{number % 3}") for number in range(60)]
+        items = [rota.JobSpec(number, group=f"g{number % 3}") for number in range(60)]
         store.queue("q", ordered=True).enqueue_many(items)
     for _ in range(2):
         worker = Worker(store)
@@ -63,8 +63,8 @@ def test_a_limit_per_group_holds_for_all_workers(store: rota.Store, running: Any
             active[job.group] -= 1
 
     queue = store.queue("q", max_running_per_group=2)
-    queue.enqueue_many([rota.Item(number, group="large") for number in range(40)])
-    queue.enqueue_many([rota.Item(number, group="small") for number in range(3)])
+    queue.enqueue_many([rota.JobSpec(number, group="large") for number in range(40)])
+    queue.enqueue_many([rota.JobSpec(number, group="small") for number in range(3)])
     workers = [Worker(store), Worker(store)]
     for worker in workers:
         worker.handles("q", max_running_per_group=2, concurrency=5)(handle)
@@ -75,24 +75,24 @@ def test_a_limit_per_group_holds_for_all_workers(store: rota.Store, running: Any
 
 def test_a_worker_stores_the_options_of_the_line(manual_store: rota.Store) -> None:
     worker = Worker(manual_store)
-    worker.handles("q", max_running_per_group=1, on_dead="suspend")(lambda payload: None)
+    worker.handles("q", max_running_per_group=1, on_dead="pause")(lambda payload: None)
     manual_store.queue("q").enqueue(1)
     assert worker.step()
     with pytest.raises(ValueError, match="max_running_per_group=1, but this handle has max_running_per_group=2"):
         manual_store.queue("q", max_running_per_group=2).enqueue(1)
 
 
-def test_a_dead_job_suspends_its_group_if_the_queue_says_so(manual_store: rota.Store, clock: ManualClock) -> None:
+def test_a_dead_job_pauses_its_group_if_the_queue_says_so(manual_store: rota.Store, clock: ManualClock) -> None:
     worker, seen = Worker(manual_store), list[Any]()
 
-    @worker.handles("q", ordered=True, on_dead="suspend")
+    @worker.handles("q", ordered=True, on_dead="pause")
     def handle(job: rota.Job) -> None:
         seen.append((job.group, job.payload))
         if job.payload == "bad":
             raise rota.Fail("on purpose")
 
     queue = manual_store.queue("q", ordered=True)
-    bad, *_ = queue.enqueue_many([rota.Item(payload, group="a") for payload in ("bad", "next")])
+    bad, *_ = queue.enqueue_many([rota.JobSpec(payload, group="a") for payload in ("bad", "next")])
     queue.enqueue("other", group="b")
     assert worker.drain(advance=clock) == 2
     assert sorted(seen) == [("a", "bad"), ("b", "other")]

@@ -54,7 +54,7 @@ def test_each_call_by_which_a_handler_can_end_its_job(
         return "not kept"
 
     queue = store.queue("q", keep_done=600)
-    ids = queue.enqueue_many([rota.Item(call, name=style) for call in CALLS])
+    ids = queue.enqueue_many([rota.JobSpec(call, name=style) for call in CALLS])
     run = running(worker)
     until(lambda: len(lost) == len(CALLS) and not busy(worker))
     assert counts(worker) == {"acked": 3, "retried": 2, "failed": 2, "released": 2}

@@ -68,7 +68,7 @@ def test_racing_threads_do_not_exceed_the_rate_of_a_group(store: rota.Store, see
         for limit in (1, 3, None)
     ]
     for queue in queues:
-        queue.enqueue_many([rota.Item(1, group=f"{queue.name} {n % 10}") for n in range(1000)])
+        queue.enqueue_many([rota.JobSpec(1, group=f"{queue.name} {n % 10}") for n in range(1000)])
     end = time.monotonic() + 1
 
     def work(number: int) -> list[tuple[str | None, float]]:
@@ -156,7 +156,7 @@ def test_killed_workers_neither_exceed_a_limit_nor_keep_its_places(store: rota.S
     store.limit("shared", max_running=7)
     for name in QUEUES:
         store.queue(name, max_running=5, limits=["shared"]).enqueue_many(
-            [rota.Item(1, group="ab"[n % 2] if n % 3 else None, max_attempts=1000) for n in range(3000)]
+            [rota.JobSpec(1, group="ab"[n % 2] if n % 3 else None, max_attempts=1000) for n in range(3000)]
         )
     for _ in range(8):
         storm.start()

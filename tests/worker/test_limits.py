@@ -68,7 +68,7 @@ def test_a_job_is_found_that_a_rate_allows_just_after_a_claim(manual_store: rota
     clock.advance(0.02)
 
     engine = manual_store._core.engine.queue("line", {})
-    after_claim, later = engine.outlook(20_000), engine.outlook()
+    after_claim, later = engine.next_due(20_000), engine.next_due()
 
     assert after_claim.due_at is not None
     assert after_claim.due_at <= after_claim.now

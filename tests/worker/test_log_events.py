@@ -123,7 +123,7 @@ def test_payloads_are_not_logged(
         await asyncio.sleep(FOREVER)
 
     for what in ("raise", "fail", "snooze", "result", "sleep", "ok"):
-        queue.enqueue({"do": what, "secret": SECRET}, name="go", headers={"a": SECRET}, key=f"{SECRET}-{what}")
+        queue.enqueue({"do": what, "secret": SECRET}, name="go", headers={"a": SECRET}, unique_key=f"{SECRET}-{what}")
     queue.enqueue({"bad": SECRET}, name="go")
     queue.enqueue({"secret": SECRET}, name="nobody knows")
     run = running(worker)
@@ -144,7 +144,7 @@ def test_the_options_of_the_app_replace_those_of_an_operator(
     store.configure("q", max_running_per_group=7)
     for most in (2, 2, None):
         worker = Worker(store)
-        worker.handles("q", max_running_per_group=most, on_dead="suspend")(lambda payload: None)
+        worker.handles("q", max_running_per_group=most, on_dead="pause")(lambda payload: None)
         worker.drain()
     (record,) = caplog.records
     assert record.getMessage() == "queue_option_changed queue=q option=max_running_per_group before=7 now=2"
@@ -153,7 +153,7 @@ def test_the_options_of_the_app_replace_those_of_an_operator(
 
 
 def test_expired_jobs_are_counted(store: rota.Store, caplog: pytest.LogCaptureFixture) -> None:
-    store.queue("q").enqueue_many([rota.Item(n, expires=0) for n in range(3)])
+    store.queue("q").enqueue_many([rota.JobSpec(n, expires=0) for n in range(3)])
     worker = Worker(store)
     worker.handles("q")(lambda payload: None)
     worker.drain()

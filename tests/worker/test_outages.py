@@ -86,7 +86,7 @@ def test_sessions_that_end_again_and_again(url: str, postgres_server: Server, ru
                 # The key makes it safe to repeat a call whose outcome is not known.
                 while True:
                     try:
-                        queue.enqueue(number, key=f"k{number}", key_ttl=600)
+                        queue.enqueue(number, unique_key=f"k{number}", unique_for=600)
                         break
                     except (rota.EngineUnavailable, rota.OutcomeUnknown, rota.EngineBusy):
                         time.sleep(0.05)

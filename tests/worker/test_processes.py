@@ -39,7 +39,7 @@ def test_every_outcome(running: Callable[..., Running], caplog: pytest.LogCaptur
     running(app)
     # While the first processes start, the worker also releases jobs that it has claimed ahead.
     until(lambda: counts(app) | {"released": 1} == {"acked": 3, "retried": 5, "failed": 1, "released": 1})
-    until(lambda: {group.name for group in app.store.queue("q").groups(suspended=True)} == {"retry", "snooze"})
+    until(lambda: {group.name for group in app.store.queue("q").groups(paused=True)} == {"retry", "snooze"})
     number, pid = jobs["return"].get(wait=0)  # type: ignore[misc]
     assert (number, pid != os.getpid()) == (5, True)
     assert record(jobs["raise"]).attempts == 1

@@ -87,7 +87,7 @@ def test_a_worker_names_the_tasks_that_it_does_not_have(manual_store: rota.Store
     """Not at once, because another worker may have them. Contract: W1."""
     app, queue = rota.App(manual_store), manual_store.queue("q")
     app.task(queue="q", name="known")(lambda: None)
-    queue.enqueue_many([rota.Item(1, name="refund"), rota.Item(1, name="new")])
+    queue.enqueue_many([rota.JobSpec(1, name="refund"), rota.JobSpec(1, name="new")])
     for _ in range(2):
         assert queue.claim_one("other worker").release()
 
@@ -101,8 +101,8 @@ def test_a_job_that_dies_with_its_last_worker_is_logged_and_counted(
     manual_store: rota.Store, clock: ManualClock, running: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Once, like one that dies by a failure. Contract: Q4, L6, W2."""
-    queue = manual_store.queue("q", max_attempts=1, on_dead="suspend")
-    queue.enqueue_many([rota.Item("lost", group="ada", name="send"), "fails"])
+    queue = manual_store.queue("q", max_attempts=1, on_dead="pause")
+    queue.enqueue_many([rota.JobSpec("lost", group="ada", name="send"), "fails"])
     lost, failing = queue.claim_batch("lost worker", 2, visibility=30)
     clock.advance(20)
     assert failing.retry("an error that its worker has logged")
@@ -120,7 +120,7 @@ def test_a_job_that_dies_with_its_last_worker_is_logged_and_counted(
     assert totals(manual_store) == {"send": (0, 1, 0)}
 
     warnings = [log.__dict__ for log in caplog.records if log.levelname == "WARNING"]
-    assert [log["event"] for log in warnings] == ["job_dead", "group_suspended"]
+    assert [log["event"] for log in warnings] == ["job_dead", "group_paused"]
     for log in warnings:
         assert (log["queue"], log["job_id"], log["job_name"], log["group"]) == ("q", lost.id, "send", "ada")
 

@@ -60,7 +60,7 @@ def test_sync_and_async_handlers_in_one_queue(store: rota.Store, running: Any) -
 
     worker.handles("q", name="sync")(lambda payload: seen.append((payload, threading.current_thread().name)))
     queue = store.queue("q")
-    queue.enqueue_many([rota.Item(n, name="sync" if n % 2 else None) for n in range(200)])
+    queue.enqueue_many([rota.JobSpec(n, name="sync" if n % 2 else None) for n in range(200)])
     running(worker)
     until(lambda: counts(worker).get("acked") == 200)
     assert sorted(payload for payload, _ in seen) == list(range(200))
@@ -115,7 +115,7 @@ def test_an_exception_that_would_end_a_program_is_a_failed_attempt(
 
     worker, queue = Worker(store), store.queue("q")
     worker.handles("q", concurrency=1)(as_style(style, act))
-    bad, _ = queue.enqueue_many([rota.Item("bad", backoff=2 * PATIENCE), "good"])
+    bad, _ = queue.enqueue_many([rota.JobSpec("bad", backoff=2 * PATIENCE), "good"])
     run = running(worker)
     until(lambda: counts(worker) == {"acked": 1, "retried": 1})
     assert run.is_alive()

@@ -37,7 +37,7 @@ def test_each_slot_of_a_year_has_one_job(url: str, days: int) -> None:
         return process
 
     with rota.open(url, clock=SharedClock(value)) as store:
-        store.schedules.put("report", f"*/{MINUTES} * * * *", rota.Item("x"), missed="all")
+        store.schedules.put("report", f"*/{MINUTES} * * * *", rota.JobSpec("x"), missed="all")
         workers = [start() for _ in range(WORKERS)]
         try:
             while now < end:

@@ -50,7 +50,7 @@ def test_a_worker_notices_a_schedule_that_is_put_while_it_runs(
 ) -> None:
     done: list[str] = []
     running(make_worker(manual_store, done, declares=False))
-    manual_store.schedules.put("new", EVERY, rota.Item({}, name="digest"))
+    manual_store.schedules.put("new", EVERY, rota.JobSpec({}, name="digest"))
     clock.advance(EVERY)
     until(lambda: len(done) == 1)
 
@@ -85,7 +85,7 @@ def test_schedules_that_a_transaction_has_locked_delay_no_other(
     """Also if the worker does not read all of them at once."""
     monkeypatch.setattr(scheduling, "_PAGE", 2)
     for name in "abcde":
-        manual_store.schedules.put(name, EVERY, rota.Item(name))
+        manual_store.schedules.put(name, EVERY, rota.JobSpec(name))
     worker = rota.App(manual_store)
     clock.advance(EVERY)
     with manual_store.transaction() as tx, ThreadPoolExecutor() as threads:
@@ -100,7 +100,7 @@ def test_a_worker_that_makes_up_for_years_can_be_stopped(
     manual_store: rota.Store, clock: ManualClock, running: Callable[..., Running]
 ) -> None:
     worker = make_worker(manual_store, [], declares=False)
-    manual_store.schedules.put("all", 1, rota.Item({}, queue="other"), missed="all")
+    manual_store.schedules.put("all", 1, rota.JobSpec({}, queue="other"), missed="all")
     clock.advance(300_000_000)
     run = running(worker)
     until(lambda: manual_store.queue("other").peek(1))
@@ -113,11 +113,11 @@ def test_a_schedule_whose_key_a_transaction_has_taken_delays_no_other(
     manual_store: rota.Store, clock: ManualClock
 ) -> None:
     for name in ("a", "b"):
-        manual_store.schedules.put(name, EVERY, rota.Item(name, key=name))
+        manual_store.schedules.put(name, EVERY, rota.JobSpec(name, unique_key=name))
     worker = rota.App(manual_store)
     clock.advance(EVERY)
     with manual_store.transaction() as tx, ThreadPoolExecutor() as threads:
-        manual_store.queue("default").enqueue("other", key="a", tx=tx)
+        manual_store.queue("default").enqueue("other", unique_key="a", tx=tx)
         threads.submit(worker.drain).result(PATIENCE)
         tx.rollback()
     assert [job.payload for job in manual_store.queue("default").jobs()] == ["b"]
@@ -128,7 +128,7 @@ def test_a_worker_that_has_looked_at_the_clock_long_ago_repeats_no_slot(
     manual_store: rota.Store, clock: ManualClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Contract: S1."""
-    manual_store.schedules.put("a", EVERY, rota.Item("a"))
+    manual_store.schedules.put("a", EVERY, rota.JobSpec("a"))
     stored = type(manual_store._core.engine.schedules)
     read_page = stored.page
 
@@ -148,7 +148,7 @@ def test_a_schedule_of_a_newer_version_delays_no_other(manual_store: rota.Store,
     """After a new version was rolled back, for example."""
     schedules, stored = manual_store.schedules, manual_store._core.engine.schedules
     for name in ("a", "b"):
-        schedules.put(name, EVERY, rota.Item(name))
+        schedules.put(name, EVERY, rota.JobSpec(name))
     _, row = stored.read("a")
     assert row is not None
     newer = row._replace(definition=json.dumps(json.loads(row.definition) | {"skip_holidays": True}))
@@ -160,7 +160,7 @@ def test_a_schedule_of_a_newer_version_delays_no_other(manual_store: rota.Store,
     with pytest.raises(ValueError, match="'a' was stored by another version of Rota"):
         schedules.run_now("a")
 
-    schedules.put("a", EVERY, rota.Item("a"))
+    schedules.put("a", EVERY, rota.JobSpec("a"))
     worker.drain()
     assert [job.payload for job in manual_store.queue("default").jobs()] == ["b", "a"]
 

@@ -49,7 +49,7 @@ def batches(arguments: argparse.Namespace, session: Session) -> None:
             "open": lambda row: row.stats.open,
             "dead": lambda row: row.stats.dead,
             "done": lambda row: row.stats.done,
-            "follow-up": lambda row: _follow_up(row.stats),
+            "callback": lambda row: _callback(row.stats),
         },
         "no batches",
     )
@@ -58,7 +58,7 @@ def batches(arguments: argparse.Namespace, session: Session) -> None:
 def batch_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of ``rota batch``."""
     parser.add_argument("id", type=values.number, metavar="ID")
-    parser.add_argument("--cancel", action="store_true", help="delete its pending jobs and its follow-up")
+    parser.add_argument("--cancel", action="store_true", help="delete its pending jobs and its callback")
     add_yes(parser)
 
 
@@ -73,9 +73,9 @@ def batch(arguments: argparse.Namespace, session: Session) -> None:
         session.answer(0, f"batch {found.id} has ended, so there is nothing to cancel")
         return
     if arguments.cancel:
-        session.confirm(f"delete the pending jobs and the follow-up of batch {found.id}", arguments)
+        session.confirm(f"delete the pending jobs and the callback of batch {found.id}", arguments)
         cancelled = found.cancel()
-        text = f"deleted {counted(cancelled, 'pending job')} of batch {found.id}, and its follow-up"
+        text = f"deleted {counted(cancelled, 'pending job')} of batch {found.id}, and its callback"
         session.answer_change(cancelled, text, queue=found.queue)
         return
     stats, now = found.stats(), session.now
@@ -83,7 +83,7 @@ def batch(arguments: argparse.Namespace, session: Session) -> None:
         print_json(_document(found, stats))
         return
     advice = ""
-    if stats.dead and not stats.open and stats.ended_at is None:
+    if stats.dead and not stats.open and stats.finished_at is None:
         advice = f"see why with {shell_command('dead', found.queue)}, then run the jobs again or delete them"
     print_fields(
         [
@@ -93,21 +93,21 @@ def batch(arguments: argparse.Namespace, session: Session) -> None:
             ("enqueued", time_text(stats.enqueued_at, now)),
             ("progress", progress_text(stats, now)),
             ("dead", stats.dead or None),
-            ("follow-up", _follow_up(stats)),
-            ("ended", time_text(stats.ended_at, now)),
+            ("callback", _callback(stats)),
+            ("ended", time_text(stats.finished_at, now)),
             ("advice", advice),
         ]
     )
 
 
 def _is_over(stats: BatchStats, session: Session) -> bool:
-    """Return whether all jobs of a batch have ended, and its follow-up has started or was cancelled."""
-    if stats.open or stats.ended_at is None:
+    """Return whether all jobs of a batch have ended, and its callback has started or was cancelled."""
+    if stats.open or stats.finished_at is None:
         return False
-    if stats.follow_up is None:
+    if stats.callback is None:
         return True
-    follow_up = session.open().queue(stats.follow_up_queue).get_job(stats.follow_up)
-    return follow_up is None or follow_up.state != "pending"
+    callback = session.open().queue(stats.callback_queue).get_job(stats.callback)
+    return callback is None or callback.state != "pending"
 
 
 def progress_text(stats: BatchStats, now: float) -> str:
@@ -121,10 +121,10 @@ def progress_text(stats: BatchStats, now: float) -> str:
     return text
 
 
-def _follow_up(stats: BatchStats) -> str:
-    if stats.follow_up is not None:
-        return f"job {stats.follow_up} of {stats.follow_up_queue}"
-    if stats.ended_at is not None:
+def _callback(stats: BatchStats) -> str:
+    if stats.callback is not None:
+        return f"job {stats.callback} of {stats.callback_queue}"
+    if stats.finished_at is not None:
         return "cancelled"
     return "waits for dead jobs" if stats.dead and not stats.open else "waits"
 

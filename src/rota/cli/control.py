@@ -10,7 +10,7 @@ from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import count_text, counted, shell_command
 from rota.cli.parser import add_queue, add_yes
 from rota.cli.session import Session
-from rota.client.causes import Dead
+from rota.client.causes import DeadLetterFilter
 from rota.core.models import State
 
 # -- Jobs --------------------------------------------------------------------------------------------------------------
@@ -71,7 +71,7 @@ def purge(arguments: argparse.Namespace, session: Session) -> None:
     session.confirm(f"delete all {kind}s of {_name(arguments)}{counts}", arguments)
     if arguments.state == "dead" and not arguments.yes:
         # The question did not count the jobs that have died since then, so they are kept.
-        deleted = queue.purge("dead", where=Dead(group=arguments.group, until=asked_at))
+        deleted = queue.purge("dead", where=DeadLetterFilter(group=arguments.group, until=asked_at))
     else:
         deleted = queue.purge(arguments.state, group=arguments.group)
     text = f"deleted {counted(deleted, kind)} of {_name(arguments)}"
@@ -92,23 +92,23 @@ def sweep(arguments: argparse.Namespace, session: Session) -> None:
 # -- Queues and groups -------------------------------------------------------------------------------------------------
 
 
-def suspend_options(parser: argparse.ArgumentParser) -> None:
-    """Add the arguments of ``rota suspend``."""
+def pause_options(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of ``rota pause``."""
     resume_options(parser)
     parser.add_argument("--reason", metavar="TEXT", help="shown wherever the suspension is shown")
     parser.add_argument("--until", type=values.instant, metavar="INSTANT", help="end it by itself, such as 30m")
 
 
-def suspend(arguments: argparse.Namespace, session: Session) -> None:
+def pause(arguments: argparse.Namespace, session: Session) -> None:
     """Hand out no more jobs."""
     session.check_queue(arguments.queue)
     queue = session.queue(arguments.queue)
     if arguments.until is not None and arguments.until <= session.now:
         raise CommandError(USAGE, "the suspension would have ended already: give a later --until, such as 30m")
-    changed = queue.suspend(arguments.group, reason=arguments.reason, until=arguments.until)
-    text = f"{_name(arguments)} is suspended; running jobs may finish"
+    changed = queue.pause(arguments.group, reason=arguments.reason, until=arguments.until)
+    text = f"{_name(arguments)} is paused; running jobs may finish"
     session.answer(changed, text)
-    # Also if it was suspended already, because it may have another reason and end now.
+    # Also if it was paused already, because it may have another reason and end now.
     session.log_change(text, queue=arguments.queue)
 
 
@@ -121,7 +121,7 @@ def resume_options(parser: argparse.ArgumentParser) -> None:
 def resume(arguments: argparse.Namespace, session: Session) -> None:
     """End a suspension."""
     changed = session.queue(arguments.queue).resume(arguments.group)
-    text = f"{_name(arguments)} {'is resumed' if changed else 'was not suspended'}"
+    text = f"{_name(arguments)} {'is resumed' if changed else 'was not paused'}"
     session.answer_change(changed, text, queue=arguments.queue)
 
 

@@ -21,12 +21,12 @@ from rota.cli.output import (
 )
 from rota.cli.parser import add_page, add_queue, add_yes
 from rota.cli.session import Session, read_all
-from rota.client.causes import Dead, Redriven
+from rota.client.causes import DeadLetterFilter, RedriveResult
 from rota.core.models import Reason
 from rota.errors import RotaError
 
 _FILTERS = ("error", "cause", "name", "group", "reason", "since", "until")
-# So many suspended groups are named.
+# So many paused groups are named.
 _NAMED_GROUPS = 3
 
 
@@ -107,14 +107,14 @@ def redrive_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--limit", type=values.count, metavar="N", help="run at most N of them, the oldest jobs first")
     parser.add_argument("--rate", type=values.rate, help="start them one after the other, like 50/s")
     parser.add_argument("--dry-run", action="store_true", help="change nothing, and say what would happen")
-    parser.add_argument("--resume", action="store_true", help="also resume their groups if they are suspended")
+    parser.add_argument("--resume", action="store_true", help="also resume their groups if they are paused")
     add_yes(parser)
 
 
 def redrive(arguments: argparse.Namespace, session: Session) -> None:
     """Make dead letters pending again, with all their attempts."""
     where, ids = _where(arguments), arguments.ids
-    if bool(ids) == (arguments.all or where != Dead()):
+    if bool(ids) == (arguments.all or where != DeadLetterFilter()):
         raise CommandError(USAGE, "say which dead letters to run again: either ids, or --all, or a filter")
     queue = session.queue(arguments.queue)
     result = queue.redrive(ids or None, where=None if ids else where, limit=arguments.limit, dry_run=True)
@@ -127,7 +127,7 @@ def redrive(arguments: argparse.Namespace, session: Session) -> None:
             session.log_change("interrupted, so some of them may run again", queue=queue.name)
             raise
         session.log_change(counted(result.count, "dead letter"), queue=queue.name, ids=result.ids)
-        for group in result.suspended_groups if arguments.resume else ():
+        for group in result.paused_groups if arguments.resume else ():
             queue.resume(group)
     if result.ids or not ids or session.json:
         will = "would" if arguments.dry_run else "will"
@@ -142,16 +142,16 @@ def redrive(arguments: argparse.Namespace, session: Session) -> None:
         )
 
 
-def _note_consequences(arguments: argparse.Namespace, session: Session, result: Redriven) -> None:
+def _note_consequences(arguments: argparse.Namespace, session: Session, result: RedriveResult) -> None:
     """Say what is not as before: keys that are gone, and groups that do not run."""
     if result.keys_taken:
         session.note(f"{counted(result.keys_taken, 'job')} of them will have no key, because it is taken")
-    if result.suspended_groups and not arguments.resume:
-        named = result.suspended_groups[:_NAMED_GROUPS]
+    if result.paused_groups and not arguments.resume:
+        named = result.paused_groups[:_NAMED_GROUPS]
         commands = [shell_command("resume", arguments.queue, "--group", group) for group in named]
-        if more := len(result.suspended_groups) - len(named):
-            commands.append(f"{more} more: see {shell_command('groups', arguments.queue, '--suspended')}")
-        count = counted(len(result.suspended_groups), "group")
+        if more := len(result.paused_groups) - len(named):
+            commands.append(f"{more} more: see {shell_command('groups', arguments.queue, '--paused')}")
+        count = counted(len(result.paused_groups), "group")
         session.note(f"{count} of them will wait until resumed: {', '.join(commands)}")
 
 
@@ -165,6 +165,6 @@ def _add_filters(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--until", type=values.since, metavar="TIME", help="only those that died before that")
 
 
-def _where(arguments: argparse.Namespace) -> Dead:
+def _where(arguments: argparse.Namespace) -> DeadLetterFilter:
     """Return the dead letters that the options select."""
-    return Dead(**{name: getattr(arguments, name) for name in _FILTERS})
+    return DeadLetterFilter(**{name: getattr(arguments, name) for name in _FILTERS})

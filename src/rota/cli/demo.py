@@ -51,7 +51,7 @@ def _kill_a_worker(session: Session) -> int:
     import rota
 
     queue = session.open(create=True).queue("demo", ordered=True, keep_done=86_400)
-    ids = queue.enqueue_many([rota.Item(number, group=f"customer-{number % _CUSTOMERS}") for number in range(_JOBS)])
+    ids = queue.enqueue_many([rota.JobSpec(number, group=f"customer-{number % _CUSTOMERS}") for number in range(_JOBS)])
     print(f"{_JOBS} jobs of {_CUSTOMERS} customers wait. The jobs of a customer must run in order, one at a time.")
     started_at = time.monotonic()
     _run_workers(queue, session.url)
@@ -81,7 +81,7 @@ def count_overtaken(jobs: list[JobRecord]) -> int:
     for job in jobs:
         groups.setdefault(job.group, []).append(job)
     return sum(
-        later.result["started_at"] < earlier.result["ended_at"]
+        later.result["started_at"] < earlier.result["finished_at"]
         for group in groups.values()
         for earlier, later in pairwise(group)
     )

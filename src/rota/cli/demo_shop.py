@@ -8,7 +8,7 @@ import random
 import rota
 
 app = rota.App()
-app.queue("orders", ordered=True, on_dead="suspend")
+app.queue("orders", ordered=True, on_dead="pause")
 app.queue("images", max_running=2)
 
 

@@ -18,7 +18,7 @@ import rota
 from rota.cli.demo import Programs
 from rota.cli.exits import OK, USAGE, CommandError
 from rota.cli.session import Session
-from rota.core.models import NewTally, WorkerReport
+from rota.core.models import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
 _WORKERS = ("blue-1", "blue-2")
@@ -58,7 +58,7 @@ def make_past(url: str, shop: Any) -> None:
     charge, send_receipt, resize = shop.charge, shop.send_receipt, shop.resize
     with rota.open(url, clock=clock) as store:
         shop.app.bind(store)
-        store.configure("orders", ordered=True, on_dead="suspend")
+        store.configure("orders", ordered=True, on_dead="pause")
         for minute in range(_MINUTES):
             shop.mail_server_works = minute not in _OUTAGE
             customers = [number(1, 40) if minute > 45 else number(1, 30) for _ in range(number(30, 50))]
@@ -67,19 +67,19 @@ def make_past(url: str, shop: Any) -> None:
             images = [resize.item(number(1, 999)) for _ in range(number(20, 40))]
             shop.app.enqueue_many([*orders, *receipts, *images])
             if minute > 12:
-                store.queue("reports").enqueue_many([rota.Item({"month": 11}, name="report")] * number(5, 10))
+                store.queue("reports").enqueue_many([rota.JobSpec({"month": 11}, name="report")] * number(5, 10))
             tallies = [
                 _work(store, "orders", 100, shop.check_card),
                 _work(store, "mails", 100, shop.deliver),
                 _work(store, "images", number(15, 30), lambda image: None),
             ]
             queues = [tally.queue for tally in tallies]
-            store._core.engine.watching.report(WorkerReport("blue-0", None, queues, tallies))
+            store._core.engine.monitoring.report(WorkerReport("blue-0", None, queues, tallies))
             clock.advance(60)
         shop.app.bind(None)
 
 
-def _work(store: rota.Store, queue: str, most: int, call: Callable[..., object]) -> NewTally:
+def _work(store: rota.Store, queue: str, most: int, call: Callable[..., object]) -> NewMetric:
     """Work on the jobs of a queue, and return what became of them."""
     failed = done = 0
     name = None
@@ -97,7 +97,7 @@ def _work(store: rota.Store, queue: str, most: int, call: Callable[..., object])
                     failed += job.fail("".join(trace), tx=tx)
                 else:
                     done += job.ack(tx=tx)
-    return NewTally(queue, name, done, failed, 0, 150_000 * (done + failed))
+    return NewMetric(queue, name, done, failed, 0, 150_000 * (done + failed))
 
 
 def _find_port() -> int:

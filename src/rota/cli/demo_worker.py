@@ -17,4 +17,4 @@ async def handle(job: rota.AsyncJob) -> dict[str, float]:
     """Work for a moment, and return when that was."""
     started_at = time.time()
     await asyncio.sleep(0.01)
-    return {"started_at": started_at, "ended_at": time.time()}
+    return {"started_at": started_at, "finished_at": time.time()}

@@ -62,14 +62,14 @@ def doctor(arguments: argparse.Namespace, session: Session) -> int:
 
 
 def _gather(engine: Engine) -> dict[str, Any]:
-    facts = engine.facts()
+    facts = engine.diagnostics()
     # The engine listens only while a call waits, so wait for a moment. A standby refuses to listen.
     if facts["engine"] == "postgresql" and facts["notifications"] != "off" and not facts["standby"]:
         # The log would say the same as the warning.
         logging.getLogger("rota").addHandler(logging.NullHandler())
         with suppress(EngineUnavailable):
             engine.subscribe("doctor").close()
-        facts = engine.facts()
+        facts = engine.diagnostics()
     return facts
 
 

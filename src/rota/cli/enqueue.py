@@ -13,7 +13,7 @@ from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import counted
 from rota.cli.parser import add_queue
 from rota.cli.session import Session
-from rota.client.records import Item
+from rota.client.records import JobSpec
 from rota.errors import PayloadError
 
 
@@ -38,8 +38,10 @@ def enqueue_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--keep-dead", type=values.duration, metavar="TIME", help="keep it when it is dead (default: for ever)"
     )
-    parser.add_argument("--key", help="store nothing while another job has this key")
-    parser.add_argument("--key-ttl", type=values.duration, metavar="TIME", help="keep the key for this time at least")
+    parser.add_argument("--unique-key", help="store nothing while another job has this key")
+    parser.add_argument(
+        "--unique-for", type=values.duration, metavar="TIME", help="keep the key for this time at least"
+    )
     parser.add_argument(
         "--header", type=values.header, action="append", default=[], metavar="NAME=VALUE", help="can be given again"
     )
@@ -51,13 +53,15 @@ def enqueue(arguments: argparse.Namespace, session: Session) -> None:
         raise CommandError(USAGE, "give either a payload or --jsonl FILE")
     if arguments.group is not None and arguments.group_by is not None:
         raise CommandError(USAGE, "give either --group or --group-by")
-    if arguments.key is not None and arguments.jsonl is not None:
-        raise CommandError(USAGE, "all lines of the file would have the same --key, so only the first would be stored")
+    if arguments.unique_key is not None and arguments.jsonl is not None:
+        raise CommandError(
+            USAGE, "all lines of the file would have the same --unique-key, so only the first would be stored"
+        )
     names = ("name", "priority", "delay", "run_at", "expires", "max_attempts", "backoff", "keep_done", "keep_dead")
-    options = {name: getattr(arguments, name) for name in (*names, "key", "key_ttl")}
+    options = {name: getattr(arguments, name) for name in (*names, "unique_key", "unique_for")}
     options["headers"] = dict(arguments.header)
     payloads = _Payloads(arguments)
-    items = (Item(payload, group=_group(arguments, payload), **options) for payload in payloads)
+    items = (JobSpec(payload, group=_group(arguments, payload), **options) for payload in payloads)
     queue = session.open(create=True).queue(arguments.queue)
     try:
         stored = queue._enqueue_many(queue._new_jobs(items), None)
@@ -65,7 +69,7 @@ def enqueue(arguments: argparse.Namespace, session: Session) -> None:
         raise CommandError(USAGE, f"{payloads.place}{error}; nothing was stored") from None
     ids = [abs(id) for id in stored]
     if any(id < 0 for id in stored):
-        session.note(f"job {ids[0]} has the key {arguments.key!r} already, so nothing was stored")
+        session.note(f"job {ids[0]} has the key {arguments.unique_key!r} already, so nothing was stored")
     if arguments.jsonl is None or not ids:
         session.answer(ids, str(ids[0]) if ids else "the file is empty, so nothing was stored")
     else:

@@ -110,7 +110,7 @@ def show(arguments: argparse.Namespace, session: Session) -> None:
             ("headers", payload_text(job.headers) if job.headers else None),
             ("group", job.group),
             ("name", job.name),
-            ("key", job.key),
+            ("key", job.unique_key),
             ("batch", job.batch),
             ("priority", job.priority or None),
             ("attempts", attempts_text(job) + " since it was redriven" * bool(count_old_failures(job))),
@@ -162,7 +162,7 @@ def _find(session: Session, job_id: int) -> JobRecord | None:
 def _explain(queue: Queue, explanation: Explanation, now: float, group: str | None = None) -> list[tuple[str, Any]]:
     def as_command(call: re.Match[str]) -> str:
         """Return the command that does the same as a call in Python."""
-        # The advice for a suspended group without jobs does not know its name.
+        # The advice for a paused group without jobs does not know its name.
         argument = group if call[2] == "group" else ast.literal_eval(call[2] or "[]")
         words = ["--group", argument] if isinstance(argument, str) else argument
         return shell_command(call[1].replace("_", "-"), queue.name, *(words if isinstance(words, list) else [words]))

@@ -55,7 +55,7 @@ _OPTIONS = {
     "limits": (_names, "NAME,…", "limits that the queue shares with others, see `rota limit`"),
     "on_dead": (
         _one_of(**{word: word for word in get_args(OnDead)}),
-        "continue|suspend",
+        "continue|pause",
         "what happens to a group when one of its jobs dies",
     ),
     "partitions": (values.count, "N", "how many lines a cluster makes of the queue; only before its first job"),
@@ -82,7 +82,7 @@ def configure(arguments: argparse.Namespace, session: Session) -> None:
             arguments.queue, **{name: None if value == _DEFAULT else value for name, value in given.items()}
         )
         session.log_change(queue=arguments.queue)
-    options = session.engine.queue(arguments.queue, {}).situation(None, None).options._asdict()
+    options = session.engine.queue(arguments.queue, {}).explain_input(None, None).options._asdict()
     if session.json:
         print_json(options)
         return

@@ -26,5 +26,5 @@ def migrate(arguments: argparse.Namespace, session: Session) -> None:
             print("-- The schema is up to date.")
         return
     session.open(create=True, migrate=True)
-    version = session.engine.facts().get("schema_version")
+    version = session.engine.diagnostics().get("schema_version")
     session.answer({"schema_version": version}, f"{session.shown_url} has version {version} of the schema")

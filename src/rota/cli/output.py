@@ -95,9 +95,9 @@ def count_text(stats: QueueStats, state: State) -> int | str:
 
 
 def suspension_text(one: QueueStats | Group, now: float) -> str:
-    """Return why a queue or a group is suspended or held back by a limit, and until when."""
-    text = one.reason or ("suspended" if one.suspended else "")
-    what = "ends" if one.suspended else "next job"
+    """Return why a queue or a group is paused or held back by a limit, and until when."""
+    text = one.reason or ("paused" if one.paused else "")
+    what = "ends" if one.paused else "next job"
     return text if one.until is None else f"{text} ({what} {relative_text(one.until, now)})"
 
 

@@ -120,7 +120,7 @@ def find_obstacle(queues: list[Queue], worker_id: str) -> str:
     if due:
         return f"a job that is due at {_clock(min(due))}"
     pending = sum(one.pending for one in stats)
-    return f"{counted(pending, 'suspended job')}" if pending else "jobs"
+    return f"{counted(pending, 'paused job')}" if pending else "jobs"
 
 
 def _deadline(job: JobRecord) -> float:

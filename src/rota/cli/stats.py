@@ -54,7 +54,7 @@ def stats(arguments: argparse.Namespace, session: Session) -> None:
 def groups_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of ``rota groups``."""
     add_queue(parser)
-    parser.add_argument("--suspended", action="store_true", help="list only suspended groups")
+    parser.add_argument("--paused", action="store_true", help="list only paused groups")
     add_page(parser, "GROUP", str)
 
 
@@ -62,7 +62,7 @@ def groups(arguments: argparse.Namespace, session: Session) -> None:
     """Print the groups of a queue by name."""
     queue = session.queue(arguments.queue)
     shown = session.answer_list(
-        read_all(partial(queue.groups, suspended=arguments.suspended), arguments.after, key="name"),
+        read_all(partial(queue.groups, paused=arguments.paused), arguments.after, key="name"),
         {
             "group": lambda group: group.name,
             "jobs": lambda group: group.jobs,
@@ -71,17 +71,17 @@ def groups(arguments: argparse.Namespace, session: Session) -> None:
             "last claimed": lambda group: relative_text(group.last_claimed_at, session.now),
             "held back": lambda group: _held_back(queue, group, session.now),
         },
-        f"no {'suspended ' * arguments.suspended}groups",
+        f"no {'paused ' * arguments.paused}groups",
         limit=arguments.limit,
         key="name",
     )
-    if names := [group.name for group in shown if group.suspended]:
+    if names := [group.name for group in shown if group.paused]:
         session.advise(f"See what to do with {shell_command('explain', queue.name, '--group', names[0])}.")
 
 
 def _held_back(queue: Queue, group: Group, now: float) -> str:
-    """Return why a group is suspended, or else what ``rota explain`` says about it if none of its jobs can start."""
-    if group.suspended or (group.running and group.reason is None):
+    """Return why a group is paused, or else what ``rota explain`` says about it if none of its jobs can start."""
+    if group.paused or (group.running and group.reason is None):
         return suspension_text(group, now)
     why = queue.explain(group=group.name)
     if why.claimable or why.reason == rules.NO_SUCH_JOB:

@@ -96,7 +96,7 @@ def look(store: Store, names: list[str], width: int | None) -> list[str]:
     lines = table_lines(columns, rows, width) if rows else ["There are no queues."]
     if len(names) > _SHOWN_QUEUES:
         lines.append(f"({len(names) - _SHOWN_QUEUES} more with fewer jobs)")
-    memory = store._core.engine.watching.memory()
+    memory = store._core.engine.monitoring.memory()
     if memory is not None:
         lines = [_describe_memory(memory), "", *lines]
     running = _running_jobs(store, [name for name in stats if stats[name].processing])

@@ -57,7 +57,7 @@ def log_options(parser: argparse.ArgumentParser) -> None:
 def log(arguments: argparse.Namespace, session: Session) -> None:
     """Print what people have changed, the newest first."""
     session.answer_list(
-        session.open().actions(limit=arguments.limit, before=arguments.before),
+        session.open().audit_log(limit=arguments.limit, before=arguments.before),
         {
             "id": lambda action: action.id,
             "when": lambda action: relative_text(action.at, session.now),

@@ -86,9 +86,9 @@ def work(arguments: argparse.Namespace, session: Session) -> int:
         if handler.start_error.errno in (errno.ENOENT, errno.ENOEXEC):
             reason = "its first line must name a program, such as #!/bin/sh, and have no Windows line ending"
         raise CommandError(FAILED, f"{program} cannot be started, and its jobs were given back: {reason}")
-    if drain.suspended:
-        names = ", ".join(drain.suspended)
-        raise CommandError(FAILED, f"the jobs that are left in {names} are suspended: see `rota resume`")
+    if drain.paused:
+        names = ", ".join(drain.paused)
+        raise CommandError(FAILED, f"the jobs that are left in {names} are paused: see `rota resume`")
     return exit_code(app)
 
 
@@ -114,28 +114,28 @@ class _Drain(threading.Thread):
         self._app = app
         self._queues = [store.queue(name) for name in names]
         self.over = threading.Event()
-        self.suspended: list[str] = []
+        self.paused: list[str] = []
 
     def run(self) -> None:
         before = None
         while not self.over.wait(_LOOK):
             # The worker reports a store that does not answer, and tries again.
             with suppress(RotaError):
-                suspended = self._find_suspended()
+                paused = self._find_paused()
                 # A job that became ready during the look is no longer there at the next one.
-                if suspended == [] or (suspended and suspended == before):
-                    self.suspended = suspended
+                if paused == [] or (paused and paused == before):
+                    self.paused = paused
                     self._app.finish()
                     return
-                before = suspended
+                before = paused
 
-    def _find_suspended(self) -> list[str] | None:
-        """Return which queues have only suspended jobs left, or ``None`` if another job is left."""
-        suspended = []
+    def _find_paused(self) -> list[str] | None:
+        """Return which queues have only paused jobs left, or ``None`` if another job is left."""
+        paused = []
         for queue in self._queues:
             stats = queue.stats()
             if stats.processing or stats.next_due_at is not None or queue.peek(1) or queue.sweep_expired():
                 return None
             if stats.pending:
-                suspended.append(queue.name)
-        return suspended
+                paused.append(queue.name)
+        return paused

@@ -8,24 +8,24 @@ from functools import lru_cache
 from typing import Any, get_args
 
 from rota.core import rates, rules, units, validation
-from rota.core.models import JobFilter, LineOptions, OnDead, Pause, Position, Stamp, State
+from rota.core.models import JobFilter, JobOptions, OnDead, PauseScope, Position, QueueOptions, State
 from rota.core.units import Duration
 
 # What a signed 64-bit column holds.
 _MAX_ID = 2**63 - 1
 # Each job in memory keeps its stamp, so equal stamps are the same object.
-_shared_stamp = lru_cache(maxsize=256)(Stamp)
+_shared_stamp = lru_cache(maxsize=256)(JobOptions)
 
 
 def stamp(
-    default: Stamp,
+    default: JobOptions,
     *,
     visibility: Duration | None = None,
     max_attempts: float | None = None,
     backoff: Duration | None = None,
     keep_done: Duration | None = None,
     keep_dead: Duration | None = None,
-) -> Stamp:
+) -> JobOptions:
     """Return the default with the options that are given (Q1)."""
     return _shared_stamp(
         visibility=default.visibility if visibility is None else units.positive(visibility, "visibility"),
@@ -40,7 +40,7 @@ def _attempts(value: float) -> int | None:
     return None if value == math.inf else units.integer(value, "max_attempts", 1, 2**31 - 1)
 
 
-def line_options(**options: Any) -> dict[str, Any]:
+def queue_options(**options: Any) -> dict[str, Any]:
     """Return the options of a line that are given (L9)."""
     return {option: _line_option(option, value) for option, value in options.items() if value is not None}
 
@@ -67,13 +67,13 @@ def _line_option(option: str, value: Any) -> Any:
         return sorted({validation.name(name, "limit") for name in value})
     if option == "on_dead":
         return one_of(value, option, get_args(OnDead))
-    known = ", ".join(name for name in LineOptions._fields if name != "transport")
+    known = ", ".join(name for name in QueueOptions._fields if name != "transport")
     raise TypeError(f"{option!r} is no option of a queue's line, which are {known}")
 
 
-def pause(value: Pause | None) -> Pause | None:
-    """Return what a job that is retried or released also suspends (R4)."""
-    return None if value is None else one_of(value, "pause", get_args(Pause))
+def pause(value: PauseScope | None) -> PauseScope | None:
+    """Return what a job that is retried or released also pauses (R4)."""
+    return None if value is None else one_of(value, "pause", get_args(PauseScope))
 
 
 def pace(rate: Any) -> rates.Rate:

@@ -8,13 +8,13 @@ from typing import get_args
 
 from rota.client import arguments
 from rota.core import rules, units, validation
-from rota.core.models import CauseRow, JobFilter, Reason, RedrivenRow
+from rota.core.models import ErrorGroupRow, JobFilter, Reason, RedriveRow
 from rota.core.units import Instant, seconds
 
 
 @dataclass(frozen=True, slots=True)
-class Dead:
-    """Which dead letters. ``Dead()`` means all of a queue. Contract: D2."""
+class DeadLetterFilter:
+    """Which dead letters. ``DeadLetterFilter()`` means all of a queue. Contract: D2."""
 
     error: str | None = None
     """A text in the last error or in the cause, such as the type of the exception."""
@@ -30,11 +30,11 @@ class Dead:
 
 
 @dataclass(frozen=True, slots=True)
-class Cause:
+class ErrorGroup:
     """Dead letters that have died of the same error at the same place (D2)."""
 
     cause: str
-    """For ``Dead(cause=…)``."""
+    """For ``DeadLetterFilter(cause=…)``."""
     error: str
     """The type of the exception, or else the text of the error without its values."""
     place: str | None
@@ -57,24 +57,26 @@ class Cause:
 
 
 @dataclass(frozen=True, slots=True)
-class Redriven:
+class RedriveResult:
     """The dead letters that are pending again, or would be with ``dry_run`` (D3)."""
 
     ids: list[int]
     """The ids that the jobs have now."""
     count: int
-    suspended_groups: list[str]
+    paused_groups: list[str]
     """Groups of these jobs that run nothing until ``resume``."""
     keys_taken: int
     """How many of the jobs go on without their key, because another job has taken it."""
 
 
-def job_filter(where: Dead | None) -> JobFilter:
+def job_filter(where: DeadLetterFilter | None) -> JobFilter:
     """Return the filter of an engine for these dead letters, or for all."""
     if where is None:
         return JobFilter("dead")
-    if not isinstance(where, Dead):
-        raise TypeError(f"where must be a rota.Dead, got {where!r:.80}: write rota.Dead(error=…)")
+    if not isinstance(where, DeadLetterFilter):
+        raise TypeError(
+            f"where must be a rota.DeadLetterFilter, got {where!r:.80}: write rota.DeadLetterFilter(error=…)"
+        )
     if where.error == "":
         # A variable that is not set would select all dead letters.
         raise ValueError(
@@ -93,10 +95,10 @@ def job_filter(where: Dead | None) -> JobFilter:
     )
 
 
-def cause(row: CauseRow) -> Cause:
+def cause(row: ErrorGroupRow) -> ErrorGroup:
     """Return a cause as its users see it."""
     error, place = rules.read_cause(row.cause)
-    return Cause(
+    return ErrorGroup(
         cause=row.cause,
         error=error,
         place=place,
@@ -110,15 +112,15 @@ def cause(row: CauseRow) -> Cause:
     )
 
 
-def redriven(rows: Iterable[RedrivenRow]) -> Redriven:
+def redriven(rows: Iterable[RedriveRow]) -> RedriveResult:
     """Return what ``redrive`` did."""
-    ids, keys, suspended, keys_taken = [], set(), set(), 0
+    ids, keys, paused, keys_taken = [], set(), set(), 0
     for row in rows:
         ids.append(row.id)
         # Of several dead letters with one key, the first one takes it. A dry run does not see that.
         keys_taken += row.key_taken or row.key in keys
         if row.key is not None:
             keys.add(row.key)
-        if row.group is not None and row.group_suspended:
-            suspended.add(row.group)
-    return Redriven(ids, len(ids), sorted(suspended), keys_taken)
+        if row.group is not None and row.group_paused:
+            paused.add(row.group)
+    return RedriveResult(ids, len(ids), sorted(paused), keys_taken)

@@ -9,7 +9,7 @@ from itertools import islice
 
 from rota.client import arguments
 from rota.core import rules, units, validation
-from rota.core.models import ActionRow, BacklogRow, OverviewRow, TallyRow, WorkerRow
+from rota.core.models import AuditRow, BacklogRow, MetricRow, OverviewRow, WorkerRow
 from rota.core.redaction import masked_text
 from rota.core.units import seconds
 
@@ -54,7 +54,7 @@ class WorkerRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class Tally:
+class MetricPoint:
     """What became of the jobs of a queue, or of one of its tasks, in one minute (W2)."""
 
     at: float
@@ -83,7 +83,7 @@ class Backlog:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SearchResult:
     """What a search has found in one queue (W6)."""
 
     queue: str
@@ -102,16 +102,16 @@ class QueueOverview:
     oldest_ready_age: float | None
     """For how many seconds the oldest ready job has waited."""
     has_dead: bool
-    has_suspended_groups: bool
-    suspended: bool
+    has_paused_groups: bool
+    paused: bool
     since: float | None
-    """When it was suspended."""
+    """When it was paused."""
     until: float | None
     reason: str | None
 
 
 @dataclass(frozen=True, slots=True)
-class Action:
+class AuditEntry:
     """What a person has done (W4)."""
 
     id: int
@@ -148,10 +148,10 @@ def worker(row: WorkerRow, now: int) -> WorkerRecord:
     )
 
 
-def tally(row: TallyRow) -> Tally:
+def tally(row: MetricRow) -> MetricPoint:
     """Return a tally as people see it."""
     at, queue, name, done, failed, retried, duration = row
-    return Tally(seconds(at), queue, name, done, failed, retried, seconds(duration))
+    return MetricPoint(seconds(at), queue, name, done, failed, retried, seconds(duration))
 
 
 def backlog(row: BacklogRow) -> Backlog:
@@ -168,17 +168,17 @@ def overview(row: OverviewRow, now: int) -> QueueOverview:
         running=row.running,
         oldest_ready_age=None if ready_since is None else seconds(max(now - ready_since, 0)),
         has_dead=row.has_dead,
-        has_suspended_groups=row.has_suspended_groups,
-        suspended=suspension is not None,
+        has_paused_groups=row.has_paused_groups,
+        paused=suspension is not None,
         since=None if suspension is None else seconds(suspension.since),
         until=None if suspension is None else units.optional_seconds(suspension.until),
         reason=None if suspension is None else suspension.reason,
     )
 
 
-def action(row: ActionRow) -> Action:
+def action(row: AuditRow) -> AuditEntry:
     """Return an action as people see it."""
-    return Action(
+    return AuditEntry(
         id=row.id,
         at=seconds(row.at),
         who=row.who,
@@ -194,7 +194,7 @@ def action(row: ActionRow) -> Action:
 
 def minutes(value: int) -> int:
     """Return how many minutes to read."""
-    return units.integer(value, "minutes", 1, rules.KEEP_REPORTS // rules.MINUTE)
+    return units.integer(value, "minutes", 1, rules.REPORT_RETENTION // rules.MINUTE)
 
 
 def search_terms(text: str) -> tuple[str, int]:

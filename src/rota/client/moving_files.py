@@ -13,7 +13,7 @@ from rota.core.conversion import converter
 from rota.core.conversion.values import Converter, Misfit
 from rota.core.models import JobRow
 from rota.engines.protocol import Engine
-from rota.engines.protocol.moving import MOVED, MovedJob
+from rota.engines.protocol.moving import MOVED, DumpedJob
 
 _FORMAT = 1
 # One transaction stores at most so many records, or about so many characters.
@@ -28,7 +28,7 @@ def export(source: Engine, write: Callable[[str], object], report: Report) -> St
         state.last = transfer.await_quiet(source, state, report)
         _write(write, {"rota": _FORMAT, "id": state.id, "last": state.last, "queues": source.queues()})
         _export_kinds(source, [*MOVED], state, write, report)
-        # A batch may have ended since. Then its follow-up is a new job.
+        # A batch may have ended since. Then its callback is a new job.
         state.above, state.last = state.last, transfer.await_quiet(source, state, report)
         _export_kinds(source, ["job", "key", "batch"], state, write, report)
         _write(write, {"end": {"counts": state.counts, "checksum": state.checksum}})
@@ -56,7 +56,7 @@ def _write(write: Callable[[str], object], document: dict[str, Any]) -> None:
 
 def _fields(record: Any) -> dict[str, Any]:
     fields = record._asdict()
-    if isinstance(record, MovedJob):
+    if isinstance(record, DumpedJob):
         fields |= fields.pop("row")._asdict()
     return {name: value for name, value in fields.items() if value is not None}
 

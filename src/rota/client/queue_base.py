@@ -13,7 +13,7 @@ from rota.client.session import Core
 from rota.client.transaction_base import Scope, Tx, refuse_bypass, transaction_scope
 from rota.core import rules, units, validation
 from rota.core.codecs import Codec, to_text
-from rota.core.models import Claim, IfTaken, JobRow, NewBatch, NewJob, Settlement, Stamp
+from rota.core.models import Claim, JobOptions, JobRow, NewBatch, NewJob, OnConflict, Settlement
 from rota.core.notifier import queue_address
 from rota.core.units import Duration, Instant
 from rota.errors import LeaseLost, PayloadError
@@ -42,26 +42,26 @@ class QueueBase(Generic[J]):
         self,
         core: Core,
         name: str,
-        stamp: Stamp,
+        stamp: JobOptions,
         *,
-        key_ttl: Duration | None = None,
+        unique_for: Duration | None = None,
         codec: Codec | None = None,
-        line_options: dict[str, Any] | None = None,
+        queue_options: dict[str, Any] | None = None,
         keeps_objects: bool = False,
     ) -> None:
         core.check_open()
         self.name = validation.name(name, "queue")
         self._core = core
         self._stamp = stamp
-        self._key_ttl = None if key_ttl is None else units.not_negative(key_ttl, "key_ttl")
+        self._unique_for = None if unique_for is None else units.not_negative(unique_for, "unique_for")
         self._codec = codec or core.codec or JSON
         # A codec for one type of payload says how it carries results, which have other types.
         self._result_codec: Codec = getattr(self._codec, "for_results", self._codec)
         self._keeps_objects = keeps_objects
-        self._line_options = line_options or {}
+        self._line_options = queue_options or {}
         self._engine = core.engine.queue(self.name, self._line_options)
         self._address = queue_address(self.name)
-        self._alone = Scope(self._engine, core.engine.call_async, core.wakeups.wake)
+        self._alone = Scope(self._engine, core.engine.call_async, core.notifier.wake)
         # The arguments of the last claim, and what they mean. A worker passes the same ones again and again.
         self._last_claim: tuple[Any, Any, Any, str, int | None, int | None] = (self, None, None, "", None, None)
 
@@ -87,9 +87,9 @@ class QueueBase(Generic[J]):
         backoff: Duration | None = None,
         keep_done: Duration | None = None,
         keep_dead: Duration | None = None,
-        key: str | None = None,
-        key_ttl: Duration | None = None,
-        if_taken: IfTaken = "return",
+        unique_key: str | None = None,
+        unique_for: Duration | None = None,
+        on_conflict: OnConflict = "return",
         headers: Mapping[str, str] | None = None,
     ) -> NewJob:
         stamp = self._stamp
@@ -113,11 +113,11 @@ class QueueBase(Generic[J]):
                 None if run_at is None else units.instant(run_at, "run_at"),
                 0 if type(priority) is int and priority == 0 else units.priority(priority),
                 None if expires is None else units.duration(expires, "expires"),
-                None if key is None else validation.name(key, "key"),
-                self._key_ttl if key_ttl is None else units.not_negative(key_ttl, "key_ttl"),
-                if_taken
-                if if_taken == "return"
-                else arguments.one_of(if_taken, "if_taken", ("return", "replace", "raise")),
+                None if unique_key is None else validation.name(unique_key, "unique_key"),
+                self._unique_for if unique_for is None else units.not_negative(unique_for, "unique_for"),
+                on_conflict
+                if on_conflict == "return"
+                else arguments.one_of(on_conflict, "on_conflict", ("return", "replace", "raise")),
                 None if headers is None else JSON.encode(validation.headers(headers) or {}),
             ),
         )
@@ -131,13 +131,13 @@ class QueueBase(Generic[J]):
         jobs: list[NewJob] = []
         for index, item in enumerate(items):
             try:
-                jobs.append(self._from_item(item) if type(item) is snapshots.Item else self._new_job(item))
+                jobs.append(self._from_item(item) if type(item) is snapshots.JobSpec else self._new_job(item))
             except (TypeError, ValueError, PayloadError) as error:
                 error.add_note(f"in items[{index}]")
                 raise
         return jobs
 
-    def _from_item(self, item: snapshots.Item) -> NewJob:
+    def _from_item(self, item: snapshots.JobSpec) -> NewJob:
         if item.queue not in (None, self.name):
             raise ValueError(f"the item is for queue {item.queue!r}, but was given to queue {self.name!r}")
         return self._new_job(
@@ -153,20 +153,22 @@ class QueueBase(Generic[J]):
             backoff=item.backoff,
             keep_done=item.keep_done,
             keep_dead=item.keep_dead,
-            key=item.key,
-            key_ttl=item.key_ttl,
+            unique_key=item.unique_key,
+            unique_for=item.unique_for,
             headers=item.headers,
         )
 
-    def _new_batch(self, item: snapshots.Item) -> NewBatch:
-        """Return a batch with this follow-up."""
-        if type(item) is not snapshots.Item:
-            raise TypeError(f"then must be a rota.Item or a task.item(…), got {item!r:.80}")
-        if item.key is not None:
-            raise ValueError(f"then cannot have a key, because it is enqueued exactly once, got key={item.key!r}")
+    def _new_batch(self, item: snapshots.JobSpec) -> NewBatch:
+        """Return a batch with this callback."""
+        if type(item) is not snapshots.JobSpec:
+            raise TypeError(f"then must be a rota.JobSpec or a task.item(…), got {item!r:.80}")
+        if item.unique_key is not None:
+            raise ValueError(
+                f"then cannot have a key, because it is enqueued exactly once, got unique_key={item.unique_key!r}"
+            )
         queue = self
         if item.queue not in (None, self.name):
-            queue = type(self)(self._core, item.queue, rules.DEFAULT_STAMP)
+            queue = type(self)(self._core, item.queue, rules.DEFAULT_JOB_OPTIONS)
         return NewBatch(queue.name, queue._line_options, queue._from_item(item))
 
     def _stored(self, payload: Any) -> Any:

@@ -13,16 +13,16 @@ from rota.core import explain
 from rota.core.codecs import Codec
 from rota.core.models import (
     BatchRow,
+    ExplainInput,
     ExplanationRow,
     GroupRow,
     JobRow,
     LimitRow,
+    Pause,
     Reason,
     ScheduleRow,
-    Situation,
     State,
     StatsRow,
-    Suspension,
     When,
 )
 from rota.core.units import Duration, Instant, optional_seconds, seconds
@@ -38,12 +38,12 @@ else:
 
 
 @dataclass(slots=True, repr=False, eq=False)
-class Item(Generic[R]):
+class JobSpec(Generic[R]):
     """A payload with the options of ``enqueue``. ``task.item(…)`` returns one, and ``R`` is the result of its job."""
 
     payload: Any
     queue: str | None = None
-    """For schedules and follow-ups. Default: the queue that the item is given to."""
+    """For schedules and callbacks. Default: the queue that the item is given to."""
     group: str | None = None
     name: str | None = None
     delay: Duration | None = None
@@ -56,8 +56,8 @@ class Item(Generic[R]):
     backoff: Duration | None = None
     keep_done: Duration | None = None
     keep_dead: Duration | None = None
-    key: str | None = None
-    key_ttl: Duration | None = None
+    unique_key: str | None = None
+    unique_for: Duration | None = None
     headers: Mapping[str, str] | None = None
 
     def options(self) -> dict[str, Any]:
@@ -67,7 +67,7 @@ class Item(Generic[R]):
         return {name: value for name, value in given.items() if value is not None}
 
     def __eq__(self, other: object) -> bool:
-        return self._comparable() == other._comparable() if isinstance(other, Item) else NotImplemented
+        return self._comparable() == other._comparable() if isinstance(other, JobSpec) else NotImplemented
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -79,7 +79,7 @@ class Item(Generic[R]):
     def __repr__(self) -> str:
         given = {"queue": self.queue} | self.options()
         options = [f"{name}={_in_seconds(value)!r}" for name, value in given.items()]
-        return f"Item({', '.join([repr(self.payload), *options])})"
+        return f"JobSpec({', '.join([repr(self.payload), *options])})"
 
 
 def _in_seconds(option: Any) -> Any:
@@ -134,7 +134,7 @@ class JobRecord:
     backoff: float
     keep_done: float
     keep_dead: float | None
-    key: str | None
+    unique_key: str | None
     batch: int | None
     """The id of its batch."""
     last_error: str | None
@@ -159,7 +159,7 @@ def count_old_failures(job: JobRecord) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A group that has jobs or is suspended (Q14)."""
+    """A group that has jobs or is paused (Q14)."""
 
     name: str
     jobs: int
@@ -167,13 +167,13 @@ class Group:
     running: int
     priority: int
     oldest_at: float | None
-    """When the oldest job was enqueued, or ``None`` for a suspended group without jobs."""
+    """When the oldest job was enqueued, or ``None`` for a paused group without jobs."""
     last_claimed_at: float | None
-    suspended: bool
+    paused: bool
     since: float | None
-    """When it was suspended."""
+    """When it was paused."""
     reason: str | None
-    """Why it is suspended, or which limit holds it back."""
+    """Why it is paused, or which limit holds it back."""
     until: float | None
 
 
@@ -193,9 +193,9 @@ class QueueStats:
     """For how many seconds the oldest ready job has waited."""
     next_due_at: float | None
     """When the next job may become claimable by itself."""
-    suspended: bool
+    paused: bool
     reason: str | None
-    """Why it is suspended, or which limit holds it back."""
+    """Why it is paused, or which limit holds it back."""
     until: float | None
 
 
@@ -210,13 +210,13 @@ class BatchStats:
     done: int
     """All others, also cancelled and purged ones."""
     when: When
-    """What the follow-up waits for: the end of all jobs, or also that none of them is dead."""
+    """What the callback waits for: the end of all jobs, or also that none of them is dead."""
     enqueued_at: float
-    ended_at: float | None
-    """When the follow-up was enqueued or cancelled."""
-    follow_up: int | None
-    """The id of the follow-up, if it was enqueued."""
-    follow_up_queue: str
+    finished_at: float | None
+    """When the callback was enqueued or cancelled."""
+    callback: int | None
+    """The id of the callback, if it was enqueued."""
+    callback_queue: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,7 +264,7 @@ class Schedule:
     name: str
     when: str | float
     """A cron expression, or a number of seconds."""
-    item: Item[Any]
+    item: JobSpec[Any]
     tz: str
     missed: Literal["latest", "all"]
     within: float | None
@@ -278,7 +278,7 @@ class Schedule:
     paused: bool
     reason: str | None
     """Why it is paused."""
-    last_slot: float | None
+    last_fire_time: float | None
     """The last one that had a job."""
     last_job: int | None
     """The id of the last job, in the queue of ``item``."""
@@ -320,7 +320,7 @@ def job_record(row: JobRow, queue: str, codec: Codec, results: Codec) -> JobReco
         backoff=seconds(row.backoff),
         keep_done=seconds(row.keep_done),
         keep_dead=optional_seconds(row.keep_dead),
-        key=row.key,
+        unique_key=row.key,
         batch=row.batch,
         last_error=row.last_error,
         failures=[_failure(**failure) for failure in json.loads(row.failures or "[]")],
@@ -328,8 +328,8 @@ def job_record(row: JobRow, queue: str, codec: Codec, results: Codec) -> JobReco
         result=None if row.result is None else decode(results, row.result),
         reason=row.reason,
         cause=row.cause,
-        died_at=optional_seconds(row.ended_at) if row.state == "dead" else None,
-        done_at=optional_seconds(row.ended_at) if row.state == "done" else None,
+        died_at=optional_seconds(row.finished_at) if row.state == "dead" else None,
+        done_at=optional_seconds(row.finished_at) if row.state == "done" else None,
     )
 
 
@@ -342,7 +342,7 @@ def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
     return Schedule(
         name=row.name,
         when=plan.when if isinstance(plan.when, str) else seconds(plan.when),
-        item=Item(
+        item=JobSpec(
             decode(codec, job.payload),
             queue=row.queue,
             group=job.group,
@@ -355,8 +355,8 @@ def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
             backoff=seconds(stamp.backoff),
             keep_done=seconds(stamp.keep_done),
             keep_dead=optional_seconds(stamp.keep_dead),
-            key=job.key,
-            key_ttl=optional_seconds(job.key_ttl),
+            unique_key=job.key,
+            unique_for=optional_seconds(job.unique_for),
             headers=json.loads(job.headers) if job.headers else None,
         ),
         tz=plan.tz,
@@ -369,7 +369,7 @@ def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
         next_at=seconds(row.next_at),
         paused=row.paused_at is not None,
         reason=row.reason,
-        last_slot=optional_seconds(row.last_slot),
+        last_fire_time=optional_seconds(row.last_fire_time),
         last_job=row.last_job,
     )
 
@@ -385,7 +385,7 @@ def _failure(at: int, worker_id: str, duration: int, error: str) -> Failure:
 
 def group(row: GroupRow) -> Group:
     """Return a group as its users see it."""
-    suspended, reason, until = _suspension(row.suspension, row.held_back)
+    paused, reason, until = _suspension(row.suspension, row.held_back)
     return Group(
         name=row.name,
         jobs=row.jobs,
@@ -393,7 +393,7 @@ def group(row: GroupRow) -> Group:
         priority=row.priority,
         oldest_at=optional_seconds(row.oldest_at),
         last_claimed_at=optional_seconds(row.last_claimed_at),
-        suspended=suspended,
+        paused=paused,
         since=None if row.suspension is None else seconds(row.suspension.since),
         reason=reason,
         until=until,
@@ -402,7 +402,7 @@ def group(row: GroupRow) -> Group:
 
 def stats(row: StatsRow) -> QueueStats:
     """Return the counts as their users see them."""
-    suspended, reason, until = _suspension(row.suspension, explain.explain_limits(row.limits, row.now))
+    paused, reason, until = _suspension(row.suspension, explain.explain_limits(row.limits, row.now))
     ready_since = row.oldest_ready_at
     return QueueStats(
         pending=row.pending,
@@ -413,7 +413,7 @@ def stats(row: StatsRow) -> QueueStats:
         ready=row.ready,
         oldest_ready_age=None if ready_since is None else seconds(max(row.now - ready_since, 0)),
         next_due_at=optional_seconds(row.next_due_at),
-        suspended=suspended,
+        paused=paused,
         reason=reason,
         until=until,
     )
@@ -428,9 +428,9 @@ def batch_stats(row: BatchRow) -> BatchStats:
         done=row.total - row.open - row.dead,
         when=row.when,
         enqueued_at=seconds(row.enqueued_at),
-        ended_at=optional_seconds(row.ended_at),
-        follow_up=row.follow_up_id,
-        follow_up_queue=row.follow_up_queue,
+        finished_at=optional_seconds(row.finished_at),
+        callback=row.callback_id,
+        callback_queue=row.callback_queue,
     )
 
 
@@ -439,9 +439,9 @@ def limit(row: LimitRow) -> Limit:
     return Limit(row.name or "", row.max_running, row.rate, row.running, optional_seconds(row.next_start_at))
 
 
-def explanation(situation: Situation) -> Explanation:
+def explanation(explain_input: ExplainInput) -> Explanation:
     """Return why a job or a group does not run."""
-    row = explain.explain(situation)
+    row = explain.explain(explain_input)
     return Explanation(
         claimable=row.claimable,
         reason=row.reason,
@@ -452,8 +452,8 @@ def explanation(situation: Situation) -> Explanation:
     )
 
 
-def _suspension(row: Suspension | None, held_back: ExplanationRow | None) -> tuple[bool, str | None, float | None]:
-    """Return whether it is suspended, and why and until when nothing starts because of that or of a limit."""
+def _suspension(row: Pause | None, held_back: ExplanationRow | None) -> tuple[bool, str | None, float | None]:
+    """Return whether it is paused, and why and until when nothing starts because of that or of a limit."""
     if row is not None:
         return True, row.reason, optional_seconds(row.until)
     return (False, None, None) if held_back is None else (False, held_back.reason, optional_seconds(held_back.until))

@@ -84,9 +84,9 @@ class Core:
         now = None if clock is None else microseconds_of(clock)
         self._url, self._engine_options = StoreUrl(StoreUrl(url).here), engine_options
         self.engine: Engine = open_engine(*self.address, now)
-        self.wakeups = self.engine.wakeups
+        self.notifier = self.engine.notifier
         if self.steered is not None:
-            self.steered.subscribe(self.wakeups.wake_all)
+            self.steered.subscribe(self.notifier.wake_all)
 
     @property
     def address(self) -> tuple[str, dict[str, Any]]:
@@ -130,7 +130,7 @@ class Core:
         """Close the engine. Waiting calls raise ``StoreClosed`` (X8)."""
         if not self.closed:
             self.closed = True
-            self.wakeups.wake_all()
+            self.notifier.wake_all()
             self.engine.close()
 
 

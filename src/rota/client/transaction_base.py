@@ -127,7 +127,7 @@ class TransactionBase:
 
     def _after_commit(self) -> None:
         self.committed = True
-        self._core.wakeups.wake(*self._addresses)
+        self._core.notifier.wake(*self._addresses)
 
 
 def transaction_scope(core: Core, queue: QueueEngine, tx: Tx, *, asynchronous: bool) -> Scope:
@@ -141,7 +141,7 @@ def engine_transaction(core: Core, tx: Tx, *, asynchronous: bool) -> tuple[Engin
     core.check_open()
     if not isinstance(tx, TransactionBase):
         own = core.engine.adopt(tx, asynchronous=asynchronous)
-        return own, lambda *addresses: own.on_commit(partial(core.wakeups.wake, *addresses))
+        return own, lambda *addresses: own.on_commit(partial(core.notifier.wake, *addresses))
     if tx._asynchronous is not asynchronous:
         raise TypeError(
             "tx= is a transaction of the other kind: async calls need one of an async store, sync calls not"

@@ -15,10 +15,10 @@ from hashlib import blake2b
 from typing import Any
 
 from rota.client.payloads import JSON, decode
-from rota.core.models import LineOptions, ScheduleRow, Settlement
+from rota.core.models import QueueOptions, ScheduleRow, Settlement
 from rota.core.units import MICROSECONDS
 from rota.engines.protocol import Engine
-from rota.engines.protocol.moving import MOVED, HeldJob, MovedJob, MovedLimit, MovedQueue, MovedSuspension
+from rota.engines.protocol.moving import MOVED, DumpedJob, DumpedLimit, DumpedPause, DumpedQueue, HeldJob
 
 # The reasons of suspensions: of the old store, and of the new one until it has everything.
 STOPPED = "its jobs move to another store"
@@ -122,7 +122,7 @@ def pages(engine: Engine, state: State) -> Iterator[list[Any]]:
 def _read(engine: Engine, state: State, limit: int) -> tuple[list[Any], Any]:
     kind = state.kind
     if kind == "limit":
-        return [MovedLimit(row.name or "", row.max_running, row.rate) for row in engine.limits()], None
+        return [DumpedLimit(row.name or "", row.max_running, row.rate) for row in engine.limits()], None
     if kind == "queue":
         return [queue for name in engine.queues() if (queue := _read_queue(engine, name)).options], None
     if kind == "schedule":
@@ -136,20 +136,22 @@ def _read(engine: Engine, state: State, limit: int) -> tuple[list[Any], Any]:
         records = [one for one in records if one.reason not in (STOPPED, FILLING)]
         if place is None:
             stopped = read_note(engine, "to").get("suspensions", {})
-            records += [MovedSuspension._make(one) for one in stopped.values()]
+            records += [DumpedPause._make(one) for one in stopped.values()]
     return records, place
 
 
-def _read_queue(engine: Engine, name: str) -> MovedQueue:
-    options = engine.queue(name, {}).situation(None, None).options
+def _read_queue(engine: Engine, name: str) -> DumpedQueue:
+    options = engine.queue(name, {}).explain_input(None, None).options
     if options.ordered:
         # Some options follow from others.
         options = options._replace(ordered=not options.transport, max_running_per_group=None)
-    defaults = LineOptions()._asdict()
-    return MovedQueue(name, {option: value for option, value in options._asdict().items() if value != defaults[option]})
+    defaults = QueueOptions()._asdict()
+    return DumpedQueue(
+        name, {option: value for option, value in options._asdict().items() if value != defaults[option]}
+    )
 
 
-def _as_it_moves(job: MovedJob) -> MovedJob:
+def _as_it_moves(job: DumpedJob) -> DumpedJob:
     """Return a job without its lapsed claim, and with the same texts from all engines."""
     row = job.row
     if row.state == "processing":
@@ -225,13 +227,13 @@ def stop(source: Engine, *, stays: bool = False) -> str:
     to["stays"] = to["stays"] or stays
     source.moving.set_note(json.dumps(note))
     move: str = to["id"]
-    suspend_queues(source, move)
+    pause_queues(source, move)
     _change_schedules(source, lambda paused_at, reason: paused_at is None, source.now(), STOPPED)
     return move
 
 
-def suspend_queues(source: Engine, move: str) -> bool:
-    """Suspend the queues that hand out jobs, and return whether there were any.
+def pause_queues(source: Engine, move: str) -> bool:
+    """Pause the queues that hand out jobs, and return whether there were any.
 
     Raises ``ValueError`` if ``go_on`` has ended the move.
     """
@@ -242,13 +244,13 @@ def suspend_queues(source: Engine, move: str) -> bool:
     found = False
     for name in source.queues():
         queue = source.queue(name, {})
-        present = queue.situation(None, None).queue_suspension
+        present = queue.explain_input(None, None).queue_suspension
         if present is None or present.reason != STOPPED:
             to["suspensions"].pop(name, None)
             if present is not None:
-                to["suspensions"][name] = MovedSuspension(name, "", *present)
+                to["suspensions"][name] = DumpedPause(name, "", *present)
             source.moving.set_note(json.dumps(note))
-            queue.suspend(None, STOPPED, None)
+            queue.pause(None, STOPPED, None)
             found = True
     return found
 
@@ -261,17 +263,17 @@ def go_on(source: Engine) -> bool:
     suspensions = note["to"]["suspensions"]
     for name in source.queues():
         queue = source.queue(name, {})
-        present = queue.situation(None, None).queue_suspension
+        present = queue.explain_input(None, None).queue_suspension
         if present is not None and present.reason == STOPPED:
             if name in suspensions:
                 text = source.moving.note()
-                source.moving.write("suspension", [MovedSuspension._make(suspensions[name])], text, text or "")
+                source.moving.write("suspension", [DumpedPause._make(suspensions[name])], text, text or "")
             else:
                 queue.resume(None)
     _change_schedules(source, lambda paused_at, reason: reason == STOPPED, None, None)
     del note["to"]
     source.moving.set_note(json.dumps(note) if note else None)
-    source.wakeups.wake_all()
+    source.notifier.wake_all()
     return True
 
 
@@ -305,7 +307,7 @@ def await_quiet(source: Engine, state: State, report: Report) -> int:
             report(state, None)
             time.sleep(_PAUSE)
         # Queues without jobs are not known. And a person may have resumed one.
-        if suspend_queues(source, state.id):
+        if pause_queues(source, state.id):
             looks = 0
         held = source.moving.held_jobs(_FEW)
         if held:
@@ -319,12 +321,12 @@ def await_quiet(source: Engine, state: State, report: Report) -> int:
             for name in source.queues():
                 _tidy(source, name)
         elif looks == 3:
-            # Tidying may have enqueued the follow-ups of batches.
+            # Tidying may have enqueued the callbacks of batches.
             return last
 
 
 def _tidy(engine: Engine, name: str) -> None:
-    """Put all jobs of a suspended queue where they belong."""
+    """Put all jobs of a paused queue where they belong."""
     queue = engine.queue(name, {})
     claims = queue.claim(_WORKER, 1, None, None)
     # A person has just resumed it.
@@ -360,7 +362,7 @@ def clear(target: Engine) -> None:
 
     Raises ``ValueError`` if the store has contents, or workers that would declare it again.
     """
-    now, workers = target.watching.workers()
+    now, workers = target.monitoring.workers()
     for worker in workers:
         if worker.seen_at > now - _RECENTLY:
             raise ValueError(
@@ -372,7 +374,7 @@ def clear(target: Engine) -> None:
     found += [f"suspension of queue {one.queue!r}" for one in target.moving.read("suspension", None, 0, last, 1)[0]]
     found += [f"limit {limit.name!r}" for limit in target.limits()]
     found += [f"schedule {schedule.name!r}" for schedule in schedules if not schedule.declared]
-    found += [f"change {action.command!r} in its log" for action in target.watching.actions(1, None)]
+    found += [f"change {action.command!r} in its log" for action in target.monitoring.audit_log(1, None)]
     if found:
         raise ValueError(
             f"{target.url} is not empty, for it has the {found[0]}: name an empty store, or the one that has the begun "
@@ -402,13 +404,13 @@ def _check_partitions(source: Engine, target: Engine) -> None:
 
 
 def _count_partitions(engine: Engine, name: str) -> int:
-    return engine.queue(name, {}).situation(None, None).options.partitions
+    return engine.queue(name, {}).explain_input(None, None).options.partitions
 
 
 def hold(target: Engine, names: Iterable[str]) -> None:
     """Let a new store hand out nothing before it has everything (M3)."""
     for name in names:
-        target.queue(name, {}).suspend(None, FILLING, None)
+        target.queue(name, {}).pause(None, FILLING, None)
 
 
 def finish(target: Engine, state: State) -> None:
@@ -422,10 +424,10 @@ def finish(target: Engine, state: State) -> None:
             # The next jobs of groups step into the line.
             _tidy(target, name)
             queue = target.queue(name, {})
-            present = queue.situation(None, None).queue_suspension
+            present = queue.explain_input(None, None).queue_suspension
             if present is not None and present.reason == FILLING:
                 queue.resume(None)
-        target.wakeups.wake_all()
+        target.notifier.wake_all()
     state.is_open, state.above, state.kind = True, state.last, _START
     note_state(target, state)
 
@@ -475,7 +477,7 @@ def copy(source: Engine, target: Engine, report: Report) -> State:
         for records in pages(source, state):
             write(target, kind, records, state)
             report(state, ())
-    suspend_queues(source, state.id)
+    pause_queues(source, state.id)
     finish(target, state)
     if "copy" not in note:
         notes = _read_notes(source)

@@ -5,32 +5,32 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from rota.core import rules
-from rota.core.models import ExplanationRow, JobRow, LimitRow, LineOptions, Situation
+from rota.core.models import ExplainInput, ExplanationRow, JobRow, LimitRow, QueueOptions
 
 
-def explain(situation: Situation) -> ExplanationRow:
+def explain(explain_input: ExplainInput) -> ExplanationRow:
     """Return why a job, or the next job of a group, does not run."""
-    job = situation.job
+    job = explain_input.job
     if job is None:
-        return _explain_suspension(situation) or ExplanationRow(False, rules.NO_SUCH_JOB)
+        return _explain_suspension(explain_input) or ExplanationRow(False, rules.NO_SUCH_JOB)
     return (
-        _explain_state(job, situation.now)
-        or _explain_suspension(situation)
-        or _explain_delay(job, situation.now)
-        or _explain_group(situation)
-        or explain_limits(situation.limits, situation.now)
+        _explain_state(job, explain_input.now)
+        or _explain_suspension(explain_input)
+        or _explain_delay(job, explain_input.now)
+        or _explain_group(explain_input)
+        or explain_limits(explain_input.limits, explain_input.now)
         or _explain_waiting(job)
     )
 
 
 def _explain_state(job: JobRow, now: int) -> ExplanationRow | None:
     if job.state == "done":
-        return ExplanationRow(False, "it is done", since=job.ended_at)
+        return ExplanationRow(False, "it is done", since=job.finished_at)
     if job.state == "dead":
         return ExplanationRow(
             False,
             f"it is a dead letter: {job.reason}",
-            since=job.ended_at,
+            since=job.finished_at,
             advice=f"run it again with redrive([{job.id}])",
         )
     if rules.is_expired(job.expires_at, now):
@@ -39,11 +39,11 @@ def _explain_state(job: JobRow, now: int) -> ExplanationRow | None:
         )
     if job.state != "processing" or job.claim_expires_at is None:
         return None
-    if not rules.has_lapsed(job.claim_expires_at, now):
+    if not rules.is_lease_expired(job.claim_expires_at, now):
         return ExplanationRow(
             False, f"{job.worker_id} is working on it", since=job.claimed_at, until=job.claim_expires_at
         )
-    if rules.has_no_attempts(job.attempts, job.max_attempts):
+    if rules.is_exhausted(job.attempts, job.max_attempts):
         reason = f"its claim has lapsed and was attempt {job.attempts} of {job.max_attempts}"
         return ExplanationRow(
             False, reason, since=job.claim_expires_at, advice="the next claim in this queue makes it a dead letter"
@@ -51,17 +51,17 @@ def _explain_state(job: JobRow, now: int) -> ExplanationRow | None:
     return None
 
 
-def _explain_suspension(situation: Situation) -> ExplanationRow | None:
-    group = situation.job and situation.job.group
+def _explain_suspension(explain_input: ExplainInput) -> ExplanationRow | None:
+    group = explain_input.job and explain_input.job.group
     for name, call, suspension in (
-        ("the queue", "resume()", situation.queue_suspension),
-        ("its group", f"resume({group!r})" if group else "resume(group)", situation.group_suspension),
+        ("the queue", "resume()", explain_input.queue_suspension),
+        ("its group", f"resume({group!r})" if group else "resume(group)", explain_input.group_suspension),
     ):
         if suspension is not None:
-            reason = f"{name} is suspended" + (f": {suspension.reason}" if suspension.reason else "")
+            reason = f"{name} is paused" + (f": {suspension.reason}" if suspension.reason else "")
             advice = f"end the suspension with {call}"
-            culprit = situation.culprit
-            if suspension is not situation.group_suspension or culprit is None or culprit.state != "dead":
+            culprit = explain_input.culprit
+            if suspension is not explain_input.group_suspension or culprit is None or culprit.state != "dead":
                 return ExplanationRow(False, reason, since=suspension.since, until=suspension.until, advice=advice)
             advice = f"run the dead job again with redrive([{culprit.id}]), unless it may be left out, then {advice}"
             return ExplanationRow(False, reason, suspension.since, suspension.until, (culprit.id,), advice)
@@ -79,14 +79,14 @@ def _explain_delay(job: JobRow, now: int) -> ExplanationRow | None:
     return None
 
 
-def _explain_group(situation: Situation) -> ExplanationRow | None:
-    running, limit, ahead = situation.running, situation.options.max_running_per_group, situation.ahead
-    held_back = explain_group_limits(situation.options, len(running), situation.group_starts_at)
+def _explain_group(explain_input: ExplainInput) -> ExplanationRow | None:
+    running, limit, ahead = explain_input.running, explain_input.options.max_running_per_group, explain_input.ahead
+    held_back = explain_group_limits(explain_input.options, len(running), explain_input.group_starts_at)
     if limit is not None and len(running) >= limit and held_back is not None:
         since = max(job.claimed_at or 0 for job in running)
         return held_back._replace(since=since, jobs=tuple(job.id for job in running))
     if ahead is not None:
-        until = ahead.run_at if ahead.run_at > situation.now else None
+        until = ahead.run_at if ahead.run_at > explain_input.now else None
         return ExplanationRow(False, f"job {ahead.id} of its group comes first", until=until, jobs=(ahead.id,))
     return held_back
 
@@ -102,7 +102,7 @@ def _explain_waiting(job: JobRow) -> ExplanationRow:
     return ExplanationRow(True, "no worker has claimed it yet", since=max(job.run_at, job.enqueued_at), advice=advice)
 
 
-def explain_group_limits(options: LineOptions, running: int, starts_at: int | None) -> ExplanationRow | None:
+def explain_group_limits(options: QueueOptions, running: int, starts_at: int | None) -> ExplanationRow | None:
     """Return which limit holds back a group, or ``None``. ``starts_at``: its rate allows nothing until then."""
     limit = options.max_running_per_group
     if limit is not None and running >= limit:

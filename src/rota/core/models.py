@@ -12,16 +12,16 @@ from typing import Any, Literal, NamedTuple
 
 State = Literal["pending", "processing", "done", "dead"]
 Outcome = Literal["ack", "retry", "release", "fail"]
-OnDead = Literal["continue", "suspend"]
-Pause = Literal["group", "queue"]
-IfTaken = Literal["return", "replace", "raise"]
+OnDead = Literal["continue", "pause"]
+PauseScope = Literal["group", "queue"]
+OnConflict = Literal["return", "replace", "raise"]
 When = Literal["settled", "done"]
-"""When the follow-up of a batch is enqueued: when all jobs have ended, or when none of them is dead (B1)."""
+"""When the callback of a batch is enqueued: when all jobs have ended, or when none of them is dead (B1)."""
 Position = Literal["original", "tail"]
 Reason = Literal["failed", "max attempts exceeded", "expired"]
 
 
-class Stamp(NamedTuple):
+class JobOptions(NamedTuple):
     """The options that are stored with a job and apply for its whole life (Q1). ``None``: unlimited, or for ever."""
 
     visibility: int
@@ -31,7 +31,7 @@ class Stamp(NamedTuple):
     keep_dead: int | None
 
 
-class LineOptions(NamedTuple):
+class QueueOptions(NamedTuple):
     """The options that are stored with a queue (L9)."""
 
     ordered: bool = False
@@ -53,7 +53,7 @@ class NewJob(NamedTuple):
     """A job to enqueue. Its values have been checked and encoded."""
 
     payload: Any
-    stamp: Stamp
+    stamp: JobOptions
     group: str | None = None
     name: str | None = None
     delay: int | None = None
@@ -61,8 +61,8 @@ class NewJob(NamedTuple):
     priority: int = 0
     expires: int | None = None
     key: str | None = None
-    key_ttl: int | None = None
-    if_taken: IfTaken = "return"
+    unique_for: int | None = None
+    on_conflict: OnConflict = "return"
     headers: str | None = None
 
 
@@ -70,10 +70,10 @@ class NewBatch(NamedTuple):
     """A batch to enqueue (B1)."""
 
     queue: str
-    """The queue of the follow-up."""
+    """The queue of the callback."""
     options: dict[str, Any]
     """The options of its line that are named. They are stored now, because some can change only while it is empty."""
-    follow_up: NewJob
+    callback: NewJob
     when: When = "settled"
     name: str | None = None
 
@@ -114,8 +114,8 @@ class Settlement(NamedTuple):
     """``retry``: always given. ``release``: ``None`` keeps the ready time."""
     error: str | None = None
     result: str | None = None
-    pause: Pause | None = None
-    """``retry`` and ``release``: also suspend the group or the queue for ``delay`` (R4)."""
+    pause: PauseScope | None = None
+    """``retry`` and ``release``: also pause the group or the queue for ``delay`` (R4)."""
 
 
 class JobRow(NamedTuple):
@@ -152,7 +152,7 @@ class JobRow(NamedTuple):
     reason: Reason | None
     cause: str | None
     """Of a dead job; see ``rota.core.rules.find_cause``."""
-    ended_at: int | None
+    finished_at: int | None
     """When the job died or was done."""
 
 
@@ -173,7 +173,7 @@ class ScheduleRow(NamedTuple):
     paused_at: int | None = None
     reason: str | None = None
     """Why it is paused."""
-    last_slot: int | None = None
+    last_fire_time: int | None = None
     last_job: int | None = None
 
 
@@ -195,7 +195,7 @@ class JobFilter(NamedTuple):
     """Only jobs up to this id, in any state."""
 
 
-class CauseRow(NamedTuple):
+class ErrorGroupRow(NamedTuple):
     """Dead letters with the same cause (D2)."""
 
     cause: str
@@ -225,10 +225,10 @@ class BatchRow(NamedTuple):
     open: int
     """Pending or processing jobs."""
     dead: int
-    follow_up_queue: str
-    follow_up_id: int | None
-    ended_at: int | None
-    """When the follow-up was enqueued or cancelled."""
+    callback_queue: str
+    callback_id: int | None
+    finished_at: int | None
+    """When the callback was enqueued or cancelled."""
 
 
 class GroupRow(NamedTuple):
@@ -240,12 +240,12 @@ class GroupRow(NamedTuple):
     priority: int
     oldest_at: int | None
     last_claimed_at: int | None
-    suspension: Suspension | None
+    suspension: Pause | None
     held_back: ExplanationRow | None = None
     """Which limit of the group holds back its next job, see ``rota.core.explain.explain_group_limits``."""
 
 
-class Suspension(NamedTuple):
+class Pause(NamedTuple):
     """Why and how long no job of a queue or group is handed out (L7). ``until`` ``None``: until it is resumed."""
 
     since: int
@@ -266,13 +266,13 @@ class LimitRow(NamedTuple):
     """When its rate allows the next job. This may have passed."""
 
 
-class Situation(NamedTuple):
+class ExplainInput(NamedTuple):
     """What ``explain`` needs to say why a job or a group does not run; see ``rota.core.explain.explain``."""
 
     now: int
-    options: LineOptions
-    queue_suspension: Suspension | None
-    group_suspension: Suspension | None
+    options: QueueOptions
+    queue_suspension: Pause | None
+    group_suspension: Pause | None
     job: JobRow | None
     """The job in question, or the next job of the group."""
     ahead: JobRow | None
@@ -284,7 +284,7 @@ class Situation(NamedTuple):
     group_starts_at: int | None = None
     """When the rate of the group allows its next job, if that is not now."""
     culprit: JobRow | None = None
-    """The job because of whose death the group is suspended, if it still exists."""
+    """The job because of whose death the group is paused, if it still exists."""
 
 
 class ExplanationRow(NamedTuple):
@@ -311,13 +311,13 @@ class StatsRow(NamedTuple):
     capped: tuple[State, ...]
     oldest_ready_at: int | None
     next_due_at: int | None
-    suspension: Suspension | None
+    suspension: Pause | None
     now: int
     limits: Sequence[LimitRow] = ()
     """The limits of the queue."""
 
 
-class Outlook(NamedTuple):
+class NextDue(NamedTuple):
     """When a queue that has nothing to hand out now may have something again."""
 
     now: int
@@ -328,21 +328,21 @@ class Outlook(NamedTuple):
     """Whether the end of any job can make another one claimable, because a limit on running jobs holds."""
 
 
-class RedrivenRow(NamedTuple):
+class RedriveRow(NamedTuple):
     """A dead job that became pending again (D3)."""
 
     id: int
     """The id that it has now."""
     old_id: int
     group: str | None
-    group_suspended: bool
+    group_paused: bool
     key: str | None = None
     """The key that it had as a dead letter."""
     key_taken: bool = False
     """Whether another job has this key, so that the job goes on without one."""
 
 
-class NewTally(NamedTuple):
+class NewMetric(NamedTuple):
     """What became of a worker's jobs of one task, or of those of a queue that belong to no task (W2)."""
 
     queue: str
@@ -362,7 +362,7 @@ class WorkerReport(NamedTuple):
     """A JSON object with fields of ``rota.WorkerRecord``. ``None``: the worker has ended."""
     queues: Sequence[str]
     """The queues whose ready jobs are to be counted, unless that was done in this minute."""
-    tallies: Sequence[NewTally]
+    tallies: Sequence[NewMetric]
 
 
 class WorkerRow(NamedTuple):
@@ -383,7 +383,7 @@ class MemoryRow(NamedTuple):
     """The time until the limit, if the memory grows as it did in the last 2 hours. ``None`` if it does not grow."""
 
 
-class TallyRow(NamedTuple):
+class MetricRow(NamedTuple):
     """What became of jobs in one minute (W2)."""
 
     at: int
@@ -412,11 +412,11 @@ class OverviewRow(NamedTuple):
     running: int
     oldest_ready_at: int | None
     has_dead: bool
-    has_suspended_groups: bool
-    suspension: Suspension | None
+    has_paused_groups: bool
+    suspension: Pause | None
 
 
-class FoundRow(NamedTuple):
+class SearchRow(NamedTuple):
     """What a search has found in one queue (W6)."""
 
     queue: str
@@ -424,7 +424,7 @@ class FoundRow(NamedTuple):
     """``None``: a group."""
 
 
-class ActionRow(NamedTuple):
+class AuditRow(NamedTuple):
     """What a person has done (W4)."""
 
     id: int

@@ -2,7 +2,7 @@
 
 A wake-up is a hint: a waiting call looks at the store again. It registers its waiter before it looks, so that no change
 between the look and the pause is missed. No thread is started here. Engines that reach other processes extend
-``Wakeups``.
+``Notifier``.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class LoopWaiter:
             pass
 
 
-class Wakeups:
+class Notifier:
     """The waiters of one engine, by address.
 
     There is no lock that an interrupted operation could keep (C11). Each step is one atomic operation of a dict.

@@ -14,16 +14,16 @@ from typing import Any, get_args
 
 from rota.core import rates
 from rota.core.models import (
+    JobOptions,
     JobRow,
     LimitRow,
-    LineOptions,
-    Outlook,
+    MetricRow,
+    NextDue,
+    Pause,
+    QueueOptions,
     Reason,
     Settlement,
-    Stamp,
     State,
-    Suspension,
-    TallyRow,
 )
 from rota.core.rates import Rate
 from rota.core.units import LIMIT, MICROSECONDS
@@ -32,7 +32,7 @@ FAILED: Reason = "failed"
 EXPIRED: Reason = "expired"
 MAX_ATTEMPTS: Reason = "max attempts exceeded"
 
-# The reason that engines note with on_dead="suspend" (L6).
+# The reason that engines note with on_dead="pause" (L6).
 DIED = re.compile(r"job (\d+) died: ")
 # The reason of a suspension that a job has asked for (R4).
 PAUSED = "job {} asked for it"
@@ -40,9 +40,9 @@ NO_SUCH_JOB = "the queue has no such job: it has ended, or it was never enqueued
 
 MAX_BACKOFF = 3_600 * MICROSECONDS
 MAX_ERROR_BYTES = 64 * 1024
-KEPT_FAILURES = 5
+MAX_FAILURES = 5
 # An operation cleans at most this many jobs in one transaction (C8).
-CLEANING_LIMIT = 1_000
+CLEANUP_LIMIT = 1_000
 # ``stats`` counts up to this many jobs of each state (Q14).
 COUNT_LIMIT = 10_000
 # ``failures`` looks at this many causes, and shows how many jobs died in each of the last minutes. If a cause has more
@@ -52,25 +52,25 @@ SHOWN_MINUTES = 60
 MINUTE_COUNT_LIMIT = COUNT_LIMIT // SHOWN_MINUTES
 # ``groups`` counts up to this many jobs of each group, and finds the oldest one and the highest priority among them.
 GROUP_COUNT_LIMIT = 1_000
-# A batch is forgotten so long after its follow-up was enqueued or cancelled (B3).
-KEEP_BATCHES = 7 * 86_400 * MICROSECONDS
+# A batch is forgotten so long after its callback was enqueued or cancelled (B3).
+BATCH_RETENTION = 7 * 86_400 * MICROSECONDS
 # Where settlements may leave the end of a batch undecided, a worker looks at it again after this time (B2).
-BATCH_PAUSE = MICROSECONDS // 2
+BATCH_CHECK_INTERVAL = MICROSECONDS // 2
 # Elsewhere it only forgets old ones.
-BATCH_CLEANING_PAUSE = 3_600 * MICROSECONDS
+BATCH_CLEANUP_INTERVAL = 3_600 * MICROSECONDS
 
 MINUTE = 60 * MICROSECONDS
 # A worker that has not been seen for longer is probably lost (W1).
 LOST_AFTER = 30 * MICROSECONDS
 # Tallies, backlogs and lost workers are forgotten after this time.
-KEEP_REPORTS = 120 * MINUTE
-KEPT_ACTIONS = 10_000
+REPORT_RETENTION = 120 * MINUTE
+MAX_AUDIT_ENTRIES = 10_000
 
-DEFAULT_STAMP = Stamp(
+DEFAULT_JOB_OPTIONS = JobOptions(
     visibility=300 * MICROSECONDS, max_attempts=3, backoff=5 * MICROSECONDS, keep_done=0, keep_dead=None
 )
-OUTBOX_STAMP = DEFAULT_STAMP._replace(visibility=60 * MICROSECONDS, max_attempts=5)
-TRANSPORT_STAMP = DEFAULT_STAMP._replace(visibility=30 * MICROSECONDS, max_attempts=None)
+OUTBOX_JOB_OPTIONS = DEFAULT_JOB_OPTIONS._replace(visibility=60 * MICROSECONDS, max_attempts=5)
+TRANSPORT_JOB_OPTIONS = DEFAULT_JOB_OPTIONS._replace(visibility=30 * MICROSECONDS, max_attempts=None)
 
 
 # -- Times -----------------------------------------------------------------------------------------------------------
@@ -93,12 +93,12 @@ def is_live(job: JobRow, now: int) -> bool:
     return job.state in ("pending", "processing") and not is_expired(job.expires_at, now)
 
 
-def has_lapsed(claim_expires_at: int, now: int) -> bool:
+def is_lease_expired(claim_expires_at: int, now: int) -> bool:
     """Return whether a claim has ended by itself (Q6). At exactly its deadline it is still valid."""
     return claim_expires_at < now
 
 
-def has_no_attempts(attempts: int, max_attempts: int | None) -> bool:
+def is_exhausted(attempts: int, max_attempts: int | None) -> bool:
     """Return whether a job may not be claimed again (Q5)."""
     return max_attempts is not None and attempts >= max_attempts
 
@@ -163,13 +163,13 @@ _WHOLE_LINE = {
 }
 
 
-def resolve_options(stored: dict[str, Any]) -> LineOptions:
+def resolve_options(stored: dict[str, Any]) -> QueueOptions:
     """Return all options of a queue: those that were named, and the defaults.
 
     An ordered queue runs one job of a group at a time, so any other limit for groups raises ``ValueError`` (L5). So do
     options that partitions cannot keep (L12).
     """
-    options = LineOptions(**stored)
+    options = QueueOptions(**stored)
     if options.partitions > 1:
         for name, instead in _WHOLE_LINE.items():
             if getattr(options, name):
@@ -241,7 +241,7 @@ def count_room(limits: Iterable[LimitRow], now: int, n: int) -> int:
     return max(n, 0)
 
 
-def limit_keys(queue: str, options: LineOptions) -> list[str]:
+def limit_keys(queue: str, options: QueueOptions) -> list[str]:
     """Return the keys under which the limits of a queue are stored, in the order in which they are locked."""
     own = [own_limit(queue)] if options.max_running is not None or options.rate is not None else []
     return sorted([*own, *map(shared_limit, options.limits)])
@@ -272,14 +272,14 @@ def unknown_limit(queue: str, names: Iterable[str]) -> ValueError:
     )
 
 
-def outlook(
+def next_due(
     now: int,
     due_at: int | None,
     has_ready: bool,
     group_starts_at: int | None,
     starts_at: int | None,
     ends_count: bool,
-) -> Outlook:
+) -> NextDue:
     """Return when a queue with limits may hand out a job (R3).
 
     ``due_at`` is when it could without them, and ``has_ready`` whether it could now. Groups whose rate holds them back
@@ -291,11 +291,11 @@ def outlook(
         due_at = min(group_starts_at, due_at or group_starts_at)
     if starts_at is not None and (has_ready or due_at is not None):
         due_at = starts_at if has_ready or due_at is None else max(starts_at, due_at)
-    return Outlook(now, due_at, ends_count)
+    return NextDue(now, due_at, ends_count)
 
 
-def find_culprit(suspension: Suspension | None) -> int | None:
-    """Return the job because of whose death a group was suspended, if this is the reason (L6)."""
+def find_culprit(suspension: Pause | None) -> int | None:
+    """Return the job because of whose death a group was paused, if this is the reason (L6)."""
     found = suspension and DIED.match(suspension.reason or "")
     return int(found[1]) if found else None
 
@@ -306,7 +306,7 @@ def missing_group(queue: str) -> ValueError:
 
 
 def requested_pause(settlement: Settlement, now: int) -> tuple[str | None, int] | None:
-    """Return which group, or ``None`` for the queue, a job suspends as it ends, and until when (R4)."""
+    """Return which group, or ``None`` for the queue, a job pauses as it ends, and until when (R4)."""
     group, until = settlement.claim.group, now + (settlement.delay or 0)
     if settlement.pause is None or until <= now or (settlement.pause == "group" and group is None):
         return None
@@ -421,7 +421,7 @@ def error_message(error: str) -> str:
 def add_failure(failures: str | None, *, now: int, worker_id: str, claimed_at: int, error: str | None) -> str:
     """Return the JSON list of a job's last five failures with a new one at its end (D1). Times are microseconds."""
     failure = {"at": now, "worker_id": worker_id, "duration": now - claimed_at, "error": error or FAILED}
-    return json.dumps([*json.loads(failures or "[]"), failure][-KEPT_FAILURES:], ensure_ascii=False)
+    return json.dumps([*json.loads(failures or "[]"), failure][-MAX_FAILURES:], ensure_ascii=False)
 
 
 def has_failed_at(failures: str | None, instant: int | None) -> bool:
@@ -460,12 +460,12 @@ def count_minutes(deaths: Iterable[int], now: int, *, capped: bool) -> list[int]
     return [min(count, MINUTE_COUNT_LIMIT) for count in minutes] if capped else minutes
 
 
-def add_up(tallies: Iterable[TallyRow]) -> list[TallyRow]:
+def add_up(tallies: Iterable[MetricRow]) -> list[MetricRow]:
     """Return one tally for each minute and queue, from those of its tasks. These are in order."""
     found = []
     for (at, queue), same in groupby(tallies, key=lambda row: row[:2]):
         done, failed, retried, duration = map(sum, zip(*(row[3:] for row in same), strict=True))
-        found.append(TallyRow(at, queue, None, done, failed, retried, duration))
+        found.append(MetricRow(at, queue, None, done, failed, retried, duration))
     return found
 
 

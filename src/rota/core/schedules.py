@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 from rota.client import arguments
 from rota.client.payloads import JSON
-from rota.client.records import Item
+from rota.client.records import JobSpec
 from rota.core import cron, units
 from rota.core.models import NewJob, ScheduleRow
 from rota.core.units import MICROSECONDS, Duration
@@ -108,8 +108,8 @@ def make_plan(
 
 def check_item(item: object) -> None:
     """Raise ``TypeError`` or ``ValueError`` for what cannot be the job of a schedule."""
-    if not isinstance(item, Item):
-        raise TypeError(f"item must be a job such as task.item(…) or rota.Item(payload), got {item!r:.80}")
+    if not isinstance(item, JobSpec):
+        raise TypeError(f"item must be a job such as task.item(…) or rota.JobSpec(payload), got {item!r:.80}")
     if item.run_at is not None:
         raise ValueError("the schedule says when its jobs run, so its item cannot have run_at=: use delay=")
 
@@ -136,7 +136,7 @@ def put(now: int, old: ScheduleRow | None, name: str, queue: str, plan: Plan, de
         return None
     # If only the job changes, a slot that is due now gets the new one.
     if (before.get("when"), before.get("tz")) != (plan.when, plan.tz):
-        next_at = plan.slots(old.created_at)(max(now, old.last_slot or now))
+        next_at = plan.slots(old.created_at)(max(now, old.last_fire_time or now))
     return Change(old._replace(queue=queue, definition=text, declared=declared, next_at=next_at))
 
 
@@ -178,7 +178,7 @@ def follow_clock(now: int, old: ScheduleRow) -> Change | None:
     next_slot = read_plan(old).slots(created_at)
     if old.next_at <= next_slot(latest):
         return None
-    return Change(old._replace(created_at=created_at, next_at=next_slot(now), last_slot=None))
+    return Change(old._replace(created_at=created_at, next_at=next_slot(now), last_fire_time=None))
 
 
 def advance(now: int, old: ScheduleRow, plan: Plan, random: Callable[[], float], *, is_running: bool) -> Change:
@@ -197,7 +197,7 @@ def advance(now: int, old: ScheduleRow, plan: Plan, random: Callable[[], float],
         within=plan.within,
         most=1 if plan.overlap == "skip" else _MOST_SLOTS,
     )
-    row = _move(old, plan, next_at)._replace(last_slot=due[-1] if due else old.last_slot)
+    row = _move(old, plan, next_at)._replace(last_fire_time=due[-1] if due else old.last_fire_time)
     return Change(row, tuple(plan.job_at(slot, random()) for slot in due))
 
 

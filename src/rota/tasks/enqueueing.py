@@ -11,7 +11,7 @@ from rota.client.transaction_base import Tx
 
 if TYPE_CHECKING:
     from rota.client._sync.store import Store
-    from rota.client.records import Item
+    from rota.client.records import JobSpec
 
 
 def enqueue(queue: Queue, payload: Any, *, tx: Tx = None, **options: Any) -> int:
@@ -19,7 +19,7 @@ def enqueue(queue: Queue, payload: Any, *, tx: Tx = None, **options: Any) -> int
     return queue._enqueue(queue._new_job(payload, **options), tx)
 
 
-def enqueue_many(store: Store, entries: Sequence[tuple[Queue, Item]], tx: Tx) -> list[int]:
+def enqueue_many(store: Store, entries: Sequence[tuple[Queue, JobSpec]], tx: Tx) -> list[int]:
     """Store items, each through its queue, or none of them. Return what ``enqueue`` would return for each."""
     places: dict[str, list[int]] = {}
     for index, (queue, _) in enumerate(entries):

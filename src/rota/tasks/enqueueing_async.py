@@ -10,7 +10,7 @@ from rota.client.transaction_base import Tx
 
 if TYPE_CHECKING:
     from rota.client._async.store import AsyncStore
-    from rota.client.records import Item
+    from rota.client.records import JobSpec
 
 
 async def enqueue(queue: AsyncQueue, payload: Any, *, tx: Tx = None, **options: Any) -> int:
@@ -18,7 +18,7 @@ async def enqueue(queue: AsyncQueue, payload: Any, *, tx: Tx = None, **options: 
     return await queue._enqueue(queue._new_job(payload, **options), tx)
 
 
-async def enqueue_many(store: AsyncStore, entries: Sequence[tuple[AsyncQueue, Item]], tx: Tx) -> list[int]:
+async def enqueue_many(store: AsyncStore, entries: Sequence[tuple[AsyncQueue, JobSpec]], tx: Tx) -> list[int]:
     """Store items, each through its queue, or none of them. Return what ``enqueue`` would return for each."""
     places: dict[str, list[int]] = {}
     for index, (queue, _) in enumerate(entries):

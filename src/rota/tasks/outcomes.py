@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from rota.client import arguments
 from rota.core import rules, units
-from rota.core.models import Pause
+from rota.core.models import PauseScope
 from rota.core.units import Duration
 from rota.errors import reduce_error
 
@@ -22,14 +22,14 @@ class Retry(Exception):
     # For subclasses whose constructor does not call this one.
     delay: float | None = None
     reason: str | None = None
-    pause: Pause | None = None
+    pause: PauseScope | None = None
 
     def __init__(
         self,
         delay: Duration | None = None,
         reason: str | BaseException | None = None,
         *,
-        pause: Pause | None = None,
+        pause: PauseScope | None = None,
     ) -> None:
         self.delay = None if delay is None else units.seconds(units.duration(delay, "delay"))
         self.reason = rules.clean_error(reason)
@@ -57,9 +57,9 @@ class Snooze(Exception):
     ``pause`` does what it does for ``Retry``. Contract: Q7, R4.
     """
 
-    pause: Pause | None = None
+    pause: PauseScope | None = None
 
-    def __init__(self, delay: Duration, *, pause: Pause | None = None) -> None:
+    def __init__(self, delay: Duration, *, pause: PauseScope | None = None) -> None:
         self.delay = units.seconds(units.not_negative(delay, "delay"))
         self.pause = arguments.pause(pause)
         super().__init__(f"snoozed for {self.delay:g} s")

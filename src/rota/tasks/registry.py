@@ -19,7 +19,7 @@ from rota.tasks.task import TaskDefinition
 
 if TYPE_CHECKING:
     from rota.client._sync.queue import Queue
-    from rota.client.records import Item
+    from rota.client.records import JobSpec
     from rota.core.models import NewBatch, NewJob
 
 # A queue with jobs cannot change these options.
@@ -47,7 +47,7 @@ class Declaration(NamedTuple):
 
     name: str
     when: str | Duration
-    item: Item[Any]
+    item: JobSpec[Any]
     options: dict[str, Any]
     module: str
     code: CodeType
@@ -266,21 +266,21 @@ class Registry:
         """Return all schedules."""
         return [schedule for registry in self.all() for schedule in registry._schedules.values()]
 
-    def queue_for(self, item: Item[Any]) -> Queue:
+    def queue_for(self, item: JobSpec[Any]) -> Queue:
         """Return the queue of an item. That of its task brings the options of the line."""
         task = self.root.find(item.name)
         if task is not None and item.queue == task.policy.queue:
             return task.handle(self.root)
         return self.binding.queue(item.queue or "default")
 
-    def make_batch(self, items: Iterable[Item[Any]], then: Item[Any]) -> BatchJobs:
-        """Return the jobs of a batch and its follow-up. Raises ``ValueError`` if they are not in one queue."""
-        from rota.client.records import Item
+    def make_batch(self, items: Iterable[JobSpec[Any]], then: JobSpec[Any]) -> BatchJobs:
+        """Return the jobs of a batch and its callback. Raises ``ValueError`` if they are not in one queue."""
+        from rota.client.records import JobSpec
 
         jobs: list[NewJob] = []
         queues: dict[str, None] = {}
         for item in items:
-            if not isinstance(item, Item):
+            if not isinstance(item, JobSpec):
                 raise TypeError(f"enqueue_batch takes items, as task.item(…) returns them, got {item!r:.80}")
             queue = self.queue_for(item)
             queues[queue.name] = None
@@ -288,9 +288,9 @@ class Registry:
         if len(queues) > 1:
             raise ValueError(
                 f"the jobs of a batch are in one queue, got items for {' and '.join(map(repr, queues))}: give their "
-                "tasks the same queue=, or enqueue the next batch in the follow-up"
+                "tasks the same queue=, or enqueue the next batch in the callback"
             )
-        if not isinstance(then, Item):
+        if not isinstance(then, JobSpec):
             raise TypeError(f"then must be an item, as task.item(…) returns it, got {then!r:.80}")
         batch = self.queue_for(then)._new_batch(then)
         name = next(iter(queues), batch.queue)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, ParamSpec, 
 
 from rota.client import arguments
 from rota.core import units, validation
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.core.units import Duration, Instant
 from rota.tasks.enqueueing import enqueue
 from rota.tasks.result import Result
@@ -18,7 +18,7 @@ from rota.tasks.result import Result
 if TYPE_CHECKING:
     from rota.client._async.queue import AsyncQueue
     from rota.client._sync.queue import Queue
-    from rota.client.records import Item
+    from rota.client.records import JobSpec
     from rota.tasks.arguments import Parameters
     from rota.tasks.registry import Registry
 
@@ -60,7 +60,9 @@ def make_policy(*, timeout: Duration | None = None, **options: Any) -> Policy:
         raise TypeError(f"a task has no option {min(unknown)!r}, only: name, {', '.join(Policy._fields)}")
     policy = Policy(timeout=seconds, **options)
     validation.name(policy.queue, "queue")
-    arguments.stamp(DEFAULT_STAMP, max_attempts=policy.max_attempts, backoff=policy.backoff, keep_done=policy.keep_done)
+    arguments.stamp(
+        DEFAULT_JOB_OPTIONS, max_attempts=policy.max_attempts, backoff=policy.backoff, keep_done=policy.keep_done
+    )
     units.priority(policy.priority)
     for name in ("retry_on", "fail_on"):
         errors = getattr(policy, name)
@@ -200,9 +202,9 @@ class Enqueuer(Generic[P, R]):
         run_at: Instant | None = None,
         priority: int | None = None,
         expires: Duration | None = None,
-        key: str | None = None,
-        key_ttl: Duration | None = None,
-        if_taken: Literal["return", "replace", "raise"] | None = None,
+        unique_key: str | None = None,
+        unique_for: Duration | None = None,
+        on_conflict: Literal["return", "replace", "raise"] | None = None,
         headers: Mapping[str, str] | None = None,
         tx: object = None,
     ) -> Enqueuer[P, R]:
@@ -216,9 +218,9 @@ class Enqueuer(Generic[P, R]):
             "run_at": run_at,
             "priority": priority,
             "expires": expires,
-            "key": key,
-            "key_ttl": key_ttl,
-            "if_taken": if_taken,
+            "unique_key": unique_key,
+            "unique_for": unique_for,
+            "on_conflict": on_conflict,
             "headers": headers,
             "tx": tx,
         }
@@ -246,15 +248,15 @@ class Enqueuer(Generic[P, R]):
         stored = await enqueue(queue, payload, **self._options)
         return Result(app, definition.policy.queue, definition, stored)
 
-    def item(self, /, *args: P.args, **kwargs: P.kwargs) -> Item[R]:
+    def item(self, /, *args: P.args, **kwargs: P.kwargs) -> JobSpec[R]:
         """Return the job that ``enqueue`` would store, for ``app.enqueue_many`` and for comparisons in tests."""
-        from rota.client.records import Item
+        from rota.client.records import JobSpec
 
-        for option in ("tx", "if_taken"):
+        for option in ("tx", "on_conflict"):
             if option in self._options:
                 raise TypeError(f"an item cannot have {option}=, which belongs to the call that enqueues it")
         definition = self._definition
-        return Item(
+        return JobSpec(
             _copy(definition.parameters.dump(args, kwargs)),
             queue=definition.policy.queue,
             max_attempts=definition.policy.max_attempts or math.inf,

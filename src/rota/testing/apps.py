@@ -7,7 +7,7 @@ import os
 from typing import Any
 
 from rota.client._sync.store import Store
-from rota.client.records import Item, JobRecord
+from rota.client.records import JobRecord, JobSpec
 from rota.core import units
 from rota.tasks.binding import Binding
 from rota.testing.clock import ManualClock
@@ -58,7 +58,7 @@ class Testing:
         """The opened store."""
         return self.binding.store
 
-    def enqueued(self) -> list[Item[Any]]:
+    def enqueued(self) -> list[JobSpec[Any]]:
         """Return the pending jobs as items: ``assert jobs.enqueued() == [send_receipt.item(42)]``."""
         return [_StoredItem(record) for record in self.records("pending")]
 
@@ -78,7 +78,7 @@ class Testing:
         self.binding.close()
 
 
-class _StoredItem(Item[Any]):
+class _StoredItem(JobSpec[Any]):
     """A stored job as an item. It equals the item that it was made from.
 
     What a task decides for all its jobs, such as the attempts, is not compared. It is here so that a failed assertion
@@ -100,19 +100,19 @@ class _StoredItem(Item[Any]):
             max_attempts=record.max_attempts or math.inf,
             backoff=record.backoff,
             keep_done=record.keep_done,
-            key=record.key,
+            unique_key=record.unique_key,
         )
         self._enqueued_at = at
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Item) and self._compared(self) == self._compared(other)
+        return isinstance(other, JobSpec) and self._compared(self) == self._compared(other)
 
     __hash__ = None
 
-    def _compared(self, item: Item[Any]) -> tuple[Any, ...]:
+    def _compared(self, item: JobSpec[Any]) -> tuple[Any, ...]:
         at = units.instant(self._enqueued_at, "enqueued_at")
         ready_at = at if item.run_at is None else units.instant(item.run_at, "run_at")
         if item.delay is not None:
             ready_at = at + units.duration(item.delay, "delay")
         expires = None if item.expires is None else units.duration(item.expires, "expires")
-        return item.payload, item.queue, item.group, item.name, item.priority, item.key, ready_at, expires
+        return item.payload, item.queue, item.group, item.name, item.priority, item.unique_key, ready_at, expires

@@ -13,7 +13,7 @@ from rota.web.figures import GROWS
 from rota.web.texts import clock, counted, number, period, words
 
 if TYPE_CHECKING:
-    from rota.client.causes import Cause
+    from rota.client.causes import ErrorGroup
     from rota.client.monitoring import QueueOverview
     from rota.client.records import Group, Schedule
 
@@ -22,7 +22,7 @@ _WITHOUT_WORKER = 10
 _OLD = 300
 # More problems of one kind than these become one line.
 _MOST_LINES = 3
-# More suspended groups of a queue are not looked at.
+# More paused groups of a queue are not looked at.
 MOST_GROUPS = 100
 
 
@@ -35,7 +35,7 @@ class QueueNow(NamedTuple):
     empty_in: str | None = None
     """See ``figures.empty_in``."""
     groups: Sequence[Group] = ()
-    """Its suspended groups with jobs."""
+    """Its paused groups with jobs."""
 
     @property
     def name(self) -> str:
@@ -50,12 +50,12 @@ class QueueNow(NamedTuple):
     @property
     def lacks_worker(self) -> bool:
         """Whether ready jobs wait because no worker takes them."""
-        return not (self.workers or self.seen.running or self.seen.suspended) and self.waited >= _WITHOUT_WORKER
+        return not (self.workers or self.seen.running or self.seen.paused) and self.waited >= _WITHOUT_WORKER
 
     @property
     def is_held_up(self) -> bool:
         """Whether none of its jobs can start."""
-        return self.seen.suspended or self.lacks_worker
+        return self.seen.paused or self.lacks_worker
 
     @property
     def falls_behind(self) -> bool:
@@ -65,12 +65,12 @@ class QueueNow(NamedTuple):
     @property
     def problem(self) -> str | None:
         """What is wrong, in two words."""
-        if self.seen.suspended:
-            return "suspended"
+        if self.seen.paused:
+            return "paused"
         if self.lacks_worker:
             return "no worker"
         if self.groups:
-            return f"{_number(self.groups)} suspended"
+            return f"{_number(self.groups)} paused"
         return "falls behind" if self.falls_behind else None
 
 
@@ -80,7 +80,7 @@ class Now(NamedTuple):
     at: float
     queues: Sequence[QueueNow]
     workers: int
-    causes: Sequence[tuple[str, Cause]] = ()
+    causes: Sequence[tuple[str, ErrorGroup]] = ()
     """Queues, and why jobs died there in the last hour."""
     schedules: Sequence[Schedule] = ()
     unknown: Collection[tuple[str, str | None]] = ()
@@ -189,28 +189,28 @@ def _ready_jobs(queues: Sequence[QueueNow]) -> str:
 def _suspensions(now: Now) -> Iterator[Problem]:
     for queue in now.queues:
         seen = queue.seen
-        if seen.suspended:
+        if seen.paused:
             if seen.ready and _is_long(seen.until, now):
                 text, link = f"{_sentence(seen.reason)}{_ready_jobs([queue])}.", {"queue": seen.name}
-                title = f"Queue {seen.name} is suspended"
+                title = f"Queue {seen.name} is paused"
                 yield Problem(title, text, _since(seen.since, now), "See queue", "/jobs", link)
         elif groups := [group for group in queue.groups if _is_long(group.until, now)]:
-            yield _suspended_groups(seen.name, groups, now)
+            yield _paused_groups(seen.name, groups, now)
 
 
-def _suspended_groups(queue: str, groups: Sequence[Group], now: Now) -> Problem:
+def _paused_groups(queue: str, groups: Sequence[Group], now: Now) -> Problem:
     first = min(groups, key=lambda group: group.since or 0)
     when = _since(first.since, now)
     if len(groups) > 1:
-        title = f"{_number(groups)} groups of {queue} are suspended"
+        title = f"{_number(groups)} groups of {queue} are paused"
         text = f"The first one was {first.name}. The jobs in these groups wait."
-        return Problem(title, text, when, "See groups", "/groups", {"queue": queue, "suspended": 1})
+        return Problem(title, text, when, "See groups", "/groups", {"queue": queue, "paused": 1})
     text = f"{counted(first.jobs, 'job')} {'waits' if first.jobs == 1 else 'wait'} behind it"
     if DIED.match(first.reason or ""):
         text = f"One of its jobs died. {text}, to keep their order."
     else:
         text = f"{_sentence(first.reason)}{text}."
-    title = f"Group {first.name} of {queue} is suspended"
+    title = f"Group {first.name} of {queue} is paused"
     return Problem(title, text, when, "See group", "/jobs", {"queue": queue, "group": first.name})
 
 

@@ -10,7 +10,7 @@ from rota.core.rules import COUNT_LIMIT
 from rota.web.texts import span
 
 if TYPE_CHECKING:
-    from rota.client.monitoring import Backlog, Tally
+    from rota.client.monitoring import Backlog, MetricPoint
 
 MINUTE = 60
 GROWS = "grows"
@@ -25,7 +25,7 @@ class PerMinute(NamedTuple):
     dead: list[int]
 
 
-def per_minute(tallies: Iterable[Tally], now: float) -> PerMinute:
+def per_minute(tallies: Iterable[MetricPoint], now: float) -> PerMinute:
     """Sort the tallies of a queue by minute."""
     found = PerMinute([0] * 60, [0] * 60)
     for tally in tallies:

@@ -157,8 +157,8 @@ class Context:
         started_at = time.monotonic()
         if found is None or found[0] < started_at:
             value = await read()
-            ended_at = time.monotonic()
-            found = self._frame.remembered[name] = ended_at + 10 * (ended_at - started_at), value
+            finished_at = time.monotonic()
+            found = self._frame.remembered[name] = finished_at + 10 * (finished_at - started_at), value
         return cast(T, found[1])
 
     async def may(self, action: str) -> bool:
@@ -189,7 +189,7 @@ def _templates() -> Environment:
 
 
 def _find_culprit(reason: str, jobs: Sequence[int]) -> int | None:
-    """Return the dead job that has suspended its group, if this is the reason and it is one of the ``jobs``."""
+    """Return the dead job that has paused its group, if this is the reason and it is one of the ``jobs``."""
     found = rules.DIED.search(reason)
     return int(found[1]) if found and int(found[1]) in jobs else None
 

@@ -11,8 +11,8 @@ from rota.core.models import State
 from rota.web.texts import clock, counted, number, words
 
 if TYPE_CHECKING:
-    from rota.client.causes import Redriven
-    from rota.client.monitoring import Action
+    from rota.client.causes import RedriveResult
+    from rota.client.monitoring import AuditEntry
     from rota.client.records import JobRecord
 
 PERIODS = {"1h": 3_600, "1d": 86_400, "7d": 604_800}
@@ -36,7 +36,7 @@ class Step(NamedTuple):
     button: str = ""
 
 
-def find_last(actions: Iterable[Action], queue: str, command: str) -> tuple[Action | None, Action | None]:
+def find_last(actions: Iterable[AuditEntry], queue: str, command: str) -> tuple[AuditEntry | None, AuditEntry | None]:
     """Return the last trial and the redrive of the others, if one of them came last.
 
     ``actions`` are the newest first. Both have the ``command`` with one more option. It may have been typed, too.
@@ -49,7 +49,7 @@ def find_last(actions: Iterable[Action], queue: str, command: str) -> tuple[Acti
     return None, None
 
 
-def check(count: int, capped: bool, checked: Redriven) -> Step:
+def check(count: int, capped: bool, checked: RedriveResult) -> Step:
     """Return what would happen to the ``count`` jobs that are dead now."""
     if not count:
         return Step("No job is left", "They run again, are done or were deleted.", "past")
@@ -59,19 +59,19 @@ def check(count: int, capped: bool, checked: Redriven) -> Step:
     if checked.keys_taken:
         lose = "job loses its key" if checked.keys_taken == 1 else "jobs lose their key"
         text += f" {number(checked.keys_taken)} {lose}, because a newer job has it and may do the same work."
-    if groups := checked.suspended_groups:
+    if groups := checked.paused_groups:
         more = f" and {number(len(groups) - _MOST_GROUPS)} others" * (len(groups) > _MOST_GROUPS)
-        text += f" Suspended groups have to be resumed afterwards: {', '.join(groups[:_MOST_GROUPS])}{more}."
+        text += f" Paused groups have to be resumed afterwards: {', '.join(groups[:_MOST_GROUPS])}{more}."
     return Step("Checked, nothing changed yet", text, "past")
 
 
-def has_others(checked: Redriven, tried: Action | None) -> bool:
+def has_others(checked: RedriveResult, tried: AuditEntry | None) -> bool:
     """Return whether jobs are dead that do not belong to the trial."""
     return not set(checked.ids) <= set(checked.ids[:TRIED] if tried is None else tried.ids)
 
 
 def trial(
-    checked: Redriven, tried: Action | None, jobs: Mapping[int, JobRecord | None], missing_worker: str | None
+    checked: RedriveResult, tried: AuditEntry | None, jobs: Mapping[int, JobRecord | None], missing_worker: str | None
 ) -> Iterator[Step]:
     """Yield the step that tries a few jobs, or how those have ended that ``tried`` has redriven.
 
@@ -105,7 +105,7 @@ def trial(
         yield Step(title, text, "here", fields=fields, button=f"Try {few}")
 
 
-def rest(queue: str, count: int, capped: bool, tried: Action | None, now: float) -> Iterator[Step]:
+def rest(queue: str, count: int, capped: bool, tried: AuditEntry | None, now: float) -> Iterator[Step]:
     """Yield the step that redrives the others, which begins after the trial."""
     if tried is None:
         yield Step("Redrive the others")
@@ -113,16 +113,16 @@ def rest(queue: str, count: int, capped: bool, tried: Action | None, now: float)
         speed = f"At {USUAL_RATE} a second, this takes {words(count / USUAL_RATE)}{' or more' * capped}."
         yield Step(
             f"Redrive the other {number(count, capped)}",
-            f"{speed} To stop it, suspend {queue}.",
+            f"{speed} To stop it, pause {queue}.",
             "here",
             fields={"rate": USUAL_RATE, "until": now},
             button=f"Redrive {counted(count, 'job', capped)}",
         )
 
 
-def redriven(done: Action, now: float) -> Step:
+def redriven(done: AuditEntry, now: float) -> Step:
     """Return what the last step has done."""
-    return Step(f"Redriven at {clock(done.at, now)}", done.outcome or "", "past")
+    return Step(f"RedriveResult at {clock(done.at, now)}", done.outcome or "", "past")
 
 
 def next_options(steps: Sequence[Step]) -> dict[str, object]:

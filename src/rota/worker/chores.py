@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from rota.client._sync.store import Store
-from rota.core.notifier import WORKERS, ThreadWaiter, Wakeups
+from rota.core.notifier import WORKERS, Notifier, ThreadWaiter
 from rota.core.units import seconds
 from rota.errors import StoreClosed
 from rota.tasks.registry import Registry
@@ -31,7 +31,7 @@ def make_chores(registry: Registry, store: Store) -> list[Chore]:
 
 
 def look_at_batches(store: Store) -> float:
-    """Enqueue the follow-ups on which no settlement could decide, and forget old batches (B2, B3)."""
+    """Enqueue the callbacks on which no settlement could decide, and forget old batches (B2, B3)."""
     engine = store._core.engine
     next_look = engine.batches.look()
     if next_look is None:
@@ -42,9 +42,9 @@ def look_at_batches(store: Store) -> float:
 class ChoresThread:
     """The thread that calls the chores of a running worker."""
 
-    def __init__(self, chores: Sequence[Chore], wakeups: Wakeups, random: Callable[[], float]) -> None:
+    def __init__(self, chores: Sequence[Chore], notifier: Notifier, random: Callable[[], float]) -> None:
         self._chores = chores
-        self._wakeups = wakeups
+        self._notifier = notifier
         self._random = random
         self._failures: dict[Chore, int] = {}
         self._waiter = ThreadWaiter(WORKERS)
@@ -59,7 +59,7 @@ class ChoresThread:
         self._waiter.wake()
 
     def _run(self) -> None:
-        self._wakeups.add(self._waiter)
+        self._notifier.add(self._waiter)
         try:
             # Do them once in any case, because a worker that is stopped at once has to store its schedules, too.
             while True:
@@ -72,7 +72,7 @@ class ChoresThread:
         except StoreClosed:
             pass
         finally:
-            self._wakeups.remove(self._waiter)
+            self._notifier.remove(self._waiter)
 
     def _do(self, chore: Chore) -> float:
         """Call a chore, and return the pause until the next call. If it fails, the others go on."""

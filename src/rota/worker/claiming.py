@@ -61,16 +61,16 @@ class Claimer:
         return monotonic() - self._called_at
 
     def _run(self) -> None:
-        wakeups, waiter = self._queue.core.wakeups, self._queue.waiter
+        notifier, waiter = self._queue.core.notifier, self._queue.waiter
         # Registered before the first claim, so that no wake-up is missed.
-        wakeups.add(waiter)
+        notifier.add(waiter)
         try:
             while not self._is_stopped:
                 self._claim()
         except BaseException as error:
             self._on_broken(error)
         finally:
-            wakeups.remove(waiter)
+            notifier.remove(waiter)
 
     def _claim(self) -> None:
         """Claim once, then wait until the next claim makes sense."""
@@ -168,7 +168,7 @@ class Claimer:
         pause = POLL
         if queue.core.steered is None:
             try:
-                pause = pause_until(queue.outlook(elapsed_since(claimed_at)))
+                pause = pause_until(queue.next_due(elapsed_since(claimed_at)))
             except RotaError:
                 # The next claim handles the failure.
                 pass

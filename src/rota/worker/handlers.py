@@ -178,7 +178,7 @@ class QueueHandlers:
         self.visibility: int = options.get("visibility", DEFAULT_VISIBILITY * units.MICROSECONDS)
         self.min_priority: int | None = options.get("min_priority")
         self.first_options = first_options(options)
-        self.line_options = {name: options[name] for name in _CHANGEABLE if name in options}
+        self.queue_options = {name: options[name] for name in _CHANGEABLE if name in options}
 
     def find_other(self, name: str | None) -> Handler | None:
         """Return the handler of jobs with this name, which no task of this queue has, or ``None``.

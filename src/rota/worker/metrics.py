@@ -66,8 +66,8 @@ def page(health: WorkerHealth, stats: Mapping[str, QueueStats] | None) -> str:
         add("rota_queue_jobs", "gauge", "Jobs by state, counted up to 10000.", counts)
         ages = [({"queue": name}, one.oldest_ready_age or 0) for name, one in stats.items()]
         add("rota_queue_oldest_ready_seconds", "gauge", "For how long the oldest ready job has waited.", ages)
-        suspended = [({"queue": name}, one.suspended) for name, one in stats.items()]
-        add("rota_queue_suspended", "gauge", "Whether the queue is suspended.", suspended)
+        paused = [({"queue": name}, one.paused) for name, one in stats.items()]
+        add("rota_queue_paused", "gauge", "Whether the queue is paused.", paused)
     return "\n".join(lines) + "\n"
 
 

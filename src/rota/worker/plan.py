@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, NamedTuple
 
-from rota.core.models import Outcome, Pause
+from rota.core.models import Outcome, PauseScope
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.worker.failures import CannotRun, ProcessError, cause_text, error_text
 
@@ -24,7 +24,7 @@ class Settlement(NamedTuple):
     error: str | None = None
     delay: float | None = None
     result: Any = None
-    pause: Pause | None = None
+    pause: PauseScope | None = None
 
 
 ACK = Settlement("ack")

@@ -211,7 +211,7 @@ class WorkedQueue:
         self.progress_stored_at = 0.0
         self._worker_id = worker_id
         self.store = store
-        self._is_configured = not handlers.line_options
+        self._is_configured = not handlers.queue_options
         self._queue = store.queue(self.name, **handlers.first_options)
         self._engine = self._queue._engine
         self._makers = {handler: self._job_maker(store, handler) for handler in handlers.all}
@@ -227,7 +227,7 @@ class WorkedQueue:
         """Claim up to ``n`` jobs. Those that cannot be handled have their settlement already."""
         handlers = self.handlers
         if not self._is_configured:
-            self._configure(handlers.line_options)
+            self._configure(handlers.queue_options)
             self._is_configured = True
         now = monotonic()
         claims = self._engine.claim(self._worker_id, n, handlers.visibility, handlers.min_priority)
@@ -252,13 +252,13 @@ class WorkedQueue:
 
     def _configure(self, declared: dict[str, Any]) -> None:
         """Store the options of the line that the app declares, and log which other ones they replace (L9)."""
-        stored = self._engine.situation(None, None).options._asdict()
+        stored = self._engine.explain_input(None, None).options._asdict()
         changed = {name: value for name, value in declared.items() if value != stored[name]}
         if changed:
             self.store.configure(self.name, **changed)
         for name, value in changed.items():
             # Another value than the default may have been set while workers ran.
-            if stored[name] != models.LineOptions._field_defaults[name]:
+            if stored[name] != models.QueueOptions._field_defaults[name]:
                 log(WARNING, "queue_option_changed", queue=self.name, option=name, before=stored[name], now=value)
 
     def _find_other_handler(self, claim: models.Claim, now: float) -> Delivery:
@@ -323,7 +323,7 @@ class WorkedQueue:
             woken.append(self.waiter.address)
         elif self.ends_count:
             self.waiter.wake()
-        self.core.wakeups.wake(*woken)
+        self.core.notifier.wake(*woken)
         return valid
 
     def _settlement(self, delivery: Delivery) -> models.Settlement:
@@ -388,14 +388,14 @@ class WorkedQueue:
             task.died += outcome == "retry" and delivery.is_last_attempt
 
     def _log_suspensions(self, dead: Sequence[dict[str, Any]]) -> None:
-        """Log which groups are suspended because one of these jobs is dead (L6)."""
+        """Log which groups are paused because one of these jobs is dead (L6)."""
         grouped = [fields for fields in dead if fields["group"] is not None]
         # The option may have been stored by another program. The jobs are settled, so a failing store is no problem.
         with suppress(RotaError):
-            if grouped and self._engine.situation(None, None).options.on_dead == "suspend":
+            if grouped and self._engine.explain_input(None, None).options.on_dead == "pause":
                 for fields in grouped:
                     see = self.core.command("redrive", self.name, fields["job_id"], "--resume")
-                    log(WARNING, "group_suspended", **fields, see=see)
+                    log(WARNING, "group_paused", **fields, see=see)
 
     def note_deaths(self, since: int, until: int) -> None:
         """Log and count the jobs that died in this time because their last claim lapsed.
@@ -407,7 +407,7 @@ class WorkedQueue:
         while page := self._engine.jobs(selected, _PAGE, after):
             after = page[-1].id
             for job in page:
-                if not rules.has_failed_at(job.failures, job.ended_at):
+                if not rules.has_failed_at(job.failures, job.finished_at):
                     fields = {"job_id": job.id, "job_name": job.name, "group": job.group, "attempts": job.attempts}
                     see = self.core.command("show", job.id)
                     log(WARNING, "job_dead", queue=self.name, **fields, see=see)
@@ -431,7 +431,7 @@ class WorkedQueue:
                 delivery.claimed_at = now
                 if text is not None:
                     delivery.job._stored_progress = text
-                    self.core.wakeups.wake(delivery.claim.id)
+                    self.core.notifier.wake(delivery.claim.id)
         return [deadline is not None for deadline in deadlines]
 
     def store_progress_soon(self) -> None:
@@ -446,17 +446,17 @@ class WorkedQueue:
         if expired:
             log(WARNING, "jobs_expired", queue=self.name, count=expired, see=self.core.command("dead", self.name))
 
-    def outlook(self, elapsed: int) -> models.Outlook:
+    def next_due(self, elapsed: int) -> models.NextDue:
         """Return when a claim that found nothing, and began so many microseconds ago, may find a job."""
-        outlook = self._engine.outlook(elapsed)
-        self.ends_count = outlook.ends_count
-        return outlook
+        next_due = self._engine.next_due(elapsed)
+        self.ends_count = next_due.ends_count
+        return next_due
 
-    def tallies(self) -> dict[str | None, models.NewTally]:
+    def tallies(self) -> dict[str | None, models.NewMetric]:
         """Return what has become of the jobs of each task since the run began."""
         with self.lock:
             return {
-                name: models.NewTally(
+                name: models.NewMetric(
                     queue=self.name,
                     name=name,
                     done=task.outcomes["ack"],

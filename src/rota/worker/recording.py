@@ -241,8 +241,8 @@ class Recorder:
         batch.due_at = monotonic() + plan.recording_pause(batch.tries)
         lapsed, kept = list[Delivery](), list[Delivery]()
         for delivery in batch.deliveries:
-            has_lapsed = delivery.claimed_at + batch.queue.visibility <= batch.due_at
-            (lapsed if has_lapsed else kept).append(delivery)
+            is_lease_expired = delivery.claimed_at + batch.queue.visibility <= batch.due_at
+            (lapsed if is_lease_expired else kept).append(delivery)
         self._give_up(batch.queue, lapsed)
         if len(kept) == 1 and not batch.holds_up() and not batch.is_locked:
             kept[0].is_renewed = False

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import rota
 from rota.core import rules
-from rota.core.models import NewTally, WorkerReport
+from rota.core.models import NewMetric, WorkerReport
 from rota.errors import OutcomeUnknown, StoreClosed
 from rota.worker.background import BackgroundThread
 from rota.worker.logs import DEBUG, log
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 # In seconds.
 _INTERVAL = 10.0
 _MOST_JOBS = _MOST_NAMES = 20
-_MINUTES = rules.KEEP_REPORTS // rules.MINUTE
+_MINUTES = rules.REPORT_RETENTION // rules.MINUTE
 
 
 class Reporter:
@@ -35,9 +35,9 @@ class Reporter:
 
     def __init__(self, queues: Sequence[WorkedQueue], store: Store, worker_id: str) -> None:
         self._queues = queues
-        self._engine = store._core.engine.watching
+        self._engine = store._core.engine.monitoring
         self._worker_id = worker_id
-        self._reported: dict[tuple[str, str | None], NewTally] = {}
+        self._reported: dict[tuple[str, str | None], NewMetric] = {}
         """The counts that the store has, by queue and task."""
         self._is_stopped = threading.Event()
         self._thread = BackgroundThread(self._run, "rota-report")
@@ -81,7 +81,7 @@ class Reporter:
         for queue in self._queues:
             if queue.name == name:
                 counted = [at for at, _, _ in self._engine.backlogs(name, _MINUTES) if at < minute]
-                queue.note_deaths(max(counted, default=minute - rules.KEEP_REPORTS), minute)
+                queue.note_deaths(max(counted, default=minute - rules.REPORT_RETENTION), minute)
 
     def _describe(self) -> str:
         """Return the fields of ``rota.WorkerRecord`` that the worker knows."""
@@ -102,9 +102,9 @@ class Reporter:
         )
 
 
-def _subtract(tally: NewTally, reported: NewTally | None) -> NewTally:
+def _subtract(tally: NewMetric, reported: NewMetric | None) -> NewMetric:
     """Return what was counted since the last report."""
     if reported is None:
         return tally
     counts = [new - old for new, old in zip(tally[2:], reported[2:], strict=True)]
-    return NewTally(tally.queue, tally.name, *counts)
+    return NewMetric(tally.queue, tally.name, *counts)

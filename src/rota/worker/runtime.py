@@ -96,7 +96,7 @@ class Runtime:
         random = store._core.rng.random
         self._sweeper = Sweeper(self.queues, random)
         self._reporter = Reporter(self.queues, store, worker_id)
-        self._chores = ChoresThread(chores, store._core.wakeups, random)
+        self._chores = ChoresThread(chores, store._core.notifier, random)
         self._process = os.getpid()
         self._has_begun = threading.Event()
         """Set when all threads have been started."""

@@ -104,7 +104,7 @@ class Scheduler:
                 _warn(row.name, error)
             return False
         if ids:
-            self._core.wakeups.wake(queue_address(row.queue))
+            self._core.notifier.wake(queue_address(row.queue))
             log(DEBUG, "schedule_advanced", schedule=row.name, jobs=len(ids))
         return ids is not None
 

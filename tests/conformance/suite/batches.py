@@ -9,7 +9,7 @@ import pytest
 
 import rota
 from conformance.suite.fixtures import PATIENCE, claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 DAY = 86_400
@@ -20,19 +20,19 @@ def look(store: Any) -> None:
     store._core.engine.batches.look()
 
 
-# -- The follow-up -----------------------------------------------------------------------------------------------------
+# -- The callback -----------------------------------------------------------------------------------------------------
 
 
-def test_the_follow_up_comes_when_all_jobs_have_ended(queue: Any) -> None:
+def test_the_callback_comes_when_all_jobs_have_ended(queue: Any) -> None:
     """Contract: B1."""
-    queue.enqueue_batch(["a", "b", "c"], Item("then"))
+    queue.enqueue_batch(["a", "b", "c"], JobSpec("then"))
 
     assert worked_off(queue) == ["a", "b", "c", "then"]
 
 
-def test_the_follow_up_has_the_options_of_its_item(store: Any, queue: Any, clock: ManualClock) -> None:
+def test_the_callback_has_the_options_of_its_item(store: Any, queue: Any, clock: ManualClock) -> None:
     """Its delay begins when the last job has ended. Contract: B1."""
-    item = Item({"n": 1}, queue="reports", group="a", name="sum", delay=20, priority=3, expires=60, max_attempts=7)
+    item = JobSpec({"n": 1}, queue="reports", group="a", name="sum", delay=20, priority=3, expires=60, max_attempts=7)
     item.visibility, item.backoff, item.keep_done, item.keep_dead, item.headers = 11, 12, 13, 14, {"trace": "1"}
     queue.enqueue_batch(["x"], item)
     clock.advance(100)
@@ -47,9 +47,9 @@ def test_the_follow_up_has_the_options_of_its_item(store: Any, queue: Any, clock
 
 def test_the_jobs_of_a_batch_have_their_options(queue: Any) -> None:
     """Contract: B1."""
-    items = [Item("low"), Item("high", priority=1, group="a"), Item("later", delay=5)]
+    items = [JobSpec("low"), JobSpec("high", priority=1, group="a"), JobSpec("later", delay=5)]
 
-    batch = queue.enqueue_batch(items, Item("then"))
+    batch = queue.enqueue_batch(items, JobSpec("then"))
 
     assert claimed(queue) == ["high", "low"]
     assert [(job.payload, job.batch) for job in queue.jobs()] == [(item.payload, batch.id) for item in items]
@@ -58,14 +58,14 @@ def test_the_jobs_of_a_batch_have_their_options(queue: Any) -> None:
 def test_a_batch_is_enqueued_in_one_commit(store: Any, queue: Any) -> None:
     """Contract: B1, X1."""
     with store.transaction() as tx:
-        queue.enqueue_batch(["lost"], Item("lost"), tx=tx)
-        queue.enqueue_batch([], Item("lost"), tx=tx)
+        queue.enqueue_batch(["lost"], JobSpec("lost"), tx=tx)
+        queue.enqueue_batch([], JobSpec("lost"), tx=tx)
         tx.rollback()
     assert (queue.jobs(), store.batches()) == ([], [])
 
     with store.transaction() as tx:
-        queue.enqueue_batch(["a"], Item("then"), tx=tx)
-        queue.enqueue_batch([], Item("at once"), tx=tx)
+        queue.enqueue_batch(["a"], JobSpec("then"), tx=tx)
+        queue.enqueue_batch([], JobSpec("at once"), tx=tx)
         assert queue.jobs() == []
 
     assert worked_off(queue) == ["a", "at once", "then"]
@@ -74,9 +74,9 @@ def test_a_batch_is_enqueued_in_one_commit(store: Any, queue: Any) -> None:
 def test_a_refused_job_leaves_no_batch(store: Any, queue: Any) -> None:
     """Contract: B1, P1."""
     with pytest.raises(rota.PayloadError, match="nan is not"):
-        queue.enqueue_batch(["a", float("nan")], Item("then"))
+        queue.enqueue_batch(["a", float("nan")], JobSpec("then"))
     with pytest.raises(rota.PayloadError, match="nan is not"):
-        queue.enqueue_batch(["a"], Item(float("nan")))
+        queue.enqueue_batch(["a"], JobSpec(float("nan")))
 
     assert (queue.jobs(), store.batches()) == ([], [])
 
@@ -84,42 +84,46 @@ def test_a_refused_job_leaves_no_batch(store: Any, queue: Any) -> None:
 def test_a_batch_refuses_what_it_cannot_do(queue: Any) -> None:
     """Contract: B1, C6."""
     refused: list[tuple[dict[str, Any], str]] = [
-        ({"then": "sum"}, "rota.Item"),
-        ({"then": Item("sum", key="a")}, "key"),
-        ({"then": Item("sum"), "when": "dead"}, "'settled', 'done'"),
-        ({"then": Item("sum"), "name": ""}, "name"),
+        ({"then": "sum"}, "rota.JobSpec"),
+        ({"then": JobSpec("sum", unique_key="a")}, "unique_key"),
+        ({"then": JobSpec("sum"), "when": "dead"}, "'settled', 'done'"),
+        ({"then": JobSpec("sum"), "name": ""}, "name"),
     ]
     for wrong, message in refused:
         with pytest.raises((TypeError, ValueError), match=message):
             queue.enqueue_batch(["a"], **wrong)
     with pytest.raises(ValueError, match="queue 'other'"):
-        queue.enqueue_batch([Item("a", queue="other")], Item("sum"))
+        queue.enqueue_batch([JobSpec("a", queue="other")], JobSpec("sum"))
     with pytest.raises(TypeError, match="several payloads or Items, got None"):
-        queue.enqueue_batch(None, Item("sum"))
+        queue.enqueue_batch(None, JobSpec("sum"))
 
     assert queue.jobs() == []
 
 
 def test_a_job_with_a_taken_key_does_not_belong_to_the_batch(queue: Any) -> None:
     """Contract: B1, Q15."""
-    earlier = queue.enqueue("earlier", key="a", key_ttl=0)
-    items = [Item("taken", key="a"), Item("b", key="b", key_ttl=0), Item("again", key="b")]
+    earlier = queue.enqueue("earlier", unique_key="a", unique_for=0)
+    items = [
+        JobSpec("taken", unique_key="a"),
+        JobSpec("b", unique_key="b", unique_for=0),
+        JobSpec("again", unique_key="b"),
+    ]
 
-    batch = queue.enqueue_batch(items, Item("then"))
-    at_once = queue.enqueue_batch([Item("taken", key="a")], Item("at once"))
+    batch = queue.enqueue_batch(items, JobSpec("then"))
+    at_once = queue.enqueue_batch([JobSpec("taken", unique_key="a")], JobSpec("at once"))
 
     assert (batch.stats().total, at_once.stats().total) == (1, 0)
     assert queue.get_job(earlier).batch is None
     assert worked_off(queue) == ["earlier", "b", "at once", "then"]
 
 
-def test_a_follow_up_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
+def test_a_callback_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
     """Contract: B1."""
     transport = store.transport("events")
     transport.publish("a", "first")
 
-    batch = queue.enqueue_batch([], Item("then", queue="events"))
-    queue.enqueue_batch([], Item("then", queue="events", group="b"))
+    batch = queue.enqueue_batch([], JobSpec("then", queue="events"))
+    queue.enqueue_batch([], JobSpec("then", queue="events", group="b"))
 
     assert [transport.claim().group_id for _ in range(3)] == ["a", str(batch.id), "b"]
 
@@ -191,20 +195,20 @@ def test_every_end_of_a_job_counts(store: Any, clock: ManualClock, end: Callable
     for size in (1, 3):
         for kind, options in kinds.items():
             queue, then = store.queue(f"{size} {kind}"), store.queue(f"after {size} {kind}")
-            items = [Item(n, expires=DAY, **options) for n in range(size)]
-            batch = queue.enqueue_batch(items, Item("then", queue=then.name))
+            items = [JobSpec(n, expires=DAY, **options) for n in range(size)]
+            batch = queue.enqueue_batch(items, JobSpec("then", queue=then.name))
             assert then.jobs() == []
 
             end(store, queue, clock)
 
             stats = batch.stats()
             assert (stats.open, stats.done + stats.dead) == (0, size), kind
-            assert [(job.payload, job.id) for job in then.jobs()] == [("then", stats.follow_up)], kind
+            assert [(job.payload, job.id) for job in then.jobs()] == [("then", stats.callback)], kind
 
 
 def test_an_empty_batch_has_ended(queue: Any) -> None:
     """Contract: B2."""
-    batch = queue.enqueue_batch([], Item("then"))
+    batch = queue.enqueue_batch([], JobSpec("then"))
 
     assert batch.stats().total == 0
     assert claimed(queue) == ["then"]
@@ -212,7 +216,7 @@ def test_an_empty_batch_has_ended(queue: Any) -> None:
 
 def test_a_job_that_runs_again_has_not_ended(queue: Any, clock: ManualClock) -> None:
     """Contract: B2."""
-    queue.enqueue_batch(["a"], Item("then"))
+    queue.enqueue_batch(["a"], JobSpec("then"))
 
     assert queue.claim_one().retry(delay=0)
     assert queue.claim_one().release()
@@ -222,10 +226,10 @@ def test_a_job_that_runs_again_has_not_ended(queue: Any, clock: ManualClock) -> 
     assert worked_off(queue) == ["a", "then"]
 
 
-def test_jobs_that_end_at_the_same_instant_give_one_follow_up(store: Any, queue: Any, in_thread: Any) -> None:
+def test_jobs_that_end_at_the_same_instant_give_one_callback(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: B2."""
     for _ in range(20):
-        queue.enqueue_batch(range(4), Item("then", queue="then"))
+        queue.enqueue_batch(range(4), JobSpec("then", queue="then"))
         ends = [in_thread(job.ack) for job in queue.claim_batch("worker", 4)]
         assert all(end.result(PATIENCE) for end in ends)
     look(store)
@@ -235,7 +239,7 @@ def test_jobs_that_end_at_the_same_instant_give_one_follow_up(store: Any, queue:
 
 def test_an_open_transaction_does_not_hold_up_the_others(store: Any, queue: Any, in_thread: Any) -> None:
     """If the engine lets others write at all. Contract: B2."""
-    batch = queue.enqueue_batch(range(4), Item("then"))
+    batch = queue.enqueue_batch(range(4), JobSpec("then"))
     *others, last = queue.claim_batch("worker", 4)
     with store.transaction() as tx:
         assert last.ack(tx=tx)
@@ -243,7 +247,7 @@ def test_an_open_transaction_does_not_hold_up_the_others(store: Any, queue: Any,
         if tx.connection is None or not hasattr(tx.connection, "in_transaction"):
             assert all(end.result(PATIENCE) for end in ends)
             in_thread(look, store).result(PATIENCE)
-            assert batch.stats().follow_up is None
+            assert batch.stats().callback is None
 
     assert all(end.result(PATIENCE) for end in ends)
     look(store)
@@ -252,7 +256,7 @@ def test_an_open_transaction_does_not_hold_up_the_others(store: Any, queue: Any,
 
 def test_a_rolled_back_end_is_none(store: Any, queue: Any) -> None:
     """Contract: B2, X2."""
-    queue.enqueue_batch(["a"], Item("then"))
+    queue.enqueue_batch(["a"], JobSpec("then"))
     job = queue.claim_one()
     with store.transaction() as tx:
         assert job.ack(tx=tx)
@@ -265,9 +269,9 @@ def test_a_rolled_back_end_is_none(store: Any, queue: Any) -> None:
     assert claimed(queue) == ["then"]
 
 
-def test_a_job_that_is_redriven_after_the_follow_up_causes_no_other(store: Any, queue: Any) -> None:
+def test_a_job_that_is_redriven_after_the_callback_causes_no_other(store: Any, queue: Any) -> None:
     """Contract: B2."""
-    batch = queue.enqueue_batch(["a", "b"], Item("then"))
+    batch = queue.enqueue_batch(["a", "b"], JobSpec("then"))
     for _ in range(2):
         assert queue.claim_one().fail()
     queue.redrive([job.id for job in queue.dead_letters()])
@@ -283,9 +287,9 @@ def test_a_job_that_is_redriven_after_the_follow_up_causes_no_other(store: Any, 
 
 
 @pytest.mark.parametrize("position", ["original", "tail"])
-def test_a_dead_job_holds_back_the_follow_up_until_it_succeeds(queue: Any, position: str) -> None:
+def test_a_dead_job_holds_back_the_callback_until_it_succeeds(queue: Any, position: str) -> None:
     """Contract: B1."""
-    batch = queue.enqueue_batch(["a", "b"], Item("then"), when="done")
+    batch = queue.enqueue_batch(["a", "b"], JobSpec("then"), when="done")
     assert queue.claim_one().ack()
     for _ in range(2):
         assert queue.claim_one().fail()
@@ -296,9 +300,9 @@ def test_a_dead_job_holds_back_the_follow_up_until_it_succeeds(queue: Any, posit
 
 
 @pytest.mark.parametrize("group", [None, "b"], ids=["all", "one"])
-def test_a_dead_job_holds_back_the_follow_up_until_it_is_purged(store: Any, queue: Any, group: str | None) -> None:
+def test_a_dead_job_holds_back_the_callback_until_it_is_purged(store: Any, queue: Any, group: str | None) -> None:
     """Contract: B1."""
-    batch = queue.enqueue_batch([Item("a", group="a"), Item("b", group="b")], Item("then"), when="done")
+    batch = queue.enqueue_batch([JobSpec("a", group="a"), JobSpec("b", group="b")], JobSpec("then"), when="done")
     assert queue.claim_one().ack()
     assert queue.claim_one().fail()
 
@@ -308,11 +312,11 @@ def test_a_dead_job_holds_back_the_follow_up_until_it_is_purged(store: Any, queu
     assert claimed(queue) == ["then"]
 
 
-def test_a_dead_job_that_holds_back_a_follow_up_is_kept(queue: Any, clock: ManualClock) -> None:
+def test_a_dead_job_that_holds_back_a_callback_is_kept(queue: Any, clock: ManualClock) -> None:
     """As long as it does. Contract: B1."""
-    waiting = queue.enqueue_batch([Item("a", keep_dead=10)], Item("then"), when="done")
-    queue.enqueue_batch([Item("b", keep_dead=10)], Item("then"))
-    queue.enqueue(Item("c", keep_dead=10).payload, keep_dead=10)
+    waiting = queue.enqueue_batch([JobSpec("a", keep_dead=10)], JobSpec("then"), when="done")
+    queue.enqueue_batch([JobSpec("b", keep_dead=10)], JobSpec("then"))
+    queue.enqueue(JobSpec("c", keep_dead=10).payload, keep_dead=10)
     for _ in range(3):
         assert queue.claim_one().fail()
     clock.advance(10)
@@ -331,7 +335,7 @@ def test_a_dead_job_that_holds_back_a_follow_up_is_kept(queue: Any, clock: Manua
 
 def test_a_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
-    batch = queue.enqueue_batch([*range(5)], Item("then", queue="reports"), name="import-42", when="done")
+    batch = queue.enqueue_batch([*range(5)], JobSpec("then", queue="reports"), name="import-42", when="done")
     queue.enqueue("other")
     acked, failed, _ = queue.claim_batch("worker", 3)
     assert acked.ack()
@@ -341,15 +345,15 @@ def test_a_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
     stats = batch.stats()
 
     assert (stats.total, stats.open, stats.dead, stats.done) == (5, 2, 1, 2)
-    assert (stats.when, stats.enqueued_at, stats.ended_at) == ("done", 1000, None)
-    assert (stats.follow_up, stats.follow_up_queue) == (None, "reports")
+    assert (stats.when, stats.enqueued_at, stats.finished_at) == ("done", 1000, None)
+    assert (stats.callback, stats.callback_queue) == (None, "reports")
 
 
 def test_a_batch_can_be_found_again(store: Any, open_store: Any, queue: Any) -> None:
     """Contract: B3."""
-    first = queue.enqueue_batch(["a"], Item("then"), name="import")
-    second = queue.enqueue_batch(["b"], Item("then"))
-    third = store.queue("other").enqueue_batch(["c"], Item("then"), name="import")
+    first = queue.enqueue_batch(["a"], JobSpec("then"), name="import")
+    second = queue.enqueue_batch(["b"], JobSpec("then"))
+    third = store.queue("other").enqueue_batch(["c"], JobSpec("then"), name="import")
     other = open_store()
 
     found = other.batch(first.id)
@@ -362,27 +366,27 @@ def test_a_batch_can_be_found_again(store: Any, open_store: Any, queue: Any) -> 
     assert other.batches("unknown") == []
 
 
-def test_cancelling_a_batch_deletes_the_pending_jobs_and_the_follow_up(store: Any, queue: Any) -> None:
+def test_cancelling_a_batch_deletes_the_pending_jobs_and_the_callback(store: Any, queue: Any) -> None:
     """Running jobs go on. Contract: B3."""
-    batch = queue.enqueue_batch([Item(n, key=str(n), key_ttl=0) for n in range(5)], Item("then"))
+    batch = queue.enqueue_batch([JobSpec(n, unique_key=str(n), unique_for=0) for n in range(5)], JobSpec("then"))
     queue.enqueue("other")
     running = queue.claim_one()
 
     assert batch.cancel() == 4
 
-    assert (batch.stats().open, batch.stats().done, batch.stats().follow_up) == (1, 4, None)
+    assert (batch.stats().open, batch.stats().done, batch.stats().callback) == (1, 4, None)
     assert batch.cancel() == 0
     assert running.ack()
     look(store)
     assert claimed(queue) == ["other"]
-    assert queue.enqueue("new", key="3") != running.id
+    assert queue.enqueue("new", unique_key="3") != running.id
 
 
-def test_cancelling_a_batch_deletes_a_follow_up_that_waits(store: Any, queue: Any) -> None:
+def test_cancelling_a_batch_deletes_a_callback_that_waits(store: Any, queue: Any) -> None:
     """But not one that runs. Contract: B3."""
     then = store.queue("then")
     for is_running in (True, False):
-        batch = queue.enqueue_batch([], Item("then", queue="then"))
+        batch = queue.enqueue_batch([], JobSpec("then", queue="then"))
         job = then.claim_one() if is_running else None
 
         assert batch.cancel() == 0
@@ -393,8 +397,8 @@ def test_cancelling_a_batch_deletes_a_follow_up_that_waits(store: Any, queue: An
 
 def test_a_batch_is_forgotten_a_week_after_its_end(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
-    ended = queue.enqueue_batch([], Item("then"))
-    waiting = queue.enqueue_batch(["a"], Item("then"))
+    ended = queue.enqueue_batch([], JobSpec("then"))
+    waiting = queue.enqueue_batch(["a"], JobSpec("then"))
     clock.advance(7 * DAY - 1)
     look(store)
     assert ended.stats().total == 0

@@ -11,7 +11,7 @@ import pytest
 
 import rota.errors
 from conformance.suite.fixtures import PATIENCE
-from rota import Item
+from rota import JobSpec
 from rota.errors import RotaError, StoreClosed
 
 
@@ -54,7 +54,7 @@ def test_a_waiting_claim_gets_a_job_after_the_commit(store: Any, queue: Any, in_
 def test_a_waiting_claim_gets_the_next_job_of_a_group_that_was_full(store: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: L3, X7."""
     queue = store.queue("line", max_running_per_group=1)
-    queue.enqueue_many([Item(1, group="a"), Item(2, group="a")])
+    queue.enqueue_many([JobSpec(1, group="a"), JobSpec(2, group="a")])
     job = queue.claim_one()
     claim = in_thread(queue.claim_one, wait=PATIENCE)
     wait([claim], timeout=0.05)

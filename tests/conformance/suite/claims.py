@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 SETTLEMENTS = ["ack", "retry", "fail", "release", "heartbeat"]
@@ -44,7 +44,7 @@ def test_a_claim_can_have_its_own_visibility(queue: Any) -> None:
 
 def test_a_claim_can_leave_out_low_priorities(queue: Any) -> None:
     """Contract: L1, Q4."""
-    queue.enqueue_many([Item("normal"), Item("high", priority=5), Item("higher", priority=6, group="a")])
+    queue.enqueue_many([JobSpec("normal"), JobSpec("high", priority=5), JobSpec("higher", priority=6, group="a")])
 
     assert [job.payload for job in queue.claim_batch("worker", 9, min_priority=5)] == ["higher", "high"]
     assert queue.claim_one(min_priority=1) is None
@@ -65,7 +65,7 @@ def test_a_worker_needs_an_id(queue: Any) -> None:
 
 def test_a_claim_makes_lapsed_jobs_without_attempts_dead_letters(queue: Any, clock: ManualClock) -> None:
     """Contract: Q4."""
-    queue.enqueue_many([Item("last attempt", max_attempts=1), "next"])
+    queue.enqueue_many([JobSpec("last attempt", max_attempts=1), "next"])
     queue.claim_one(visibility=10)
 
     clock.advance(10)
@@ -182,7 +182,7 @@ def test_the_next_claim_gets_a_lapsed_job(open_store: Callable[..., Any], visibi
 
 def test_an_expired_job_is_never_handed_out(queue: Any, clock: ManualClock) -> None:
     """Also not after its claim has lapsed. Contract: Q3, Q12."""
-    queue.enqueue_many([Item("a", expires=10), Item("b", expires=10)])
+    queue.enqueue_many([JobSpec("a", expires=10), JobSpec("b", expires=10)])
 
     clock.advance(9.999999)
     assert claimed(queue, 1) == ["a"]

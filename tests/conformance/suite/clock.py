@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import PATIENCE, claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
@@ -144,7 +144,7 @@ def test_an_operation_has_one_time(open_store: Callable[..., Any]) -> None:
             return self.time
 
     queue = open_store(clock=Ticking()).queue("mail")
-    queue.enqueue_many([Item(n, delay=0) for n in range(3)])
+    queue.enqueue_many([JobSpec(n, delay=0) for n in range(3)])
 
     assert len({(job.enqueued_at, job.run_at) for job in queue.jobs()}) == 1
     assert len({(job.claimed_at, job.claim_expires_at) for job in queue.claim_batch("worker", 3)}) == 1
@@ -152,7 +152,7 @@ def test_an_operation_has_one_time(open_store: Callable[..., Any]) -> None:
 
 def test_a_clock_that_goes_back_loses_no_job(queue: Any, clock: ManualClock) -> None:
     """Contract: C9."""
-    queue.enqueue_many(Item(n, group=f"group {n % 2}") for n in range(4))
+    queue.enqueue_many(JobSpec(n, group=f"group {n % 2}") for n in range(4))
     queue.enqueue_many([4, 5])
     job = queue.claim_one()
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
@@ -44,7 +44,7 @@ def test_a_dead_letter_tells_what_happened(queue: Any, clock: ManualClock) -> No
 
 def test_a_dead_letter_keeps_the_real_error(queue: Any, clock: ManualClock) -> None:
     """Whatever ended the job. Contract: D1."""
-    queue.enqueue_many([Item("lapsed", max_attempts=2), Item("expired", expires=20), Item("failed")])
+    queue.enqueue_many([JobSpec("lapsed", max_attempts=2), JobSpec("expired", expires=20), JobSpec("failed")])
     for job in queue.claim_batch("worker", 3):
         assert job.retry("real error", delay=0)
     *_, failed = queue.claim_batch("worker", 3, visibility=10)
@@ -81,7 +81,7 @@ def test_dead_letters_are_listed_in_pages(queue: Any) -> None:
 
 def test_a_redriven_job_is_as_good_as_new(queue: Any, clock: ManualClock) -> None:
     """Contract: D3."""
-    (id,) = bury(queue, Item({"n": 1}, group="a", priority=4, expires=50, headers={"trace": "1"}, max_attempts=1))
+    (id,) = bury(queue, JobSpec({"n": 1}, group="a", priority=4, expires=50, headers={"trace": "1"}, max_attempts=1))
     clock.advance(100)
 
     assert queue.redrive([id]).ids == [id]
@@ -97,7 +97,7 @@ def test_a_redriven_job_is_as_good_as_new(queue: Any, clock: ManualClock) -> Non
 def test_redriven_jobs_go_back_to_their_place_in_an_ordered_group(store: Any) -> None:
     """Contract: D3."""
     queue = store.queue("orders", ordered=True)
-    ids = queue.enqueue_many(Item(n, group="a") for n in range(6))
+    ids = queue.enqueue_many(JobSpec(n, group="a") for n in range(6))
     for end in ("fail", "ack", "fail"):
         assert getattr(queue.claim_one(), end)()
 
@@ -109,7 +109,7 @@ def test_redriven_jobs_go_back_to_their_place_in_an_ordered_group(store: Any) ->
 def test_redriven_jobs_can_go_to_the_end(store: Any) -> None:
     """With new ids. Contract: D3."""
     queue = store.queue("orders", ordered=True)
-    ids = queue.enqueue_many(Item(n, group="a") for n in range(4))
+    ids = queue.enqueue_many(JobSpec(n, group="a") for n in range(4))
     for _ in range(2):
         assert queue.claim_one().fail()
 
@@ -121,36 +121,36 @@ def test_redriven_jobs_can_go_to_the_end(store: Any) -> None:
     assert worked_off(queue) == [2, 3, 0, 1]
 
 
-def test_redrive_resumes_no_group_and_names_suspended_ones(queue: Any) -> None:
+def test_redrive_resumes_no_group_and_names_paused_ones(queue: Any) -> None:
     """Contract: D3."""
-    ids = bury(queue, *(Item(group, group=group) for group in "abc"))
-    queue.suspend("c")
-    queue.suspend("a")
+    ids = bury(queue, *(JobSpec(group, group=group) for group in "abc"))
+    queue.pause("c")
+    queue.pause("a")
 
     result = queue.redrive(ids)
 
-    assert (result.ids, result.suspended_groups) == (ids, ["a", "c"])
+    assert (result.ids, result.paused_groups) == (ids, ["a", "c"])
     assert claimed(queue) == ["b"]
 
 
 def test_a_redriven_job_drops_a_key_that_another_job_took(queue: Any) -> None:
     """Contract: D3, Q15."""
-    old, free = bury(queue, Item("old", key="a", key_ttl=0), Item("free", key="b", key_ttl=0))
-    new = queue.enqueue("new", key="a", key_ttl=0)
+    old, free = bury(queue, JobSpec("old", unique_key="a", unique_for=0), JobSpec("free", unique_key="b", unique_for=0))
+    new = queue.enqueue("new", unique_key="a", unique_for=0)
 
     assert queue.redrive([old, free]).ids == [old, free]
 
-    assert [queue.get_job(id).key for id in (old, new, free)] == [None, "a", "b"]
-    assert queue.enqueue("newer", key="a") == new
-    assert queue.enqueue("newer", key="b") == free
+    assert [queue.get_job(id).unique_key for id in (old, new, free)] == [None, "a", "b"]
+    assert queue.enqueue("newer", unique_key="a") == new
+    assert queue.enqueue("newer", unique_key="b") == free
 
 
 def test_a_redrive_loses_no_job_whose_key_an_open_transaction_has_taken(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: D3, Q15."""
-    (old,) = bury(queue, Item("old", key="a", key_ttl=0))
+    (old,) = bury(queue, JobSpec("old", unique_key="a", unique_for=0))
 
     with store.transaction() as tx:
-        queue.enqueue("new", key="a", key_ttl=0, tx=tx)
+        queue.enqueue("new", unique_key="a", unique_for=0, tx=tx)
         redrive = in_thread(queue.redrive, [old])
         # It waits for the transaction, or it is refused.
         wait([redrive], timeout=0.05)

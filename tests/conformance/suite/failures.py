@@ -10,7 +10,7 @@ import pytest
 
 import rota
 from conformance.suite.fixtures import worked_off
-from rota import Dead, Item
+from rota import DeadLetterFilter, JobSpec
 from rota.core import rules
 from rota.testing.clock import ManualClock
 
@@ -63,11 +63,11 @@ def test_a_job_with_the_longest_names_can_die(open_store: Callable[..., Any]) ->
         "".join(chr(rng.randrange(0x20000, 0x2A000)) for _ in range(255)) for _ in "12345"
     )
     jobs = open_store().queue(queue)
-    id = jobs.enqueue(1, group=group, name=name, key=key)
+    id = jobs.enqueue(1, group=group, name=name, unique_key=key)
 
     assert jobs.claim_one("worker").fail(error)
 
-    (found,) = jobs.failures(Dead(group=group, name=name))
+    (found,) = jobs.failures(DeadLetterFilter(group=group, name=name))
     assert found.example == id
 
 
@@ -87,13 +87,17 @@ def test_an_error_without_a_traceback_is_a_cause_without_its_values(queue: Any, 
 
     (found,) = queue.failures()
     assert (found.cause, found.place) == (cause, None)
-    assert queue.failures(Dead(cause=found.cause)) == [found]
+    assert queue.failures(DeadLetterFilter(cause=found.cause)) == [found]
 
 
 def test_every_dead_letter_has_a_cause(queue: Any, clock: ManualClock) -> None:
     """Also one that expired or whose worker crashed: the last real error, or else the reason. Contract: D1, D2."""
     queue.enqueue_many(
-        [Item("expired", expires=5), Item("lapsed", max_attempts=1), Item("retried", max_attempts=2, group="a")]
+        [
+            JobSpec("expired", expires=5),
+            JobSpec("lapsed", max_attempts=1),
+            JobSpec("retried", max_attempts=2, group="a"),
+        ]
     )
     assert {job.payload: job for job in queue.claim_batch("worker", 3)}["retried"].retry("busy", delay=0)
     assert queue.claim_one("worker", visibility=10).payload == "retried"
@@ -121,7 +125,7 @@ def test_a_job_that_is_not_dead_has_no_cause(queue: Any) -> None:
 
 def test_counts_of_failures_stop_at_10_000(large_queue: Any, clock: ManualClock) -> None:
     """When the first and the last one died is exact. Then each minute counts up to 166. Contract: D2."""
-    large_queue.enqueue_many([Item("x", expires=0)] * 10_000)
+    large_queue.enqueue_many([JobSpec("x", expires=0)] * 10_000)
     assert large_queue.sweep_expired() == 10_000
     (cause,) = large_queue.failures()
     assert (cause.count, cause.capped) == (10_000, False)
@@ -171,7 +175,7 @@ def test_dead_letters_can_be_filtered(queue: Any, clock: ManualClock, name: str)
     """The same in every call. Contract: D2, D3."""
     bury_four(queue, clock)
     options, payloads = FILTERS[name]
-    where = Dead(**options)
+    where = DeadLetterFilter(**options)
     found = queue.dead_letters(where)
 
     assert [job.payload for job in found] == payloads
@@ -186,30 +190,30 @@ def test_dead_letters_can_be_filtered(queue: Any, clock: ManualClock, name: str)
 def test_a_wrong_filter_is_refused(queue: Any) -> None:
     """Contract: C6, D2, D3."""
     for call in (queue.dead_letters, queue.failures, lambda where: queue.redrive(where=where)):
-        with pytest.raises(TypeError, match=r"rota\.Dead"):
+        with pytest.raises(TypeError, match=r"rota\.DeadLetterFilter"):
             call("SMTPTimeout")
         with pytest.raises(ValueError, match="'expired'"):
-            call(Dead(reason="late"))  # type: ignore[arg-type]
+            call(DeadLetterFilter(reason="late"))  # type: ignore[arg-type]
         with pytest.raises(TypeError, match="since"):
-            call(Dead(since="1h"))  # type: ignore[arg-type]
+            call(DeadLetterFilter(since="1h"))  # type: ignore[arg-type]
         with pytest.raises(ValueError, match="error must not be empty"):
-            call(Dead(error=""))
+            call(DeadLetterFilter(error=""))
     for state, group in ((None, None), ("pending", None), ("dead", "a")):
         with pytest.raises(ValueError, match="where="):
-            queue.purge(state, group=group, where=Dead())
-    for arguments in ({}, {"ids": [1], "where": Dead()}):
+            queue.purge(state, group=group, where=DeadLetterFilter())
+    for arguments in ({}, {"ids": [1], "where": DeadLetterFilter()}):
         with pytest.raises(TypeError, match="either ids or where="):
             queue.redrive(**arguments)
     with pytest.raises(ValueError, match="rate"):
-        queue.redrive(where=Dead(), rate="fast")
+        queue.redrive(where=DeadLetterFilter(), rate="fast")
     with pytest.raises(ValueError, match="10,000 jobs a second"):
-        queue.redrive(where=Dead(), rate=0)
+        queue.redrive(where=DeadLetterFilter(), rate=0)
 
 
 def test_redrive_in_three_steps(queue: Any, clock: ManualClock) -> None:
     """Look, try some, then run the rest at a rate. Contract: D3."""
     ids = bury(queue, {n: "SMTPTimeout: busy" if n % 2 else "KeyError: 'x'" for n in range(10)})
-    where = Dead(error="SMTPTimeout")
+    where = DeadLetterFilter(error="SMTPTimeout")
 
     assert queue.redrive(where=where, dry_run=True).ids == ids[1::2]
     assert queue.stats().dead == 10
@@ -225,10 +229,10 @@ def test_redrive_in_three_steps(queue: Any, clock: ManualClock) -> None:
 
 def test_a_large_redrive_goes_in_rounds(queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """The rate holds over all of them, and a job that dies again at once is not redriven twice. Contract: D3."""
-    monkeypatch.setattr(rules, "CLEANING_LIMIT", 3)
+    monkeypatch.setattr(rules, "CLEANUP_LIMIT", 3)
     ids = bury(queue, dict.fromkeys(range(8), "broken"))
 
-    assert queue.redrive(where=Dead(), rate=rota.Rate(10, per=1), position="tail").count == 8
+    assert queue.redrive(where=DeadLetterFilter(), rate=rota.Rate(10, per=1), position="tail").count == 8
 
     assert [job.run_at for job in queue.jobs("pending")] == [1000 + n / 10 for n in range(8)]
     assert queue.jobs("pending")[0].id > ids[-1]
@@ -236,7 +240,7 @@ def test_a_large_redrive_goes_in_rounds(queue: Any, monkeypatch: pytest.MonkeyPa
 
 def test_a_redrive_that_was_cut_off_can_go_on(queue: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
     """At the same rate. Contract: D3, C11."""
-    monkeypatch.setattr(rules, "CLEANING_LIMIT", 3)
+    monkeypatch.setattr(rules, "CLEANUP_LIMIT", 3)
     ids = bury(queue, dict.fromkeys(range(8), "broken"))
 
     class Interrupted(Exception):
@@ -252,11 +256,11 @@ def test_a_redrive_that_was_cut_off_can_go_on(queue: Any, clock: ManualClock, mo
     with monkeypatch.context() as patch:
         patch.setattr(rules, "spread", interrupted)
         with pytest.raises(Interrupted):
-            queue.redrive(where=Dead(), rate=10)
+            queue.redrive(where=DeadLetterFilter(), rate=10)
 
     assert (queue.stats().pending, queue.stats().dead) == (6, 2)
     clock.advance(0.25)
-    assert queue.redrive(where=Dead(), rate=10).ids == ids[6:]
+    assert queue.redrive(where=DeadLetterFilter(), rate=10).ids == ids[6:]
     assert [job.run_at for job in queue.jobs("pending")] == [1000 + n / 10 for n in range(8)]
 
 
@@ -274,7 +278,7 @@ def test_two_redrives_at_once_take_each_job_once(queue: Any, in_thread: Any) -> 
     """Contract: D3, Q13."""
     ids = bury(queue, dict.fromkeys(range(30), "broken"))
 
-    redrives = [in_thread(queue.redrive, where=Dead(), limit=limit) for limit in (None, 20)]
+    redrives = [in_thread(queue.redrive, where=DeadLetterFilter(), limit=limit) for limit in (None, 20)]
 
     assert sorted(id for redrive in redrives for id in redrive.result().ids) == ids
 
@@ -282,11 +286,11 @@ def test_two_redrives_at_once_take_each_job_once(queue: Any, in_thread: Any) -> 
 def test_an_ordered_group_keeps_its_order_when_it_is_redriven(store: Any, clock: ManualClock) -> None:
     """Also at a rate. Contract: D3, L5."""
     queue = store.queue("orders", ordered=True)
-    queue.enqueue_many(Item(n, group="a") for n in range(6))
+    queue.enqueue_many(JobSpec(n, group="a") for n in range(6))
     for end in ("fail", "ack", "fail", "fail"):
         assert getattr(queue.claim_one(), end)()
 
-    assert queue.redrive(where=Dead(), rate="1/s").count == 3
+    assert queue.redrive(where=DeadLetterFilter(), rate="1/s").count == 3
 
     assert worked_off(queue) == [0]
     clock.advance(10)
@@ -294,21 +298,21 @@ def test_an_ordered_group_keeps_its_order_when_it_is_redriven(store: Any, clock:
 
 
 def test_a_dry_run_says_what_will_happen(queue: Any) -> None:
-    """Suspended groups, and keys that other jobs have taken. Contract: D3, Q15."""
+    """Paused groups, and keys that other jobs have taken. Contract: D3, Q15."""
     for payload in ("old", "older"):
-        queue.enqueue(payload, key="a", key_ttl=0, group=payload)
+        queue.enqueue(payload, unique_key="a", unique_for=0, group=payload)
         assert queue.claim_one().fail("broken")
-    queue.enqueue("free", key="b", key_ttl=0)
+    queue.enqueue("free", unique_key="b", unique_for=0)
     assert queue.claim_one().fail("broken")
-    foreseen = queue.redrive(where=Dead(), dry_run=True)
+    foreseen = queue.redrive(where=DeadLetterFilter(), dry_run=True)
     # The second job finds that the first one has taken the key.
-    assert (foreseen.count, foreseen.keys_taken, foreseen.suspended_groups) == (3, 1, [])
+    assert (foreseen.count, foreseen.keys_taken, foreseen.paused_groups) == (3, 1, [])
 
-    queue.enqueue("new", key="a", key_ttl=0)
-    queue.suspend("old")
-    foreseen = queue.redrive(where=Dead(), dry_run=True)
+    queue.enqueue("new", unique_key="a", unique_for=0)
+    queue.pause("old")
+    foreseen = queue.redrive(where=DeadLetterFilter(), dry_run=True)
     assert queue.stats().dead == 3
 
-    assert queue.redrive(where=Dead()) == foreseen
-    assert (foreseen.count, foreseen.keys_taken, foreseen.suspended_groups) == (3, 2, ["old"])
-    assert [job.key for job in queue.jobs("pending")] == [None, None, "b", "a"]
+    assert queue.redrive(where=DeadLetterFilter()) == foreseen
+    assert (foreseen.count, foreseen.keys_taken, foreseen.paused_groups) == (3, 2, ["old"])
+    assert [job.unique_key for job in queue.jobs("pending")] == [None, None, "b", "a"]

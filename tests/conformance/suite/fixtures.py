@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.core.models import NewTally, WorkerReport
+from rota.core.models import NewMetric, WorkerReport
 from rota.testing.clock import ManualClock
 from support.blocking import Stores
 
@@ -75,10 +75,10 @@ def report(rota_url: str, clock: ManualClock) -> Iterator[Callable[..., None]]:
     """Stores what a worker reports: ``tallies`` of its queue "mail", and its sign of life, unless it has ended."""
     with rota.open(rota_url, clock=clock) as store:
 
-        def report(*tallies: NewTally, worker: str = "worker", ended: bool = False, **about: Any) -> None:
+        def report(*tallies: NewMetric, worker: str = "worker", ended: bool = False, **about: Any) -> None:
             known = {"host": "h", "version": "1", "process": 7, "queues": ["mail"], "concurrency": 5, "busy": 0}
             text = None if ended else json.dumps(known | {"running": []} | about)
-            store._core.engine.watching.report(WorkerReport(worker, text, ["mail"], tallies))
+            store._core.engine.monitoring.report(WorkerReport(worker, text, ["mail"], tallies))
 
         yield report
 

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def of_group(group: str, *payloads: Any) -> list[Item]:
-    return [Item(payload, group=group) for payload in payloads]
+def of_group(group: str, *payloads: Any) -> list[JobSpec]:
+    return [JobSpec(payload, group=group) for payload in payloads]
 
 
 # -- Limits ------------------------------------------------------------------------------------------------------------

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed
-from rota import Item, Rate
+from rota import JobSpec, Rate
 from rota.testing.clock import ManualClock
 
 
 def test_a_queue_runs_no_more_jobs_than_its_limit(store: Any) -> None:
     """Contract: R1."""
     queue = store.queue("line", max_running=3)
-    queue.enqueue_many([Item(n, group="ab"[n % 2] if n % 3 else None) for n in range(9)])
+    queue.enqueue_many([JobSpec(n, group="ab"[n % 2] if n % 3 else None) for n in range(9)])
 
     running = queue.claim_batch("worker", 9)
     assert len(running) == 3
@@ -155,7 +155,7 @@ def test_a_queue_comes_to_a_shared_limit_with_the_jobs_that_it_runs(store: Any) 
 def test_groups_take_turns_under_a_limit_of_the_queue(store: Any) -> None:
     """A group that runs as many jobs as it may does not stand before the others. Contract: R3, L2."""
     queue = store.queue("line", max_running=3, max_running_per_group=1)
-    queue.enqueue_many([Item(f"{group}{n}", group=group) for group in "abcd" for n in range(2)])
+    queue.enqueue_many([JobSpec(f"{group}{n}", group=group) for group in "abcd" for n in range(2)])
 
     first, *_ = jobs = queue.claim_batch("worker", 9)
     assert [job.payload for job in jobs] == ["a0", "b0", "c0"]
@@ -193,7 +193,7 @@ def test_explain_and_stats_name_the_limit_and_its_next_instant(store: Any, clock
     explanation = queue.explain(waiting)
     assert not explanation.claimable
     assert explanation.reason == "the limit 'api' allows 2 running jobs, and 2 run"
-    assert (queue.stats().suspended, queue.stats().reason) == (False, explanation.reason)
+    assert (queue.stats().paused, queue.stats().reason) == (False, explanation.reason)
     assert [(limit.name, limit.max_running, limit.rate, limit.running) for limit in store.limits()] == [
         ("api", 2, "6/m burst 2", 2)
     ]
@@ -213,10 +213,10 @@ def test_explain_and_stats_name_the_limit_and_its_next_instant(store: Any, clock
 def test_explain_and_groups_say_which_limit_holds_back_a_group(store: Any, clock: ManualClock) -> None:
     """Contract: R3, Q14."""
     queue = store.queue("line", rate_per_group="6/m", max_running_per_group=1)
-    queue.enqueue_many([Item(n, group="a") for n in range(2)])
+    queue.enqueue_many([JobSpec(n, group="a") for n in range(2)])
     job = queue.claim_one()
     (group,) = queue.groups()
-    assert (group.suspended, group.reason, group.until) == (False, "its group already runs 1 of 1 jobs", None)
+    assert (group.paused, group.reason, group.until) == (False, "its group already runs 1 of 1 jobs", None)
 
     assert job.ack()
     (group,) = queue.groups()

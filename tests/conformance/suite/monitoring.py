@@ -9,7 +9,7 @@ import pytest
 
 import rota
 from conformance.suite.fixtures import PATIENCE
-from rota.core.models import NewTally, WorkerReport
+from rota.core.models import NewMetric, WorkerReport
 from rota.core.units import MICROSECONDS
 from rota.testing.clock import ManualClock
 
@@ -19,10 +19,10 @@ HOURS = 3600
 
 def tally(
     name: str | None = None, *, queue: str = "mail", done: int = 0, failed: int = 0, retried: int = 0
-) -> NewTally:
+) -> NewMetric:
     """Return counts of jobs that took half a second each."""
     duration = (done + failed + retried) * MICROSECONDS // 2
-    return NewTally(queue, name, done, failed, retried, duration)
+    return NewMetric(queue, name, done, failed, retried, duration)
 
 
 def rows(tallies: list[Any]) -> list[tuple[Any, ...]]:
@@ -132,7 +132,7 @@ def test_workers_that_report_at_once_lose_no_count(
             # Each worker has another order.
             tallies = [tally(name, queue=f"q{len(name)}", done=1) for name in names[number:] + names[:number]]
             queues = ["a", "b", "c"][:: 1 if number % 2 else -1]
-            stores[number]._core.engine.watching.report(WorkerReport(f"w{number}", None, queues, tallies))
+            stores[number]._core.engine.monitoring.report(WorkerReport(f"w{number}", None, queues, tallies))
 
     for future in [in_thread(work, number) for number in range(4)]:
         future.result(PATIENCE)
@@ -148,7 +148,7 @@ def test_workers_that_report_at_once_lose_no_count(
 
 def test_ready_jobs_are_counted_once_a_minute(store: Any, queue: Any, clock: ManualClock, report: Report) -> None:
     """Contract: W3."""
-    queue.enqueue_many(["a", "b", rota.Item("later", delay=1)])
+    queue.enqueue_many(["a", "b", rota.JobSpec("later", delay=1)])
     report(worker="a")
     clock.set(1019)
     report(worker="b")
@@ -164,44 +164,44 @@ def test_the_overview_shows_how_each_queue_is_doing(store: Any, clock: ManualClo
     """Contract: W5."""
     assert store.overview() == []
     mails, orders = store.queue("mails"), store.queue("orders", ordered=True)
-    mails.enqueue_many([rota.Item(number, delay=number) for number in range(5)])
-    orders.enqueue_many([rota.Item(number, group="a") for number in range(3)])
+    mails.enqueue_many([rota.JobSpec(number, delay=number) for number in range(5)])
+    orders.enqueue_many([rota.JobSpec(number, group="a") for number in range(3)])
     clock.advance(2)
     # No claim has looked at the delayed jobs yet.
     assert store.overview()[0].ready == mails.stats().ready == 3
     mails.claim_one().fail()
     mails.claim_one()
-    orders.suspend("a")
-    orders.suspend(reason="the printer is out of paper", until=1100)
+    orders.pause("a")
+    orders.pause(reason="the printer is out of paper", until=1100)
 
     first, second = store.overview()
 
     assert (first.name, first.ready, first.running, first.oldest_ready_age, first.has_dead) == ("mails", 1, 1, 0, True)
-    assert (first.suspended, first.since, first.until, first.reason) == (False, None, None, None)
+    assert (first.paused, first.since, first.until, first.reason) == (False, None, None, None)
     assert (second.name, second.ready, second.running, second.has_dead) == ("orders", 3, 0, False)
-    assert (second.suspended, second.since, second.until) == (True, 1002, 1100)
+    assert (second.paused, second.since, second.until) == (True, 1002, 1100)
     assert second.reason == "the printer is out of paper"
-    assert (first.has_suspended_groups, second.has_suspended_groups) == (False, True)
+    assert (first.has_paused_groups, second.has_paused_groups) == (False, True)
 
 
 def test_the_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: ManualClock) -> None:
     """Contract: W6."""
     mails, orders = store.queue("mails", max_attempts=1, keep_done=60), store.queue("orders")
-    job = mails.enqueue("a", key="cover", group="ada")
-    other = orders.enqueue("b", key=str(job), group="ada")
-    gone = orders.enqueue("c", key="gone", key_ttl=60)
+    job = mails.enqueue("a", unique_key="cover", group="ada")
+    other = orders.enqueue("b", unique_key=str(job), group="ada")
+    gone = orders.enqueue("c", unique_key="gone", unique_for=60)
     orders.cancel(gone)
-    orders.suspend("eve")
+    orders.pause("eve")
 
-    assert store.search("cover") == [rota.Found("mails", job)]
-    assert store.search(str(job)) == [rota.Found("mails", job), rota.Found("orders", other)]
-    assert store.search("ada") == [rota.Found("mails", None), rota.Found("orders", None)]
-    assert store.search("eve") == [rota.Found("orders", None)]
+    assert store.search("cover") == [rota.SearchResult("mails", job)]
+    assert store.search(str(job)) == [rota.SearchResult("mails", job), rota.SearchResult("orders", other)]
+    assert store.search("ada") == [rota.SearchResult("mails", None), rota.SearchResult("orders", None)]
+    assert store.search("eve") == [rota.SearchResult("orders", None)]
     assert store.search("gone") == store.search("ad") == store.search("9" * 30) == []
     mails.claim_one().fail("broken")
     orders.claim_one().ack()
-    assert store.search("ada") == [rota.Found("mails", None)]
-    assert store.search(str(job)) == [rota.Found("mails", job)]
+    assert store.search("ada") == [rota.SearchResult("mails", None)]
+    assert store.search(str(job)) == [rota.SearchResult("mails", job)]
 
 
 # -- Actions -----------------------------------------------------------------------------------------------------------
@@ -209,24 +209,24 @@ def test_the_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: Manua
 
 def test_actions_are_listed_newest_first(store: Any, clock: ManualClock) -> None:
     """Contract: W4."""
-    assert store.actions() == []
+    assert store.audit_log() == []
     store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
     clock.advance(1)
     store.log_action("eve\0\ud800", "rota limits set api --rate 60/m")
 
-    newest, first = store.actions()
+    newest, first = store.audit_log()
 
     assert (first.at, first.who, first.command) == (1000, "ada@laptop", "rota redrive mails 17")
     assert (first.queue, first.outcome, first.ids) == ("mails", "1 job", [17])
     assert (newest.at, newest.who[:3], newest.queue, newest.outcome, newest.ids) == (1001, "eve", None, None, [])
-    assert store.actions(limit=1) == [newest]
-    assert store.actions(before=newest.id) == [first]
+    assert store.audit_log(limit=1) == [newest]
+    assert store.audit_log(before=newest.id) == [first]
 
 
 def test_actions_have_no_passwords(store: Any) -> None:
     """Contract: W4."""
-    store.log_action("ada", "rota suspend mails --reason 'see postgresql://ada:secret@db/shop'")
+    store.log_action("ada", "rota pause mails --reason 'see postgresql://ada:secret@db/shop'")
 
-    (action,) = store.actions()
+    (action,) = store.audit_log()
 
-    assert action.command == "rota suspend mails --reason 'see postgresql://ada:***@db/shop'"
+    assert action.command == "rota pause mails --reason 'see postgresql://ada:***@db/shop'"

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
@@ -19,7 +19,7 @@ def test_a_number_outside_its_range_is_refused_before_any_effect(queue: Any) -> 
         ("max_attempts", 0, ValueError),
         ("backoff", -1, ValueError),
         ("keep_done", -1, ValueError),
-        ("key_ttl", -1, ValueError),
+        ("unique_for", -1, ValueError),
         ("priority", 2**31, ValueError),
         ("priority", -(2**31), ValueError),
         ("delay", 10**30, ValueError),
@@ -29,7 +29,7 @@ def test_a_number_outside_its_range_is_refused_before_any_effect(queue: Any) -> 
     ]
     for option, value, error in wrong:
         with pytest.raises(error, match=option):
-            queue.enqueue_many(["x", Item("y", **{option: value})])
+            queue.enqueue_many(["x", JobSpec("y", **{option: value})])
 
     assert queue.jobs() == []
 
@@ -51,7 +51,7 @@ def test_the_lowest_priority_comes_last(store: Any, ordered: bool) -> None:
     """Contract: C6, L1."""
     lowest = 1 - 2**31
     queue = store.queue("line", ordered=ordered)
-    queue.enqueue_many([Item("x", group="a", priority=lowest), Item("y", group="b", priority=2**31 - 1)])
+    queue.enqueue_many([JobSpec("x", group="a", priority=lowest), JobSpec("y", group="b", priority=2**31 - 1)])
 
     assert queue.claim_one(min_priority=lowest + 1).payload == "y"
     job = queue.claim_one(min_priority=lowest)
@@ -102,9 +102,9 @@ def test_a_batch_can_have_50_000_jobs(large_queue: Any) -> None:
 
 def test_a_claim_comes_back_full_behind_thousands_of_jobs_that_cannot_run(large_queue: Any, clock: ManualClock) -> None:
     """Cleaning goes in rounds, until the claim can hand out what was asked for. Contract: C8."""
-    large_queue.enqueue_many(Item("lapsed", max_attempts=1, priority=2, group=f"group {n % 9}") for n in range(1500))
+    large_queue.enqueue_many(JobSpec("lapsed", max_attempts=1, priority=2, group=f"group {n % 9}") for n in range(1500))
     assert len(large_queue.claim_batch("worker", 1500, visibility=1)) == 1500
-    large_queue.enqueue_many(Item("expired", expires=5, priority=1) for _ in range(1500))
+    large_queue.enqueue_many(JobSpec("expired", expires=5, priority=1) for _ in range(1500))
     large_queue.enqueue_many(range(10))
     clock.advance(5)
 

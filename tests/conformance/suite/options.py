@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed, worked_off
-from rota import Item
+from rota import JobSpec
 
-JOBS = [Item(n, group="a") for n in (1, 2, 3)]
+JOBS = [JobSpec(n, group="a") for n in (1, 2, 3)]
 
 
 def test_a_handle_stores_its_options_and_later_ones_inherit_them(open_store: Callable[..., Any], store: Any) -> None:
@@ -32,11 +32,11 @@ def test_a_handle_that_only_reads_stores_nothing(store: Any) -> None:
 
 def test_a_conflict_names_both_values(store: Any) -> None:
     """Contract: L9."""
-    store.queue("line", max_running_per_group=2, on_dead="suspend").enqueue_many(JOBS)
+    store.queue("line", max_running_per_group=2, on_dead="pause").enqueue_many(JOBS)
 
     with pytest.raises(ValueError, match=r"max_running_per_group=2.*max_running_per_group=3"):
         store.queue("line", max_running_per_group=3).enqueue("x")
-    with pytest.raises(ValueError, match=r"on_dead='suspend'.*on_dead='continue'"):
+    with pytest.raises(ValueError, match=r"on_dead='pause'.*on_dead='continue'"):
         store.queue("line", on_dead="continue").claim_one()
 
     assert claimed(store.queue("line", max_running_per_group=2)) == [1, 2]
@@ -45,7 +45,7 @@ def test_a_conflict_names_both_values(store: Any) -> None:
 def test_configure_changes_options_while_jobs_run(store: Any) -> None:
     """The new value holds for handles that exist. ``None`` means the default. Contract: L9."""
     queue = store.queue("line", max_running_per_group=1)
-    queue.enqueue_many([Item(n, group="a") for n in range(9)])
+    queue.enqueue_many([JobSpec(n, group="a") for n in range(9)])
     running = queue.claim_batch("worker", 9)
     assert [job.payload for job in running] == [0]
 
@@ -84,9 +84,9 @@ def test_configure_changes_options_of_a_handle_that_enqueues_batches(store: Any,
     queue.enqueue(1)
     store.configure("line", max_running=limit)
 
-    queue.enqueue_batch([Item(2)], then=Item("last"))
+    queue.enqueue_batch([JobSpec(2)], then=JobSpec("last"))
     with store.transaction() as tx:
-        queue.enqueue_batch([Item(3)], then=Item("last"), tx=tx)
+        queue.enqueue_batch([JobSpec(3)], then=JobSpec("last"), tx=tx)
 
     assert claimed(queue) == [1, 2, 3]
 

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def of_group(group: str, *payloads: Any) -> list[Item]:
-    return [Item(payload, group=group) for payload in payloads]
+def of_group(group: str, *payloads: Any) -> list[JobSpec]:
+    return [JobSpec(payload, group=group) for payload in payloads]
 
 
 def test_an_ordered_group_runs_one_job_at_a_time(store: Any) -> None:
@@ -106,9 +106,9 @@ def test_a_group_continues_after_an_expired_cancelled_or_dead_job(store: Any, cl
 
 
 @pytest.mark.parametrize("end", ["fail", "retry", "lapse"])
-def test_a_dead_job_can_suspend_its_group_until_it_is_redriven(store: Any, clock: ManualClock, end: str) -> None:
+def test_a_dead_job_can_pause_its_group_until_it_is_redriven(store: Any, clock: ManualClock, end: str) -> None:
     """Nothing overtakes the job: it goes back to its old place, and the group continues in order. Contract: L6."""
-    queue = store.queue("orders", ordered=True, on_dead="suspend", max_attempts=1)
+    queue = store.queue("orders", ordered=True, on_dead="pause", max_attempts=1)
     queue.enqueue_many([*of_group("a", "create", "change"), *of_group("b", "other")])
     job = queue.claim_one("worker", visibility=10)
     if end == "lapse":
@@ -118,11 +118,11 @@ def test_a_dead_job_can_suspend_its_group_until_it_is_redriven(store: Any, clock
 
     assert worked_off(queue) == ["other"]
     (group,) = queue.groups()
-    assert (group.name, group.suspended) == ("a", True)
+    assert (group.name, group.paused) == ("a", True)
     assert str(job.id) in group.reason
     assert f"redrive([{job.id}])" in queue.explain(group="a").advice
 
-    assert queue.redrive([job.id]).suspended_groups == ["a"]
+    assert queue.redrive([job.id]).paused_groups == ["a"]
     assert queue.claim_one() is None
     assert queue.resume("a")
     assert worked_off(queue) == ["create", "change"]
@@ -130,8 +130,8 @@ def test_a_dead_job_can_suspend_its_group_until_it_is_redriven(store: Any, clock
 
 @pytest.mark.parametrize("gone", ["purge", "redrive"])
 def test_a_job_that_is_no_longer_dead_is_not_to_be_redriven(store: Any, gone: str) -> None:
-    """Its group is still suspended. Contract: L6, Q14."""
-    queue = store.queue("orders", ordered=True, on_dead="suspend")
+    """Its group is still paused. Contract: L6, Q14."""
+    queue = store.queue("orders", ordered=True, on_dead="pause")
     queue.enqueue_many(of_group("a", "create", "change"))
     job = queue.claim_one()
     assert job.fail()
@@ -146,9 +146,9 @@ def test_a_job_that_is_no_longer_dead_is_not_to_be_redriven(store: Any, gone: st
     assert explanation.advice == "end the suspension with resume('a')"
 
 
-def test_an_expired_job_does_not_suspend_its_group(store: Any) -> None:
+def test_an_expired_job_does_not_pause_its_group(store: Any) -> None:
     """Contract: L6."""
-    queue = store.queue("orders", ordered=True, on_dead="suspend")
+    queue = store.queue("orders", ordered=True, on_dead="pause")
     queue.enqueue("too late", group="a", expires=0)
     queue.enqueue("next", group="a")
 

@@ -54,19 +54,19 @@ def test_a_suspension_holds_everywhere(store: Any) -> None:
     queue = store.queue("imports", partitions=4)
     enqueue_for_all(queue)
 
-    assert queue.suspend(reason="maintenance")
+    assert queue.pause(reason="maintenance")
     assert queue.claim_batch("worker", 100) == []
     assert queue.resume()
-    assert queue.suspend(GROUPS[0])
+    assert queue.pause(GROUPS[0])
     assert len(worked_off(queue)) == len(GROUPS) - 1
 
 
 def test_keys_are_unique_without_groups(store: Any) -> None:
     """Contract: L12, Q15."""
     queue = store.queue("imports", partitions=4)
-    ids = [queue.enqueue(number, key=f"order-{number}") for number in range(9)]
+    ids = [queue.enqueue(number, unique_key=f"order-{number}") for number in range(9)]
 
-    assert [queue.enqueue("again", key=f"order-{number}") for number in range(9)] == ids
+    assert [queue.enqueue("again", unique_key=f"order-{number}") for number in range(9)] == ids
     assert len(queue.jobs()) == 9
 
 
@@ -79,7 +79,7 @@ def test_dead_jobs_return_to_their_groups(store: Any) -> None:
     (cause,) = queue.failures()
     assert cause.count == 12
 
-    assert len(queue.redrive(where=rota.Dead()).ids) == 12
+    assert len(queue.redrive(where=rota.DeadLetterFilter()).ids) == 12
     assert len(worked_off(queue)) == 12
 
 

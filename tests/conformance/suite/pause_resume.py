@@ -1,4 +1,4 @@
-"""A suspended queue or group hands out no jobs."""
+"""A paused queue or group hands out no jobs."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def test_a_suspended_group_runs_nothing_until_it_is_resumed(queue: Any) -> None:
+def test_a_paused_group_runs_nothing_until_it_is_resumed(queue: Any) -> None:
     """Running jobs may finish, and order and place are kept. Contract: L7."""
-    queue.enqueue_many(Item(f"{group}{n}", group=group) for n in (1, 2, 3) for group in "ab")
+    queue.enqueue_many(JobSpec(f"{group}{n}", group=group) for n in (1, 2, 3) for group in "ab")
     running = queue.claim_one()
 
-    assert queue.suspend("a")
+    assert queue.pause("a")
     assert running.heartbeat()
     assert running.ack()
     queue.enqueue("a4", group="a")
@@ -27,26 +27,26 @@ def test_a_suspended_group_runs_nothing_until_it_is_resumed(queue: Any) -> None:
     assert claimed(queue) == ["a2", "b3", "a3", "a4"]
 
 
-def test_a_suspended_queue_runs_nothing_until_it_is_resumed(queue: Any) -> None:
+def test_a_paused_queue_runs_nothing_until_it_is_resumed(queue: Any) -> None:
     """Contract: L7."""
-    queue.enqueue_many([1, Item(2, group="a"), 3])
+    queue.enqueue_many([1, JobSpec(2, group="a"), 3])
     running = queue.claim_one()
 
-    assert queue.suspend()
+    assert queue.pause()
     queue.enqueue(4)
     assert queue.claim_one() is None
-    assert queue.stats().suspended
+    assert queue.stats().paused
     assert running.ack()
 
     assert queue.resume()
     assert worked_off(queue) == [2, 3, 4]
 
 
-def test_queue_and_group_are_suspended_each_by_itself(queue: Any) -> None:
+def test_queue_and_group_are_paused_each_by_itself(queue: Any) -> None:
     """Contract: L7."""
     queue.enqueue("a", group="a")
-    queue.suspend("a")
-    queue.suspend()
+    queue.pause("a")
+    queue.pause()
 
     assert queue.resume()
     assert queue.claim_one() is None
@@ -57,92 +57,92 @@ def test_queue_and_group_are_suspended_each_by_itself(queue: Any) -> None:
 def test_a_suspension_ends_by_itself(queue: Any, clock: ManualClock) -> None:
     """Contract: L7."""
     queue.enqueue("a", group="a")
-    queue.suspend("a", reason="their API is down", until=1060)
+    queue.pause("a", reason="their API is down", until=1060)
 
     (group,) = queue.groups()
-    assert (group.suspended, group.reason, group.until) == (True, "their API is down", 1060)
+    assert (group.paused, group.reason, group.until) == (True, "their API is down", 1060)
     clock.set(1059.999999)
     assert queue.claim_one() is None
     clock.set(1060)
     assert claimed(queue) == ["a"]
-    assert not queue.groups()[0].suspended
+    assert not queue.groups()[0].paused
 
 
-def test_a_suspended_queue_ends_its_suspension_by_itself(queue: Any, clock: ManualClock) -> None:
+def test_a_paused_queue_ends_its_suspension_by_itself(queue: Any, clock: ManualClock) -> None:
     """Contract: L7."""
     queue.enqueue("x")
-    queue.suspend(reason="maintenance", until=1060)
+    queue.pause(reason="maintenance", until=1060)
 
     stats = queue.stats()
-    assert (stats.suspended, stats.reason, stats.until) == (True, "maintenance", 1060)
+    assert (stats.paused, stats.reason, stats.until) == (True, "maintenance", 1060)
     clock.set(1059.999999)
     assert queue.claim_one() is None
     clock.set(1060)
     assert claimed(queue) == ["x"]
 
 
-def test_in_a_suspended_queue_no_job_is_due(queue: Any) -> None:
+def test_in_a_paused_queue_no_job_is_due(queue: Any) -> None:
     """Contract: L7, Q14."""
     queue.enqueue("later", delay=5)
 
-    queue.suspend(until=1060)
+    queue.pause(until=1060)
     assert queue.stats().next_due_at == 1060
-    queue.suspend()
+    queue.pause()
     assert queue.stats().next_due_at is None
 
 
 @pytest.mark.parametrize("group", [None, "a"])
-def test_suspend_and_resume_return_whether_they_changed_something(queue: Any, clock: ManualClock, group: Any) -> None:
+def test_pause_and_resume_return_whether_they_changed_something(queue: Any, clock: ManualClock, group: Any) -> None:
     """Contract: L7."""
     assert not queue.resume(group)
-    assert queue.suspend(group, until=1060)
-    assert not queue.suspend(group, until=1030)
+    assert queue.pause(group, until=1060)
+    assert not queue.pause(group, until=1030)
 
     clock.set(1030)
     assert not queue.resume(group)
-    assert queue.suspend(group)
+    assert queue.pause(group)
     assert queue.resume(group)
 
 
-def test_a_group_without_jobs_can_be_suspended(queue: Any) -> None:
+def test_a_group_without_jobs_can_be_paused(queue: Any) -> None:
     """The suspension stays when the group has no jobs left. Contract: L7, L8."""
-    assert queue.suspend("a", reason="not yet")
+    assert queue.pause("a", reason="not yet")
     queue.enqueue("x", group="a")
     assert queue.claim_one() is None
 
     assert queue.purge(group="a") == 1
     (group,) = queue.groups()
-    assert (group.name, group.jobs, group.suspended, group.reason) == ("a", 0, True, "not yet")
+    assert (group.name, group.jobs, group.paused, group.reason) == ("a", 0, True, "not yet")
 
     queue.enqueue("y", group="a")
     assert queue.claim_one() is None
 
 
-def test_suspended_groups_can_be_listed_alone(queue: Any, clock: ManualClock) -> None:
+def test_paused_groups_can_be_listed_alone(queue: Any, clock: ManualClock) -> None:
     """Contract: L7, Q14."""
-    queue.enqueue_many([Item(group, group=group) for group in ("a", "b", "c", "d")])
-    queue.suspend("b")
+    queue.enqueue_many([JobSpec(group, group=group) for group in ("a", "b", "c", "d")])
+    queue.pause("b")
     clock.advance(5)
     for group, until in (("d", None), ("a", 1010), ("e", None)):
-        queue.suspend(group, until=until)
-    queue.suspend()
+        queue.pause(group, until=until)
+    queue.pause()
     clock.set(1010)
 
-    groups = queue.groups(suspended=True)
+    groups = queue.groups(paused=True)
 
     assert [(group.name, group.jobs, group.since) for group in groups] == [
         ("b", 1, 1000),
         ("d", 1, 1005),
         ("e", 0, 1005),
     ]
-    assert queue.groups(suspended=True, limit=1, after="b") == groups[1:2]
+    assert queue.groups(paused=True, limit=1, after="b") == groups[1:2]
     assert [group.since for group in queue.groups()] == [None, 1000, None, 1005, 1005]
 
 
 def test_explain_shows_reason_and_end_of_a_suspension(queue: Any) -> None:
     """Contract: L7, Q14."""
     job = queue.enqueue("x", group="a")
-    queue.suspend("a", reason="their API is down", until=1060)
+    queue.pause("a", reason="their API is down", until=1060)
 
     for explanation in (queue.explain(job), queue.explain(group="a")):
         assert not explanation.claimable
@@ -154,8 +154,8 @@ def test_explain_shows_reason_and_end_of_a_suspension(queue: Any) -> None:
 def test_suspensions_hold_for_stores_that_are_opened_later(open_store: Callable[..., Any], store: Any) -> None:
     """Contract: L7."""
     queue = store.queue("mail")
-    queue.enqueue_many([1, Item(2, group="a")])
-    queue.suspend("a")
+    queue.enqueue_many([1, JobSpec(2, group="a")])
+    queue.pause("a")
     later = open_store().queue("mail")
 
     assert claimed(later) == [1]

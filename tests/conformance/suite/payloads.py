@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from rota import Item
+from rota import JobSpec
 from rota.core.codecs import JsonCodec
 from rota.core.serialization import TypedCodec
 from rota.errors import PayloadError, PayloadTooLarge
@@ -36,7 +36,7 @@ class Order:
 
 def test_what_comes_out_equals_what_went_in(queue: Any) -> None:
     """Also results, and also the types. Contract: P1."""
-    queue.enqueue_many([Item(payload, keep_done=60) for payload in EXACT])
+    queue.enqueue_many([JobSpec(payload, keep_done=60) for payload in EXACT])
 
     jobs = queue.claim_batch("worker", len(EXACT))
     assert [repr(job.payload) for job in jobs] == [repr(payload) for payload in EXACT]
@@ -147,7 +147,7 @@ def test_a_payload_that_cannot_be_decoded_is_delivered_as_its_error(store: Any) 
 def test_names_are_compared_code_point_by_code_point(store: Any) -> None:
     """Contract: P4."""
     for name in NAMES:
-        store.queue(name).enqueue(name, group=name, name=name, key=name, headers={name: name})
+        store.queue(name).enqueue(name, group=name, name=name, unique_key=name, headers={name: name})
 
     assert store.queues() == sorted(NAMES)
     for name in NAMES:
@@ -158,7 +158,7 @@ def test_names_are_compared_code_point_by_code_point(store: Any) -> None:
 
 def test_groups_and_keys_are_compared_code_point_by_code_point(queue: Any) -> None:
     """Contract: P4."""
-    ids = queue.enqueue_many([Item(name, group=name, key=name) for name in NAMES])
+    ids = queue.enqueue_many([JobSpec(name, group=name, unique_key=name) for name in NAMES])
 
     assert len(set(ids)) == len(NAMES)
     assert [group.name for group in queue.groups()] == sorted(NAMES)
@@ -171,11 +171,11 @@ def test_other_names_are_refused(store: Any, queue: Any) -> None:
         store.transport,
         lambda name: queue.enqueue(1, group=name),
         lambda name: queue.enqueue(1, name=name),
-        lambda name: queue.enqueue(1, key=name),
+        lambda name: queue.enqueue(1, unique_key=name),
         lambda name: queue.enqueue(1, headers={name: "x"}),
         queue.claim_one,
         lambda name: queue.ack_batch([], name),
-        queue.suspend,
+        queue.pause,
         store.notify,
     ]
     for name in ("", "x" * 256, "a\0", "\n", "\x7f", "\x85", "\ud800", 1, b"x"):

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from rota import Dead, Item
+from rota import DeadLetterFilter, JobSpec
 from rota.testing.clock import ManualClock
 
 
@@ -55,7 +55,7 @@ def test_the_sweep_belongs_to_one_queue(store: Any) -> None:
 
 def test_the_sweep_deletes_what_is_no_longer_kept(queue: Any, clock: ManualClock) -> None:
     """Contract: Q12."""
-    queue.enqueue_many([Item("kept for ever"), Item("short", keep_dead=10), Item("done", keep_done=20)])
+    queue.enqueue_many([JobSpec("kept for ever"), JobSpec("short", keep_dead=10), JobSpec("done", keep_done=20)])
     forever, short, done = queue.claim_batch("worker", 3)
     assert forever.fail()
     assert short.fail()
@@ -75,7 +75,9 @@ def test_the_sweep_deletes_what_is_no_longer_kept(queue: Any, clock: ManualClock
 def test_peek_shows_what_the_next_claim_gets(store: Any) -> None:
     """Contract: Q14."""
     queue = store.queue("line", max_running_per_group=1)
-    queue.enqueue_many([Item("a1", group="a"), Item("a2", group="a"), Item("b1", group="b"), Item("x", priority=1)])
+    queue.enqueue_many(
+        [JobSpec("a1", group="a"), JobSpec("a2", group="a"), JobSpec("b1", group="b"), JobSpec("x", priority=1)]
+    )
     queue.enqueue("later", delay=10)
 
     peeked = [job.payload for job in queue.peek()]
@@ -87,7 +89,7 @@ def test_peek_shows_what_the_next_claim_gets(store: Any) -> None:
 
 def test_jobs_are_listed_in_pages(queue: Any) -> None:
     """Contract: Q14."""
-    ids = queue.enqueue_many([Item(n, group="ab"[n % 2], name="odd" if n % 2 else "even") for n in range(6)])
+    ids = queue.enqueue_many([JobSpec(n, group="ab"[n % 2], name="odd" if n % 2 else "even") for n in range(6)])
     assert queue.claim_one().fail()
 
     assert [job.id for job in queue.jobs()] == ids
@@ -100,7 +102,7 @@ def test_jobs_are_listed_in_pages(queue: Any) -> None:
 
 def test_pages_lead_to_a_rare_job(large_queue: Any) -> None:
     """A page may be empty, because no index has the names of tasks. Contract: Q14."""
-    ids = large_queue.enqueue_many([1] * 20_000 + [Item(2, name="rare")])
+    ids = large_queue.enqueue_many([1] * 20_000 + [JobSpec(2, name="rare")])
     assert [job.id for job in large_queue.page(limit=2).jobs] == ids[:2]
     assert large_queue.page(limit=2).next == ids[1]
 
@@ -110,14 +112,14 @@ def test_pages_lead_to_a_rare_job(large_queue: Any) -> None:
         found += [job.id for job in page.jobs]
         after = page.next
     assert found == ids[-1:]
-    assert large_queue.page(where=Dead(error="broken")).jobs == []
+    assert large_queue.page(where=DeadLetterFilter(error="broken")).jobs == []
     with pytest.raises(TypeError, match="either where="):
-        large_queue.page(where=Dead(), name="rare")
+        large_queue.page(where=DeadLetterFilter(), name="rare")
 
 
 def test_groups_are_listed_in_pages(queue: Any, clock: ManualClock) -> None:
     """Contract: Q14."""
-    queue.enqueue_many([Item(1, group="b"), Item(2, group="c"), Item(3, group="a"), 4])
+    queue.enqueue_many([JobSpec(1, group="b"), JobSpec(2, group="c"), JobSpec(3, group="a"), 4])
     clock.advance(5)
     queue.enqueue(5, group="b", priority=2)
     job = queue.claim_one()
@@ -135,7 +137,7 @@ def test_groups_are_listed_in_pages(queue: Any, clock: ManualClock) -> None:
 def test_thousands_of_groups_are_ordered_by_name(large_queue: Any) -> None:
     """Contract: Q14."""
     names = [f"customer {number}" for number in range(2_000)]
-    large_queue.enqueue_many([Item(None, group=name) for name in names])
+    large_queue.enqueue_many([JobSpec(None, group=name) for name in names])
 
     first = [group.name for group in large_queue.groups(limit=20)]
 
@@ -185,11 +187,11 @@ def test_explain_finds_a_group_whose_jobs_all_run_or_wait_for_their_time(queue: 
 def test_stats_count_jobs_and_show_when_there_is_work(queue: Any, clock: ManualClock) -> None:
     """Contract: Q14."""
     assert (queue.stats().pending, queue.stats().oldest_ready_age, queue.stats().next_due_at) == (0, None, None)
-    queue.enqueue_many([Item("done", keep_done=60), "dead", "running"])
+    queue.enqueue_many([JobSpec("done", keep_done=60), "dead", "running"])
     done, dead, _ = queue.claim_batch("worker", 3, visibility=20)
     assert done.ack()
     assert dead.fail()
-    queue.enqueue_many(["ready", Item("later", delay=10)])
+    queue.enqueue_many(["ready", JobSpec("later", delay=10)])
     clock.advance(3)
 
     stats = queue.stats()
@@ -211,24 +213,24 @@ def test_stats_count_jobs_and_show_when_there_is_work(queue: Any, clock: ManualC
 def test_ready_jobs_are_counted_wherever_they_wait(store: Any, clock: ManualClock) -> None:
     """Behind others of their group, for a limit or in a suspension. Contract: W3."""
     queue = store.queue("mail", max_running_per_group=1, max_running=1)
-    queue.enqueue_many([Item(number, group=group) for group in "ab" for number in range(3)])
-    queue.enqueue_many([Item("alone"), Item("later", delay=10), Item("late", group="a", delay=10)])
-    queue.enqueue_many([Item("expired", expires=0), Item("expires", group="b", expires=10)])
+    queue.enqueue_many([JobSpec(number, group=group) for group in "ab" for number in range(3)])
+    queue.enqueue_many([JobSpec("alone"), JobSpec("later", delay=10), JobSpec("late", group="a", delay=10)])
+    queue.enqueue_many([JobSpec("expired", expires=0), JobSpec("expires", group="b", expires=10)])
     assert queue.stats().ready == 8
 
     assert queue.claim_one("worker").payload == 0
-    queue.suspend("b", until=1100)
+    queue.pause("b", until=1100)
     assert queue.stats().ready == 7
     clock.advance(10)
     assert queue.stats().ready == 8
-    queue.suspend()
+    queue.pause()
     assert queue.stats().ready == 8
 
 
 def test_the_oldest_ready_job_is_one_of_the_ready_jobs(store: Any, clock: ManualClock) -> None:
     """It does not run, has not lapsed or expired, and may wait behind another one. Contract: Q14, W3, W5."""
     queue = store.queue("mail", max_running_per_group=1)
-    queue.enqueue_many(["lapses", Item("runs", group="a")])
+    queue.enqueue_many(["lapses", JobSpec("runs", group="a")])
     queue.claim_batch("worker", 1, visibility=10)
     queue.claim_batch("worker", 1, visibility=60)
     clock.advance(1)
@@ -251,7 +253,7 @@ def test_ready_jobs_in_an_ordered_queue(store: Any, clock: ManualClock) -> None:
     """Contract: W3."""
     queue = store.queue("mail", ordered=True)
     queue.enqueue_many(
-        [Item("first", group="a", delay=10), Item("second", group="a"), Item("third", group="a", delay=20)]
+        [JobSpec("first", group="a", delay=10), JobSpec("second", group="a"), JobSpec("third", group="a", delay=20)]
     )
     assert queue.stats().ready == 1
     clock.advance(10)
@@ -274,11 +276,11 @@ def test_stats_count_up_to_10_000(large_queue: Any) -> None:
 
 def test_purge_deletes_jobs_of_one_state_or_group(queue: Any) -> None:
     """Running ones, too. Contract: Q14."""
-    queue.enqueue_many([Item("done", keep_done=60), "dead", Item("running", group="a"), "running"])
+    queue.enqueue_many([JobSpec("done", keep_done=60), "dead", JobSpec("running", group="a"), "running"])
     done, dead, running, _ = queue.claim_batch("worker", 4)
     assert done.ack()
     assert dead.fail()
-    queue.enqueue_many([Item("a", group="a"), Item("b", group="b"), "pending"])
+    queue.enqueue_many([JobSpec("a", group="a"), JobSpec("b", group="b"), "pending"])
 
     assert queue.purge("done") == 1
     assert queue.purge("pending", group="b") == 1
@@ -290,8 +292,8 @@ def test_purge_deletes_jobs_of_one_state_or_group(queue: Any) -> None:
 
 
 def test_purge_leaves_jobs_that_came_after_it_began(large_queue: Any) -> None:
-    """Such as the follow-up of a batch that it ends. Contract: Q14, B1."""
-    large_queue.enqueue_batch(["a", "b"], then=Item("then"))
+    """Such as the callback of a batch that it ends. Contract: Q14, B1."""
+    large_queue.enqueue_batch(["a", "b"], then=JobSpec("then"))
     large_queue.enqueue_many(["x"] * 2000)
 
     assert large_queue.purge() == 2002
@@ -302,8 +304,8 @@ def test_purge_leaves_jobs_that_came_after_it_began(large_queue: Any) -> None:
 def test_a_store_lists_its_queues(store: Any) -> None:
     """Those with jobs, options or a suspension. Contract: Q14."""
     store.queue("jobs").enqueue("x")
-    store.queue("suspended").suspend()
+    store.queue("paused").pause()
     store.configure("configured", ordered=True)
     store.queue("empty").claim_one()
 
-    assert store.queues() == ["configured", "jobs", "suspended"]
+    assert store.queues() == ["configured", "jobs", "paused"]

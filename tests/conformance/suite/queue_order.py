@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Any
 
 from conformance.suite.fixtures import claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
@@ -45,18 +45,18 @@ def test_a_job_steps_into_the_line_when_it_is_ready(queue: Any, clock: ManualClo
 def test_groups_take_turns(queue: Any) -> None:
     """Contract: L2."""
     for group, n in (("ada", 3), ("bob", 2), ("eve", 2)):
-        queue.enqueue_many(Item(f"{group} {i}", group=group) for i in range(n))
+        queue.enqueue_many(JobSpec(f"{group} {i}", group=group) for i in range(n))
 
     assert worked_off(queue) == ["ada 0", "bob 0", "eve 0", "ada 1", "bob 1", "eve 1", "ada 2"]
 
 
 def test_a_small_tenant_starts_as_soon_as_a_worker_is_free(queue: Any, clock: ManualClock) -> None:
     """All workers are busy with the 10,000 jobs of another tenant. Contract: L2."""
-    queue.enqueue_many(Item("large", group="large") for _ in range(10_000))
+    queue.enqueue_many(JobSpec("large", group="large") for _ in range(10_000))
     busy = queue.claim_batch("worker", 20)
     assert {job.group for job in busy} == {"large"}
     clock.advance(1)
-    queue.enqueue_many(Item("small", group="small") for _ in range(3))
+    queue.enqueue_many(JobSpec("small", group="small") for _ in range(3))
 
     started = []
     for job in busy[:6]:
@@ -69,7 +69,7 @@ def test_a_small_tenant_starts_as_soon_as_a_worker_is_free(queue: Any, clock: Ma
 
 def test_jobs_without_a_group_do_not_wait_for_turns(queue: Any, clock: ManualClock) -> None:
     """Contract: L2."""
-    queue.enqueue_many([Item("a1", group="a"), Item("a2", group="a"), Item("a3", group="a"), "x", "y", "z"])
+    queue.enqueue_many([JobSpec("a1", group="a"), JobSpec("a2", group="a"), JobSpec("a3", group="a"), "x", "y", "z"])
     clock.advance(1)
 
     assert claimed(queue) == ["a1", "x", "y", "z", "a2", "a3"]
@@ -77,7 +77,7 @@ def test_jobs_without_a_group_do_not_wait_for_turns(queue: Any, clock: ManualClo
 
 def test_a_group_stands_in_the_line_since_its_last_claim(queue: Any, clock: ManualClock) -> None:
     """Contract: L2."""
-    queue.enqueue_many([Item("a1", group="a"), Item("a2", group="a")])
+    queue.enqueue_many([JobSpec("a1", group="a"), JobSpec("a2", group="a")])
     clock.advance(10)
     queue.enqueue("before the claim")
     clock.advance(10)
@@ -112,7 +112,7 @@ def test_a_delayed_job_of_a_group_stands_in_the_line_since_its_ready_time(queue:
 def test_urgent_jobs_use_up_no_turns_of_the_normal_ones(queue: Any, clock: ManualClock) -> None:
     """One tenant enqueues urgent jobs all the time. Its normal jobs run as often as those of others. Contract: L2."""
     for group in ("ada", "bob", "eve"):
-        queue.enqueue_many(Item("normal", group=group) for _ in range(20))
+        queue.enqueue_many(JobSpec("normal", group=group) for _ in range(20))
 
     normal = Counter[str]()
     for _ in range(30):

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import PATIENCE, claimed
-from rota import Item
+from rota import JobSpec
 
 
 class Workers:
@@ -59,7 +59,7 @@ def test_racing_workers_get_each_job_once_and_keep_to_the_limit(
 ) -> None:
     """Contract: L10, Q13."""
     queue = store.queue("race", **options)
-    queue.enqueue_many(Item(n, group=f"group {n % 5}") for n in range(100))
+    queue.enqueue_many(JobSpec(n, group=f"group {n % 5}") for n in range(100))
     workers = Workers(queue, 100)
 
     workers.run(in_thread)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed, worked_off
-from rota import Item, Rate
+from rota import JobSpec, Rate
 from rota.testing.clock import ManualClock
 
 
@@ -99,7 +99,7 @@ def test_queues_share_a_rate(store: Any, clock: ManualClock) -> None:
 def test_a_rate_goes_on_after_the_clock_went_back(store: Any, clock: ManualClock) -> None:
     """Contract: R2, C9."""
     queue = store.queue("line", rate="1/m")
-    queue.enqueue_many([Item(n, run_at=0) for n in (1, 2)])
+    queue.enqueue_many([JobSpec(n, run_at=0) for n in (1, 2)])
     assert len(claimed(queue, 1)) == 1
 
     clock.set(10)
@@ -112,7 +112,7 @@ def test_a_rate_goes_on_after_the_clock_went_back(store: Any, clock: ManualClock
 def test_a_group_waits_no_longer_than_its_rate_says_after_the_clock_went_back(store: Any, clock: ManualClock) -> None:
     """Contract: R2, C9."""
     queue = store.queue("line", rate_per_group=Rate(1, per=60, burst=2))
-    queue.enqueue_many([Item(n, group="a", run_at=0) for n in range(5)])
+    queue.enqueue_many([JobSpec(n, group="a", run_at=0) for n in range(5)])
     assert worked_off(queue) == [0, 1]
 
     clock.set(10)
@@ -127,7 +127,7 @@ def test_a_group_waits_no_longer_than_its_rate_says_after_the_clock_went_back(st
 def test_each_group_has_its_own_rate(store: Any, clock: ManualClock) -> None:
     """A group that waits for it holds up no other. Contract: R2, R3."""
     queue = store.queue("line", rate_per_group="1/s")
-    queue.enqueue_many([Item(f"{group}{n}", group=group) for group in "ab" for n in range(3)])
+    queue.enqueue_many([JobSpec(f"{group}{n}", group=group) for group in "ab" for n in range(3)])
     queue.enqueue_many(["x", "y"])
 
     assert sorted(claimed(queue)) == ["a0", "b0", "x", "y"]
@@ -142,7 +142,7 @@ def test_each_group_has_its_own_rate(store: Any, clock: ManualClock) -> None:
 def test_jobs_that_wait_for_the_rate_of_their_group_are_ready(store: Any) -> None:
     """Contract: R2, W3."""
     queue = store.queue("line", rate_per_group="1/s")
-    queue.enqueue_many(Item(n, group="a") for n in range(3))
+    queue.enqueue_many(JobSpec(n, group="a") for n in range(3))
     assert claimed(queue) == [0]
     assert queue.stats().ready == 2
 
@@ -150,7 +150,7 @@ def test_jobs_that_wait_for_the_rate_of_their_group_are_ready(store: Any) -> Non
 def test_peek_leaves_out_groups_that_wait_for_their_rate(store: Any, clock: ManualClock) -> None:
     """Contract: R2, Q14."""
     queue = store.queue("line", rate_per_group="1/s")
-    queue.enqueue_many([Item(f"{group}{n}", group=group, priority=ord(group)) for group in "abc" for n in range(2)])
+    queue.enqueue_many([JobSpec(f"{group}{n}", group=group, priority=ord(group)) for group in "abc" for n in range(2)])
     assert claimed(queue, 2) == ["c0", "b0"]
 
     queue.enqueue("low", priority=-1)
@@ -165,7 +165,7 @@ def test_the_rate_of_a_group_goes_with_its_other_limits(
 ) -> None:
     """Contract: R2, L3, L5."""
     queue = store.queue("line", rate_per_group=Rate(1, per=1, burst=2), **options)
-    queue.enqueue_many([Item(n, group="a") for n in range(9)])
+    queue.enqueue_many([JobSpec(n, group="a") for n in range(9)])
 
     assert worked_off(queue) == [0, 1]
     clock.advance(1)
@@ -189,7 +189,7 @@ def test_a_group_is_forgotten_but_not_its_rate(store: Any, clock: ManualClock) -
 def test_a_new_rate_of_groups_holds_for_those_that_wait(store: Any, clock: ManualClock) -> None:
     """Contract: R2, L9."""
     queue = store.queue("line", rate_per_group="1/h")
-    queue.enqueue_many([Item(n, group="a") for n in range(4)])
+    queue.enqueue_many([JobSpec(n, group="a") for n in range(4)])
     assert claimed(queue) == [0]
     assert queue.claim_one() is None
 
@@ -205,7 +205,7 @@ def test_a_new_rate_of_groups_holds_for_those_that_wait(store: Any, clock: Manua
 def test_an_urgent_job_does_not_pass_the_rate_of_its_group(store: Any, clock: ManualClock) -> None:
     """Contract: R2, L4."""
     queue = store.queue("line", rate_per_group="1/s")
-    queue.enqueue_many([Item(n, group="a") for n in range(3)])
+    queue.enqueue_many([JobSpec(n, group="a") for n in range(3)])
     assert claimed(queue) == [0]
 
     queue.enqueue("urgent", group="a", priority=5)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import PATIENCE
-from rota import Item, JobDead, StoreClosed
+from rota import JobDead, JobSpec, StoreClosed
 
 
 def test_the_result_of_a_job_that_has_ended(queue: Any) -> None:
@@ -133,7 +133,7 @@ def test_watching_a_job(queue: Any) -> None:
 
 def test_progress_travels_with_the_next_heartbeat(queue: Any) -> None:
     """The last one counts, and stays when the job has ended. Contract: Q16."""
-    ids = queue.enqueue_many([Item(number, keep_done=60) for number in range(3)])
+    ids = queue.enqueue_many([JobSpec(number, keep_done=60) for number in range(3)])
     jobs = queue.claim_batch("worker", 3)
 
     def progress() -> list[Any]:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
@@ -15,14 +15,14 @@ from rota.testing.clock import ManualClock
 def test_a_job_can_pause_its_group(store: Any, clock: ManualClock, end: str) -> None:
     """A released job uses no attempt. Contract: R4."""
     queue = store.queue("line")
-    queue.enqueue_many([Item(n, group="a") for n in range(3)])
+    queue.enqueue_many([JobSpec(n, group="a") for n in range(3)])
     queue.enqueue("other", group="b")
 
     job = queue.claim_one()
     assert getattr(job, end)(delay=20, pause="group")
 
     assert claimed(queue) == ["other"]
-    (group,) = [group for group in queue.groups() if group.suspended]
+    (group,) = [group for group in queue.groups() if group.paused]
     assert (group.name, group.reason, group.until) == ("a", f"job {job.id} asked for it", 1020)
     clock.advance(20)
     first = queue.claim_batch("worker", 9)
@@ -46,15 +46,15 @@ def test_a_job_can_pause_its_queue(store: Any, clock: ManualClock) -> None:
 def test_a_pause_does_not_shorten_a_suspension(store: Any) -> None:
     """Contract: R4."""
     queue = store.queue("line")
-    queue.enqueue_many([Item(n, group="a") for n in range(9)])
+    queue.enqueue_many([JobSpec(n, group="a") for n in range(9)])
     jobs = queue.claim_batch("worker", 5)
 
-    queue.suspend("a", reason="by hand", until=1030)
+    queue.pause("a", reason="by hand", until=1030)
     assert jobs[0].retry(delay=20, pause="group")
     assert (queue.groups()[0].reason, queue.groups()[0].until) == ("by hand", 1030)
     assert jobs[1].retry(delay=40, pause="group")
     assert queue.groups()[0].until == 1040
-    queue.suspend("a", reason="by hand")
+    queue.pause("a", reason="by hand")
     assert jobs[2].retry(delay=60, pause="group")
     assert (queue.groups()[0].reason, queue.groups()[0].until) == ("by hand", None)
 
@@ -79,11 +79,11 @@ def test_a_pause_comes_with_its_transaction(store: Any) -> None:
     with store.transaction() as tx:
         assert job.retry(delay=20, pause="queue", tx=tx)
         tx.rollback()
-    assert not queue.stats().suspended
+    assert not queue.stats().paused
 
     with store.transaction() as tx:
         assert job.retry(delay=20, pause="queue", tx=tx)
-    assert queue.stats().suspended
+    assert queue.stats().paused
 
 
 def test_a_pause_needs_a_time(queue: Any) -> None:

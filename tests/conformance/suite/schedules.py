@@ -12,11 +12,11 @@ import pytest
 
 import rota
 from conformance.suite.fixtures import PATIENCE, claimed, worked_off
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 Work = Callable[[], int]
-MAIL = Item("digest", queue="mail")
+MAIL = JobSpec("digest", queue="mail")
 DAY = 86_400
 PRAGUE = ZoneInfo("Europe/Prague")
 
@@ -49,7 +49,7 @@ def test_workers_that_race_enqueue_each_slot_once(
 ) -> None:
     """Contract: S1."""
     for number in range(5):
-        store.schedules.put(f"s{number}", 60, Item(number, queue="mail"), missed="all")
+        store.schedules.put(f"s{number}", 60, JobSpec(number, queue="mail"), missed="all")
     workers = [rota.App(rota.open(rota_url, clock=clock)) for _ in range(4)]
     for minutes in range(3, 31, 3):
         clock.set(1000 + 60 * minutes)
@@ -84,7 +84,7 @@ def test_after_a_day_without_workers(
 def test_a_slot_that_is_too_late_is_left_out(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
     """Contract: S2."""
     for name, late in (("a", 60), ("b", 59.999999)):
-        store.schedules.put(name, 600, Item(name, queue="mail"), within=late)
+        store.schedules.put(name, 600, JobSpec(name, queue="mail"), within=late)
     clock.set(1660)
     work()
     assert claimed(queue) == ["a"]
@@ -94,10 +94,10 @@ def test_schedules_go_on_after_the_clock_was_years_ahead(
     store: Any, queue: Any, clock: ManualClock, work: Work
 ) -> None:
     """Also one that was created then. Contract: S1, C9."""
-    store.schedules.put("daily", "0 1 * * *", Item("daily", queue="mail"))
-    store.schedules.put("old", 60, Item("old", queue="mail"))
+    store.schedules.put("daily", "0 1 * * *", JobSpec("daily", queue="mail"))
+    store.schedules.put("old", 60, JobSpec("old", queue="mail"))
     clock.set(1000 + 3000 * DAY)
-    store.schedules.put("new", 60, Item("new", queue="mail"))
+    store.schedules.put("new", 60, JobSpec("new", queue="mail"))
     work()
     assert sorted(worked_off(queue)) == ["daily", "old"]
 
@@ -130,7 +130,7 @@ def test_nights_in_which_clocks_change(
     midnight = datetime.fromisoformat(day).replace(tzinfo=PRAGUE)
     clock.set(midnight - timedelta(minutes=1))
     store.schedules.put("daily", "30 2 * * *", MAIL, tz="Europe/Prague")
-    store.schedules.put("hourly", "0 * * * *", Item("hour", queue="hours"), tz="Europe/Prague")
+    store.schedules.put("hourly", "0 * * * *", JobSpec("hour", queue="hours"), tz="Europe/Prague")
     end = (midnight + timedelta(days=1)).timestamp()
     while clock.now() + 1200 < end:
         clock.advance(1200)
@@ -160,7 +160,7 @@ def test_slots_end_with_the_calendar(store: Any, clock: ManualClock) -> None:
 
 def test_a_retried_job_keeps_its_slot(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
     """Contract: S3."""
-    store.schedules.put("digest", 60, Item("x", queue="mail", headers={"lang": "cs"}))
+    store.schedules.put("digest", 60, JobSpec("x", queue="mail", headers={"lang": "cs"}))
     clock.set(1065)
     work()
     queue.claim_one().retry(delay=0)
@@ -171,7 +171,7 @@ def test_a_clock_goes_through_years(store: Any, queue: Any, clock: ManualClock, 
     """Contract: S5."""
     clock.set(datetime(2026, 1, 1, tzinfo=UTC))
     store.schedules.put("bill", "0 6 1 * *", MAIL, missed="all")
-    store.schedules.put("yearly", "@yearly", Item("x", queue="years"))
+    store.schedules.put("yearly", "@yearly", JobSpec("x", queue="years"))
     for year in (2027, 2028, 2029, 2030):
         clock.set(datetime(year, 1, 2, tzinfo=UTC))
         work()
@@ -184,8 +184,15 @@ def test_a_clock_goes_through_years(store: Any, queue: Any, clock: ManualClock, 
 
 def test_a_scheduled_job_has_the_options_of_its_item(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
     """Contract: S3, Q1."""
-    options: dict[str, Any] = {"group": "g", "name": "n", "priority": 3, "max_attempts": 7, "keep_done": 9, "key": "k"}
-    store.schedules.put("full", 60, Item({"a": [1]}, queue="mail", delay=5, **options))
+    options: dict[str, Any] = {
+        "group": "g",
+        "name": "n",
+        "priority": 3,
+        "max_attempts": 7,
+        "keep_done": 9,
+        "unique_key": "k",
+    }
+    store.schedules.put("full", 60, JobSpec({"a": [1]}, queue="mail", delay=5, **options))
     clock.set(1060)
     work()
     (record,) = queue.jobs()
@@ -207,9 +214,9 @@ def test_the_same_definition_again_changes_nothing(store: Any, clock: ManualCloc
 
 def test_another_definition_applies_from_now_on(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
     """If only the job changes, a slot that is due stays, and gets the new one. Contract: S4."""
-    store.schedules.put("digest", 60, Item("old", queue="mail"))
+    store.schedules.put("digest", 60, JobSpec("old", queue="mail"))
     clock.set(1070)
-    store.schedules.put("digest", 60, Item("new", queue="mail"))
+    store.schedules.put("digest", 60, JobSpec("new", queue="mail"))
     work()
     assert claimed(queue) == ["new"]
 
@@ -245,7 +252,7 @@ def test_a_declared_schedule_needs_a_worker_that_declares_it(
 def test_schedules_are_listed_by_name(store: Any) -> None:
     """Contract: S4."""
     for name in "cab":
-        store.schedules.put(name, "@daily", Item(name, queue="mail"), tz="Europe/Prague", missed="all", jitter=30)
+        store.schedules.put(name, "@daily", JobSpec(name, queue="mail"), tz="Europe/Prague", missed="all", jitter=30)
     assert [schedule.name for schedule in store.schedules.list()] == ["a", "b", "c"]
     assert [schedule.name for schedule in store.schedules.list(limit=1, after="a")] == ["b"]
 
@@ -276,7 +283,7 @@ def test_a_schedule_that_cannot_work_is_refused(store: Any) -> None:
     assert store.schedules.list() == []
 
 
-@pytest.mark.parametrize("item", ["x", Item("x", run_at=5)])
+@pytest.mark.parametrize("item", ["x", JobSpec("x", run_at=5)])
 def test_only_an_item_without_a_time_can_be_scheduled(store: Any, item: Any) -> None:
     """Contract: S6."""
     with pytest.raises((TypeError, ValueError), match="item"):
@@ -312,7 +319,7 @@ def test_slots_that_were_due_before_a_pause_get_their_jobs_after_it(
 ) -> None:
     """Also after several pauses without a worker, and after a change of the job. Contract: S1, S6."""
     schedules = store.schedules
-    schedules.put("digest", 60, Item("old", queue="mail"), missed=missed)
+    schedules.put("digest", 60, JobSpec("old", queue="mail"), missed=missed)
     for paused_at, resumed_at in ((1120, 1299), (1300, 1419), (1420, 1430)):
         clock.set(paused_at)
         assert schedules.pause("digest")
@@ -344,8 +351,8 @@ def test_a_scheduled_job_with_a_taken_key_is_the_one_that_has_it(
     store: Any, queue: Any, clock: ManualClock, work: Work
 ) -> None:
     """Contract: S6, Q15."""
-    job = queue.enqueue("by hand", key="sync")
-    store.schedules.put("sync", 60, Item("x", queue="mail", key="sync"))
+    job = queue.enqueue("by hand", unique_key="sync")
+    store.schedules.put("sync", 60, JobSpec("x", queue="mail", unique_key="sync"))
     assert store.schedules.run_now("sync") == job
     clock.set(1060)
     work()
@@ -419,7 +426,7 @@ def test_a_schedule_changes_with_its_transaction(store: Any, queue: Any, clock: 
     assert store.schedules.list() == []
 
     with store.transaction() as tx:
-        store.schedules.put("bill", 60, Item("old", queue="mail"), tx=tx)
+        store.schedules.put("bill", 60, JobSpec("old", queue="mail"), tx=tx)
         store.schedules.put("bill", 60, MAIL, tx=tx)
         store.schedules.run_now("bill", tx=tx)
     assert claimed(queue) == ["digest"]
@@ -456,9 +463,9 @@ def test_a_schedule_in_a_transport_needs_a_group(store: Any) -> None:
     store.transport("events").publish("a", "first")
 
     with pytest.raises(ValueError, match="'events' is a transport"):
-        store.schedules.put("daily", 60, Item("x", queue="events"))
+        store.schedules.put("daily", 60, JobSpec("x", queue="events"))
     assert store.schedules.list() == []
 
     with store.transaction() as tx:
-        store.schedules.put("daily", 60, Item("x", queue="events", group="a"), tx=tx)
+        store.schedules.put("daily", 60, JobSpec("x", queue="events", group="a"), tx=tx)
     assert store.schedules.get("daily") is not None

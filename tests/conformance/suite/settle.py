@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from conformance.suite.fixtures import claimed
-from rota import Item
+from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
@@ -176,7 +176,7 @@ def test_a_backoff_of_zero_means_no_delay(store: Any) -> None:
 
 def test_a_batch_of_acks_counts_each_valid_claim_once(queue: Any, clock: ManualClock) -> None:
     """Bare ids are checked by the worker id. Contract: Q9."""
-    queue.enqueue_many([Item(n, keep_done=60) for n in range(6)])
+    queue.enqueue_many([JobSpec(n, keep_done=60) for n in range(6)])
     first, second, third, lost, *_ = jobs = queue.claim_batch("worker", 6)
     assert lost.release()
 
@@ -193,7 +193,10 @@ def test_a_batch_of_acks_counts_each_valid_claim_once(queue: Any, clock: ManualC
 
 def test_a_cancelled_job_is_gone_even_while_it_runs(queue: Any) -> None:
     """The next heartbeat tells its handler. Contract: Q10."""
-    pending, running = queue.enqueue("pending", delay=60, key="a"), queue.enqueue("running", key="b", key_ttl=0)
+    pending, running = (
+        queue.enqueue("pending", delay=60, unique_key="a"),
+        queue.enqueue("running", unique_key="b", unique_for=0),
+    )
     job = queue.claim_one()
 
     assert queue.cancel(pending)
@@ -202,8 +205,8 @@ def test_a_cancelled_job_is_gone_even_while_it_runs(queue: Any) -> None:
     assert queue.jobs() == []
     assert not job.heartbeat()
     assert not job.ack()
-    assert queue.enqueue("new", key="a") not in (pending, running)
-    assert queue.enqueue("new", key="b") not in (pending, running)
+    assert queue.enqueue("new", unique_key="a") not in (pending, running)
+    assert queue.enqueue("new", unique_key="b") not in (pending, running)
 
 
 def test_a_job_that_has_ended_cannot_be_cancelled(queue: Any) -> None:

@@ -61,11 +61,11 @@ def test_jobs_that_a_transaction_gives_back_or_replaces_can_expire_before_its_co
     """Contract: X1, Q3, Q12."""
     queue.enqueue("released", expires=10)
     job = queue.claim_one()
-    queue.enqueue("waits", key="k", expires=10)
+    queue.enqueue("waits", unique_key="k", expires=10)
 
     with store.transaction() as tx:
         job.release(tx=tx)
-        queue.enqueue("replaced", key="k", if_taken="replace", tx=tx)
+        queue.enqueue("replaced", unique_key="k", on_conflict="replace", tx=tx)
         clock.advance(10)
 
     assert queue.claim_one() is None
@@ -90,7 +90,7 @@ def test_the_jobs_of_a_group_that_were_enqueued_together_are_handed_out_one_afte
 ) -> None:
     """Contract: L11, X1."""
     with store.transaction() as tx:
-        queue.enqueue_many([rota.Item(number, group="ada") for number in range(3)], tx=tx)
+        queue.enqueue_many([rota.JobSpec(number, group="ada") for number in range(3)], tx=tx)
 
     assert worked_off(queue) == [0, 1, 2]
 
@@ -98,26 +98,26 @@ def test_the_jobs_of_a_group_that_were_enqueued_together_are_handed_out_one_afte
 @pytest.mark.parametrize("outcome", ["ack", "retry", "release"])
 def test_a_key_stays_taken_by_a_job_that_the_same_transaction_has_settled(store: Any, queue: Any, outcome: str) -> None:
     """Until its time is over, and by a job that runs again in any case. Contract: Q15, X1."""
-    first = queue.enqueue("first", key="k", key_ttl=60 if outcome == "ack" else 0)
+    first = queue.enqueue("first", unique_key="k", unique_for=60 if outcome == "ack" else 0)
     job = queue.claim_one()
 
     with store.transaction() as tx:
         assert getattr(job, outcome)(tx=tx)
-        assert queue.enqueue("second", key="k", tx=tx) == first
+        assert queue.enqueue("second", unique_key="k", tx=tx) == first
 
     assert [job.payload for job in queue.jobs()] == ["first"] * (outcome != "ack")
 
 
 def test_a_waiting_job_that_was_found_by_its_key_is_as_before_after_a_rollback(store: Any, queue: Any) -> None:
     """Contract: Q15, X1."""
-    first = queue.enqueue("first", key="k", key_ttl=0, expires=60)
-    rolled_back(store, lambda tx: queue.enqueue("second", key="k", tx=tx))
+    first = queue.enqueue("first", unique_key="k", unique_for=0, expires=60)
+    rolled_back(store, lambda tx: queue.enqueue("second", unique_key="k", tx=tx))
     job = queue.claim_one()
     assert job.id == first
     assert job.release()
 
     with store.transaction() as tx:
-        assert queue.enqueue("second", key="k", tx=tx) == first
+        assert queue.enqueue("second", unique_key="k", tx=tx) == first
         with pytest.raises(LeaseLost):
             job.ack(tx=tx)
 
@@ -165,7 +165,7 @@ def test_a_savepoint_is_undone_alone(store: Any, queue: Any) -> None:
 
     def fail(tx: Any) -> None:
         with tx.savepoint():
-            queue.enqueue("undone", key="a", tx=tx)
+            queue.enqueue("undone", unique_key="a", tx=tx)
             assert job.fail(tx=tx)
             raise ZeroDivisionError
 
@@ -174,7 +174,7 @@ def test_a_savepoint_is_undone_alone(store: Any, queue: Any) -> None:
         with pytest.raises(ZeroDivisionError):
             fail(tx)
         with tx.savepoint():
-            queue.enqueue("after", key="a", tx=tx)
+            queue.enqueue("after", unique_key="a", tx=tx)
         assert job.ack(tx=tx)
 
     assert worked_off(queue) == ["before", "after"]

@@ -79,12 +79,12 @@ def test_schedules_join_the_transaction(store: Any, caller: Caller) -> None:
     """Contract: S4, X4."""
     schedules = store.schedules
     caller.begin()
-    schedules.put("gone", 60, rota.Item("x"), tx=caller.tx)
+    schedules.put("gone", 60, rota.JobSpec("x"), tx=caller.tx)
     caller.rollback()
     assert schedules.list() == []
 
     caller.begin()
-    schedules.put("bill-ada", "0 6 1 * *", rota.Item("ada", queue="bills"), tz="Europe/Prague", tx=caller.tx)
+    schedules.put("bill-ada", "0 6 1 * *", rota.JobSpec("ada", queue="bills"), tz="Europe/Prague", tx=caller.tx)
     job = schedules.run_now("bill-ada", tx=caller.tx)
     schedules.pause("bill-ada", reason="trial", tx=caller.tx)
     caller.commit()
@@ -107,7 +107,7 @@ def test_lost_claim_raises(queue: Any, caller: Caller) -> None:
 def test_commit_wakes_waiting_claims(store: Any, queue: Any, caller: Caller) -> None:
     """Contract: X7. A rollback wakes nobody."""
     woken: list[str] = []
-    store._core.wakeups.wake = woken.append
+    store._core.notifier.wake = woken.append
 
     caller.begin()
     queue.enqueue("job", tx=caller.tx)

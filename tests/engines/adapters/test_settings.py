@@ -106,7 +106,7 @@ def test_stricter_isolation(queue: Any, postgres_url: str, level: str) -> None:
 def test_session_that_joined_an_open_transaction_wakes_nobody(store: Any, queue: Any, postgres_url: str) -> None:
     """Test suites do so: the session reports a commit, but the connection has not committed."""
     woken: list[str] = []
-    store._core.wakeups.wake = woken.append
+    store._core.notifier.wake = woken.append
     engine = create_engine(postgres_url.replace("postgresql:", "postgresql+psycopg:"))
     with engine.connect() as connection:
         outer = connection.begin()
@@ -123,8 +123,8 @@ def test_session_that_joined_an_open_transaction_wakes_nobody(store: Any, queue:
 def test_caller_waits_for_a_key_of_another_open_transaction(queue: Any, postgres_url: str) -> None:
     """Contract: Q15. After a rollback the key is free."""
     with psycopg.connect(postgres_url) as connection:
-        queue.enqueue("rolled back", key="k", tx=connection)
-        waiting = threading.Thread(target=queue.enqueue, args=("stored",), kwargs={"key": "k"})
+        queue.enqueue("rolled back", unique_key="k", tx=connection)
+        waiting = threading.Thread(target=queue.enqueue, args=("stored",), kwargs={"unique_key": "k"})
         waiting.start()
         connection.rollback()
         waiting.join(30)

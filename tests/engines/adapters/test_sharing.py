@@ -19,13 +19,13 @@ def test_a_failure_undoes_nothing_of_another_thread(tmp_path: Path) -> None:
     connection = sqlite3.connect(tmp_path / "rota.db", check_same_thread=False)
     with rota.open(f"sqlite:///{tmp_path}/rota.db") as store, closing(connection), ThreadPoolExecutor(8) as threads:
         queue = store.queue("mails")
-        first = queue.enqueue("first", key="taken")
+        first = queue.enqueue("first", unique_key="taken")
 
         def enqueue(number: int) -> int | None:
             if not number % 3:
                 return queue.enqueue(number, group="ada", tx=connection)
-            with pytest.raises(rota.KeyTaken):
-                queue.enqueue(number, group="ada", tx=connection, key="taken", if_taken="raise")
+            with pytest.raises(rota.DuplicateJob):
+                queue.enqueue(number, group="ada", tx=connection, unique_key="taken", on_conflict="raise")
             return None
 
         found = list(threads.map(enqueue, range(90)))
@@ -39,11 +39,14 @@ def test_a_failure_undoes_nothing_of_another_task(tmp_path: Path) -> None:
 
     async def enqueue_all(store: rota.AsyncStore) -> list[int | BaseException]:
         queue, engine = store.queue("mails"), create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/rota.db")
-        await queue.enqueue("first", key="taken")
+        await queue.enqueue("first", unique_key="taken")
         async with AsyncSession(engine) as session, session.begin():
             calls = [
                 queue.enqueue(
-                    number, group="ada", tx=session, **{"key": "taken", "if_taken": "raise"} if number % 3 else {}
+                    number,
+                    group="ada",
+                    tx=session,
+                    **{"unique_key": "taken", "on_conflict": "raise"} if number % 3 else {},
                 )
                 for number in range(30)
             ]
@@ -54,7 +57,7 @@ def test_a_failure_undoes_nothing_of_another_task(tmp_path: Path) -> None:
     async def main() -> None:
         async with rota.aopen(f"sqlite:///{tmp_path}/rota.db") as store:
             found = await enqueue_all(store)
-            assert [isinstance(one, rota.KeyTaken) for one in found] == [number % 3 > 0 for number in range(30)]
+            assert [isinstance(one, rota.DuplicateJob) for one in found] == [number % 3 > 0 for number in range(30)]
             stored = [job.id for job in await store.queue("mails").jobs(limit=100)]
             assert stored[1:] == [one for one in found if isinstance(one, int)]
 

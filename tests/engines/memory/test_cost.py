@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from rota.core.models import NewJob, Settlement
-from rota.core.rules import CLEANING_LIMIT, COUNT_LIMIT, DEFAULT_STAMP, GROUP_COUNT_LIMIT
+from rota.core.rules import CLEANUP_LIMIT, COUNT_LIMIT, DEFAULT_JOB_OPTIONS, GROUP_COUNT_LIMIT
 from rota.engines.memory import limits
 from rota.engines.memory.line import Line
 from rota.engines.protocol import Engine, QueueEngine
@@ -47,7 +47,7 @@ def test_a_claim_and_its_ack_cost_the_same_behind_a_longer_backlog(engine: Engin
 
     def cost(backlog: int) -> int:
         queue = engine.queue(f"{backlog}", options)
-        queue.enqueue_many([NewJob(number, DEFAULT_STAMP, group=f"{number % 50}") for number in range(backlog)])
+        queue.enqueue_many([NewJob(number, DEFAULT_JOB_OPTIONS, group=f"{number % 50}") for number in range(backlog)])
 
         def work() -> None:
             for _ in range(60):
@@ -65,15 +65,17 @@ def test_a_look_at_a_group_costs_the_same_with_any_number_of_jobs(engine: Engine
 
     def cost(number: int) -> int:
         queue = engine.queue(f"{number}", {})
-        queue.enqueue_many([NewJob(1, DEFAULT_STAMP, group="one", delay=1 if backlog == "delayed" else None)] * number)
+        queue.enqueue_many(
+            [NewJob(1, DEFAULT_JOB_OPTIONS, group="one", delay=1 if backlog == "delayed" else None)] * number
+        )
         if backlog == "running":
             queue.claim("worker", 50, None, None)
 
         def look() -> None:
             (group,) = queue.groups(10, None)
             assert (group.jobs, group.running) == (GROUP_COUNT_LIMIT, 50 if backlog == "running" else 0)
-            queue.situation(None, "one")
-            queue.situation(1, None)
+            queue.explain_input(None, "one")
+            queue.explain_input(1, None)
 
         return count_lines(look)
 
@@ -106,12 +108,12 @@ def test_cleaning_goes_in_rounds(
     engine: Engine, queue: QueueEngine, clock: ManualClock, monkeypatch: pytest.MonkeyPatch, expires: int | None
 ) -> None:
     """C8: other threads get their turn after at most 1,000 expired or lapsed jobs."""
-    stamp = DEFAULT_STAMP._replace(max_attempts=1)
-    jobs = 3 * CLEANING_LIMIT
+    stamp = DEFAULT_JOB_OPTIONS._replace(max_attempts=1)
+    jobs = 3 * CLEANUP_LIMIT
     queue.enqueue_many([NewJob(number, stamp, expires=expires) for number in range(jobs)])
     if expires is None:
         assert len(queue.claim("worker", jobs, None, None)) == jobs
-    queue.enqueue(NewJob("behind them", DEFAULT_STAMP))
+    queue.enqueue(NewJob("behind them", DEFAULT_JOB_OPTIONS))
     clock.advance(301)
     lock = engine.data.lock = CountingLock()  # type: ignore[attr-defined]
     monkeypatch.setattr(Line, "look_at", lock.counted(Line.look_at))
@@ -119,7 +121,7 @@ def test_cleaning_goes_in_rounds(
 
     assert [claim.payload for claim in queue.claim("worker", 1, None, None)] == ["behind them"]
     assert sum(lock.rounds) >= jobs
-    assert max(lock.rounds) <= CLEANING_LIMIT
+    assert max(lock.rounds) <= CLEANUP_LIMIT
 
 
 def test_the_payload_of_an_acked_job_is_released(queue: QueueEngine) -> None:
@@ -129,7 +131,7 @@ def test_the_payload_of_an_acked_job_is_released(queue: QueueEngine) -> None:
         pass
 
     event = Event()
-    queue.enqueue(NewJob(event, DEFAULT_STAMP))
+    queue.enqueue(NewJob(event, DEFAULT_JOB_OPTIONS))
     claims = queue.claim("worker", 1, None, None)
     assert claims[0].payload is event
 
@@ -152,7 +154,7 @@ def test_an_event_loop_goes_on_while_an_operation_waits(engine: Engine, queue: Q
 
     async def main() -> int:
         ticks = 0
-        waiting = asyncio.ensure_future(engine.call_async(queue.enqueue, NewJob(1, DEFAULT_STAMP)))
+        waiting = asyncio.ensure_future(engine.call_async(queue.enqueue, NewJob(1, DEFAULT_JOB_OPTIONS)))
         while ticks < 3:
             await asyncio.sleep(0)
             ticks += 1
@@ -175,7 +177,9 @@ def test_a_queue_without_limits_pays_nothing_for_them(engine: Engine, monkeypatc
     """R5"""
     limited, queue = engine.queue("limited", {"rate": "1/h"}), engine.queue("queue", {})
     for one in (limited, queue):
-        one.enqueue_many([NewJob(number, DEFAULT_STAMP, group="a" if number % 2 else None) for number in range(9)])
+        one.enqueue_many(
+            [NewJob(number, DEFAULT_JOB_OPTIONS, group="a" if number % 2 else None) for number in range(9)]
+        )
     for name, value in vars(limits).items():
         if inspect.isfunction(value):
             monkeypatch.setattr(limits, name, None)

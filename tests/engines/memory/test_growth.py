@@ -25,7 +25,9 @@ def work(queue: Any, rounds: int) -> None:
     """End jobs in several ways, each with a group, a key and often a priority of its own."""
     for number in range(rounds):
         for end in ("ack", "fail", "cancel"):
-            id = queue.enqueue(end, group=f"{end} {number}", key=f"{end} {number}", key_ttl=0, priority=number % 500)
+            id = queue.enqueue(
+                end, group=f"{end} {number}", unique_key=f"{end} {number}", unique_for=0, priority=number % 500
+            )
             if end != "cancel":
                 job = queue.claim_one("worker")
                 assert job.heartbeat(number + 1)

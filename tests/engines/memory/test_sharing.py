@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from rota.core.models import JobFilter, NewJob, Settlement
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.engines import open_engine
 from rota.engines.protocol import Engine, QueueEngine
 from rota.errors import StoreClosed
@@ -25,7 +25,7 @@ def url() -> str:
 
 
 def job(payload: object = 1, **values: object) -> NewJob:
-    return NewJob(payload, DEFAULT_STAMP, **values)  # type: ignore[arg-type]
+    return NewJob(payload, DEFAULT_JOB_OPTIONS, **values)  # type: ignore[arg-type]
 
 
 def test_stores_with_the_same_name_have_the_same_jobs(url: str) -> None:

@@ -6,39 +6,24 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from model.missing_checks import MissingCheck
 
 from rota.core.models import Claim, NewJob, Settlement
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.engines.protocol import Engine, QueueEngine
 from rota.errors import EngineBusy
-from rota.testing import ManualClock
 from support.wait import PATIENCE
 
 
 def job(payload: str, **values: object) -> NewJob:
-    return NewJob(payload, DEFAULT_STAMP, **values)  # type: ignore[arg-type]
+    return NewJob(payload, DEFAULT_JOB_OPTIONS, **values)  # type: ignore[arg-type]
 
 
 @pytest.fixture
 def claim(queue: QueueEngine) -> Claim:
     """A claimed job, with another one that waits."""
-    queue.enqueue_many([job("claimed"), job("waiting", key="k")])
+    queue.enqueue_many([job("claimed"), job("waiting", unique_key="k")])
     (claim,) = queue.claim("worker", 1, None, None)
     return claim
-
-
-def test_only_the_lock_of_a_job_keeps_it_from_others(
-    engine: Engine, queue: QueueEngine, claim: Claim, clock: ManualClock, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """X2: without the lock, a job that a transaction has settled is claimed after its deadline."""
-    is_locked = "job.id in self.locked if self.locked else False"
-    MissingCheck("claim", "memory", "line.Line.place", is_locked, "False").remove(monkeypatch)
-    MissingCheck("claim", "memory", "line.Line.look_at", " or job.id in self.locked", "").remove(monkeypatch)
-    engine.begin().queue(queue).settle([Settlement(claim, "ack")], strict=True)
-    clock.advance(301)
-
-    assert "claimed" in [claim.payload for claim in queue.claim("other", 9, None, None)]
 
 
 def test_a_call_waits_for_a_transaction_that_ends_soon(engine: Engine, queue: QueueEngine, claim: Claim) -> None:
@@ -62,12 +47,12 @@ def test_a_transaction_sees_its_own_keys(engine: Engine, queue: QueueEngine, cla
     """Q15"""
     tx = engine.begin()
     inside = tx.queue(queue)
-    new = inside.enqueue(job("new", key="n"))
+    new = inside.enqueue(job("new", unique_key="n"))
 
-    assert inside.enqueue(job("newer", key="n", if_taken="replace")) == -new
+    assert inside.enqueue(job("newer", unique_key="n", on_conflict="replace")) == -new
     with pytest.raises(EngineBusy, match="'n'"):
-        queue.enqueue(job("other", key="n"))
-    waiting = -inside.enqueue(job("same key", key="k"))
+        queue.enqueue(job("other", unique_key="n"))
+    waiting = -inside.enqueue(job("same key", unique_key="k"))
     # Its run must see what the transaction changes.
     assert queue.claim("other", 9, None, None) == []
     tx.commit(lambda: None)

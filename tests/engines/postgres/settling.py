@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from rota.core.models import Claim, Outcome, Settlement
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 
-STAMP = DEFAULT_STAMP._replace(max_attempts=None)
+STAMP = DEFAULT_JOB_OPTIONS._replace(max_attempts=None)
 
 
 def settle(queue: Any, claims: list[Claim], outcome: Outcome) -> None:

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import psycopg
 
 import rota
-from rota.core.models import Claim, NewJob, Outcome, Settlement, Stamp
+from rota.core.models import Claim, JobOptions, NewJob, Outcome, Settlement
 from rota.engines import open_engine
 from rota.engines.protocol import Engine
 from rota.errors import EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown, TransactionAborted
@@ -120,7 +120,7 @@ class Storm:
 
     def _publish(self, engine: Engine, number: int, stopping: threading.Event) -> None:
         rng = random.Random(f"{self.seed} publish {number}")
-        stamp = Stamp(round(self.visibility * 1e6), None, 0, 0, None)
+        stamp = JobOptions(round(self.visibility * 1e6), None, 0, 0, None)
         queue = engine.queue(QUEUE, {})
         while not stopping.is_set():
             group = f"group {rng.randrange(self.groups)}"

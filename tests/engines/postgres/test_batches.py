@@ -17,8 +17,8 @@ def store(postgres_url: str) -> Iterator[rota.Store]:
         yield store
 
 
-def follow_ups(store: rota.Store) -> int:
-    """Return how many follow-ups there are after a look of a worker."""
+def callbacks(store: rota.Store) -> int:
+    """Return how many callbacks there are after a look of a worker."""
     look_at_batches(store)
     return store.queue("then").stats().pending
 
@@ -26,7 +26,7 @@ def follow_ups(store: rota.Store) -> int:
 def test_an_old_snapshot_does_not_decide(store: rota.Store, postgres_url: str) -> None:
     """The transaction has begun before the other job ended. Contract: B2."""
     queue = store.queue("parts")
-    queue.enqueue_batch(range(2), rota.Item("then", queue="then"))
+    queue.enqueue_batch(range(2), rota.JobSpec("then", queue="then"))
     first, last = queue.claim_batch("worker", 2)
     with psycopg.connect(postgres_url) as connection:
         connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
@@ -34,7 +34,7 @@ def test_an_old_snapshot_does_not_decide(store: rota.Store, postgres_url: str) -
         assert first.ack()
         assert last.ack(tx=connection)
 
-    assert follow_ups(store) == 1
+    assert callbacks(store) == 1
 
 
 def test_batches_work_where_stricter_isolation_is_the_default(
@@ -44,19 +44,21 @@ def test_batches_work_where_stricter_isolation_is_the_default(
     alter_database(postgres_url, "SET default_transaction_isolation = 'serializable'")
     with rota.open(postgres_url) as strict:
         queue = strict.queue("parts")
-        queue.enqueue_batch(range(3), rota.Item("then", queue="then"))
+        queue.enqueue_batch(range(3), rota.JobSpec("then", queue="then"))
         last, *others = reversed(queue.claim_batch("worker", 3))
         assert last.ack()
-        assert follow_ups(strict) == 0
+        assert callbacks(strict) == 0
         assert all(job.ack() for job in others)
 
-        assert follow_ups(strict) == 1
+        assert callbacks(strict) == 1
 
 
 def test_two_purges_at_the_same_time_end_a_batch(store: rota.Store, postgres_url: str) -> None:
     """Neither sees that the other has deleted the last dead job. Contract: B1."""
     queue = store.queue("parts")
-    queue.enqueue_batch([rota.Item(group, group=group) for group in "ab"], rota.Item("then", queue="then"), when="done")
+    queue.enqueue_batch(
+        [rota.JobSpec(group, group=group) for group in "ab"], rota.JobSpec("then", queue="then"), when="done"
+    )
     first, last = queue.claim_batch("worker", 2)
     assert first.fail()
     assert last.fail()
@@ -64,22 +66,22 @@ def test_two_purges_at_the_same_time_end_a_batch(store: rota.Store, postgres_url
     with psycopg.connect(postgres_url) as one, psycopg.connect(postgres_url) as other:
         one.execute(purge, ([first.id],))
         other.execute(purge, ([last.id],))
-        assert follow_ups(store) == 0
+        assert callbacks(store) == 0
 
-    assert follow_ups(store) == 1
+    assert callbacks(store) == 1
 
 
-def test_a_follow_up_that_is_rolled_back_comes_later(store: rota.Store) -> None:
+def test_a_callback_that_is_rolled_back_comes_later(store: rota.Store) -> None:
     """Contract: B2."""
     queue = store.queue("parts")
-    queue.enqueue_batch(["x"], rota.Item("then", queue="then"))
+    queue.enqueue_batch(["x"], rota.JobSpec("then", queue="then"))
     job = queue.claim_one()
     assert job is not None
     with store.transaction() as tx:
         assert job.ack(tx=tx)
         tx.rollback()
-    assert follow_ups(store) == 0
+    assert callbacks(store) == 0
 
     assert job.ack()
 
-    assert follow_ups(store) == 1
+    assert callbacks(store) == 1

@@ -94,8 +94,8 @@ def test_first_claim_behind_many_expired_jobs_cleans_in_short_transactions(engin
 def test_sweep_forgets_keys_behind_many_that_jobs_still_have(engine: Any, postgres_url: str) -> None:
     queue = engine.queue("mail", {})
     for number in range(1, 1101):
-        queue.enqueue(NewJob("1", STAMP, key=f"a{number}"))
-    done = queue.enqueue(NewJob("1", STAMP, priority=1, key="b", key_ttl=1))
+        queue.enqueue(NewJob("1", STAMP, unique_key=f"a{number}"))
+    done = queue.enqueue(NewJob("1", STAMP, priority=1, unique_key="b", unique_for=1))
     (claim,) = queue.claim("worker", 1, None, None)
     assert claim.id == done
     settle(queue, [claim], "ack")
@@ -196,7 +196,7 @@ def test_inspecting_groups_does_not_read_all_their_jobs(engine: Any) -> None:
 
     def inspect() -> None:
         assert len(queue.groups(10, None)) == 2
-        assert queue.situation(None, "ada").job is not None
+        assert queue.explain_input(None, "ada").job is not None
 
     queue.enqueue_many([NewJob("1", STAMP, group=group) for group in ("ada", "bob")] * 10_000)
     many = pages_of(engine, inspect)
@@ -224,7 +224,7 @@ def test_rates_of_groups_cost_little_however_many_groups_there_are(postgres_url:
     with rota.open(postgres_url) as store, psycopg.connect(postgres_url, autocommit=True) as connection:
         for name, rate in (("free", None), ("rated", "1/s")):
             queue = store.queue(name, rate_per_group=rate)
-            queue.enqueue_many([rota.Item(1, group=f"group {group}") for group in range(number)])
+            queue.enqueue_many([rota.JobSpec(1, group=f"group {group}") for group in range(number)])
             # Claims pass over what enqueueing has left behind until the fronts move on, a few times a second.
             end = time.monotonic() + 0.5
             while time.monotonic() < end:
@@ -263,7 +263,7 @@ def test_a_sweep_writes_no_keys_of_waiting_jobs(postgres_url: str) -> None:
             return connection.execute("SELECT key, xmin::text, xmax::text FROM rota.keys ORDER BY key").fetchall()
 
         mails = store.queue("mails")
-        mails.enqueue_many([rota.Item(number, key=f"order-{number}") for number in range(3)])
+        mails.enqueue_many([rota.JobSpec(number, unique_key=f"order-{number}") for number in range(3)])
         waiting = rows()[1:]
         mails.claim_batch("worker", 1)[0].ack()
 

@@ -11,9 +11,8 @@ import pytest
 
 import rota
 from rota.errors import OutcomeUnknown, StoreClosed
-
-from .proxy import proxy
-from .server import Server
+from support.postgres import Server
+from support.proxy import proxy
 
 
 def test_more_tasks_than_connections(postgres_url: str, postgres_server: Server) -> None:

@@ -79,10 +79,10 @@ def test_claim_waits_for_a_transaction_if_it_does_not_skip_locked_jobs(postgres_
     plant(postgres_url, ("claim",), "LIMIT 1 FOR UPDATE SKIP LOCKED", "LIMIT 1 FOR UPDATE")
     with rota.open(postgres_url) as store, rota.open(postgres_url) as other:
         queue = store.queue("mail")
-        queue.enqueue("page", key="page-42")
+        queue.enqueue("page", unique_key="page-42")
         watch = psycopg.connect(postgres_url, autocommit=True)
         with watch, ThreadPoolExecutor(1) as thread, store.transaction() as tx:
-            queue.enqueue("page", key="page-42", tx=tx)
+            queue.enqueue("page", unique_key="page-42", tx=tx)
             thread.submit(other.queue("mail").claim_one, "worker")
             until(lambda: watch.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchone())
 
@@ -128,12 +128,12 @@ def test_next_job_is_lost_if_claims_do_not_see_that_a_settlement_is_open(
         plant(postgres_url, ("fill_places",), right, wrong)
     with rota.open(postgres_url) as store, psycopg.connect(postgres_url) as connection:
         queue = store.queue("mail", ordered=True)
-        queue.enqueue_many([rota.Item(number, group=group) for number in range(settled + 1) for group in ("a", "b")])
+        queue.enqueue_many([rota.JobSpec(number, group=group) for number in range(settled + 1) for group in ("a", "b")])
         for _ in range(settled):
             assert queue.ack_batch(queue.claim_batch("worker", 2), "worker") == 2
         running, _ = queue.claim_batch("worker", 2)
         running.ack(tx=connection)
-        queue.enqueue_many([rota.Item("next", group=running.group)] * 2)
+        queue.enqueue_many([rota.JobSpec("next", group=running.group)] * 2)
         # It handles the notice that the enqueue has left.
         assert queue.claim_one("worker") is None
         connection.commit()

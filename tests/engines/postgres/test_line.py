@@ -129,7 +129,7 @@ def test_job_of_an_old_snapshot_gets_the_present_options(store: Any, other: Any,
     with store.transaction() as tx:
         tx.connection.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         tx.connection.execute("SELECT 1")
-        thread.submit(queue.suspend, "eve").result()
+        thread.submit(queue.pause, "eve").result()
         for number in range(2):
             store.queue("mail").enqueue(number, group="ada", priority=number, delay=number - 1, tx=tx)
 
@@ -147,7 +147,7 @@ def test_job_that_was_enqueued_before_its_queue_became_ordered_and_committed_lat
 
     def claim_two() -> list[Any]:
         ordered = other.queue("mail", ordered=True)
-        ordered.enqueue_many([rota.Item("later", group="ada"), rota.Item("only", group="eve")])
+        ordered.enqueue_many([rota.JobSpec("later", group="ada"), rota.JobSpec("only", group="eve")])
         return list(ordered.claim_batch("worker", 2))
 
     with store.transaction() as tx:
@@ -165,7 +165,7 @@ def test_jobs_that_were_enqueued_before_their_queue_became_a_transport_and_commi
     """Contract: L9, L11."""
     queue = store.queue("mail")
     with store.transaction() as tx:
-        queue.enqueue_many(["alone", rota.Item("grouped", group="ada"), rota.Item("urgent", priority=3)], tx=tx)
+        queue.enqueue_many(["alone", rota.JobSpec("grouped", group="ada"), rota.JobSpec("urgent", priority=3)], tx=tx)
         assert thread.submit(other.transport("mail").claim).result() is None
 
     assert sorted(payloads(queue.claim_batch("worker", 4))) == ["alone", "grouped", "urgent"]
@@ -218,10 +218,10 @@ def test_group_whose_next_job_is_locked_holds_up_no_other_group(
         assert others.claim_one("worker", min_priority=1) is None
 
     with store.transaction() as tx:
-        queue.enqueue("earlier", group="ada", key="page", tx=tx)
+        queue.enqueue("earlier", group="ada", unique_key="page", tx=tx)
         thread.submit(place_later_job).result()
     with store.transaction() as tx:
-        queue.enqueue("earlier", group="ada", key="page", tx=tx)
+        queue.enqueue("earlier", group="ada", unique_key="page", tx=tx)
         assert thread.submit(others.claim_one, "worker").result().payload == "free"
 
 
@@ -229,8 +229,8 @@ def test_group_whose_next_job_is_locked_holds_up_no_other_group(
 def settle_first(other: Any, thread: ThreadPoolExecutor) -> Callable[[], None]:
     """Acks the first of three jobs of a group, in a batch, which gives the place of the group to the second one."""
     queue = other.queue("mail", ordered=True)
-    queue.enqueue_many([rota.Item("first", group="ada"), rota.Item("only", group="eve")])
-    queue.enqueue("second", group="ada", key="second")
+    queue.enqueue_many([rota.JobSpec("first", group="ada"), rota.JobSpec("only", group="eve")])
+    queue.enqueue("second", group="ada", unique_key="second")
     queue.enqueue("third", group="ada")
     claimed = queue.claim_batch("worker", 2)
 
@@ -250,7 +250,7 @@ def test_job_that_is_delayed_while_it_becomes_the_next_one_does_not_start_early(
         tx.connection.execute("SELECT 1")
         if isolation == "REPEATABLE READ":
             settle_first()
-        store.queue("mail").enqueue("later", group="ada", key="second", delay=60, if_taken="replace", tx=tx)
+        store.queue("mail").enqueue("later", group="ada", unique_key="second", delay=60, on_conflict="replace", tx=tx)
         if isolation == "READ COMMITTED":
             settle_first()
     with psycopg.connect(postgres_url) as connection:
@@ -285,14 +285,14 @@ def test_claims_in_another_schema_do_not_hold_up_groups(store: Any, postgres_url
         assert elsewhere.queue("mail").claim_one("worker").payload == "there"
 
 
-def test_claims_go_on_while_an_open_transaction_suspends_the_group_of_a_dead_job(
+def test_claims_go_on_while_an_open_transaction_pauses_the_group_of_a_dead_job(
     postgres_url: str, thread: ThreadPoolExecutor
 ) -> None:
     """Contract: L6, Q4."""
     clock = ManualClock()
     with rota.open(postgres_url, clock=clock) as store, rota.open(postgres_url, clock=clock) as other:
-        queue = store.queue("mail", on_dead="suspend", max_attempts=1)
-        queue.enqueue_many([rota.Item("failed", group="ada"), rota.Item("crashed", group="ada")])
+        queue = store.queue("mail", on_dead="pause", max_attempts=1)
+        queue.enqueue_many([rota.JobSpec("failed", group="ada"), rota.JobSpec("crashed", group="ada")])
         failed = queue.claim_one("worker", visibility=60)
         crashed = queue.claim_one("worker", visibility=1)
         queue.enqueue("free")
@@ -327,7 +327,7 @@ def test_jobs_behind_others_of_their_group_do_not_wait_if_the_clock_goes_back(
     clock = ManualClock(1000)
     with rota.open(postgres_url, clock=clock) as store:
         queue = store.queue("mail", ordered=ordered, max_running_per_group=1)
-        queue.enqueue_many(rota.Item(number, group=f"group {number % 2}") for number in range(6))
+        queue.enqueue_many(rota.JobSpec(number, group=f"group {number % 2}") for number in range(6))
         clock.set(10)
 
         done = []
@@ -342,11 +342,11 @@ def test_key_that_is_free_stays_free_if_the_clock_goes_back(postgres_url: str) -
     clock = ManualClock(1000)
     with rota.open(postgres_url, clock=clock) as store:
         queue = store.queue("mail")
-        first = queue.enqueue("page", key="page-42")
+        first = queue.enqueue("page", unique_key="page-42")
         queue.claim_one("worker").ack()
         clock.set(10)
 
-        assert queue.enqueue("page", key="page-42") != first
+        assert queue.enqueue("page", unique_key="page-42") != first
 
 
 # The settlement of a group's job stops here: it has chosen the next one, but has not given it the place yet.
@@ -403,7 +403,7 @@ def test_queues_whose_names_have_the_same_hash_share_nothing(store: Any, postgre
     assert row is not None
     one, other = map(store.queue, row)
     job_id = one.enqueue("x", group="a")
-    assert other.suspend("a")
+    assert other.pause("a")
 
     assert other.claim_one() is other.get_job(job_id) is None
     assert "no such job" in other.explain(job_id).reason

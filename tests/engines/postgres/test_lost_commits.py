@@ -12,9 +12,8 @@ import psycopg
 import pytest
 
 import rota
-
-from .pooler import pooler
-from .server import Server
+from support.pooler import pooler
+from support.postgres import Server
 
 COUNT = 20
 

@@ -22,11 +22,10 @@ from rota.errors import (
     TransactionAborted,
 )
 from support.blocking import Stores
+from support.pooler import pooler
+from support.postgres import Server
+from support.proxy import proxy
 from support.wait import until
-
-from .pooler import pooler
-from .proxy import proxy
-from .server import Server
 
 
 @pytest.fixture(params=["sync", "async"])
@@ -77,8 +76,8 @@ def test_lost_reply_of_a_write_has_an_unknown_outcome(open_store: Callable[..., 
         queue.enqueue("first")
         network.cut_reply_to = lambda data: b"enqueue" in data
         with pytest.raises(OutcomeUnknown, match="may or may not have happened"):
-            queue.enqueue("once", key="k")
-        queue.enqueue("once", key="k")
+            queue.enqueue("once", unique_key="k")
+        queue.enqueue("once", unique_key="k")
 
         assert payloads(queue) == ["first", "once"]
 

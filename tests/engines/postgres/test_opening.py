@@ -18,10 +18,10 @@ from rota.engines.postgres import connection as connecting
 from rota.engines.postgres import migrations as migrating
 from rota.engines.postgres.address import read_address
 from rota.errors import EngineUnavailable, SchemaMismatch
+from support.databases import Databases
 from support.forks import PROCESSES
+from support.postgres import Server
 
-from .databases import Databases
-from .server import Server
 from .storm import open_and_enqueue
 
 PASSWORD = "correct-horse"
@@ -197,7 +197,7 @@ def test_publication_of_all_tables_forbids_nothing(empty_postgres_url: str) -> N
             " AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND indisprimary)"
         ).fetchall()
         mails = store.queue("mails", ordered=True)
-        mails.enqueue_many([rota.Item(number, group="ada") for number in range(3)])
+        mails.enqueue_many([rota.JobSpec(number, group="ada") for number in range(3)])
 
         assert [(job.payload, job.ack()) for job in iter(lambda: mails.claim_one("worker"), None)] == [
             (0, True),
@@ -323,7 +323,7 @@ def test_no_message_contains_the_password(
     url = postgres_url.replace("postgres@", f"postgres:{PASSWORD}@")
     with rota.open(url) as store:
         queue = store.queue("mail")
-        texts = [repr(store), store._core.engine.url, repr(store._core.engine), str(store._core.engine.facts())]
+        texts = [repr(store), store._core.engine.url, repr(store._core.engine), str(store._core.engine.diagnostics())]
         postgres_server.execute("DROP SCHEMA rota CASCADE", url.rsplit("/", 1)[1])
         texts.append(_describe_error(lambda: queue.enqueue("job")))
     for wrong in (

@@ -69,7 +69,7 @@ def test_settled_job_belongs_to_its_transaction(store: Any, queue: Any) -> None:
 
 def test_batch_changes_nothing_if_one_of_its_jobs_belongs_to_a_transaction(store: Any, queue: Any) -> None:
     """A kept job takes longer to end than the others, but not in a transaction of its own."""
-    queue.enqueue_many(["gone", rota.Item("kept", keep_done=60)])
+    queue.enqueue_many(["gone", rota.JobSpec("kept", keep_done=60)])
     jobs = queue.claim_batch("worker", 2)
     claims = [job._claim for job in jobs]
     with ThreadPoolExecutor(1) as other, store.transaction() as tx:
@@ -94,16 +94,16 @@ def test_purge_deletes_in_rounds(store: Any, queue: Any) -> None:
     assert queue.purge() == 500
 
 
-def test_suspension_gives_up_soon_if_a_transaction_is_suspending_the_group(postgres_url: str) -> None:
+def test_suspension_gives_up_soon_if_a_transaction_is_pausing_the_group(postgres_url: str) -> None:
     """Contract: L6, X2."""
     with rota.open(postgres_url) as store, rota.open(postgres_url) as other, ThreadPoolExecutor(1) as thread:
-        queue = store.queue("mail", on_dead="suspend")
+        queue = store.queue("mail", on_dead="pause")
         queue.enqueue("job", group="ada")
         job = queue.claim_one("worker")
         with store.transaction() as tx:
             job.fail("no such address", tx=tx)
             with pytest.raises(EngineBusy):
-                thread.submit(other.queue("mail").suspend, "ada").result(PATIENCE)
+                thread.submit(other.queue("mail").pause, "ada").result(PATIENCE)
 
 
 @pytest.mark.parametrize(

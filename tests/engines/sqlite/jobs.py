@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from rota.core.models import Claim, NewJob
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.engines.protocol import QueueEngine
 
 SECOND = 1_000_000
 HOUR = 3_600 * SECOND
-JOB = NewJob('"payload"', DEFAULT_STAMP)
+JOB = NewJob('"payload"', DEFAULT_JOB_OPTIONS)
 
 
 def job(payload: str = '"payload"', **values: Any) -> NewJob:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, cast
 
 from rota.core.clock import wall_clock
 from rota.core.models import Claim, NewJob, Outcome, Settlement
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.core.units import MICROSECONDS
 from rota.engines.protocol import QueueEngine
 from rota.engines.sqlite import open_sqlite
@@ -24,7 +24,7 @@ from rota.engines.sqlite import open_sqlite
 GROUPS = 6
 JOBS_PER_PROCESS = 300
 VISIBILITY = 3 * MICROSECONDS
-STAMP = DEFAULT_STAMP._replace(max_attempts=None)
+STAMP = DEFAULT_JOB_OPTIONS._replace(max_attempts=None)
 
 Log = Callable[..., None]
 Role = Callable[[QueueEngine, random.Random, Log], None]

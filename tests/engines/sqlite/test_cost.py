@@ -11,7 +11,7 @@ import pytest
 
 from engines.sqlite.jobs import HOUR, JOB, SECOND, ack, claim_one, job
 from rota.core.models import Claim, JobFilter, Settlement
-from rota.core.rules import CLEANING_LIMIT, DEFAULT_STAMP, GROUP_COUNT_LIMIT
+from rota.core.rules import CLEANUP_LIMIT, DEFAULT_JOB_OPTIONS, GROUP_COUNT_LIMIT
 from rota.engines.sqlite import SqliteEngine
 from rota.engines.sqlite.finding import FEW
 from rota.engines.sqlite.queue import SqliteQueue
@@ -20,7 +20,7 @@ from rota.testing import ManualClock
 SMALL, LARGE = 200, 1_200
 # A deeper tree costs a few comparisons more, which are no steps of their own.
 GROWTH = 1.1
-ONE_ATTEMPT = DEFAULT_STAMP._replace(max_attempts=1)
+ONE_ATTEMPT = DEFAULT_JOB_OPTIONS._replace(max_attempts=1)
 
 
 def count_steps(engine: SqliteEngine, action: Callable[[], Any]) -> int:
@@ -55,7 +55,7 @@ def fill(queue: SqliteQueue, clock: ManualClock, backlog: str, number: int) -> N
     elif backlog == "groups":
         queue.enqueue_many([job(group=f"group {number}") for number in range(number)])
     else:
-        queue.enqueue_many([job(stamp=ONE_ATTEMPT if backlog == "without attempts" else DEFAULT_STAMP)] * number)
+        queue.enqueue_many([job(stamp=ONE_ATTEMPT if backlog == "without attempts" else DEFAULT_JOB_OPTIONS)] * number)
         if backlog != "ready":
             visibility = HOUR if backlog == "running" else SECOND
             assert len(queue.claim("worker", number, visibility, None)) == number
@@ -77,7 +77,7 @@ def test_claim_and_ack_cost_the_same_with_any_backlog(
         queue = engine.queue(f"queue {number}", {} if limit is None else {"max_running_per_group": limit})
         fill(queue, clock, backlog, number)
         # The claims that meet lapsed or expired jobs clean them in rounds, once.
-        for _ in range(LARGE // CLEANING_LIMIT + 2):
+        for _ in range(LARGE // CLEANUP_LIMIT + 2):
             queue.enqueue(JOB)
             ack(queue, claim_one(queue))
         costs.append(count_steps(engine, lambda queue=queue: ack(queue, claim_one(queue))))
@@ -95,11 +95,11 @@ OPERATIONS: dict[str, Callable[[SqliteQueue, Sequence[Claim]], Any]] = {
     "release": lambda queue, claims: queue.settle([Settlement(claims[0], "release")]),
     "ack several": lambda queue, claims: ack(queue, *claims),
     "cancel": lambda queue, claims: queue.cancel(claims[0].id),
-    "outlook": lambda queue, _: queue.outlook(),
+    "next_due": lambda queue, _: queue.next_due(),
     "get": lambda queue, claims: queue.get(claims[0].id),
     "peek": lambda queue, _: queue.peek(10),
-    "situation": lambda queue, _: queue.situation(None, "one"),
-    "suspend": lambda queue, _: queue.suspend("one", None, None),
+    "explain_input": lambda queue, _: queue.explain_input(None, "one"),
+    "pause": lambda queue, _: queue.pause("one", None, None),
 }
 
 
@@ -161,8 +161,8 @@ def test_a_look_at_a_group_costs_the_same_with_any_number_of_jobs(
         clock.advance(2)
         looks: list[Callable[[], Any]] = [
             lambda queue=queue: queue.groups(10, None),
-            lambda queue=queue: queue.situation(None, "one"),
-            lambda queue=queue, ids=ids: queue.situation(ids[-1], None),
+            lambda queue=queue: queue.explain_input(None, "one"),
+            lambda queue=queue, ids=ids: queue.explain_input(ids[-1], None),
         ]
         costs.append([count_steps(engine, look) for look in looks])
         assert queue.groups(10, None)[0].jobs == GROUP_COUNT_LIMIT
@@ -207,7 +207,7 @@ def test_an_idle_look_is_a_handful_of_probes(engine: SqliteEngine) -> None:
 def test_cleaning_goes_in_rounds_of_a_transaction_each(engine: SqliteEngine, clock: ManualClock, backlog: str) -> None:
     """C8: other writers never wait for more than 1,000 jobs, and no batch comes back short."""
     queue = engine.queue("queue", {})
-    fill(queue, clock, backlog, 3 * CLEANING_LIMIT)
+    fill(queue, clock, backlog, 3 * CLEANUP_LIMIT)
     queue.enqueue_many([JOB] * 9)
     statements: list[str] = []
     assert engine.writer._cursor is not None
@@ -217,7 +217,7 @@ def test_cleaning_goes_in_rounds_of_a_transaction_each(engine: SqliteEngine, clo
 
     assert statements.count("COMMIT") >= 3
     rounds = "\n".join(statements).split("COMMIT")
-    assert max(text.count("stage, running, place") for text in rounds) <= CLEANING_LIMIT
+    assert max(text.count("stage, running, place") for text in rounds) <= CLEANUP_LIMIT
 
 
 @pytest.mark.parametrize("options", [{}, {"ordered": True}, {"transport": True}], ids=["queue", "ordered", "transport"])

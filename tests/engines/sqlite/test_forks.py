@@ -77,7 +77,7 @@ def test_parent_and_child_both_go_on(engine: SqliteEngine) -> None:
 
     assert queue.stats().pending == 1
     ack(queue, claim_one(queue))
-    assert engine.facts()["quick_check"] == ["ok"]
+    assert engine.diagnostics()["quick_check"] == ["ok"]
 
 
 @pytest.fixture
@@ -139,7 +139,7 @@ def test_a_fork_waits_for_the_operations_of_other_threads(engine: SqliteEngine) 
         for thread in threads:
             thread.join()
 
-    assert engine.facts()["quick_check"] == ["ok"]
+    assert engine.diagnostics()["quick_check"] == ["ok"]
 
 
 def test_a_child_forked_in_a_transaction_refuses_the_file(
@@ -166,16 +166,16 @@ def test_a_child_forked_in_a_transaction_refuses_the_file(
 
 def test_parent_and_child_are_both_woken(engine: SqliteEngine) -> None:
     waiter = ThreadWaiter("q:queue")
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
 
     def child() -> None:
         own = ThreadWaiter("q:queue")
-        engine.wakeups.add(own)
-        engine.wakeups.wake("q:queue")
+        engine.notifier.add(own)
+        engine.notifier.wake("q:queue")
         assert own._event.wait(PATIENCE)
         engine.close()
 
     in_child(child)
 
     assert waiter._event.wait(PATIENCE)
-    engine.wakeups.remove(waiter)
+    engine.notifier.remove(waiter)

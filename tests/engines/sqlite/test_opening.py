@@ -73,7 +73,7 @@ def test_an_engine_that_nobody_uses_any_more_is_closed(path: str) -> None:
 
 @pytest.mark.parametrize("durability", ["full", "normal"])
 def test_durability_decides_when_sqlite_waits_for_the_disk(opening: Opening, durability: str) -> None:
-    facts = opening(durability=durability).facts()
+    facts = opening(durability=durability).diagnostics()
 
     assert facts["durability"] == facts["synchronous"] == durability
     assert facts["quick_check"] == ["ok"]
@@ -129,7 +129,7 @@ def test_an_older_file_is_migrated_and_keeps_its_jobs(opening: Opening, monkeypa
 
     engine = opening()
 
-    assert engine.facts()["schema_version"] == 2
+    assert engine.diagnostics()["schema_version"] == 2
     assert engine.queue("queue", {}).stats().pending == 1
 
 
@@ -165,7 +165,12 @@ def test_a_closed_engine_says_so(engine: SqliteEngine) -> None:
     engine.close()
     engine.close()
 
-    for operation in (lambda: queue.enqueue(JOB), queue.stats, lambda: queue.claim("w", 1, None, None), engine.facts):
+    for operation in (
+        lambda: queue.enqueue(JOB),
+        queue.stats,
+        lambda: queue.claim("w", 1, None, None),
+        engine.diagnostics,
+    ):
         with pytest.raises(StoreClosed):
             operation()
 

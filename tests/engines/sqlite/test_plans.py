@@ -48,8 +48,8 @@ SCANNED = {
     # Only the first batch, and a page of the newest ones, which is for people.
     "SCAN rota_batches",
     "SCAN b",
-    # Only the first suspended group.
-    "SCAN rota_groups USING INDEX rota_groups_suspended",
+    # Only the first paused group.
+    "SCAN rota_groups USING INDEX rota_groups_paused",
 }
 
 # The plans of the statements that workers need for each job.
@@ -128,8 +128,8 @@ def test_hot_statements_use_their_index(database: sqlite3.Connection, statement:
         (JobFilter("done", group="a"), "rota_ended_jobs_state (queue=? AND state=? AND id>?)"),
         (JobFilter("dead", name="a"), "rota_ended_jobs_state (queue=? AND state=? AND id>?)"),
         (JobFilter("dead", cause="a", until=1), "rota_ended_jobs_cause (queue=? AND cause=? AND rowid>?)"),
-        (JobFilter("dead", since=1, error="a"), "rota_ended_jobs_died (queue=? AND cause=? AND ended_at>?)"),
-        (JobFilter("dead", since=1, cause="a"), "rota_ended_jobs_died (queue=? AND cause=? AND ended_at>?)"),
+        (JobFilter("dead", since=1, error="a"), "rota_ended_jobs_died (queue=? AND cause=? AND finished_at>?)"),
+        (JobFilter("dead", since=1, cause="a"), "rota_ended_jobs_died (queue=? AND cause=? AND finished_at>?)"),
         (JobFilter("dead", group="a", since=1), "rota_ended_jobs_group (queue=? AND group_name=?"),
     ],
 )

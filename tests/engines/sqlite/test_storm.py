@@ -77,4 +77,4 @@ def test_no_job_is_lost_doubled_or_out_of_its_limit(
         if "ordered" in options:
             assert [run.job for run in one] == sorted(run.job for run in one)
     assert len(by_job) > 400
-    assert engine.facts()["quick_check"] == ["ok"]
+    assert engine.diagnostics()["quick_check"] == ["ok"]

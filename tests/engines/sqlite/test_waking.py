@@ -32,9 +32,9 @@ def is_woken(waiter: ThreadWaiter, seconds: float = PATIENCE) -> bool:
 @pytest.fixture
 def waiter(engine: SqliteEngine) -> Iterator[ThreadWaiter]:
     waiter = ThreadWaiter("q:queue")
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
     yield waiter
-    engine.wakeups.remove(waiter)
+    engine.notifier.remove(waiter)
 
 
 def sender(engine: SqliteEngine) -> mailbox.Sender:
@@ -44,9 +44,9 @@ def sender(engine: SqliteEngine) -> mailbox.Sender:
 
 def test_another_engine_wakes_one_address(engine: SqliteEngine, opening: Opening, waiter: ThreadWaiter) -> None:
     elsewhere = ThreadWaiter("q:other")
-    engine.wakeups.add(elsewhere)
+    engine.notifier.add(elsewhere)
 
-    opening().wakeups.wake("q:queue")
+    opening().notifier.wake("q:queue")
 
     assert is_woken(waiter)
     assert not is_woken(elsewhere, 0.02)
@@ -56,23 +56,23 @@ def test_a_report_wakes_nobody(engine: SqliteEngine, opening: Opening, monkeypat
     """Its datagram comes before the listener looks for changes by itself, which it does all the time. Contract: X8."""
     monkeypatch.setattr(waking, "WITH_MAILBOX", (FOREVER, FOREVER))
     waiter = ThreadWaiter("q:queue")
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
     listener = engine._listening._listener
     assert listener is not None
     before = listener._seen
 
-    opening().watching.report(WorkerReport("w", "{}", [], []))
+    opening().monitoring.report(WorkerReport("w", "{}", [], []))
 
     until(lambda: listener._seen != before)
     assert listener._seen == engine.writer.foreign_version()
     assert not is_woken(waiter, 0)
-    engine.wakeups.remove(waiter)
+    engine.notifier.remove(waiter)
 
 
 def test_the_longest_name_fits_in_a_datagram(engine: SqliteEngine, opening: Opening) -> None:
     waiter = ThreadWaiter("q:" + "\U0001f600" * 255)
-    engine.wakeups.add(waiter)
-    opening().wakeups.wake(waiter.address)
+    engine.notifier.add(waiter)
+    opening().notifier.wake(waiter.address)
     assert is_woken(waiter)
 
 
@@ -92,7 +92,7 @@ def test_the_socket_of_a_dead_process_is_removed(engine: SqliteEngine, opening: 
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as dead:
         dead.bind(str(stale))
 
-    opening().wakeups.wake("q:queue")
+    opening().notifier.wake("q:queue")
 
     assert is_woken(waiter)
     assert not stale.exists()
@@ -131,7 +131,7 @@ def test_waiting_works_without_sockets(opening: Opening, monkeypatch: pytest.Mon
     monkeypatch.setattr(mailbox, "available", lambda: False)
     engine, other = opening(), opening()
     waiter = ThreadWaiter("q:queue")
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
 
     other.queue("queue", {}).enqueue(JOB)
 
@@ -144,9 +144,9 @@ def test_without_threads_there_is_no_listener(engine: SqliteEngine, monkeypatch:
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
     waiter = ThreadWaiter("q:queue")
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
 
-    engine.wakeups.wake("q:queue")
+    engine.notifier.wake("q:queue")
 
     assert engine._listening._listener is None
     assert is_woken(waiter, 0)
@@ -156,15 +156,15 @@ def test_the_listener_ends_when_no_call_waits(engine: SqliteEngine, monkeypatch:
     """X8"""
     monkeypatch.setattr(waking, "IDLE_TIMEOUT", 0.05)
     waiter = ThreadWaiter("q:queue")
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
     listener = engine._listening._listener
     assert listener is not None
 
-    engine.wakeups.remove(waiter)
+    engine.notifier.remove(waiter)
 
     listener._thread.join(PATIENCE)
     assert engine._listening._listener is None
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
     assert engine._listening._listener is not None
 
 
@@ -184,12 +184,12 @@ import sys, time
 from rota.core.clock import wall_clock
 from rota.engines.sqlite import open_sqlite
 from rota.core.models import NewJob
-from rota.core.rules import DEFAULT_STAMP
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 engine = open_sqlite(sys.argv[1], url="", now=wall_clock, durability="normal", busy_timeout=60)
 for _ in range(30):
     time.sleep(0.01)
-    engine.queue("queue", {}).enqueue(NewJob("1", DEFAULT_STAMP))
-    engine.wakeups.wake("q:queue")
+    engine.queue("queue", {}).enqueue(NewJob("1", DEFAULT_JOB_OPTIONS))
+    engine.notifier.wake("q:queue")
 engine.close()
 """
 
@@ -199,7 +199,7 @@ def test_a_job_of_another_process_wakes_at_once(opening: Opening, path: str, mon
     monkeypatch.setattr(waking, "WITH_MAILBOX", (FOREVER, FOREVER))
     engine = opening(now=wall_clock)
     queue, waiter = engine.queue("queue", {}), ThreadWaiter("q:queue")
-    engine.wakeups.add(waiter)
+    engine.notifier.add(waiter)
     process = subprocess.Popen([sys.executable, "-c", _ENQUEUE, path])
     claimed = 0
     while claimed < 30:

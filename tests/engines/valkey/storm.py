@@ -55,7 +55,7 @@ def main(url: str, partitions: str, seed: str, log_path: str) -> None:
         while not is_over():
             try:
                 groups = [rng.choice([None, *"abcdefgh"])] * rng.randint(1, 3)
-                note("enqueued", queue.enqueue_many([rota.Item(0, group=group) for group in groups]), groups)
+                note("enqueued", queue.enqueue_many([rota.JobSpec(0, group=group) for group in groups]), groups)
                 jobs = queue.claim_batch(f"worker {seed}", rng.randint(1, 6), visibility=2)
                 note("claimed", [job.id for job in jobs], [job.group for job in jobs])
                 for job in jobs:

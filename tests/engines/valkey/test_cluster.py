@@ -14,13 +14,12 @@ from typing import Any
 import pytest
 
 import rota
-from rota import Item
+from rota import JobSpec
 from rota.core.units import MICROSECONDS
 from rota.engines.valkey.cluster import slot_of
 from rota.engines.valkey.partitions import list_prefixes, of_text
+from support.valkey import Cluster
 from support.wait import PATIENCE, until
-
-from .server import Cluster
 
 
 @pytest.fixture(scope="module")
@@ -79,7 +78,7 @@ def test_a_transaction_in_one_partition(cluster: Cluster) -> None:
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)
         with store.transaction() as tx:
-            queue.enqueue_many([Item(number, group="customer") for number in range(3)], tx=tx)
+            queue.enqueue_many([JobSpec(number, group="customer") for number in range(3)], tx=tx)
             tx.notify("imports", "new")
         assert queue.stats().pending == 3
 
@@ -87,12 +86,12 @@ def test_a_transaction_in_one_partition(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     "change",
     [
-        lambda store, queue, tx: queue.enqueue_many([Item(n, group=f"customer-{n}") for n in range(9)]),
-        lambda store, queue, tx: queue.enqueue_batch([1, 2], then=Item("end")),
-        lambda store, queue, tx: store.queue("mail").enqueue_batch([1, 2], then=Item("end", queue="imports")),
-        lambda store, queue, tx: store.schedules.put("nightly", "0 3 * * *", Item("x", queue="imports")),
+        lambda store, queue, tx: queue.enqueue_many([JobSpec(n, group=f"customer-{n}") for n in range(9)]),
+        lambda store, queue, tx: queue.enqueue_batch([1, 2], then=JobSpec("end")),
+        lambda store, queue, tx: store.queue("mail").enqueue_batch([1, 2], then=JobSpec("end", queue="imports")),
+        lambda store, queue, tx: store.schedules.put("nightly", "0 3 * * *", JobSpec("x", queue="imports")),
     ],
-    ids=["several groups", "a batch", "a follow-up", "a schedule"],
+    ids=["several groups", "a batch", "a callback", "a schedule"],
 )
 def test_what_needs_several_servers_is_refused(cluster: Cluster, change: Callable[..., Any]) -> None:
     """Contract: L12."""
@@ -135,7 +134,7 @@ def test_an_idle_worker_asks_each_partition_about_once_a_second(cluster: Cluster
     with rota.open(cluster.url()) as store, ThreadPoolExecutor() as threads:
         queue = store.queue("imports", partitions=8)
         found = threads.submit(queue.claim_one, "worker", wait=PATIENCE)
-        until(lambda: store._core.wakeups.state == "listening")
+        until(lambda: store._core.notifier.state == "listening")
         time.sleep(0.5)
         before, began = sum(server.calls() for server in cluster.servers), time.monotonic()
         time.sleep(3)
@@ -155,14 +154,14 @@ def test_a_waiting_claim_finds_jobs_of_each_partition(
         queue = store.queue("imports", partitions=4)
         assert queue.claim_one() is None
         if is_lost:
-            monkeypatch.setattr(store._core.wakeups, "receive", lambda name, payload: None)
+            monkeypatch.setattr(store._core.notifier, "receive", lambda name, payload: None)
         else:
             monkeypatch.setattr("rota.client._sync.waiting.POLL", PATIENCE)
             monkeypatch.setattr("rota.engines.valkey.foresight._VALIDITY", PATIENCE * MICROSECONDS)
         for prefix in list_prefixes("imports", 4):
             group = next(str(n) for n in count() if of_text(list_prefixes("imports", 4), str(n)) == prefix)
             found = threads.submit(queue.claim_batch, "worker", 5, wait=PATIENCE)
-            until(lambda: store._core.wakeups.state == "listening")
+            until(lambda: store._core.notifier.state == "listening")
             time.sleep(0.1)
             other.queue("imports").enqueue(group, group=group)
             assert [job.payload for job in found.result()] == [group]

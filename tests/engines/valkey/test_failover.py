@@ -12,9 +12,8 @@ import pytest
 import rota
 from rota.engines.valkey.address import read_address
 from rota.engines.valkey.partitions import key_prefix
+from support.valkey import Sentinel, Server
 from support.wait import FOREVER, until
-
-from .server import Sentinel, Server
 
 
 @pytest.fixture

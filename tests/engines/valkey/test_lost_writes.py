@@ -9,8 +9,7 @@ import pytest
 
 import rota
 from rota.engines.valkey import functions
-
-from .server import Server
+from support.valkey import Server
 
 # If this is never true, the counter ignores the clock.
 _CLOCK = "last < now - TAKEOVER"

@@ -19,8 +19,7 @@ from rota.engines.valkey import durability
 from rota.engines.valkey.address import read_address
 from rota.engines.valkey.sessions import Session
 from rota.testing import ManualClock
-
-from .server import Server
+from support.valkey import Server
 
 
 @pytest.fixture
@@ -120,20 +119,20 @@ def test_a_service_may_refuse_config(server: Server) -> None:
     server.execute("CONFIG", "SET", "appendonly", "yes")
     server.execute("ACL", "SETUSER", "default", "-config")
     with rota.open(server.url()) as store:
-        assert store._core.engine.facts()["append_only_file"] == "an unknown policy"
+        assert store._core.engine.diagnostics()["append_only_file"] == "an unknown policy"
 
 
 def test_the_doctor_warns_until_everything_is_synced(server: Server) -> None:
     with rota.open(server.url()) as store:
         engine = store._core.engine
-        (warning,) = find_dangers(engine.facts())
+        (warning,) = find_dangers(engine.diagnostics())
         assert "not always synced (snapshots only)" in warning
         server.execute("CONFIG", "SET", "appendonly", "yes")
         server.execute("CONFIG", "SET", "appendfsync", "always")
-        assert list(find_dangers(engine.facts())) == []
+        assert list(find_dangers(engine.diagnostics())) == []
 
-        server.execute("CONFIG", "SET", "maxmemory", engine.facts()["memory_bytes"] + 1000)
-        (warning,) = find_dangers(engine.facts())
+        server.execute("CONFIG", "SET", "maxmemory", engine.diagnostics()["memory_bytes"] + 1000)
+        (warning,) = find_dangers(engine.diagnostics())
         assert "memory of the server is nearly full" in warning
 
 
@@ -142,14 +141,14 @@ def test_top_shows_when_the_memory_will_be_full(server: Server) -> None:
     with rota.open(server.url(), clock=clock) as store:
         engine = store._core.engine
         report = WorkerReport("worker", None, [], [])
-        engine.watching.report(report)
+        engine.monitoring.report(report)
         assert "memory" not in look(store, [], None)[0]
         server.execute("CONFIG", "SET", "maxmemory", 100_000_000)
         assert re.fullmatch(r"The server uses \d+ of 100 MB of memory", look(store, [], None)[0])
 
         store.queue("mail").enqueue_many(["x" * 1000] * 2000)
         clock.advance(60)
-        engine.watching.report(report)
+        engine.monitoring.report(report)
 
         assert re.search(r" of 100 MB of memory, which is full in \d+m at the present pace$", look(store, [], None)[0])
 

@@ -7,11 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import rota
-from rota import Item
+from rota import JobSpec
 from rota.engines import open_engine
 from rota.engines.valkey.partitions import key_prefix, list_prefixes, of_text, queue_name
-
-from .server import Server
+from support.valkey import Server
 
 
 def test_prefixes_have_the_name_of_the_queue() -> None:
@@ -34,7 +33,7 @@ def test_ids_name_the_partition(valkey_url: str) -> None:
 def test_claims_visit_the_partitions_in_turn(valkey_url: str) -> None:
     with rota.open(valkey_url) as store:
         queue = store.queue("imports", partitions=4)
-        queue.enqueue_many([Item(number, group=f"customer-{number}") for number in range(100)])
+        queue.enqueue_many([JobSpec(number, group=f"customer-{number}") for number in range(100)])
         visited = [job.id % 16 for job in (queue.claim_one("worker") for _ in range(8)) if job is not None]
 
     assert sorted(visited) == [0, 0, 1, 1, 2, 2, 3, 3]
@@ -47,14 +46,14 @@ def test_one_call_asks_all_partitions_of_a_server(valkey_server: Server, valkey_
     assert queue.claim("worker", 5, None, None) == []
 
     assert valkey_server.count_calls(lambda: queue.claim("worker", 5, None, None)) == 1
-    assert valkey_server.count_calls(queue.outlook) == 1
+    assert valkey_server.count_calls(queue.next_due) == 1
     engine.close()
 
 
 def test_a_claim_collects_jobs_of_all_partitions(valkey_url: str) -> None:
     with rota.open(valkey_url) as store:
         queue = store.queue("imports", partitions=8)
-        ids = queue.enqueue_many([Item(number, group=f"customer-{number}") for number in range(100)])
+        ids = queue.enqueue_many([JobSpec(number, group=f"customer-{number}") for number in range(100)])
         batches = [[job.id for job in queue.claim_batch("worker", 30)] for _ in range(5)]
 
     assert [len(batch) for batch in batches] == [30, 30, 30, 10, 0]
@@ -65,7 +64,7 @@ def test_handles_without_the_option_find_all_partitions(valkey_url: str) -> None
     with rota.open(valkey_url) as store, rota.open(valkey_url) as other:
         assert other.queue("imports").claim_one() is None
         ids = store.queue("imports", partitions=4).enqueue_many(
-            [Item(number, group=f"customer-{number}") for number in range(9)]
+            [JobSpec(number, group=f"customer-{number}") for number in range(9)]
         )
         assert sorted(job.id for job in other.queue("imports").claim_batch("worker", 100)) == sorted(ids)
 
@@ -91,11 +90,11 @@ def test_a_batch_lies_in_one_partition(valkey_url: str) -> None:
     with rota.open(valkey_url) as store:
         queue = store.queue("imports", partitions=16)
         with pytest.raises(rota.TransactionError, match=r"partitions \d+ and \d+.*nothing was stored"):
-            queue.enqueue_batch([Item(n, group=f"customer-{n}") for n in range(20)], then=Item("end"))
+            queue.enqueue_batch([JobSpec(n, group=f"customer-{n}") for n in range(20)], then=JobSpec("end"))
         assert queue.stats().pending == 0
 
         for group in (None, "customer"):
-            queue.enqueue_batch([Item(n, group=group) for n in range(20)], then=Item("end", group="other"))
+            queue.enqueue_batch([JobSpec(n, group=group) for n in range(20)], then=JobSpec("end", group="other"))
             jobs = queue.claim_batch("worker", 100)
             assert len(jobs) == 20
             assert queue.ack_batch(jobs, "worker") == 20
@@ -109,9 +108,9 @@ def test_a_taken_key_in_one_partition_stores_nothing(valkey_url: str) -> None:
     """Contract: L12, X2."""
     with rota.open(valkey_url) as store, ThreadPoolExecutor() as threads:
         queue = store.queue("imports", partitions=16)
-        items = [Item(n, key=f"order-{n}") for n in range(20)]
+        items = [JobSpec(n, unique_key=f"order-{n}") for n in range(20)]
         with store.transaction() as tx:
-            queue.enqueue("x", key="order-7", tx=tx)
+            queue.enqueue("x", unique_key="order-7", tx=tx)
             error = threads.submit(queue.enqueue_many, items).exception()
             assert isinstance(error, rota.EngineBusy)
             assert threads.submit(queue.jobs).result() == []
@@ -119,14 +118,14 @@ def test_a_taken_key_in_one_partition_stores_nothing(valkey_url: str) -> None:
         assert queue.stats().pending == 20
 
 
-def test_a_follow_up_and_a_schedule_go_to_the_partition_of_their_group(valkey_url: str) -> None:
+def test_a_callback_and_a_schedule_go_to_the_partition_of_their_group(valkey_url: str) -> None:
     """Contract: L12, S1."""
     with rota.open(valkey_url) as store:
         imports = store.queue("imports", partitions=16, max_running_per_group=1)
         job_id = imports.enqueue("first", group="customer")
-        store.schedules.put("nightly", "0 3 * * *", Item("second", queue="imports", group="customer"))
+        store.schedules.put("nightly", "0 3 * * *", JobSpec("second", queue="imports", group="customer"))
         second = store.schedules.run_now("nightly")
-        store.queue("mail").enqueue_batch([], then=Item("third", queue="imports", group="customer"))
+        store.queue("mail").enqueue_batch([], then=JobSpec("third", queue="imports", group="customer"))
 
         assert [job.payload for job in imports.claim_batch("worker", 9)] == ["first"]
         assert {job.id % 16 for job in imports.jobs()} == {job_id % 16}
@@ -135,7 +134,7 @@ def test_a_follow_up_and_a_schedule_go_to_the_partition_of_their_group(valkey_ur
 
 def test_a_transaction_changes_several_partitions(valkey_url: str) -> None:
     """Contract: L12, X1."""
-    items = [Item(number, group=f"customer-{number}") for number in range(12)]
+    items = [JobSpec(number, group=f"customer-{number}") for number in range(12)]
     with rota.open(valkey_url) as store:
         queue = store.queue("imports", partitions=4)
         queue.enqueue_many(items)

@@ -9,15 +9,14 @@ from typing import Any
 import pytest
 
 import rota
-from rota import Item
+from rota import JobSpec
 from rota.core.units import MICROSECONDS
 from rota.engines import open_engine
 from rota.engines.valkey import functions
 from rota.engines.valkey.partitions import key_prefix
+from support.valkey import Server
 from support.wait import FOREVER, PATIENCE, until
 from worker.running import Running, Worker, counts
-
-from .server import Server
 
 
 def test_functions_that_the_server_has_lost_are_loaded_again(valkey_server: Server, valkey_url: str) -> None:
@@ -76,7 +75,7 @@ def test_a_queue_keeps_its_options_after_the_data_was_deleted(valkey_server: Ser
         queue.enqueue("x")
         valkey_server.execute("FLUSHDB", database=store._core.engine.database)  # type: ignore[attr-defined]
 
-        queue.enqueue_many([Item(n, group="a") for n in range(2)])
+        queue.enqueue_many([JobSpec(n, group="a") for n in range(2)])
 
         assert len(queue.claim_batch("worker", 5)) == 1
 
@@ -119,7 +118,7 @@ def test_nothing_is_left_of_a_queue_whose_jobs_have_ended(valkey_server: Server,
     engine = open_engine(valkey_url, {}, None)
     with rota.open(valkey_url) as store:
         queue = store.queue("mail", max_running_per_group=1, rate_per_group="1000/s")
-        queue.enqueue_many([Item(n, group=f"g{n % 3}", key=str(n), expires=60) for n in range(9)])
+        queue.enqueue_many([JobSpec(n, group=f"g{n % 3}", unique_key=str(n), expires=60) for n in range(9)])
         while jobs := queue.claim_batch("worker", 9, wait=1):
             assert queue.ack_batch(jobs, "worker") == len(jobs)
         database = engine.database  # type: ignore[attr-defined]
@@ -158,8 +157,8 @@ def test_a_claim_passes_thousands_of_expired_jobs_in_short_calls(valkey_server: 
     with rota.open(valkey_url) as store:
         queue = store.queue("mail")
         for _ in range(4):
-            queue.enqueue_many([Item(n, group=f"g{n % 7}", expires=0.5, priority=1) for n in range(1000)])
-        live = queue.enqueue_many([Item("live")] * 3)
+            queue.enqueue_many([JobSpec(n, group=f"g{n % 7}", expires=0.5, priority=1) for n in range(1000)])
+        live = queue.enqueue_many([JobSpec("live")] * 3)
         time.sleep(0.6)
         claimed = []
 
@@ -177,7 +176,7 @@ def test_a_worker_with_free_slots_is_woken_for_each_job(valkey_url: str, monkeyp
         worker, both_run = Worker(store), threading.Barrier(2)
         worker.handles("mail")(lambda payload: both_run.wait(PATIENCE))
         running = Running(worker)
-        until(lambda: store._core.wakeups.state == "listening")
+        until(lambda: store._core.notifier.state == "listening")
         for number in range(2):
             # So long that it waits again.
             time.sleep(0.1)

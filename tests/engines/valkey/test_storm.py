@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 import rota
+from support.valkey import Cluster, Server
 from support.wait import PATIENCE, until
 
-from .server import Cluster, Server
 from .storm import Event
 
 PROCESSES = 4
@@ -79,8 +79,8 @@ def find_overtaken(events: Iterable[Event]) -> Iterator[tuple[Event, Event]]:
             groups[event.group][event.id].setdefault(event.kind, event)
     for jobs in groups.values():
         for (_, first), (_, second) in pairwise(sorted(jobs.items())):
-            ended_at = first["tried"].at if "tried" in first else inf
-            if "claimed" in second and second["claimed"].at < ended_at:
+            finished_at = first["tried"].at if "tried" in first else inf
+            if "claimed" in second and second["claimed"].at < finished_at:
                 yield next(iter(first.values())), second["claimed"]
 
 

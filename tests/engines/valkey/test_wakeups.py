@@ -6,9 +6,8 @@ import pytest
 
 import rota
 from support.proxy import proxy
+from support.valkey import Server
 from support.wait import until
-
-from .server import Server
 
 
 @pytest.mark.parametrize("is_cut", [False, True])
@@ -22,9 +21,9 @@ def test_a_lost_connection_of_the_listener_is_replaced(
         network.silent = True
         if is_cut:
             network.cut()
-        until(lambda: store._core.wakeups.state != "listening")
+        until(lambda: store._core.notifier.state != "listening")
         network.silent = False
-        until(lambda: store._core.wakeups.state == "listening")
+        until(lambda: store._core.notifier.state == "listening")
         sender.notify("news", "back")
         assert next(listener) == "back"
 

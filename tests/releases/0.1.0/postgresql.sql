@@ -52,6 +52,7 @@ WITH (fillfactor='50', autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_
 CREATE FUNCTION rota.add_failure(j rota.jobs, p_now bigint, p_error text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS '';
 CREATE FUNCTION rota.bury(p_now bigint, p_queue text, p_ids bigint[], p_reasons text[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.bury_expired(p_now bigint, p_queue text, p_limit bigint) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.callback_if_ended(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.causes(p_queue text, p_group text) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
@@ -80,7 +81,7 @@ CREATE TABLE rota.ended_jobs (
     run_at bigint NOT NULL,
     enqueued_at bigint NOT NULL,
     expires_at bigint,
-    ended_at bigint NOT NULL,
+    finished_at bigint NOT NULL,
     kept_until bigint,
     visibility bigint NOT NULL,
     backoff bigint NOT NULL,
@@ -111,23 +112,23 @@ WITH (autovacuum_vacuum_scale_factor='0.05', autovacuum_vacuum_cost_delay='0');
 CREATE FUNCTION rota.died_of(e rota.ended_jobs, p_queue text, p_group text, p_cause text, p_since bigint, p_until bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.due_at(p_stage integer, p_run_at bigint, p_expires_at bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.end_jobs(p_now bigint, p_queue text, p_ids bigint[], p_state text, p_reasons text[], p_results text[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_payload text, p_visibility bigint, p_max_attempts bigint, p_backoff bigint, p_keep_done bigint, p_keep_dead bigint, p_group text, p_name text, p_delay bigint, p_run_at bigint, p_priority bigint, p_expires bigint, p_key text, p_key_ttl bigint, p_headers text) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_key_ttls bigint[], p_if_taken text[], p_name text, p_waits_for text, p_follow_up_queue text, p_follow_up text) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_payload text, p_visibility bigint, p_max_attempts bigint, p_backoff bigint, p_keep_done bigint, p_keep_dead bigint, p_group text, p_name text, p_delay bigint, p_run_at bigint, p_priority bigint, p_expires bigint, p_key text, p_unique_for bigint, p_headers text) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_unique_fors bigint[], p_on_conflict text[], p_name text, p_waits_for text, p_callback_queue text, p_callback text) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE TABLE rota.batches (
     id bigint NOT NULL,
     enqueued_at bigint NOT NULL,
-    ended_at bigint,
+    finished_at bigint,
     total bigint NOT NULL,
-    follow_up_id bigint,
+    callback_id bigint,
     queue text NOT NULL COLLATE pg_catalog."C",
     name text COLLATE pg_catalog."C",
     waits_for text NOT NULL COLLATE pg_catalog."C",
-    follow_up_queue text NOT NULL COLLATE pg_catalog."C",
-    follow_up text
+    callback_queue text NOT NULL COLLATE pg_catalog."C",
+    callback text
 );
-CREATE FUNCTION rota.enqueue_follow_up(p_now bigint, p_batch rota.batches) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue_callback(p_now bigint, p_batch rota.batches) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.enqueue_many(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_short boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue_with_keys(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_key_ttls bigint[], p_if_taken text[], OUT o_ids bigint[], OUT o_holder bigint, OUT o_key text) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue_with_keys(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_unique_fors bigint[], p_on_conflict text[], OUT o_ids bigint[], OUT o_holder bigint, OUT o_key text) RETURNS record LANGUAGE plpgsql AS '';
 CREATE TABLE rota.fronts (
     queue text NOT NULL COLLATE pg_catalog."C",
     moved_at bigint NOT NULL,
@@ -145,6 +146,7 @@ CREATE TABLE rota.fronts (
 )
 WITH (fillfactor='50');
 CREATE FUNCTION rota.enter_deadlines(p_now bigint, p_front rota.fronts, p_transport boolean) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT read_at bigint, OUT options text, OUT queue_since bigint, OUT queue_until bigint, OUT queue_reason text, OUT group_since bigint, OUT group_until bigint, OUT group_reason text, OUT next_id bigint, OUT running_ids bigint[], OUT group_starts_at bigint) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.failures(p_queue text, p_group text, p_name text, p_reason text, p_cause text, p_since bigint, p_until bigint, p_error text, p_first_minute bigint, p_limit bigint) RETURNS TABLE(cause text, jobs bigint, capped boolean, first_at bigint, last_at bigint, example bigint, last_error text, minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.fill_line(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE TABLE rota.notices (
@@ -164,7 +166,7 @@ CREATE TABLE rota.queues (
     options text NOT NULL,
     ordered boolean NOT NULL,
     transport boolean NOT NULL,
-    suspend_dead boolean NOT NULL,
+    pause_dead boolean NOT NULL,
     max_running_per_group integer,
     limits text[] COLLATE pg_catalog."C",
     group_gap bigint,
@@ -178,8 +180,7 @@ CREATE FUNCTION rota.first_of_group(p_queue text, p_group text, p_limit bigint) 
 CREATE FUNCTION rota.first_stage(p_now bigint, p_sorted_at bigint, p_ordered boolean, p_group text, p_run_at bigint, p_expires_at bigint) RETURNS smallint LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.follow_clock(p_now bigint, p_options rota.queues) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.follow_limits(p_now bigint, p_queue text) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.follow_up_if_ended(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.foresee(p_now bigint, p_queue text, p_ids bigint[]) RETURNS TABLE(id bigint, old_id bigint, "group" text, group_suspended boolean, key text, key_taken boolean) LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota.foresee(p_now bigint, p_queue text, p_ids bigint[]) RETURNS TABLE(id bigint, old_id bigint, "group" text, group_paused boolean, key text, key_taken boolean) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota.forget(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.forget_ended(p_now bigint, p_queue text, p_limit bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.forget_keys(p_now bigint, p_queue text, p_until bigint, p_key text, p_limit bigint, OUT o_until bigint, OUT o_key text) RETURNS record LANGUAGE plpgsql AS '';
@@ -200,8 +201,8 @@ CREATE FUNCTION rota.horizon(p_queue text, p_transport boolean) RETURNS bigint L
 CREATE FUNCTION rota.is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.is_in_group(j rota.jobs, p_queue text, p_group text) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.is_ordered(p_queue text) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.is_paused(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota.is_spent(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.is_suspended(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota.is_valid(j rota.jobs, p_now bigint, p_transport boolean) RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota.jobs_of_group(p_queue text, p_group text, p_limit bigint) RETURNS SETOF bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.jobs_to_move(p_hash bigint, p_after bigint, p_above bigint, p_last bigint, p_limit bigint) RETURNS TABLE(queue_hash integer, id bigint) LANGUAGE plpgsql STABLE AS '';
@@ -210,8 +211,7 @@ CREATE FUNCTION rota.last_claim(p_last_claims bigint[], p_rank integer) RETURNS 
 CREATE FUNCTION rota.last_number(OUT o_number bigint, OUT o_xid text) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.left_by(p_ended bigint, j rota.jobs) RETURNS rota.notices LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.limit_rows(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.line_options(p_queue text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_count bigint, p_suspended boolean) RETURNS TABLE(name text, jobs bigint, running bigint, priority bigint, oldest_at bigint, last_claimed_at bigint, since bigint, until bigint, reason text, max_running_per_group integer, rate_per_group text, starts_at bigint) LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_count bigint, p_paused boolean) RETURNS TABLE(name text, jobs bigint, running bigint, priority bigint, oldest_at bigint, last_claimed_at bigint, since bigint, until bigint, reason text, max_running_per_group integer, rate_per_group text, starts_at bigint) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.lock_first(p_front rota.fronts, p_n bigint, p_min_priority bigint, p_new boolean, p_early boolean, OUT o_rows tid[], OUT o_ids bigint[], OUT o_ranks integer[], OUT o_grouped boolean) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.lock_heads(p_front rota.fronts, p_n bigint, p_min_priority bigint, p_transport boolean, OUT o_rows tid[], OUT o_ids bigint[], OUT o_entries tid[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.lock_jobs(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
@@ -228,16 +228,17 @@ CREATE FUNCTION rota.move_in(p_now bigint, p_kind text, p_records json, p_ended 
 CREATE FUNCTION rota.move_in_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.move_in_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.newest_claim(p_queue text, p_group text) RETURNS bigint LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_ready boolean, OUT o_group_starts_at bigint, OUT o_starts_at bigint, OUT o_ends_count boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.next_group(p_queue text, p_key bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.no_front(p_queue text) RETURNS rota.fronts LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.note_caller() RETURNS void LANGUAGE sql AS '';
 CREATE FUNCTION rota.note_move(p_note text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.note_starts(p_now bigint, p_options rota.queues, p_rows tid[], p_tokens bigint[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.oldest_ready(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.outlook(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_ready boolean, OUT o_group_starts_at bigint, OUT o_starts_at bigint, OUT o_ends_count boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.overview(p_now bigint, p_limit bigint) RETURNS TABLE(name text, ready bigint, running bigint, oldest_ready_at bigint, has_dead boolean, has_suspended_groups boolean, since bigint, until bigint, reason text) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.overview(p_now bigint, p_limit bigint) RETURNS TABLE(name text, ready bigint, running bigint, oldest_ready_at bigint, has_dead boolean, has_paused_groups boolean, since bigint, until bigint, reason text) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.pass_on(p_now bigint, p_free rota.notices[]) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.pass_places(p_now bigint, p_transport boolean, p_horizon bigint, p_free rota.notices[]) RETURNS rota.notices[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.with_claim(p_transport boolean, p_before bigint[], p_last bigint[]) RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
 CREATE TABLE rota.heads (
     group_key bigint NOT NULL,
@@ -283,7 +284,7 @@ CREATE VIEW rota.kept_jobs AS
     ended_jobs.result,
     ended_jobs.reason,
     ended_jobs.cause,
-    ended_jobs.ended_at,
+    ended_jobs.finished_at,
     ended_jobs.key_until,
     NULL::bigint AS parked_until,
     NULL::bigint[] AS last_claims
@@ -329,7 +330,7 @@ CREATE VIEW rota.live_jobs AS
     NULL::text AS result,
     NULL::text AS reason,
     (NULL::text COLLATE "C") AS cause,
-    NULL::bigint AS ended_at,
+    NULL::bigint AS finished_at,
     jobs.key_until,
         CASE
             WHEN (jobs.running AND (jobs.worker_id IS NULL)) THEN jobs.claim_expires_at
@@ -378,7 +379,7 @@ CREATE VIEW rota.all_jobs AS
     live_jobs.result,
     live_jobs.reason,
     live_jobs.cause,
-    live_jobs.ended_at,
+    live_jobs.finished_at,
     live_jobs.key_until,
     live_jobs.parked_until,
     live_jobs.last_claims
@@ -414,7 +415,7 @@ UNION ALL
     kept_jobs.result,
     kept_jobs.reason,
     kept_jobs.cause,
-    kept_jobs.ended_at,
+    kept_jobs.finished_at,
     kept_jobs.key_until,
     kept_jobs.parked_until,
     kept_jobs.last_claims
@@ -426,8 +427,9 @@ CREATE FUNCTION rota.places_of(p_queue text, p_ids bigint[]) RETURNS rota.notice
 CREATE FUNCTION rota.protect_counter() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.put_back(p_now bigint, p_queue text, p_ids bigint[], p_run_ats bigint[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.queue_names() RETURNS SETOF text LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota.queue_options(p_queue text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.ranks(p_front rota.fronts) RETURNS integer[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_tail boolean, p_times bigint[]) RETURNS TABLE(id bigint, old_id bigint, "group" text, group_suspended boolean, key text, key_taken boolean) LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_tail boolean, p_times bigint[]) RETURNS TABLE(id bigint, old_id bigint, "group" text, group_paused boolean, key text, key_taken boolean) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.remove_jobs(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.renew_notices(p_notices rota.notices[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.replace_job(p_now bigint, p_queue text, p_id bigint, p_payload text, p_delay bigint, p_run_at bigint) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -441,10 +443,10 @@ CREATE TABLE rota.schedules (
     next_at bigint NOT NULL,
     paused_at bigint,
     reason text,
-    last_slot bigint,
+    last_fire_time bigint,
     last_job bigint
 );
-CREATE FUNCTION rota.replace_schedule(p_now bigint, p_wait boolean, p_name text, p_version bigint, p_row rota.schedules, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_key_ttls bigint[], p_if_taken text[], OUT o_replaced boolean, OUT o_ids bigint[]) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.replace_schedule(p_now bigint, p_wait boolean, p_name text, p_version bigint, p_row rota.schedules, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_unique_fors bigint[], p_on_conflict text[], OUT o_replaced boolean, OUT o_ids bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE TABLE rota.backlogs (
     at bigint NOT NULL,
     ready bigint NOT NULL,
@@ -460,15 +462,13 @@ CREATE FUNCTION rota.set_aside(p_now bigint, p_queue text, p_rows tid[]) RETURNS
 CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_outcomes text[], p_delays bigint[], p_errors text[], p_causes text[], p_results text[], p_strict boolean) RETURNS boolean[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.settle_and_pause(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_outcomes text[], p_delays bigint[], p_errors text[], p_causes text[], p_results text[], p_strict boolean, p_pauses text[]) RETURNS boolean[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.settled_xid(p_ordered boolean) RETURNS xid8 LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.situation(p_now bigint, p_queue text, p_id bigint, p_group text, OUT read_at bigint, OUT options text, OUT queue_since bigint, OUT queue_until bigint, OUT queue_reason text, OUT group_since bigint, OUT group_until bigint, OUT group_reason text, OUT next_id bigint, OUT running_ids bigint[], OUT group_starts_at bigint) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sorted_at(p_now bigint) RETURNS bigint LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota.standing(p_transport boolean, p_last_claims bigint[], p_rank integer, p_ready bigint, p_id bigint) RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
 CREATE FUNCTION rota.standing_in_line(p_front rota.fronts, p_transport boolean, p_rank integer, p_region integer) RETURNS TABLE(entry tid, id bigint, place bigint, turn bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota.stats(p_now bigint, p_queue text, p_limit bigint, OUT pending bigint, OUT processing bigint, OUT done bigint, OUT dead bigint, OUT ready bigint, OUT oldest_ready_at bigint, OUT since bigint, OUT until bigint, OUT reason text, OUT read_at bigint) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.step_in(p_now bigint, p_options rota.queues, p_front rota.fronts, p_ids bigint[], p_locked boolean) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.stood(p_ordered boolean, p_id bigint, p_low bigint[]) RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.store_options(p_now bigint, p_queue text, p_before text, p_options text, p_ordered boolean, p_transport boolean, p_suspend_dead boolean, p_max_running_per_group bigint, p_limits text[], p_group_gap bigint, p_group_burst bigint, p_own_limit text, p_max_running bigint, p_rate text, p_gap bigint, p_burst bigint, p_only_empty boolean, OUT o_stored boolean, OUT o_live boolean) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.suspend(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.store_options(p_now bigint, p_queue text, p_before text, p_options text, p_ordered boolean, p_transport boolean, p_pause_dead boolean, p_max_running_per_group bigint, p_limits text[], p_group_gap bigint, p_group_burst bigint, p_own_limit text, p_max_running bigint, p_rate text, p_gap bigint, p_burst bigint, p_only_empty boolean, OUT o_stored boolean, OUT o_live boolean) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.take_heads(p_transport boolean, p_free rota.notices[]) RETURNS rota.notices[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.take_place_back(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.tidy(p_now bigint, p_queue text, p_from bigint, p_bury boolean) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -515,9 +515,9 @@ CREATE VIEW rota.batch_rows AS
     ( SELECT count(*) AS count
            FROM rota.ended_jobs
           WHERE ((ended_jobs.batch = b.id) AND (ended_jobs.state = 'dead'::text))) AS dead,
-    b.follow_up_queue,
-    b.follow_up_id,
-    b.ended_at
+    b.callback_queue,
+    b.callback_id,
+    b.finished_at
    FROM rota.batches b;
 CREATE SEQUENCE rota.counter
     START WITH 1
@@ -599,8 +599,8 @@ INSERT INTO rota.actions OVERRIDING SYSTEM VALUE VALUES (1, 1800000033000000, 'a
 INSERT INTO rota.backlogs VALUES (1800000000000000, 3, 'mails');
 INSERT INTO rota.backlogs VALUES (1800000000000000, 9, 'steps');
 INSERT INTO rota.batches VALUES (84, 1800000033000000, 1800000033000000, 2, 89, 'parts', 'ended', 'settled', 'parts', NULL);
-INSERT INTO rota.batches VALUES (90, 1800000033000000, NULL, 2, NULL, 'parts', 'open', 'settled', 'parts', '{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}');
-INSERT INTO rota.batches VALUES (93, 1800000033000000, NULL, 2, NULL, 'parts', 'held up', 'done', 'parts', '{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}');
+INSERT INTO rota.batches VALUES (90, 1800000033000000, NULL, 2, NULL, 'parts', 'open', 'settled', 'parts', '{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}');
+INSERT INTO rota.batches VALUES (93, 1800000033000000, NULL, 2, NULL, 'parts', 'held up', 'done', 'parts', '{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}');
 INSERT INTO rota.ended_jobs VALUES (1, 1800000000000000, 1800000000000000, NULL, 1800000000000000, 1802592000000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 1, 0, NULL, -320926421, 0, 'mails', 'done', NULL, 'send_receipt', NULL, '{"trace":"1"}', '{"to":"ada","text":"Žluťoučký kůň '' \" \\ \n"}', NULL, NULL, NULL, '{"sent":true}', NULL, NULL);
 INSERT INTO rota.ended_jobs VALUES (3, 1800000000000000, 1800000000000000, NULL, 1800000000000000, 1807776000000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 1, 0, NULL, -320926421, 0, 'mails', 'dead', NULL, 'send_receipt', NULL, NULL, '0', 'Traceback
 OSError: mailbox 0 is full', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 0 is full", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed', 'Traceback');
@@ -664,12 +664,12 @@ INSERT INTO rota.limits VALUES (1800000033500000, 600000, 1, 2, 'shared:api', '1
 INSERT INTO rota.line VALUES (35, 1800000033000000, 45, -415709432, 0);
 INSERT INTO rota.meta VALUES (1, 1, '', 1, now(), pg_postmaster_start_time(), pg_relation_filenode('rota.meta'));
 INSERT INTO rota.prioritized VALUES ('events');
-INSERT INTO rota.queues VALUES ('steps', '{"on_dead": "suspend", "ordered": true}', true, false, true, 1, NULL, NULL, NULL);
+INSERT INTO rota.queues VALUES ('steps', '{"on_dead": "pause", "ordered": true}', true, false, true, 1, NULL, NULL, NULL);
 INSERT INTO rota.queues VALUES ('calls', '{"limits": ["api"], "max_running": 5, "max_running_per_group": 2, "rate_per_group": "1/s"}', false, false, false, 2, '{own:calls,shared:api}', 1000000, 1);
-INSERT INTO rota.queues VALUES ('events', '{"on_dead": "suspend", "transport": true}', true, true, true, 1, NULL, NULL, NULL);
-INSERT INTO rota.schedules VALUES ('poll', 103, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": "poll", "key_ttl": null, "if_taken": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
-INSERT INTO rota.schedules VALUES ('digest', 106, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 105);
-INSERT INTO rota.schedules VALUES ('report', 107, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
+INSERT INTO rota.queues VALUES ('events', '{"on_dead": "pause", "transport": true}', true, true, true, 1, NULL, NULL, NULL);
+INSERT INTO rota.schedules VALUES ('poll', 103, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": "poll", "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
+INSERT INTO rota.schedules VALUES ('digest', 106, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 105);
+INSERT INTO rota.schedules VALUES ('report', 107, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
 INSERT INTO rota.suspensions VALUES ('steps', 'b', 1800000033000000, NULL, 'job 31 died: failed');
 INSERT INTO rota.suspensions VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.suspensions VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -707,13 +707,13 @@ ALTER TABLE ONLY rota.tallies
 ALTER TABLE ONLY rota.workers
     ADD CONSTRAINT workers_pkey PRIMARY KEY (id);
 CREATE INDEX awaited_job ON rota.awaited USING btree (job_id);
-CREATE INDEX batches_ended ON rota.batches USING btree (ended_at) WHERE (ended_at IS NOT NULL);
+CREATE INDEX batches_ended ON rota.batches USING btree (finished_at) WHERE (finished_at IS NOT NULL);
 CREATE INDEX batches_named ON rota.batches USING btree (name, id) WHERE (name IS NOT NULL);
-CREATE INDEX batches_open ON rota.batches USING btree (id) WHERE (ended_at IS NULL);
+CREATE INDEX batches_open ON rota.batches USING btree (id) WHERE (finished_at IS NULL);
 CREATE INDEX ended_jobs_batch ON rota.ended_jobs USING btree (batch, state) WHERE (batch IS NOT NULL);
 CREATE INDEX ended_jobs_cause ON rota.ended_jobs USING btree (queue_hash, cause, id) WHERE (cause IS NOT NULL);
-CREATE INDEX ended_jobs_died ON rota.ended_jobs USING btree (queue_hash, cause, ended_at) INCLUDE (queue, name) WHERE (cause IS NOT NULL);
-CREATE INDEX ended_jobs_group ON rota.ended_jobs USING btree (queue_hash, "group", cause, ended_at) INCLUDE (queue) WHERE ((cause IS NOT NULL) AND ("group" IS NOT NULL));
+CREATE INDEX ended_jobs_died ON rota.ended_jobs USING btree (queue_hash, cause, finished_at) INCLUDE (queue, name) WHERE (cause IS NOT NULL);
+CREATE INDEX ended_jobs_group ON rota.ended_jobs USING btree (queue_hash, "group", cause, finished_at) INCLUDE (queue) WHERE ((cause IS NOT NULL) AND ("group" IS NOT NULL));
 CREATE INDEX ended_jobs_kept ON rota.ended_jobs USING btree (queue_hash, kept_until) WHERE (kept_until IS NOT NULL);
 CREATE INDEX ended_jobs_state ON rota.ended_jobs USING btree (queue_hash, state, id);
 CREATE INDEX group_starts_passed ON rota.group_starts USING btree (queue, full_at);

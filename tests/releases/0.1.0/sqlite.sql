@@ -23,15 +23,15 @@ CREATE TABLE rota_batches (
     queue INTEGER NOT NULL,
     waits_for TEXT NOT NULL,
     enqueued_at INTEGER NOT NULL,
-    ended_at INTEGER,
+    finished_at INTEGER,
     total INTEGER NOT NULL,
-    follow_up_queue TEXT NOT NULL,
-    follow_up_id INTEGER,
-    follow_up TEXT
+    callback_queue TEXT NOT NULL,
+    callback_id INTEGER,
+    callback TEXT
 );
 INSERT INTO "rota_batches" VALUES(61,'ended',6,'settled',1800000033000000,1800000033000000,2,'parts',66,NULL);
-INSERT INTO "rota_batches" VALUES(67,'open',6,'settled',1800000033000000,NULL,2,'parts',NULL,'{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}');
-INSERT INTO "rota_batches" VALUES(70,'held up',6,'done',1800000033000000,NULL,2,'parts',NULL,'{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}');
+INSERT INTO "rota_batches" VALUES(67,'open',6,'settled',1800000033000000,NULL,2,'parts',NULL,'{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}');
+INSERT INTO "rota_batches" VALUES(70,'held up',6,'done',1800000033000000,NULL,2,'parts',NULL,'{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}');
 CREATE TABLE rota_counter (
     value INTEGER NOT NULL
 );
@@ -40,7 +40,7 @@ CREATE TABLE rota_ended_jobs (
     id INTEGER PRIMARY KEY,
     queue INTEGER NOT NULL,
     state TEXT NOT NULL,
-    ended_at INTEGER NOT NULL,
+    finished_at INTEGER NOT NULL,
     kept_until INTEGER,
     reason TEXT,
     cause TEXT,
@@ -97,8 +97,8 @@ CREATE TABLE rota_groups (
     last_at INTEGER,
     last_number INTEGER,
     last_job INTEGER,
-    suspended_at INTEGER,
-    suspended_until INTEGER,
+    paused_at INTEGER,
+    paused_until INTEGER,
     suspension_reason TEXT,
     UNIQUE (queue, name)
 );
@@ -222,15 +222,15 @@ CREATE TABLE rota_queues (
     id INTEGER PRIMARY KEY,
     name TEXT NOT NULL UNIQUE,
     options TEXT NOT NULL,
-    suspended_at INTEGER,
-    suspended_until INTEGER,
+    paused_at INTEGER,
+    paused_until INTEGER,
     suspension_reason TEXT
 );
 INSERT INTO "rota_queues" VALUES(1,'mails','{}',NULL,NULL,NULL);
-INSERT INTO "rota_queues" VALUES(2,'steps','{"on_dead": "suspend", "ordered": true}',NULL,NULL,NULL);
+INSERT INTO "rota_queues" VALUES(2,'steps','{"on_dead": "pause", "ordered": true}',NULL,NULL,NULL);
 INSERT INTO "rota_queues" VALUES(3,'calls','{"limits": ["api"], "max_running": 5, "max_running_per_group": 2, "rate_per_group": "1/s"}',NULL,NULL,NULL);
 INSERT INTO "rota_queues" VALUES(4,'paused','{}',1800000033000000,1800003600000000,'until the release');
-INSERT INTO "rota_queues" VALUES(5,'events','{"on_dead": "suspend", "transport": true}',NULL,NULL,NULL);
+INSERT INTO "rota_queues" VALUES(5,'events','{"on_dead": "pause", "transport": true}',NULL,NULL,NULL);
 INSERT INTO "rota_queues" VALUES(6,'parts','{}',NULL,NULL,NULL);
 CREATE TABLE rota_schedules (
     name TEXT PRIMARY KEY,
@@ -242,12 +242,12 @@ CREATE TABLE rota_schedules (
     next_at INTEGER NOT NULL,
     paused_at INTEGER,
     reason TEXT,
-    last_slot INTEGER,
+    last_fire_time INTEGER,
     last_job INTEGER
 ) WITHOUT ROWID;
-INSERT INTO "rota_schedules" VALUES('digest',82,'mails','{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}',0,1800000033000000,1800252000000000,NULL,NULL,NULL,81);
-INSERT INTO "rota_schedules" VALUES('poll',79,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": "poll", "key_ttl": null, "if_taken": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
-INSERT INTO "rota_schedules" VALUES('report',83,'mails','{"when": "@monthly", "job": {"payload": "\"report\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "key_ttl": null, "if_taken": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}',0,1800000033000000,1801440000000000,1800000033000000,'the printer is out of paper',NULL,NULL);
+INSERT INTO "rota_schedules" VALUES('digest',82,'mails','{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}',0,1800000033000000,1800252000000000,NULL,NULL,NULL,81);
+INSERT INTO "rota_schedules" VALUES('poll',79,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": "poll", "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
+INSERT INTO "rota_schedules" VALUES('report',83,'mails','{"when": "@monthly", "job": {"payload": "\"report\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}',0,1800000033000000,1801440000000000,1800000033000000,'the printer is out of paper',NULL,NULL);
 CREATE TABLE rota_schema (
     version INTEGER NOT NULL
 );
@@ -276,7 +276,7 @@ CREATE TABLE rota_workers (
     seen_at INTEGER NOT NULL,
     about TEXT NOT NULL
 ) WITHOUT ROWID;
-CREATE INDEX rota_groups_suspended ON rota_groups (queue) WHERE suspended_at IS NOT NULL;
+CREATE INDEX rota_groups_paused ON rota_groups (queue) WHERE paused_at IS NOT NULL;
 CREATE INDEX rota_group_starts_passed ON rota_group_starts (queue, full_at);
 CREATE INDEX rota_jobs_line ON rota_jobs (queue, priority DESC, place, turn) WHERE turn IS NOT NULL;
 CREATE INDEX rota_jobs_due ON rota_jobs (queue, valid_until, running) WHERE valid_until IS NOT NULL;
@@ -288,12 +288,12 @@ CREATE INDEX rota_jobs_batch ON rota_jobs (batch) WHERE batch IS NOT NULL;
 CREATE INDEX rota_ended_jobs_state ON rota_ended_jobs (queue, state, id);
 CREATE INDEX rota_ended_jobs_kept ON rota_ended_jobs (queue, kept_until) WHERE kept_until IS NOT NULL;
 CREATE INDEX rota_ended_jobs_cause ON rota_ended_jobs (queue, cause) WHERE cause IS NOT NULL;
-CREATE INDEX rota_ended_jobs_died ON rota_ended_jobs (queue, cause, ended_at, name) WHERE cause IS NOT NULL;
-CREATE INDEX rota_ended_jobs_group ON rota_ended_jobs (queue, group_name, cause, ended_at, name)
+CREATE INDEX rota_ended_jobs_died ON rota_ended_jobs (queue, cause, finished_at, name) WHERE cause IS NOT NULL;
+CREATE INDEX rota_ended_jobs_group ON rota_ended_jobs (queue, group_name, cause, finished_at, name)
     WHERE cause IS NOT NULL AND group_name IS NOT NULL;
 CREATE INDEX rota_ended_jobs_batch ON rota_ended_jobs (batch, state) WHERE batch IS NOT NULL;
 CREATE INDEX rota_batches_named ON rota_batches (name, id) WHERE name IS NOT NULL;
-CREATE INDEX rota_batches_ended ON rota_batches (ended_at) WHERE ended_at IS NOT NULL;
+CREATE INDEX rota_batches_ended ON rota_batches (finished_at) WHERE finished_at IS NOT NULL;
 CREATE INDEX rota_schedules_due ON rota_schedules (next_at) WHERE paused_at IS NULL;
 CREATE INDEX rota_notifications_channel ON rota_notifications (channel, id);
 DELETE FROM "sqlite_sequence";

@@ -16,7 +16,7 @@ from rota.core.units import Duration
 from rota.errors import JobDead, PayloadError
 
 if TYPE_CHECKING:
-    from rota.client.causes import Dead
+    from rota.client.causes import DeadLetterFilter
     from rota.client.records import Explanation, Group, JobPage, JobRecord, QueueStats
 
 _LIVE: tuple[State, ...] = ("pending", "processing")
@@ -59,13 +59,13 @@ class AsyncInspection(QueueBase[AsyncJob]):
             return record.result
         if not record.keep_done:
             raise ValueError(f"job {id} keeps no result: enqueue it with keep_done=, the seconds to keep it")
-        situation = await self.explain(id)
-        if situation.claimable:
+        explain_input = await self.explain(id)
+        if explain_input.claimable:
             raise TimeoutError(
                 f"job {id} has not ended: it is ready, but no worker has claimed it. Start one with `rota run`, or "
                 "more if all are busy"
             )
-        raise TimeoutError(f"job {id} has not ended: {situation.reason}")
+        raise TimeoutError(f"job {id} has not ended: {explain_input.reason}")
 
     async def watch(self, id: int) -> AsyncIterator[JobRecord]:
         """Yield the job now and after each change, until it has ended. Contract: Q16."""
@@ -77,7 +77,7 @@ class AsyncInspection(QueueBase[AsyncJob]):
     async def _next_change(self, last: JobRecord, end: float) -> JobRecord | None:
         """Return a job when it has changed, or as it is when ``monotonic()`` reaches ``end``."""
         waiter, pause = LoopWaiter(last.id), _FIRST_LOOK
-        self._core.wakeups.add(waiter)
+        self._core.notifier.add(waiter)
         try:
             while True:
                 waiter.clear()
@@ -90,7 +90,7 @@ class AsyncInspection(QueueBase[AsyncJob]):
                 await waiter.wait(min(remaining, pause))
                 pause = min(2 * pause, _LONGEST_PAUSE)
         finally:
-            self._core.wakeups.remove(waiter)
+            self._core.notifier.remove(waiter)
 
     async def peek(self, n: int = 10) -> list[JobRecord]:
         """Return the jobs that ``claim_batch`` would hand out now."""
@@ -116,7 +116,7 @@ class AsyncInspection(QueueBase[AsyncJob]):
         *,
         group: str | None = None,
         name: str | None = None,
-        where: Dead | None = None,
+        where: DeadLetterFilter | None = None,
         limit: int = 50,
         after: int | None = None,
     ) -> JobPage:
@@ -126,7 +126,9 @@ class AsyncInspection(QueueBase[AsyncJob]):
         there may be few or no jobs on a page, and more on the next one. Contract: Q14.
         """
         if where is not None and (state, group, name) != (None, None, None):
-            raise TypeError("page needs either where= or state, group and name: rota.Dead has its own group and name")
+            raise TypeError(
+                "page needs either where= or state, group and name: rota.DeadLetterFilter has its own group and name"
+            )
         selected = arguments.job_filter(state, group, name) if where is None else causes.job_filter(where)
         most, first = arguments.count(limit, "limit"), arguments.after_id(after)
         if selected.group is None and (selected.name is not None or selected.error is not None):
@@ -135,12 +137,12 @@ class AsyncInspection(QueueBase[AsyncJob]):
         next = rows[most - 1].id if len(rows) > most else selected.last
         return snapshots.JobPage([self._record(row) for row in rows[:most]], next)
 
-    async def groups(self, *, suspended: bool = False, limit: int = 100, after: str | None = None) -> list[Group]:
-        """Return the groups that come after the one named ``after``, or only suspended ones, ordered by name.
+    async def groups(self, *, paused: bool = False, limit: int = 100, after: str | None = None) -> list[Group]:
+        """Return the groups that come after the one named ``after``, or only paused ones, ordered by name.
 
         On PostgreSQL, a queue with more than 10,000 groups has them in another order. Contract: Q14.
         """
-        page = arguments.count(limit, "limit"), validation.optional_name(after, "after"), suspended
+        page = arguments.count(limit, "limit"), validation.optional_name(after, "after"), paused
         return [snapshots.group(row) for row in await self._alone.call(self._engine.groups, *page)]
 
     async def explain(self, id: int | None = None, *, group: str | None = None) -> Explanation:
@@ -148,14 +150,16 @@ class AsyncInspection(QueueBase[AsyncJob]):
         if (id is None) == (group is None):
             raise TypeError("explain needs either the id of a job or group=")
         number = None if id is None else arguments.job_id(id)
-        situation = await self._alone.call(self._engine.situation, number, validation.optional_name(group, "group"))
-        if group is not None and situation.job is None and not situation.group_suspension:
-            situation = situation._replace(job=await self._find_waiting(group, situation.now))
-        culprit = rules.find_culprit(situation.group_suspension)
+        explain_input = await self._alone.call(
+            self._engine.explain_input, number, validation.optional_name(group, "group")
+        )
+        if group is not None and explain_input.job is None and not explain_input.group_suspension:
+            explain_input = explain_input._replace(job=await self._find_waiting(group, explain_input.now))
+        culprit = rules.find_culprit(explain_input.group_suspension)
         if culprit is not None:
             # It may have been purged or redriven since then.
-            situation = situation._replace(culprit=await self._alone.call(self._engine.get, culprit))
-        return snapshots.explanation(situation)
+            explain_input = explain_input._replace(culprit=await self._alone.call(self._engine.get, culprit))
+        return snapshots.explanation(explain_input)
 
     async def _find_waiting(self, group: str, now: int) -> JobRow | None:
         """Return the first job of a group that becomes ready, or one that runs if no job waits."""

@@ -10,7 +10,7 @@ from typing import Any
 from rota.client import arguments, records
 from rota.client._async.queue import AsyncQueue
 from rota.client.payloads import JSON
-from rota.client.records import Item, Schedule
+from rota.client.records import JobSpec, Schedule
 from rota.client.session import Core
 from rota.client.transaction_base import Tx, engine_transaction, refuse_bypass
 from rota.core import rules, schedules, validation
@@ -39,7 +39,7 @@ class AsyncSchedules:
         self,
         name: str,
         when: str | Duration,
-        item: Item[Any],
+        item: JobSpec[Any],
         *,
         tz: str = "UTC",
         missed: Missed = "latest",
@@ -61,7 +61,7 @@ class AsyncSchedules:
         Contract: S3, S4.
         """
         schedules.check_item(item)
-        queue = AsyncQueue(self._core, item.queue or "default", rules.DEFAULT_STAMP)
+        queue = AsyncQueue(self._core, item.queue or "default", rules.DEFAULT_JOB_OPTIONS)
         plan = schedules.make_plan(
             when,
             queue._from_item(item),
@@ -73,8 +73,8 @@ class AsyncSchedules:
         )
         if plan.job.group is None:
             scope = queue._scope(tx)
-            situation = await scope.call(scope.queue.situation, None, queue.name)
-            if situation.options.transport:
+            explain_input = await scope.call(scope.queue.explain_input, None, queue.name)
+            if explain_input.options.transport:
                 raise rules.missing_group(queue.name)
         await self._put(name, queue.name, plan, tx)
 
@@ -112,7 +112,7 @@ class AsyncSchedules:
         """
         validation.name(name, "name")
         engine: Engine | EngineTransaction = self._core.engine
-        wake: Callable[[str], object] = self._core.wakeups.wake
+        wake: Callable[[str], object] = self._core.notifier.wake
         if tx is None:
             refuse_bypass(self._core)
         else:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from rota.client.session import Core
 from rota.core.clock import SteeredClock, monotonic
-from rota.core.models import Claim, Outlook
+from rota.core.models import Claim, NextDue
 from rota.core.notifier import LoopWaiter
 from rota.core.units import MICROSECONDS
 from rota.errors import EngineBusy
@@ -23,14 +23,14 @@ async def wait_for_claims(
     address: str,
     wait: int,
     claim: Callable[[], Awaitable[list[Claim]]],
-    outlook: Callable[[int], Awaitable[Outlook]],
+    next_due: Callable[[int], Awaitable[NextDue]],
 ) -> list[Claim]:
     """Claim until there are jobs or ``wait`` microseconds have passed."""
     if core.steered is not None and core.steered.autojump:
-        return await _jump_to_claims(core, core.steered, wait, claim, outlook)
+        return await _jump_to_claims(core, core.steered, wait, claim, next_due)
     end = monotonic() + wait / MICROSECONDS
     waiter = LoopWaiter(address)
-    core.wakeups.add(waiter)
+    core.notifier.add(waiter)
     try:
         while True:
             waiter.clear()
@@ -41,14 +41,14 @@ async def wait_for_claims(
                 claims = await claim()
                 if claims or remaining <= 0:
                     return claims
-                pause = pause_until(None if core.steered else await outlook(elapsed_since(started_at)))
+                pause = pause_until(None if core.steered else await next_due(elapsed_since(started_at)))
             except EngineBusy:
                 if remaining <= 0:
                     raise
                 pause = _AFTER_BUSY
             await waiter.wait(min(remaining, pause))
     finally:
-        core.wakeups.remove(waiter)
+        core.notifier.remove(waiter)
 
 
 def elapsed_since(started_at: float) -> int:
@@ -56,11 +56,11 @@ def elapsed_since(started_at: float) -> int:
     return round((monotonic() - started_at) * MICROSECONDS)
 
 
-def pause_until(outlook: Outlook | None) -> float:
+def pause_until(next_due: NextDue | None) -> float:
     """Return for how many seconds to wait. A clock that a test moves wakes the waiter by itself."""
-    if outlook is None or outlook.due_at is None:
+    if next_due is None or next_due.due_at is None:
         return POLL
-    return min(POLL, max((outlook.due_at - outlook.now) / MICROSECONDS, 0) + _SHORTEST)
+    return min(POLL, max((next_due.due_at - next_due.now) / MICROSECONDS, 0) + _SHORTEST)
 
 
 async def _jump_to_claims(
@@ -68,7 +68,7 @@ async def _jump_to_claims(
     clock: SteeredClock,
     wait: int,
     claim: Callable[[], Awaitable[list[Claim]]],
-    outlook: Callable[[int], Awaitable[Outlook]],
+    next_due: Callable[[int], Awaitable[NextDue]],
 ) -> list[Claim]:
     """Move the clock to the next due time, until there are jobs or the wait is over (C4)."""
     now = core.engine.now
@@ -78,5 +78,5 @@ async def _jump_to_claims(
         claims = await claim()
         if claims or now() >= end:
             return claims
-        next_look = await outlook(0)
+        next_look = await next_due(0)
         clock.jump_to(end if next_look.due_at is None else min(next_look.due_at, end))

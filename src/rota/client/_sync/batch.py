@@ -32,7 +32,7 @@ class Batch(Awaited):
         return self._queue.name
 
     def stats(self) -> BatchStats:
-        """Count the jobs. Raises ``LookupError`` a week after the follow-up was enqueued or cancelled. Contract: B3."""
+        """Count the jobs. Raises ``LookupError`` a week after the callback was enqueued or cancelled. Contract: B3."""
         row = self._queue._core.engine.batches.get(self.id)
         if row is None:
             raise LookupError(f"there is no batch {self.id} any more: batches are forgotten a week after their end")
@@ -41,9 +41,9 @@ class Batch(Awaited):
         return batch_stats(row)
 
     def cancel(self) -> int:
-        """Delete the pending jobs and the follow-up, and return how many jobs that were. Running jobs go on.
+        """Delete the pending jobs and the callback, and return how many jobs that were. Running jobs go on.
 
-        The follow-up is also deleted if it waits in its queue already. Contract: B3.
+        The callback is also deleted if it waits in its queue already. Contract: B3.
         """
         return self._queue._change(self._queue._core.engine.batches.cancel, self.id)
 

@@ -11,10 +11,10 @@ from rota.client import arguments
 from rota.client._sync.job import Job
 from rota.client.queue_base import QueueBase, causes
 from rota.core import rules
-from rota.core.models import JobFilter, Position, RedrivenRow
+from rota.core.models import JobFilter, Position, RedriveRow
 
 if TYPE_CHECKING:
-    from rota.client.causes import Cause, Dead, Redriven
+    from rota.client.causes import DeadLetterFilter, ErrorGroup, RedriveResult
     from rota.client.records import JobRecord
     from rota.core.rates import Rate
 
@@ -25,12 +25,14 @@ T = TypeVar("T")
 class DeadLetters(QueueBase[Job]):
     """What a queue offers for its dead letters. Contract: D."""
 
-    def dead_letters(self, where: Dead | None = None, *, limit: int = 100, after: int | None = None) -> list[JobRecord]:
+    def dead_letters(
+        self, where: DeadLetterFilter | None = None, *, limit: int = 100, after: int | None = None
+    ) -> list[JobRecord]:
         """Return dead jobs with ids above ``after``, lowest first. Contract: D1, D2."""
         page = arguments.count(limit, "limit"), arguments.after_id(after)
         return [self._record(row) for row in self._engine.jobs(causes.job_filter(where), *page)]
 
-    def failures(self, where: Dead | None = None, *, limit: int = 100) -> list[Cause]:
+    def failures(self, where: DeadLetterFilter | None = None, *, limit: int = 100) -> list[ErrorGroup]:
         """Group dead letters by the cause of their death, the most frequent one first. Contract: D2."""
         most = arguments.count(limit, "limit")
         return [causes.cause(row) for row in self._engine.failures(causes.job_filter(where), most)]
@@ -39,29 +41,31 @@ class DeadLetters(QueueBase[Job]):
         self,
         ids: Iterable[int] | None = None,
         *,
-        where: Dead | None = None,
+        where: DeadLetterFilter | None = None,
         limit: int | None = None,
         rate: Rate | str | float | None = None,
         dry_run: bool = False,
         position: Position = "original",
-    ) -> Redriven:
+    ) -> RedriveResult:
         """Make dead letters pending again, the lowest ids first, at their old place or at the end.
 
-        Pass ids, or ``where``: ``rota.Dead()`` means all of them. With a ``rate`` like ``"90/m"``, or ``50`` a second,
+        Pass ids, or ``where``: ``rota.DeadLetterFilter()`` means all of them. With a ``rate`` like ``"90/m"``, or ``50`` a second,
         they become ready one after the other. ``dry_run`` changes nothing, and returns what would happen. Contract: D3.
         """
         if (ids is None) == (where is None):
-            raise TypeError("redrive needs either ids or where=, and where=rota.Dead() means all dead letters")
+            raise TypeError(
+                "redrive needs either ids or where=, and where=rota.DeadLetterFilter() means all dead letters"
+            )
         place, most = arguments.position(position), None if limit is None else arguments.count(limit, "limit")
         pace = None if rate is None else arguments.pace(rate)
         # All are chosen before the first one runs, because it may soon be dead again.
         find = partial(self._find_dead, causes.job_filter(where), most)
         chosen = find() if ids is None else arguments.job_ids(ids)[:most]
-        start, rows = self._core.engine.now(), list[RedrivenRow]()
+        start, rows = self._core.engine.now(), list[RedriveRow]()
         if pace is not None and chosen:
             start = max(start, self._find_planned(chosen[0]))
-        for first in range(0, len(chosen), rules.CLEANING_LIMIT):
-            part = chosen[first : first + rules.CLEANING_LIMIT]
+        for first in range(0, len(chosen), rules.CLEANUP_LIMIT):
+            part = chosen[first : first + rules.CLEANUP_LIMIT]
             if dry_run:
                 rows += self._engine.foresee(part)
             else:

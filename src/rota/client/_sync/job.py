@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from rota.client.job_base import JobBase
 from rota.client.transaction_base import Tx, in_transaction
-from rota.core.models import Pause
+from rota.core.models import PauseScope
 from rota.core.units import Duration
 
 if TYPE_CHECKING:
@@ -31,17 +31,22 @@ class Job(JobBase):
             return queue.ack(self, result, tx=tx)
         # The same in the usual case.
         valid = queue._engine.ack(claim)
-        wakeups = queue._core.wakeups
-        if valid and (wakeups._waiters or wakeups.reaches_others):
+        notifier = queue._core.notifier
+        if valid and (notifier._waiters or notifier.reaches_others):
             if claim.group is None:
                 # Its end makes no other job claimable.
-                wakeups.wake(claim.id)
+                notifier.wake(claim.id)
             else:
-                wakeups.wake(queue._address, claim.id)
+                notifier.wake(queue._address, claim.id)
         return valid
 
     def retry(
-        self, error: Error | None = None, delay: Duration | None = None, *, pause: Pause | None = None, tx: Tx = None
+        self,
+        error: Error | None = None,
+        delay: Duration | None = None,
+        *,
+        pause: PauseScope | None = None,
+        tx: Tx = None,
     ) -> bool:
         """Run the job again after ``delay`` seconds, or else after the backoff. It dies if no attempt is left.
 
@@ -53,7 +58,7 @@ class Job(JobBase):
         """Make the job a dead letter now."""
         return self._queue.fail(self, error, tx=tx)
 
-    def release(self, *, delay: Duration | None = None, pause: Pause | None = None, tx: Tx = None) -> bool:
+    def release(self, *, delay: Duration | None = None, pause: PauseScope | None = None, tx: Tx = None) -> bool:
         """Give the job back without using an attempt, ready as before or after ``delay`` seconds.
 
         ``pause`` does what it does for ``retry``, and needs a ``delay``.

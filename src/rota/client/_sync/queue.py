@@ -19,14 +19,14 @@ from rota.client.job_base import JobBase, new_progress
 from rota.client.queue_base import causes, lease_lost, new_tuple
 from rota.client.transaction_base import Scope, Tx, in_transaction
 from rota.core import rules, units, validation
-from rota.core.models import Claim, NewBatch, NewJob, Outcome, Pause, Settlement, State, When
+from rota.core.models import Claim, NewBatch, NewJob, Outcome, PauseScope, Settlement, State, When
 from rota.core.notifier import WORKERS
 from rota.core.units import Duration, Instant
 from rota.telemetry import API, MODULES
 
 if TYPE_CHECKING:
-    from rota.client.causes import Dead
-    from rota.client.records import Item
+    from rota.client.causes import DeadLetterFilter
+    from rota.client.records import JobSpec
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -60,16 +60,16 @@ class Queue(Inspection, DeadLetters):
         backoff: Duration | None = None,
         keep_done: Duration | None = None,
         keep_dead: Duration | None = None,
-        key: str | None = None,
-        key_ttl: Duration | None = None,
-        if_taken: Literal["return", "replace", "raise"] = "return",
+        unique_key: str | None = None,
+        unique_for: Duration | None = None,
+        on_conflict: Literal["return", "replace", "raise"] = "return",
         headers: Mapping[str, str] | None = None,
         tx: Tx = None,
     ) -> int:
         """Store a job and return its id, or the id of the job that already has its ``key``.
 
         Durations are seconds, ``run_at`` is POSIX seconds or an aware ``datetime``. Raises ``PayloadError`` or
-        ``PayloadTooLarge`` for a payload that cannot be stored, and ``KeyTaken`` as ``if_taken`` says.
+        ``PayloadTooLarge`` for a payload that cannot be stored, and ``DuplicateJob`` as ``on_conflict`` says.
         Contract: Q1, Q2, Q15.
         """
         job = self._new_job(
@@ -85,9 +85,9 @@ class Queue(Inspection, DeadLetters):
             backoff,
             keep_done,
             keep_dead,
-            key,
-            key_ttl,
-            if_taken,
+            unique_key,
+            unique_for,
+            on_conflict,
             headers,
         )
         return abs(self._enqueue(job, tx))
@@ -102,8 +102,8 @@ class Queue(Inspection, DeadLetters):
         scope.wake(self._address)
         return number
 
-    def enqueue_many(self, items: Iterable[Any | Item], *, tx: Tx = None) -> list[int]:
-        """Store all payloads or ``Item`` objects, or none of them, and return their ids in order."""
+    def enqueue_many(self, items: Iterable[Any | JobSpec], *, tx: Tx = None) -> list[int]:
+        """Store all payloads or ``JobSpec`` objects, or none of them, and return their ids in order."""
         return [abs(id) for id in self._enqueue_many(self._new_jobs(items), tx)]
 
     def _enqueue_many(self, jobs: list[NewJob], tx: Tx) -> list[int]:
@@ -121,14 +121,14 @@ class Queue(Inspection, DeadLetters):
 
     def enqueue_batch(
         self,
-        items: Iterable[Any | Item],
-        then: Item,
+        items: Iterable[Any | JobSpec],
+        then: JobSpec,
         *,
         when: Literal["settled", "done"] = "settled",
         name: str | None = None,
         tx: Tx = None,
     ) -> Batch:
-        """Store payloads or ``Item`` objects, and enqueue ``then`` once, when all these jobs have ended.
+        """Store payloads or ``JobSpec`` objects, and enqueue ``then`` once, when all these jobs have ended.
 
         With ``when="done"``, a dead job holds ``then`` back until it is redriven and succeeds, or is purged. ``then``
         goes to the same queue, or to its ``queue=``. Contract: B1, B2.
@@ -142,9 +142,9 @@ class Queue(Inspection, DeadLetters):
             # This handle stores them once, so that they do not replace what was configured later.
             batch = batch._replace(options={})
         if API in MODULES:
-            with telemetry.enqueue(self.name, [*jobs, batch.follow_up]) as span:
+            with telemetry.enqueue(self.name, [*jobs, batch.callback]) as span:
                 *jobs, then = span.jobs
-                return self._store_batch(jobs, batch._replace(follow_up=then), tx)
+                return self._store_batch(jobs, batch._replace(callback=then), tx)
         return self._store_batch(jobs, batch, tx)
 
     def _store_batch(self, jobs: list[NewJob], batch: NewBatch, tx: Tx) -> Batch:
@@ -195,9 +195,9 @@ class Queue(Inspection, DeadLetters):
         if type(wait) is int and wait == 0:
             return self._engine.claim(worker, n, lasts, floor)
         claim = partial(self._engine.claim, worker, n, lasts, floor)
-        outlook = self._engine.outlook
+        next_due = self._engine.next_due
         microseconds = units.not_negative(wait, "wait") if n else 0
-        return wait_for_claims(self._core, self._address, microseconds, claim, outlook)
+        return wait_for_claims(self._core, self._address, microseconds, claim, next_due)
 
     # -- Settle --------------------------------------------------------------------------------------------------------
 
@@ -252,7 +252,7 @@ class Queue(Inspection, DeadLetters):
         error: Error | None = None,
         delay: Duration | None = None,
         *,
-        pause: Pause | None = None,
+        pause: PauseScope | None = None,
         tx: Tx = None,
     ) -> bool:
         """Run a job again, see ``job.retry``."""
@@ -263,7 +263,9 @@ class Queue(Inspection, DeadLetters):
         """Make a job a dead letter, see ``job.fail``."""
         return self._settle(job, tx, "fail", error=rules.clean_error(error))
 
-    def release(self, job: Job, *, delay: Duration | None = None, pause: Pause | None = None, tx: Tx = None) -> bool:
+    def release(
+        self, job: Job, *, delay: Duration | None = None, pause: PauseScope | None = None, tx: Tx = None
+    ) -> bool:
         """Give a job back, see ``job.release``."""
         microseconds = None if delay is None else units.duration(delay, "delay")
         if pause is not None and microseconds is None:
@@ -278,7 +280,7 @@ class Queue(Inspection, DeadLetters):
         delay: int | None = None,
         error: str | None = None,
         result: str | None = None,
-        pause: Pause | None = None,
+        pause: PauseScope | None = None,
     ) -> bool:
         claim = self._claim_of(job)
         scope = self._scope(tx) if tx is not None or in_transaction() else self._alone
@@ -340,18 +342,18 @@ class Queue(Inspection, DeadLetters):
         number = arguments.job_id(id)
         was_there = self._change(self._engine.cancel, number)
         if was_there:
-            self._core.wakeups.wake(number)
+            self._core.notifier.wake(number)
         return was_there
 
     def run_now(self, id: int) -> bool:
         """Make a job ready that waits for its time or its retry, and return whether there was one. Contract: Q10."""
         return self._change(self._engine.run_now, arguments.job_id(id))
 
-    def suspend(self, group: str | None = None, *, reason: str | None = None, until: Instant | None = None) -> bool:
+    def pause(self, group: str | None = None, *, reason: str | None = None, until: Instant | None = None) -> bool:
         """Hand out no more jobs of a group, or of the whole queue, and return whether that is new. Contract: L7."""
         end = None if until is None else units.instant(until, "until")
         return self._change(
-            self._engine.suspend, validation.optional_name(group, "group"), rules.clean_error(reason, "reason"), end
+            self._engine.pause, validation.optional_name(group, "group"), rules.clean_error(reason, "reason"), end
         )
 
     def resume(self, group: str | None = None) -> bool:
@@ -362,7 +364,9 @@ class Queue(Inspection, DeadLetters):
         """Make expired jobs dead letters and return how many, then delete what is no longer kept. Contract: Q12."""
         return self._change(self._engine.sweep)
 
-    def purge(self, state: State | None = None, *, group: str | None = None, where: Dead | None = None) -> int:
+    def purge(
+        self, state: State | None = None, *, group: str | None = None, where: DeadLetterFilter | None = None
+    ) -> int:
         """Delete jobs of one state or group, or all jobs, also running ones, and return how many.
 
         With ``"dead"``, ``where`` selects dead letters instead of ``group``. Each 1,000 jobs are deleted together, so
@@ -370,5 +374,7 @@ class Queue(Inspection, DeadLetters):
         """
         selected = arguments.job_filter(state, group) if where is None else causes.job_filter(where)
         if where is not None and (state != "dead" or group is not None):
-            raise ValueError('where= selects dead letters: write purge("dead", where=rota.Dead(…)) without group=')
+            raise ValueError(
+                'where= selects dead letters: write purge("dead", where=rota.DeadLetterFilter(…)) without group='
+            )
         return self._change(self._engine.purge, selected)

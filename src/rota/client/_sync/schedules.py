@@ -11,7 +11,7 @@ from typing import Any
 from rota.client import arguments, records
 from rota.client._sync.queue import Queue
 from rota.client.payloads import JSON
-from rota.client.records import Item, Schedule
+from rota.client.records import JobSpec, Schedule
 from rota.client.session import Core
 from rota.client.transaction_base import Tx, engine_transaction, refuse_bypass
 from rota.core import rules, schedules, validation
@@ -40,7 +40,7 @@ class Schedules:
         self,
         name: str,
         when: str | Duration,
-        item: Item[Any],
+        item: JobSpec[Any],
         *,
         tz: str = "UTC",
         missed: Missed = "latest",
@@ -62,7 +62,7 @@ class Schedules:
         Contract: S3, S4.
         """
         schedules.check_item(item)
-        queue = Queue(self._core, item.queue or "default", rules.DEFAULT_STAMP)
+        queue = Queue(self._core, item.queue or "default", rules.DEFAULT_JOB_OPTIONS)
         plan = schedules.make_plan(
             when,
             queue._from_item(item),
@@ -74,8 +74,8 @@ class Schedules:
         )
         if plan.job.group is None:
             scope = queue._scope(tx)
-            situation = scope.queue.situation(None, queue.name)
-            if situation.options.transport:
+            explain_input = scope.queue.explain_input(None, queue.name)
+            if explain_input.options.transport:
                 raise rules.missing_group(queue.name)
         self._put(name, queue.name, plan, tx)
 
@@ -113,7 +113,7 @@ class Schedules:
         """
         validation.name(name, "name")
         engine: Engine | EngineTransaction = self._core.engine
-        wake: Callable[[str], object] = self._core.wakeups.wake
+        wake: Callable[[str], object] = self._core.notifier.wake
         if tx is None:
             refuse_bypass(self._core)
         else:

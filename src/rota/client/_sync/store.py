@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from rota.client import monitoring as watching
     from rota.client import records as snapshots
     from rota.client._sync.schedules import Schedules
-    from rota.client.monitoring import Action, Backlog, Found, QueueOverview, Tally, WorkerRecord
+    from rota.client.monitoring import AuditEntry, Backlog, MetricPoint, QueueOverview, SearchResult, WorkerRecord
     from rota.client.records import Limit
 else:
     snapshots = OnDemand("rota.client.records")
@@ -53,14 +53,14 @@ class Store(StoreBase):
         rate: Rate | str | None = None,
         rate_per_group: Rate | str | None = None,
         limits: Sequence[str] | None = None,
-        on_dead: Literal["continue", "suspend"] | None = None,
+        on_dead: Literal["continue", "pause"] | None = None,
         partitions: int | None = None,
         visibility: Duration = 300,
         max_attempts: int | None = 3,
         backoff: Duration = 5,
         keep_done: Duration = 0,
         keep_dead: Duration | None = None,
-        key_ttl: Duration | None = None,
+        unique_for: Duration | None = None,
         codec: Codec | None = None,
     ) -> Queue:
         """Return a handle of a queue, without reading or writing anything.
@@ -73,7 +73,7 @@ class Store(StoreBase):
         that the queue shares with others, see ``limit``. ``partitions`` is for queues that one server of Valkey cannot
         carry. Contract: L9, L12, Q1, R1, R2.
         """
-        line = arguments.line_options(
+        line = arguments.queue_options(
             ordered=ordered,
             max_running=max_running,
             max_running_per_group=max_running_per_group,
@@ -85,21 +85,21 @@ class Store(StoreBase):
         )
         rules.resolve_options(line)
         stamp = arguments.stamp(
-            rules.DEFAULT_STAMP._replace(max_attempts=None),
+            rules.DEFAULT_JOB_OPTIONS._replace(max_attempts=None),
             visibility=visibility,
             max_attempts=max_attempts,
             backoff=backoff,
             keep_done=keep_done,
             keep_dead=keep_dead,
         )
-        return Queue(self._core, name, stamp, key_ttl=key_ttl, codec=check_codec(codec), line_options=line)
+        return Queue(self._core, name, stamp, unique_for=unique_for, codec=check_codec(codec), queue_options=line)
 
     def transport(
         self,
         name: str = "default",
         *,
         max_attempts: int | None = None,
-        on_dead: Literal["continue", "suspend"] | None = None,
+        on_dead: Literal["continue", "pause"] | None = None,
         keep_dead: Duration | None = None,
         codec: Codec | None = None,
     ) -> Transport:
@@ -107,9 +107,9 @@ class Store(StoreBase):
         queue = Queue(
             self._core,
             name,
-            arguments.stamp(rules.TRANSPORT_STAMP, max_attempts=max_attempts, keep_dead=keep_dead),
+            arguments.stamp(rules.TRANSPORT_JOB_OPTIONS, max_attempts=max_attempts, keep_dead=keep_dead),
             codec=check_codec(codec),
-            line_options=arguments.line_options(on_dead=on_dead) | {"transport": True},
+            queue_options=arguments.queue_options(on_dead=on_dead) | {"transport": True},
             keeps_objects=not (codec or self._core.codec or self._core.engine.durable),
         )
         return Transport(queue)
@@ -121,7 +121,7 @@ class Store(StoreBase):
         payload; it may be a coroutine function. Without it, a worker in another program delivers. The jobs have 60
         seconds of visibility and 5 attempts. Contract: Q1, X5.
         """
-        queue = Queue(self._core, name, rules.OUTBOX_STAMP, codec=check_codec(codec))
+        queue = Queue(self._core, name, rules.OUTBOX_JOB_OPTIONS, codec=check_codec(codec))
         if deliver is not None:
             if not callable(deliver):
                 raise TypeError(f"deliver must be a function that takes a payload, got {deliver!r}")
@@ -136,13 +136,13 @@ class Store(StoreBase):
 
         return Schedules(self._core)
 
-    def configure(self, queue: str, **line_options: Any) -> None:
+    def configure(self, queue: str, **queue_options: Any) -> None:
         """Change options of a queue's line, also while workers run. ``None`` means the default.
 
         ``ordered`` can change only while the queue has no jobs. Contract: L9.
         """
-        changes = arguments.line_changes(line_options)
-        handle = Queue(self._core, queue, rules.DEFAULT_STAMP)
+        changes = arguments.line_changes(queue_options)
+        handle = Queue(self._core, queue, rules.DEFAULT_JOB_OPTIONS)
         scope = handle._scope(None)
         scope.queue.configure(changes)
         scope.wake(handle._address)
@@ -162,7 +162,7 @@ class Store(StoreBase):
         return [self._batch(row) for row in rows]
 
     def _batch(self, row: BatchRow) -> Batch:
-        return Batch(Queue(self._core, row.queue, rules.DEFAULT_STAMP), row.id, row.name)
+        return Batch(Queue(self._core, row.queue, rules.DEFAULT_JOB_OPTIONS), row.id, row.name)
 
     def limit(self, name: str, *, max_running: int | None = None, rate: Rate | str | None = None) -> None:
         """Define a limit that queues share, which name it in ``limits=``, or change it while workers run.
@@ -170,10 +170,10 @@ class Store(StoreBase):
         It allows ``max_running`` running jobs and starts jobs at this ``rate``, for all its queues together. What is
         not given is not limited. Contract: R1, R2.
         """
-        given = arguments.line_options(max_running=max_running, rate=rate)
+        given = arguments.queue_options(max_running=max_running, rate=rate)
         limit = validation.name(name, "limit"), given.get("max_running"), given.get("rate")
         self._write(self._core.engine.define_limit, *limit)
-        self._core.wakeups.wake_all()
+        self._core.notifier.wake_all()
 
     def limits(self) -> list[Limit]:
         """Return the limits that queues can share, by name, and how much of them is used. Contract: R3."""
@@ -185,16 +185,16 @@ class Store(StoreBase):
 
     def workers(self) -> list[WorkerRecord]:
         """Return the workers of this store, by id: those that run, and those that were lost lately. Contract: W1."""
-        now, rows = self._read(self._core.engine.watching.workers)
+        now, rows = self._read(self._core.engine.monitoring.workers)
         return [watching.worker(row, now) for row in rows]
 
-    def tallies(self, queue: str | None = None, *, minutes: int = 60, by_task: bool = False) -> list[Tally]:
+    def tallies(self, queue: str | None = None, *, minutes: int = 60, by_task: bool = False) -> list[MetricPoint]:
         """Return what became of the jobs of a queue, or of each queue, in each of the last minutes, oldest first.
 
         Minutes without jobs are left out. ``by_task`` counts each task by itself. Contract: W2.
         """
         wanted = validation.optional_name(queue, "queue"), watching.minutes(minutes)
-        return [watching.tally(row) for row in self._read(self._core.engine.watching.tallies, *wanted, by_task)]
+        return [watching.tally(row) for row in self._read(self._core.engine.monitoring.tallies, *wanted, by_task)]
 
     def backlogs(self, queue: str | None = None, *, minutes: int = 60) -> list[Backlog]:
         """Return the ready jobs of a queue, or of each queue, in each of the last minutes, oldest first.
@@ -202,17 +202,17 @@ class Store(StoreBase):
         Minutes in which no worker of the queue ran are left out. Contract: W3.
         """
         wanted = validation.optional_name(queue, "queue"), watching.minutes(minutes)
-        return [watching.backlog(row) for row in self._read(self._core.engine.watching.backlogs, *wanted)]
+        return [watching.backlog(row) for row in self._read(self._core.engine.monitoring.backlogs, *wanted)]
 
     def overview(self) -> list[QueueOverview]:
         """Return how each queue is doing, by name. Contract: W5."""
-        now, rows = self._read(self._core.engine.watching.overview)
+        now, rows = self._read(self._core.engine.monitoring.overview)
         return [watching.overview(row, now) for row in rows]
 
-    def search(self, text: str) -> list[Found]:
+    def search(self, text: str) -> list[SearchResult]:
         """Find jobs by their id or key, and groups by their name, in all queues. Contract: W6."""
         wanted = watching.search_terms(text)
-        return [watching.Found(*row) for row in self._read(self._core.engine.watching.search, *wanted)]
+        return [watching.SearchResult(*row) for row in self._read(self._core.engine.monitoring.search, *wanted)]
 
     def log_action(
         self, who: str, command: str, *, queue: str | None = None, outcome: str | None = None, ids: Iterable[int] = ()
@@ -222,12 +222,12 @@ class Store(StoreBase):
         ``ids`` are jobs that it changed; the first 1,000 are kept. Contract: W4.
         """
         action = watching.new_action(who, command, queue, outcome, ids)
-        self._write(self._core.engine.watching.log_action, *action)
+        self._write(self._core.engine.monitoring.log_action, *action)
 
-    def actions(self, *, limit: int = 50, before: int | None = None) -> list[Action]:
+    def audit_log(self, *, limit: int = 50, before: int | None = None) -> list[AuditEntry]:
         """Return what people have done, newest first. ``before`` is the last id of the page before. Contract: W4."""
         page = arguments.count(limit, "limit"), None if before is None else arguments.job_id(before, "before")
-        return [watching.action(row) for row in self._read(self._core.engine.watching.actions, *page)]
+        return [watching.action(row) for row in self._read(self._core.engine.monitoring.audit_log, *page)]
 
     def transaction(self) -> Transaction:
         """Return a transaction for ``with store.transaction() as tx``. Contract: X1."""
@@ -237,7 +237,7 @@ class Store(StoreBase):
         """Notify the calls that listen to a channel now. The payload has at most 7,000 bytes. Contract: X6."""
         notification = validation.name(channel, "channel"), validation.channel_payload(payload)
         self._write(self._core.engine.notify, *notification)
-        self._core.wakeups.wake(channel_address(channel))
+        self._core.notifier.wake(channel_address(channel))
 
     def listen(self, channel: str, *, timeout: Duration | None = None) -> Listener:
         """Return an iterator over the payloads of a channel from now on. It ends after ``timeout`` seconds without one.
@@ -283,7 +283,7 @@ class Listener(Iterator[str | None]):
         self._arrived: deque[str | None] = deque()
         self._closed = False
         self._subscription: Subscription | None = None
-        core.wakeups.add(waiter)
+        core.notifier.add(waiter)
         self._subscription = core.engine.subscribe(channel)
 
     def __next__(self) -> str | None:
@@ -302,7 +302,7 @@ class Listener(Iterator[str | None]):
     def close(self) -> None:
         """Stop listening. A waiting call ends."""
         self._closed = True
-        self._core.wakeups.remove(self._waiter)
+        self._core.notifier.remove(self._waiter)
         if self._subscription is not None:
             self._subscription.close()
         self._waiter.wake()

@@ -25,7 +25,7 @@ class Transaction(TransactionBase):
 
     def enqueue(self, queue: str, payload: Any, **options: Any) -> int:
         """Enqueue a job with the default options of Q1, or those of ``Queue.enqueue`` that are given."""
-        return Queue(self._core, queue, rules.DEFAULT_STAMP).enqueue(payload, **options, tx=self)
+        return Queue(self._core, queue, rules.DEFAULT_JOB_OPTIONS).enqueue(payload, **options, tx=self)
 
     def notify(self, channel: str, payload: str | None = None) -> None:
         """Notify the listeners of a channel when the transaction commits (X6)."""

@@ -61,7 +61,7 @@ class RotaBackend(BaseTaskBackend):
         """The database whose transactions include tasks. ``None``: the store has a URL of its own."""
         self._job_options = {name: self.options.get(name, default) for name, default in _DEFAULTS.items()}
         try:
-            arguments.stamp(rules.DEFAULT_STAMP, **self._job_options)
+            arguments.stamp(rules.DEFAULT_JOB_OPTIONS, **self._job_options)
         except (TypeError, ValueError) as error:
             raise InvalidTaskBackend(f"TASKS[{alias!r}]: {error}") from None
         self.supports_get_result = bool(self._job_options["keep_done"])

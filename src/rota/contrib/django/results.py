@@ -44,16 +44,16 @@ def read_job(job: Any, backend: str) -> Any:
         raise InvalidTask(f"the function of task {job.id} ({_STATUS[state]}) is not found: {error}") from error
     attempts = [(failure.at - failure.seconds, failure.worker_id) for failure in failures]
     errors = [failure.error for failure in failures] or ([job.last_error] if job.last_error else [])
-    ended_at: float | None = None
+    finished_at: float | None = None
     run: dict[str, Any] = {}
     if state == "processing":
         attempts.append((job.claimed_at, job.worker_id))
     elif state == "done":
-        ended_at, run = job.done_at, job.result or {}
+        finished_at, run = job.done_at, job.result or {}
         attempts.append((run.get("started_at"), run.get("worker_id", UNKNOWN_WORKER)))
     elif state == "dead":
-        ended_at = job.died_at
-        if failures and failures[-1].at < ended_at:
+        finished_at = job.died_at
+        if failures and failures[-1].at < finished_at:
             # The worker of the last attempt crashed.
             errors.append(job.reason)
     # A redriven job keeps its failures, but its attempts begin again.
@@ -71,7 +71,7 @@ def read_job(job: Any, backend: str) -> Any:
         enqueued_at=moment(job.payload.get("enqueued_at", job.enqueued_at)),
         started_at=moment(attempts[0][0] if attempts else None),
         last_attempted_at=moment(attempts[-1][0] if attempts else None),
-        finished_at=moment(ended_at),
+        finished_at=moment(finished_at),
         args=job.payload["args"],
         kwargs=job.payload["kwargs"],
         backend=backend,

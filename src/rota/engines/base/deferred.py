@@ -1,10 +1,10 @@
-"""Jobs that are stored now and enqueued later: those of schedules, and the follow-ups of batches."""
+"""Jobs that are stored now and enqueued later: those of schedules, and the callbacks of batches."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from rota.core.models import NewJob, Stamp
+from rota.core.models import JobOptions, NewJob
 
 
 def to_document(job: NewJob) -> dict[str, Any]:
@@ -14,5 +14,5 @@ def to_document(job: NewJob) -> dict[str, Any]:
 
 def from_document(document: dict[str, Any]) -> NewJob:
     """Return the job of a document."""
-    fields: dict[str, Any] = document | {"stamp": Stamp(**document["stamp"])}
+    fields: dict[str, Any] = document | {"stamp": JobOptions(**document["stamp"])}
     return NewJob(**fields)

@@ -37,13 +37,13 @@ class Listener:
     name: str
     driver_error: type[Exception]
 
-    def __init__(self, wakeups: ServerWakeups) -> None:
+    def __init__(self, notifier: ServerWakeups) -> None:
         self.state = "no call waits"
-        self.wakeups = wakeups
+        self.notifier = notifier
         self._is_ready = False
         self._failure: RotaError | None = None
         self._session: Session | None = None
-        self._thread = Background(self.name, self._run, wakeups.is_needed)
+        self._thread = Background(self.name, self._run, notifier.is_needed)
         self.start = self._thread.start
 
     def wait_until_ready(self) -> None:
@@ -90,7 +90,7 @@ class Listener:
     def _run(self) -> None:
         pause = _FIRST_PAUSE
         self.state = "connecting"
-        while self.wakeups.is_needed() and not self._thread.is_ending:
+        while self.notifier.is_needed() and not self._thread.is_ending:
             is_refused = False
             try:
                 self._session = self._connect()
@@ -107,7 +107,7 @@ class Listener:
 
     def _note(self, error: Exception) -> bool:
         """Show why this process does not listen, and return whether the next try would fail, too."""
-        failure = error if isinstance(error, RotaError) else self.wakeups.failures.unavailable(error)
+        failure = error if isinstance(error, RotaError) else self.notifier.failures.unavailable(error)
         is_refused = isinstance(failure, EngineUnavailable) and failure.lasting
         self.state = "notifications do not arrive" if is_refused else "not connected"
         # After a connection was lost, calls wait for the next one.
@@ -115,7 +115,7 @@ class Listener:
         return is_refused
 
     def _connect(self) -> Session:
-        engine = self.wakeups.engine()
+        engine = self.notifier.engine()
         if engine is None:
             raise StoreClosed("the store was not closed, but the program has forgotten it")
         return engine.connect_listener()
@@ -126,12 +126,12 @@ class Listener:
         self._failure, self.state = None, "listening"
         self._is_ready = True
         # The wake-ups that were sent before are lost.
-        self.wakeups.wake_all()
+        self.notifier.wake_all()
         needed_at = tested_at = monotonic()
         while not self._thread.is_ending and monotonic() < needed_at + _LINGERING:
             self.receive(session, max(tested_at + TEST_EVERY - monotonic(), 0))
             now = monotonic()
-            if self.wakeups.is_needed():
+            if self.notifier.is_needed():
                 needed_at = now
             if now >= tested_at + TEST_EVERY:
                 tested_at = now

@@ -6,7 +6,7 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from rota.core.notifier import ChannelQueue, Waiter, Wakeups, channel_address
+from rota.core.notifier import ChannelQueue, Notifier, Waiter, channel_address
 from rota.engines.base.listener import Listener
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ def write_payload(payload: str | None) -> str:
     return "-" if payload is None else f"+{payload}"
 
 
-class ServerWakeups(Wakeups):
+class ServerWakeups(Notifier):
     """The waiters of one engine. This process and others wake them."""
 
     def __init__(self, engine: ServerEngine, listener: Callable[[Any], Listener], *, notifies: bool = True) -> None:

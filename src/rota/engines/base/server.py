@@ -43,7 +43,7 @@ class ServerEngine(AsyncCalls):
     """How many microseconds the server's clock is ahead of this host's."""
     failures: ServerFailures
     pools: tuple[Pool, ...]
-    wakeups: ServerWakeups
+    notifier: ServerWakeups
 
     def __init__(self, now: Callable[[], int] | None) -> None:
         """``now`` replaces the server's clock."""
@@ -73,12 +73,12 @@ class ServerEngine(AsyncCalls):
 
     def subscribe(self, channel: str) -> Subscription:
         """Begin to receive the payloads of a channel."""
-        return self.wakeups.subscribe(channel)
+        return self.notifier.subscribe(channel)
 
     def close(self) -> None:
         """Wait for running operations, then close all connections."""
         forks.forget(self)
-        self.wakeups.close()
+        self.notifier.close()
         give_up_at = monotonic() + _CLOSING_LIMIT
         for pool in self.pools:
             pool.close(give_up_at)
@@ -90,7 +90,7 @@ class ServerEngine(AsyncCalls):
         """Let a child make its own connections."""
         if child:
             self.start()
-            self.wakeups.forked()
+            self.notifier.forked()
 
 
 def _no_time() -> None:

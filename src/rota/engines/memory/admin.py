@@ -58,9 +58,9 @@ def run_now(line: Line, now: int, job_id: int) -> bool:
     return True
 
 
-def suspend(line: Line, now: int, group: str | None, reason: str | None, until: int | None) -> bool:
+def pause(line: Line, now: int, group: str | None, reason: str | None, until: int | None) -> bool:
     """Hand out no more jobs of a group or of the queue."""
-    return line.suspend(group, reason, until, now)
+    return line.pause(group, reason, until, now)
 
 
 def resume(line: Line, now: int, group: str | None) -> bool:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 class Batch:
     """Jobs that were enqueued together."""
 
-    __slots__ = ("_data", "dead", "ended_at", "enqueued_at", "follow_up_id", "id", "live", "new", "queue", "total")
+    __slots__ = ("_data", "callback_id", "dead", "enqueued_at", "finished_at", "id", "live", "new", "queue", "total")
 
     def __init__(self, data: Data, number: int, queue: str, now: int, new: NewBatch) -> None:
         self._data = data
@@ -33,14 +33,14 @@ class Batch:
         self.total = 0
         self.live: set[int] = set()
         self.dead: set[int] = set()
-        self.ended_at: int | None = None
-        """When the follow-up was enqueued or cancelled."""
-        self.follow_up_id: int | None = None
+        self.finished_at: int | None = None
+        """When the callback was enqueued or cancelled."""
+        self.callback_id: int | None = None
 
     @property
     def keeps_dead(self) -> bool:
-        """Whether its dead jobs hold back the follow-up, and so must be kept (B1)."""
-        return self.new.when == "done" and self.ended_at is None
+        """Whether its dead jobs hold back the callback, and so must be kept (B1)."""
+        return self.new.when == "done" and self.finished_at is None
 
     def start(self, line: Line, ids: Iterable[int]) -> None:
         """Begin with these jobs, which have just been stored."""
@@ -52,13 +52,13 @@ class Batch:
             job = line.jobs[number]
             job.batch = self
             job.is_special = True
-        self.follow_up_if_ended(line)
+        self.callback_if_ended(line)
 
     def leave(self, line: Line, job_id: int, *, is_dead: bool = False) -> None:
         """Note that a job is not live any more, or was deleted after it had died."""
         self._sort(line, self.live, job_id, belongs=False)
         self._sort(line, self.dead, job_id, belongs=is_dead)
-        self.follow_up_if_ended(line)
+        self.callback_if_ended(line)
 
     def revive(self, line: Line, old_id: int, job_id: int) -> None:
         """Note that a dead job is live again."""
@@ -70,21 +70,21 @@ class Batch:
             line.undo.note(ids.discard if belongs else ids.add, job_id)
             (ids.add if belongs else ids.discard)(job_id)
 
-    def follow_up_if_ended(self, line: Line) -> None:
-        """Enqueue the follow-up if nothing holds it back any more."""
-        if self.live or self.ended_at is not None or (self.keeps_dead and self.dead):
+    def callback_if_ended(self, line: Line) -> None:
+        """Enqueue the callback if nothing holds it back any more."""
+        if self.live or self.finished_at is not None or (self.keeps_dead and self.dead):
             return
         now = line.latest
-        target = self.follow_up_line(line)
-        new = self.new.follow_up
+        target = self.callback_line(line)
+        new = self.new.callback
         if target.transport and new.group is None:
             new = new._replace(group=str(self.id))
-        line.undo.note(setattr, self, "ended_at", None)
-        self.ended_at = now
-        self.follow_up_id = enqueue_one(target, now, new, None)
+        line.undo.note(setattr, self, "finished_at", None)
+        self.finished_at = now
+        self.callback_id = enqueue_one(target, now, new, None)
 
-    def follow_up_line(self, line: Line) -> Line:
-        """Return the queue of the follow-up, ready for changes by the present operation of another queue."""
+    def callback_line(self, line: Line) -> Line:
+        """Return the queue of the callback, ready for changes by the present operation of another queue."""
         now, target = line.latest, self._data.lines[self.new.queue]
         if target is not line:
             line.undo.note(target.recover)
@@ -103,9 +103,9 @@ class Batch:
             total=self.total,
             open=len(self.live),
             dead=len(self.dead),
-            follow_up_queue=self.new.queue,
-            follow_up_id=self.follow_up_id,
-            ended_at=self.ended_at,
+            callback_queue=self.new.queue,
+            callback_id=self.callback_id,
+            finished_at=self.finished_at,
         )
 
 
@@ -130,17 +130,17 @@ def enqueue_batch(
 
 
 def cancel(line: Line, now: int, batch: Batch) -> int:
-    """Delete the pending jobs of a batch and its follow-up."""
+    """Delete the pending jobs of a batch and its callback."""
     pending = [number for number in sorted(batch.live) if line.jobs[number].claim is None]
     line.check_unlocked(pending)
-    target = line if batch.follow_up_id is None else batch.follow_up_line(line)
-    follow_up = target.jobs.get(batch.follow_up_id or 0)
-    if follow_up is not None and follow_up.claim is None:
-        target.check_unlocked([follow_up.id])
-        admin.delete(target, now, follow_up)
-    if batch.ended_at is None:
-        line.undo.note(setattr, batch, "ended_at", None)
-        batch.ended_at = now
+    target = line if batch.callback_id is None else batch.callback_line(line)
+    callback = target.jobs.get(batch.callback_id or 0)
+    if callback is not None and callback.claim is None:
+        target.check_unlocked([callback.id])
+        admin.delete(target, now, callback)
+    if batch.finished_at is None:
+        line.undo.note(setattr, batch, "finished_at", None)
+        batch.finished_at = now
         for number in batch.dead:
             line.keep(number, line.ended[number])
     for number in pending:
@@ -149,12 +149,12 @@ def cancel(line: Line, now: int, batch: Batch) -> int:
 
 
 def forget(line: Line, now: int, batches: dict[int, Batch]) -> int | None:
-    """Forget old batches. The follow-ups need no look, because each settlement decides on them."""
-    for batch in list(islice(batches.values(), rules.CLEANING_LIMIT)):
-        if batch.ended_at is not None and batch.ended_at + rules.KEEP_BATCHES <= now:
+    """Forget old batches. The callbacks need no look, because each settlement decides on them."""
+    for batch in list(islice(batches.values(), rules.CLEANUP_LIMIT)):
+        if batch.finished_at is not None and batch.finished_at + rules.BATCH_RETENTION <= now:
             line.undo.note_item(batches, batch.id)
             del batches[batch.id]
-    return now + rules.BATCH_CLEANING_PAUSE if batches else None
+    return now + rules.BATCH_CLEANUP_INTERVAL if batches else None
 
 
 def get(line: Line, now: int, batches: dict[int, Batch], batch_id: int) -> BatchRow | None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from rota.core import rules
-from rota.core.models import CauseRow, JobFilter
+from rota.core.models import ErrorGroupRow, JobFilter
 from rota.engines.memory.line import Line
 from rota.engines.memory.queries import is_selected
 
 
-def failures(line: Line, now: int, selected: JobFilter, limit: int) -> list[CauseRow]:
+def failures(line: Line, now: int, selected: JobFilter, limit: int) -> list[ErrorGroupRow]:
     """Group the selected dead jobs by cause, the most frequent first."""
     deaths: dict[str, list[tuple[int, int]]] = {}
     for number, ended in line.ended.items():
@@ -25,5 +25,5 @@ def failures(line: Line, now: int, selected: JobFilter, limit: int) -> list[Caus
             capped = len(died) > rules.COUNT_LIMIT
             found = [at for at, number in died if is_selected(line, number, selected)]
             minutes = rules.count_minutes(found, now, capped=capped)
-            rows.append(CauseRow(cause, len(looked_at), capped, first_at, last_at, example, error, minutes))
+            rows.append(ErrorGroupRow(cause, len(looked_at), capped, first_at, last_at, example, error, minutes))
     return sorted(rows, key=lambda row: (-row.jobs, row.cause))[:limit]

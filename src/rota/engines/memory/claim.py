@@ -134,7 +134,7 @@ def claim(queue: MemoryQueue, worker_id: str, n: int, visibility: int | None, mi
 
 def bury_exhausted(line: Line, now: int) -> None:
     """Bury up to 1,000 lapsed jobs without attempts (Q4, C8)."""
-    for number in sorted(islice(line.exhausted, rules.CLEANING_LIMIT)):
+    for number in sorted(islice(line.exhausted, rules.CLEANUP_LIMIT)):
         line.bury(line.exhausted[number], rules.MAX_ATTEMPTS, now)
 
 

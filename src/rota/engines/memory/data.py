@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
 from rota.core import forks
 from rota.core.clock import monotonic
 from rota.core.models import ScheduleRow
-from rota.core.notifier import ChannelQueue, Wakeups
+from rota.core.notifier import ChannelQueue, Notifier
 from rota.engines.base.interrupts import wait_for
 from rota.engines.memory.limits import Limits
 from rota.engines.memory.line import Line
@@ -51,13 +51,13 @@ class Data:
         "lock",
         "move_note",
         "name",
+        "notifier",
         "now",
         "numbers",
         "place",
         "reserved_schedules",
         "schedules",
         "undo",
-        "wakeups",
         "watched",
     )
 
@@ -78,7 +78,7 @@ class Data:
         self.move_note: str | None = None
         """How far a copy to or from this store is, see ``rota.client.transfer``."""
         self.channels: dict[ChannelQueue, None] = {}
-        self.wakeups = Wakeups(reaches_others=False)
+        self.notifier = Notifier(reaches_others=False)
         self.engines: set[object] = set()
         """The engines that are open."""
         # Ids and claim tokens come from one counter (C10).
@@ -147,7 +147,7 @@ class Data:
         """Replace the lock in a child, because the thread that had it is not there."""
         if child:
             self.lock = threading.Lock()
-            self.wakeups.forked()
+            self.notifier.forked()
             self.reserved_schedules.clear()
             for line in self.lines.values():
                 if line.locked or line.keys.reserved:

@@ -10,7 +10,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from rota.core import rules
-from rota.core.models import ActionRow, NewBatch, NewJob, Stamp, Suspension
+from rota.core.models import AuditRow, JobOptions, NewBatch, NewJob, Pause
 from rota.engines.base import deferred
 from rota.engines.memory import admin, limits
 from rota.engines.memory.batches import Batch
@@ -18,7 +18,7 @@ from rota.engines.memory.jobs import Ended, Group, Job, row
 from rota.engines.memory.keys import TakenKey
 from rota.engines.memory.line import Line
 from rota.engines.memory.monitoring import Watched
-from rota.engines.protocol.moving import HeldJob, MovedBatch, MovedJob, MovedKey, MovedStart, MovedSuspension
+from rota.engines.protocol.moving import DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedStart, HeldJob
 
 if TYPE_CHECKING:
     from rota.engines.memory.data import Data
@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 # -- Reading -----------------------------------------------------------------------------------------------------------
 
 
-def _read_jobs(line: Line, now: int, data: Data, above: int, last: int, limit: int) -> list[MovedJob]:
+def _read_jobs(line: Line, now: int, data: Data, above: int, last: int, limit: int) -> list[DumpedJob]:
     ids = (
         (number, one) for one in data.lines.values() for number in chain(one.jobs, one.ended) if above < number <= last
     )
     return [_moved_job(one, number) for number, one in nsmallest(limit, ids, key=itemgetter(0))]
 
 
-def _moved_job(line: Line, number: int) -> MovedJob:
+def _moved_job(line: Line, number: int) -> DumpedJob:
     ended = line.ended.get(number)
     job = ended.job if ended else line.jobs[number]
     found = row(job, ended)
@@ -46,56 +46,56 @@ def _moved_job(line: Line, number: int) -> MovedJob:
         claims = (group.turns or {}) | ({0: last[group.priority]} if line.transport else last)
         turns = sorted(((token, at, priority) for priority, (at, token) in claims.items() if token), reverse=True)
     is_parked = group is not None and group.parked is job
-    return MovedJob(line.name, found, job.key_until, job.parked_until if is_parked else None, turns)
+    return DumpedJob(line.name, found, job.key_until, job.parked_until if is_parked else None, turns)
 
 
-def _keys(data: Data, now: int) -> Iterable[MovedKey]:
+def _keys(data: Data, now: int) -> Iterable[DumpedKey]:
     for line in data.lines.values():
         for key, taken in line.keys.taken.items():
             if taken.job in line.jobs or (taken.until is not None and taken.until > now):
-                yield MovedKey(line.name, key, taken.job, taken.until)
+                yield DumpedKey(line.name, key, taken.job, taken.until)
 
 
-def _starts(data: Data, now: int) -> Iterable[MovedStart]:
+def _starts(data: Data, now: int) -> Iterable[DumpedStart]:
     since = now - rules.MAX_LATENESS
     for name, limit in data.limits.shared.items():
         if limit.full_at > since:
-            yield MovedStart("", name, limit.full_at)
+            yield DumpedStart("", name, limit.full_at)
     for line in data.lines.values():
         if line.own_limit.full_at > since:
-            yield MovedStart(line.name, "", line.own_limit.full_at)
+            yield DumpedStart(line.name, "", line.own_limit.full_at)
         for group, full_at in line.group_starts.items():
             if full_at > since:
-                yield MovedStart(line.name, group, full_at)
+                yield DumpedStart(line.name, group, full_at)
 
 
-def _batches(data: Data, now: int) -> Iterable[MovedBatch]:
+def _batches(data: Data, now: int) -> Iterable[DumpedBatch]:
     for batch in data.batches.values():
         new = batch.new
-        follow_up = None if batch.ended_at is not None else json.dumps(deferred.to_document(new.follow_up))
-        yield MovedBatch(
+        callback = None if batch.finished_at is not None else json.dumps(deferred.to_document(new.callback))
+        yield DumpedBatch(
             batch.id,
             new.name,
             batch.queue,
             new.when,
             batch.enqueued_at,
-            batch.ended_at,
+            batch.finished_at,
             batch.total,
             new.queue,
-            batch.follow_up_id,
-            follow_up,
+            batch.callback_id,
+            callback,
         )
 
 
-def _suspensions(data: Data, now: int) -> Iterable[MovedSuspension]:
+def _suspensions(data: Data, now: int) -> Iterable[DumpedPause]:
     for line in data.lines.values():
         for group in line.suspensions:
             suspension = line.suspension(group, now)
             if suspension is not None:
-                yield MovedSuspension(line.name, group or "", *suspension)
+                yield DumpedPause(line.name, group or "", *suspension)
 
 
-def _actions(data: Data, now: int) -> Iterable[ActionRow]:
+def _actions(data: Data, now: int) -> Iterable[AuditRow]:
     return data.watched.actions.values()
 
 
@@ -117,7 +117,7 @@ def _held_jobs(line: Line, now: int, data: Data, limit: int) -> list[HeldJob]:
     return [
         HeldJob(queue, claim.id, claim.worker_id, claim.claim_expires_at)
         for queue, claim in claims
-        if claim is not None and not rules.has_lapsed(claim.claim_expires_at, now)
+        if claim is not None and not rules.is_lease_expired(claim.claim_expires_at, now)
     ][:limit]
 
 
@@ -147,9 +147,9 @@ def _open_line(data: Data, now: int, name: str) -> Line:
     return line
 
 
-def _write_job(data: Data, line: Line, now: int, moved: MovedJob) -> None:
+def _write_job(data: Data, line: Line, now: int, moved: DumpedJob) -> None:
     found = moved.row
-    stamp = Stamp(found.visibility, found.max_attempts, found.backoff, found.keep_done, found.keep_dead)
+    stamp = JobOptions(found.visibility, found.max_attempts, found.backoff, found.keep_done, found.keep_dead)
     new = NewJob(found.payload, stamp, name=found.name, priority=found.priority, key=found.key, headers=found.headers)
     job = Job(found.id, found.enqueued_at, *new)
     job.run_at, job.expires_at, job.key_until = found.run_at, found.expires_at, moved.key_until
@@ -160,10 +160,10 @@ def _write_job(data: Data, line: Line, now: int, moved: MovedJob) -> None:
         job.batch = _find_batch(data, found.batch)
         job.is_special = True
         if found.state != "done":
-            (job.batch.dead if found.ended_at else job.batch.live).add(job.id)
-    if found.ended_at is not None:
+            (job.batch.dead if found.finished_at else job.batch.live).add(job.id)
+    if found.finished_at is not None:
         job.group = None if found.group is None else Group(found.group, found.priority)
-        ended = Ended(job, found.state, found.ended_at, found.reason, found.result, found.cause)
+        ended = Ended(job, found.state, found.finished_at, found.reason, found.result, found.cause)
         data.undo.note_item(line.ended, job.id)
         line.ended[job.id] = ended
         line.keep(job.id, ended)
@@ -183,29 +183,31 @@ def _find_batch(data: Data, number: int) -> Batch:
     """Return a batch, whose record may not have arrived yet. If it never does, the batch counts as an old one."""
     if number not in data.batches:
         data.undo.note_item(data.batches, number)
-        batch = data.batches[number] = Batch(data, number, "", 0, NewBatch("", {}, NewJob("null", rules.DEFAULT_STAMP)))
-        batch.ended_at = 0
+        batch = data.batches[number] = Batch(
+            data, number, "", 0, NewBatch("", {}, NewJob("null", rules.DEFAULT_JOB_OPTIONS))
+        )
+        batch.finished_at = 0
     return data.batches[number]
 
 
-def _write_batch(data: Data, line: Line, now: int, moved: MovedBatch) -> None:
+def _write_batch(data: Data, line: Line, now: int, moved: DumpedBatch) -> None:
     batch = _find_batch(data, moved.id)
-    follow_up = batch.new.follow_up
-    if moved.follow_up is not None:
-        follow_up = deferred.from_document(json.loads(moved.follow_up))
-        _open_line(data, now, moved.follow_up_queue)
+    callback = batch.new.callback
+    if moved.callback is not None:
+        callback = deferred.from_document(json.loads(moved.callback))
+        _open_line(data, now, moved.callback_queue)
     batch.queue, batch.enqueued_at, batch.total = moved.queue, moved.enqueued_at, moved.total
-    batch.new = NewBatch(moved.follow_up_queue, {}, follow_up, moved.waits_for, moved.name)
-    batch.ended_at, batch.follow_up_id = moved.ended_at, moved.follow_up_id
-    batch.follow_up_if_ended(line)
+    batch.new = NewBatch(moved.callback_queue, {}, callback, moved.waits_for, moved.name)
+    batch.finished_at, batch.callback_id = moved.finished_at, moved.callback_id
+    batch.callback_if_ended(line)
 
 
-def _write_key(data: Data, line: Line, now: int, key: MovedKey) -> None:
+def _write_key(data: Data, line: Line, now: int, key: DumpedKey) -> None:
     data.undo.note_item(line.keys.taken, key.key)
     line.keys.taken[key.key] = TakenKey(key.job, key.until)
 
 
-def _write_start(data: Data, line: Line, now: int, start: MovedStart) -> None:
+def _write_start(data: Data, line: Line, now: int, start: DumpedStart) -> None:
     if start.queue and start.name:
         line.group_starts[start.name] = start.full_at
         limits.remind(line, start.name)
@@ -213,13 +215,13 @@ def _write_start(data: Data, line: Line, now: int, start: MovedStart) -> None:
         (line.own_limit if start.queue else data.limits.shared[start.name]).full_at = start.full_at
 
 
-def _write_suspension(data: Data, line: Line, now: int, moved: MovedSuspension) -> None:
+def _write_suspension(data: Data, line: Line, now: int, moved: DumpedPause) -> None:
     group = moved.group or None
-    line.suspend(group, moved.reason, moved.until, now)
-    line.suspensions[group] = Suspension(moved.since, moved.until, moved.reason)
+    line.pause(group, moved.reason, moved.until, now)
+    line.suspensions[group] = Pause(moved.since, moved.until, moved.reason)
 
 
-def _write_action(data: Data, line: Line, now: int, action: ActionRow) -> None:
+def _write_action(data: Data, line: Line, now: int, action: AuditRow) -> None:
     data.undo.note_item(data.watched.actions, action.id)
     data.watched.actions[action.id] = action
 
@@ -257,7 +259,7 @@ def _clear(line: Line, now: int, data: Data) -> None:
 
 
 class MemoryMoving:
-    """``rota.engines.protocol.MovingEngine`` in memory. A transaction that is open during a move must not enqueue jobs."""
+    """``rota.engines.protocol.DumpEngine`` in memory. A transaction that is open during a move must not enqueue jobs."""
 
     def __init__(self, data: Data) -> None:
         self._data = data
@@ -283,7 +285,7 @@ class MemoryMoving:
     def clear(self) -> None:
         self._run(_clear)
 
-    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[MovedJob]]) -> None:
+    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
         """Accept all ids, because each queue is one line."""
 
     def held_jobs(self, limit: int) -> list[HeldJob]:
@@ -294,7 +296,7 @@ class MemoryMoving:
         self, kind: str, after: Sequence[Any] | None, above: int, last: int, limit: int
     ) -> tuple[list[Any], Sequence[Any] | None]:
         if kind == "job":
-            jobs: list[MovedJob] = self._run(_read_jobs, after[0] if after else above, last, limit)
+            jobs: list[DumpedJob] = self._run(_read_jobs, after[0] if after else above, last, limit)
             return jobs, (jobs[-1].row.id,) if len(jobs) == limit else None
         found = self._run(_read, kind)
         return [one for one in found if kind != "batch" or above < one.id <= last], None

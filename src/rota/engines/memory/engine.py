@@ -15,7 +15,7 @@ from rota.engines.memory.monitoring import MemoryWatching
 from rota.engines.memory.queue import MemoryQueue
 from rota.engines.memory.schedules import MemorySchedules
 from rota.engines.memory.transaction import MemoryTransaction
-from rota.engines.protocol import EngineTransaction, MovingEngine
+from rota.engines.protocol import DumpEngine, EngineTransaction
 from rota.errors import EngineBusy, StoreClosed
 
 P = ParamSpec("P")
@@ -44,7 +44,7 @@ class MemoryEngine:
         self.place = data.place
         self.durable = False
         self.now = data.now
-        self.wakeups = data.wakeups
+        self.notifier = data.notifier
         self.data = data
         self._close = close
         data.engines.add(self)
@@ -61,11 +61,11 @@ class MemoryEngine:
         return MemorySchedules(self)
 
     @property
-    def watching(self) -> MemoryWatching:
+    def monitoring(self) -> MemoryWatching:
         return MemoryWatching(self.data)
 
     @property
-    def moving(self) -> MovingEngine:
+    def moving(self) -> DumpEngine:
         # It is imported here, because most programs never move a store.
         from rota.engines.memory.dump import MemoryMoving
 
@@ -128,7 +128,7 @@ class MemoryEngine:
 
     # -- The engine ----------------------------------------------------------------------------------------------------
 
-    def facts(self) -> dict[str, Any]:
+    def diagnostics(self) -> dict[str, Any]:
         data = self.data
         return {
             "engine": "memory",

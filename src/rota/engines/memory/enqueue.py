@@ -13,7 +13,7 @@ from rota.engines.memory.changes import Changes
 from rota.engines.memory.jobs import Job
 from rota.engines.memory.line import Line
 from rota.engines.memory.undoing import Refused
-from rota.errors import KeyTaken
+from rota.errors import DuplicateJob
 
 if TYPE_CHECKING:
     from rota.engines.memory.queue import MemoryQueue
@@ -110,17 +110,17 @@ def find_holder(line: Line, now: int, key: str, changes: Changes | None) -> int 
 
 
 def use_holder(line: Line, now: int, new: NewJob, key: str, holder: int, changes: Changes | None) -> None:
-    """Do what ``if_taken`` says, because another job has the key."""
+    """Do what ``on_conflict`` says, because another job has the key."""
     reserved = line.keys.reserved.get(key)
     job = line.jobs.get(holder) if reserved is None else reserved.job
     waits = job is not None and is_waiting(line, now, job)
     if job is not None and waits and changes is not None and reserved is None and holder not in line.locked:
         # No worker can claim it before this transaction ends, so its run sees what the transaction changes.
         changes.lock(line, now, job)
-    if new.if_taken == "return":
+    if new.on_conflict == "return":
         return
-    if new.if_taken == "raise" or job is None or not waits or job.name != new.name:
-        raise Refused(KeyTaken(line.name, key, holder))
+    if new.on_conflict == "raise" or job is None or not waits or job.name != new.name:
+        raise Refused(DuplicateJob(line.name, key, holder))
     if changes is None:
         replace(line, now, job, new)
     else:

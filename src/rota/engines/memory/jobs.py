@@ -6,7 +6,7 @@ from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from rota.core import rules
-from rota.core.models import Claim, JobRow, Reason, Stamp, State
+from rota.core.models import Claim, JobOptions, JobRow, Reason, State
 from rota.engines.memory.undoing import Undo
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ class Job:
         now: int,
         # The fields of ``NewJob``, so that a job is made with ``Job(number, now, *new)``.
         payload: Any,
-        stamp: Stamp,
+        stamp: JobOptions,
         _: str | None,
         name: str | None,
         delay: int | None,
@@ -86,8 +86,8 @@ class Job:
         priority: int,
         expires: int | None,
         key: str | None,
-        key_ttl: int | None,
-        if_taken: str,
+        unique_for: int | None,
+        on_conflict: str,
         headers: str | None,
     ) -> None:
         self.id = number
@@ -103,7 +103,7 @@ class Job:
         self.expires_at = None if expires is None else now + expires
         self.rare: dict[str, Any] | None = None
         if key is not None:
-            self.rare = {"key": key, "key_until": None if key_ttl is None else now + key_ttl}
+            self.rare = {"key": key, "key_until": None if unique_for is None else now + unique_for}
         self.attempts = 0
         """How many deliveries count, apart from ``claim``."""
         self.releases = 0
@@ -165,14 +165,14 @@ class Job:
 
     def is_held(self, now: int) -> bool:
         until = self.held_until()
-        return until is not None and not rules.has_lapsed(until, now)
+        return until is not None and not rules.is_lease_expired(until, now)
 
     def is_waiting_for_time(self, now: int) -> bool:
         return self.claim is None and self.run_at > now
 
     def is_exhausted(self) -> bool:
         """Return whether no attempt would be left if its claim had lapsed (Q4)."""
-        return self.claim is not None and rules.has_no_attempts(self.claim.attempts, self.stamp.max_attempts)
+        return self.claim is not None and rules.is_exhausted(self.claim.attempts, self.stamp.max_attempts)
 
 
 class Ended(NamedTuple):
@@ -228,7 +228,7 @@ def row(job: Job, ended: Ended | None = None) -> JobRow:
         result=ended.result if ended else None,
         reason=ended.reason if ended else None,
         cause=ended.cause if ended else None,
-        ended_at=ended.at if ended else None,
+        finished_at=ended.at if ended else None,
     )
 
 

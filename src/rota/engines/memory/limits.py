@@ -53,7 +53,7 @@ class Limits:
 def _count_running(line: Line, now: int) -> int:
     claimed = [line.jobs[number] for number in (*line.old_claims, *line.find_new_claims())]
     return sum(
-        job.claim is not None and (not rules.has_lapsed(job.claim.claim_expires_at, now) or job.id in line.locked)
+        job.claim is not None and (not rules.is_lease_expired(job.claim.claim_expires_at, now) or job.id in line.locked)
         for job in claimed
     )
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from rota.core import rates, rules
-from rota.core.models import Reason, Suspension
+from rota.core.models import Pause, Reason
 from rota.engines.memory import limits
 from rota.engines.memory.jobs import HOLDS_PLACE, Ended, Group, Job
 from rota.engines.memory.keys import Keys
@@ -81,7 +81,7 @@ class Line(Levels):
         self.ended: dict[int, Ended] = {}
         self.groups: dict[str, Group] = {}
         """The groups of live jobs."""
-        self.suspensions: dict[str | None, Suspension] = {}
+        self.suspensions: dict[str | None, Pause] = {}
         """By group. ``None`` is the queue itself."""
         self.locked: dict[int, Any] = {}
         """The jobs that open transactions have locked, and how (X2)."""
@@ -117,7 +117,7 @@ class Line(Levels):
         self.agenda: Sorted[tuple[int, int]] = Sorted()
         """When a job has to be looked at again: the last instant before that, and the id."""
         self.resuming: Sorted[tuple[int, str]] = Sorted()
-        """The same for suspended groups."""
+        """The same for paused groups."""
         self.new_claims: list[int] = []
         """Jobs that were claimed, but whose deadlines are not on the agenda. Most are acked before it is necessary."""
         self.next_tidying = 0
@@ -164,8 +164,8 @@ class Line(Levels):
             self.place(job, now)
         for number, ended in self.ended.items():
             self.keep(number, ended)
-        for suspended, suspension in self.suspensions.items():
-            self.remind_of_group(suspended, suspension)
+        for paused, suspension in self.suspensions.items():
+            self.remind_of_group(paused, suspension)
         for name in self.group_starts:
             limits.remind(self, name)
         self.keys.rebuild()
@@ -183,7 +183,7 @@ class Line(Levels):
             # A transaction changed the job earlier, and it has expired since.
             self.remind(job.expires_at - 1, job)
         if claim is not None:
-            if rules.has_lapsed(claim.claim_expires_at, now):
+            if rules.is_lease_expired(claim.claim_expires_at, now):
                 self.old_claims.add(job.id)
                 job.is_special = True
             else:
@@ -196,7 +196,7 @@ class Line(Levels):
                 group.parked = job
                 self.remind(job.parked_until, job)
         elif not is_expired:
-            if claim is not None and rules.has_no_attempts(claim.attempts, job.stamp.max_attempts):
+            if claim is not None and rules.is_exhausted(claim.attempts, job.stamp.max_attempts):
                 self.exhausted[job.id] = job
             waits = claim is None and job.run_at > now
             if waits:
@@ -269,7 +269,7 @@ class Line(Levels):
         """Remove and return the first job or group of the line, if the limits of the queue allow another job."""
         return limits.pop_first(self, min_priority) if self.has_limits else super().pop_first(min_priority)
 
-    def suspension(self, group: str | None, now: int) -> Suspension | None:
+    def suspension(self, group: str | None, now: int) -> Pause | None:
         """Return the suspension of a group, or of the queue, unless it has ended (L7)."""
         suspension = self.suspensions.get(group)
         if suspension is None or (suspension.until is not None and suspension.until <= now):
@@ -284,7 +284,7 @@ class Line(Levels):
         if instant < self.quiet_until:
             self.quiet_until = instant
 
-    def remind_of_group(self, group: str | None, suspension: Suspension) -> None:
+    def remind_of_group(self, group: str | None, suspension: Pause) -> None:
         """Look at a group again when its suspension ends."""
         if group is not None and suspension.until is not None:
             self.resuming.add((suspension.until - 1, group))
@@ -339,7 +339,7 @@ class Line(Levels):
         self.latest = now
         if self.first_deadline < now:
             self.sort_claims()
-        for _ in range(rules.CLEANING_LIMIT):
+        for _ in range(rules.CLEANUP_LIMIT):
             first = self.agenda.first()
             if first is None or first[0] >= now:
                 break
@@ -484,14 +484,14 @@ class Line(Levels):
         self.end(job, Ended(job, "dead", now, reason, cause=rules.find_cause(job.last_error)))
         if job.batch is not None:
             job.batch.leave(self, job.id, is_dead=True)
-        if self.options.on_dead == "suspend" and job.group is not None and reason != rules.EXPIRED:
-            self.suspend(job.group.name, f"job {job.id} died: {reason}", None, now)
+        if self.options.on_dead == "pause" and job.group is not None and reason != rules.EXPIRED:
+            self.pause(job.group.name, f"job {job.id} died: {reason}", None, now)
 
-    def suspend(self, group: str | None, reason: str | None, until: int | None, now: int) -> bool:
+    def pause(self, group: str | None, reason: str | None, until: int | None, now: int) -> bool:
         """Begin or change a suspension (L7)."""
         present = self.suspension(group, now)
         self.undo.note_item(self.suspensions, group)
-        self.suspensions[group] = Suspension(present.since if present else now, until, reason)
+        self.suspensions[group] = Pause(present.since if present else now, until, reason)
         if group is not None:
             self.remind_of_group(group, self.suspensions[group])
             if group in self.groups:

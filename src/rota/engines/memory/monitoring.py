@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 from rota.core import rules
 from rota.core.models import (
-    ActionRow,
+    AuditRow,
     BacklogRow,
-    FoundRow,
     JobFilter,
-    NewTally,
+    MetricRow,
+    NewMetric,
     OverviewRow,
-    TallyRow,
+    SearchRow,
     WorkerReport,
     WorkerRow,
 )
@@ -32,13 +32,13 @@ class Watched:
 
     def __init__(self) -> None:
         self.workers: dict[str, WorkerRow] = {}
-        self.tallies: dict[tuple[int, str, str], TallyRow] = {}
+        self.tallies: dict[tuple[int, str, str], MetricRow] = {}
         self.backlogs: dict[tuple[int, str], BacklogRow] = {}
-        self.actions: dict[int, ActionRow] = {}
+        self.actions: dict[int, AuditRow] = {}
 
 
 class MemoryWatching:
-    """``rota.engines.protocol.WatchingEngine`` in memory."""
+    """``rota.engines.protocol.MonitoringEngine`` in memory."""
 
     def __init__(self, data: Data) -> None:
         self._data = data
@@ -49,7 +49,7 @@ class MemoryWatching:
     def workers(self) -> tuple[int, list[WorkerRow]]:
         return self._data.run_for_store(_list_workers, self._data.watched)
 
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> list[TallyRow]:
+    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> list[MetricRow]:
         return self._data.run_for_store(_find_tallies, self._data.watched, queue, minutes, by_task)
 
     def backlogs(self, queue: str | None, minutes: int) -> list[BacklogRow]:
@@ -61,13 +61,13 @@ class MemoryWatching:
     def memory(self) -> None:
         """Return nothing, because no server has a limit for the jobs."""
 
-    def search(self, text: str, job_id: int) -> list[FoundRow]:
+    def search(self, text: str, job_id: int) -> list[SearchRow]:
         return self._data.run_for_store(_search, self._data, text, job_id)
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
-        self._data.run_for_store(_log_action, self._data, ActionRow(0, 0, who, command, queue, outcome, ids))
+        self._data.run_for_store(_log_action, self._data, AuditRow(0, 0, who, command, queue, outcome, ids))
 
-    def actions(self, limit: int, before: int | None) -> list[ActionRow]:
+    def audit_log(self, limit: int, before: int | None) -> list[AuditRow]:
         return self._data.run_for_store(_list_actions, self._data.watched, limit, before)
 
 
@@ -77,7 +77,7 @@ def _list_workers(line: Line, now: int, watched: Watched) -> tuple[int, list[Wor
 
 def _find_tallies(
     line: Line, now: int, watched: Watched, queue: str | None, minutes: int, by_task: bool
-) -> list[TallyRow]:
+) -> list[MetricRow]:
     first = rules.first_minute(now, minutes)
     keys = sorted(key for key in watched.tallies if key[0] >= first and queue in (None, key[1]))
     rows = [watched.tallies[key] for key in keys]
@@ -101,24 +101,24 @@ def _look(line: Line, now: int) -> OverviewRow:
         running=min(len(line.find_new_claims()) + len(line.old_claims), rules.COUNT_LIMIT),
         oldest_ready_at=oldest_ready_at,
         has_dead=any(ended.state == "dead" for ended in line.ended.values()),
-        has_suspended_groups=any(name is not None and line.suspension(name, now) for name in line.suspensions),
+        has_paused_groups=any(name is not None and line.suspension(name, now) for name in line.suspensions),
         suspension=line.suspension(None, now),
     )
 
 
-def _search(line: Line, now: int, data: Data, text: str, job_id: int) -> list[FoundRow]:
+def _search(line: Line, now: int, data: Data, text: str, job_id: int) -> list[SearchRow]:
     found = []
     for name in data.find_queues():
         one = data.lines[name]
         jobs = {id for id in (job_id, one.keys.holder(text, now)) if id in one.jobs or id in one.ended}
-        found += [FoundRow(name, id) for id in sorted(jobs)]
+        found += [SearchRow(name, id) for id in sorted(jobs)]
         selected = (JobFilter(state, text) for state in ("pending", "processing", "dead"))
         if one.suspension(text, now) or any(queries.find(one, now, group, 1, None) for group in selected):
-            found.append(FoundRow(name, None))
+            found.append(SearchRow(name, None))
     return found
 
 
-def _list_actions(line: Line, now: int, watched: Watched, limit: int, before: int | None) -> list[ActionRow]:
+def _list_actions(line: Line, now: int, watched: Watched, limit: int, before: int | None) -> list[AuditRow]:
     return [row for row in reversed(watched.actions.values()) if before is None or row.id < before][:limit]
 
 
@@ -141,13 +141,13 @@ def _report(line: Line, now: int, data: Data, report: WorkerReport) -> list[Back
     else:
         started_at = now if known is None else known.started_at
         watched.workers[report.worker_id] = WorkerRow(report.worker_id, started_at, now, report.about)
-    _forget(watched, undo, now - rules.KEEP_REPORTS)
+    _forget(watched, undo, now - rules.REPORT_RETENTION)
     return counted
 
 
-def _add(tallies: dict[tuple[int, str, str], TallyRow], undo: Undo, at: int, new: NewTally) -> None:
+def _add(tallies: dict[tuple[int, str, str], MetricRow], undo: Undo, at: int, new: NewMetric) -> None:
     key = at, new.queue, new.name or ""
-    row = TallyRow(at, *new)
+    row = MetricRow(at, *new)
     undo.note_item(tallies, key)
     tallies[key] = rules.add_up([tallies[key], row])[0]._replace(name=new.name) if key in tallies else row
 
@@ -167,10 +167,10 @@ def _forget_minutes(entries: dict[Any, Any], undo: Undo, before: int) -> None:
         del entries[key]
 
 
-def _log_action(line: Line, now: int, data: Data, action: ActionRow) -> None:
+def _log_action(line: Line, now: int, data: Data, action: AuditRow) -> None:
     actions = data.watched.actions
     id = next(reversed(actions), 0) + 1
-    oldest = id - rules.KEPT_ACTIONS
+    oldest = id - rules.MAX_AUDIT_ENTRIES
     for changed in (id, oldest):
         data.undo.note_item(actions, changed)
     actions[id] = action._replace(id=id, at=now)

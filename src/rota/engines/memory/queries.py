@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any
 
 from rota.core import explain, rules
-from rota.core.models import GroupRow, JobFilter, JobRow, Outlook, Situation, StatsRow
+from rota.core.models import ExplainInput, GroupRow, JobFilter, JobRow, NextDue, StatsRow
 from rota.engines.memory import limits
 from rota.engines.memory.jobs import HOLDS_PLACE, Ended, Group, Job, row
 from rota.engines.memory.levels import Level
@@ -90,10 +90,10 @@ def peek(line: Line, now: int, n: int) -> list[JobRow]:
     return [row(job) for job in found if job is not None and job.id not in line.exhausted]
 
 
-def groups(line: Line, now: int, limit: int, after: str | None, suspended: bool = False) -> list[GroupRow]:
+def groups(line: Line, now: int, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
     """Return the groups with a name above ``after``, ordered by name."""
     names = {name for name in line.suspensions if name is not None and line.suspension(name, now)}
-    if not suspended:
+    if not paused:
         names |= line.groups.keys()
     members: dict[str, list[Job]] = {
         name: [] for name in nsmallest(limit, names if after is None else filter(after.__lt__, names))
@@ -129,13 +129,13 @@ def _group_start(line: Line, now: int, group: str) -> int | None:
     return starts_at if starts_at > now else None
 
 
-def situation(line: Line, now: int, job_id: int | None, group: str | None) -> Situation:
+def explain_input(line: Line, now: int, job_id: int | None, group: str | None) -> ExplainInput:
     """Return what decides whether a job, or the next job of a group, can run."""
     asked = None if job_id is None else get(line, now, job_id)
     name = group if asked is None else asked.group
     members = None if name is None else line.groups.get(name)
     first = None if members is None else members.parked or members.next()
-    return Situation(
+    return ExplainInput(
         now=now,
         options=line.options,
         queue_suspension=line.suspension(None, now),
@@ -182,22 +182,22 @@ def stats(line: Line, now: int) -> StatsRow:
         ready=ready,
         capped=capped,
         oldest_ready_at=oldest_ready_at,
-        next_due_at=outlook(line, now).due_at,
+        next_due_at=next_due(line, now).due_at,
         suspension=line.suspension(None, now),
         now=now,
         limits=limits.rows(line, now),
     )
 
 
-def outlook(line: Line, now: int, elapsed: int = 0) -> Outlook:
+def next_due(line: Line, now: int, elapsed: int = 0) -> NextDue:
     """Return when a claim that found nothing may find a job."""
     due_at = _next_due(line, now)
     if not line.limits:
-        return Outlook(now, due_at)
+        return NextDue(now, due_at)
     has_ready = not line.suspension(None, now) and line.first_level(None) is not None
     starts_at = rules.find_start([(limit.full_at, limit.rate) for limit in line.limits], now, now - elapsed)
     ends_count = any(limit.max_running is not None for limit in line.limits)
-    return rules.outlook(now, due_at, has_ready, None, starts_at, ends_count)
+    return rules.next_due(now, due_at, has_ready, None, starts_at, ends_count)
 
 
 def _next_due(line: Line, now: int) -> int | None:

@@ -67,7 +67,7 @@ class MemoryQueue:
 
     cancel = writing(admin.cancel)
     run_now = writing(admin.run_now)
-    suspend = writing(admin.suspend)
+    pause = writing(admin.pause)
     resume = writing(admin.resume)
     redrive = writing(dead.redrive)
     plan = writing(dead.plan)
@@ -82,15 +82,15 @@ class MemoryQueue:
     failures = reading(causes.failures)
     foresee = reading(dead.foresee)
     groups = reading(queries.groups)
-    situation = reading(queries.situation)
+    explain_input = reading(queries.explain_input)
     stats = reading(queries.stats)
-    outlook = reading(queries.outlook)
+    next_due = reading(queries.next_due)
 
     def sweep(self) -> int:
         buried = 0
         while count := self._write(dead.sweep):
             buried += count
-            if count < rules.CLEANING_LIMIT:
+            if count < rules.CLEANUP_LIMIT:
                 break
         return buried
 

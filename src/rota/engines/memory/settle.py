@@ -33,7 +33,7 @@ def claimed_job(line: Line, claim: Claim, now: int, changes: Changes | None) -> 
         present = lock.claim
     if present is None:
         return None
-    if not rules.has_lapsed(present.claim_expires_at, now):
+    if not rules.is_lease_expired(present.claim_expires_at, now):
         return job
     # T3: a lapsed lease counts until the next claim in the group, unless the message has expired.
     if line.transport and job.group is not None and not rules.is_expired(job.expires_at, now):
@@ -218,7 +218,7 @@ def apply(line: Line, now: int, job: Job, settlement: Settlement) -> None:
         group, until = pause
         present = line.suspension(group, now)
         if present is None or (present.until is not None and present.until < until):
-            line.suspend(group, rules.PAUSED.format(settlement.claim.id), until, now)
+            line.pause(group, rules.PAUSED.format(settlement.claim.id), until, now)
 
 
 def finish(line: Line, now: int, job: Job, result: str | None) -> None:
@@ -263,7 +263,7 @@ def ack_ids(line: Line, now: int, ids: Sequence[int], worker_id: str, strict: bo
     mine = [
         claim
         for claim in claims
-        if claim and claim.worker_id == worker_id and not rules.has_lapsed(claim.claim_expires_at, now)
+        if claim and claim.worker_id == worker_id and not rules.is_lease_expired(claim.claim_expires_at, now)
     ]
     if strict and len(mine) < len(ids):
         raise lease_lost(line, len(ids) - len(mine), len(ids))
@@ -304,7 +304,7 @@ def renew(
             # Another transaction decides about it, so it is neither renewed nor lost.
             return job.claim.claim_expires_at
         present = lock.claim
-    if present is None or rules.has_lapsed(present.claim_expires_at, now):
+    if present is None or rules.is_lease_expired(present.claim_expires_at, now):
         return None
     deadline = now + (claim.visibility if extend is None else extend)
     renewed = present._replace(claim_expires_at=deadline)

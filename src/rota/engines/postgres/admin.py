@@ -1,4 +1,4 @@
-"""Control: cancel, run now, purge, suspend, resume, and the options of the line (Q10, L7, L9)."""
+"""Control: cancel, run now, purge, pause, resume, and the options of the line (Q10, L7, L9)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PURGE = Statement(
     " FROM (SELECT %s::bigint, %s::text, %s::bigint[]) selected (now, queue, ids)"
 )
 NEXT_NUMBER = Statement("SELECT nextval('{schema}.counter')")
-SUSPEND = Statement("SELECT {schema}.suspend(%s, %s, %s, %s, %s)")
+PAUSE = Statement("SELECT {schema}.pause(%s, %s, %s, %s, %s)")
 RESUME = Statement("SELECT {schema}.resume(%s, %s, %s)")
 OPTIONS = Statement("SELECT options FROM {schema}.queues WHERE name = %s")
 STORE_OPTIONS = Statement(
@@ -44,13 +44,13 @@ def run_now(now: int | None, queue: str, job_id: int) -> Steps[bool]:
 def purge(now: int | None, queue: str, selected: JobFilter) -> Steps[int]:
     """Delete jobs in rounds. Each is a transaction of its own, so that other calls do not wait long (C8).
 
-    Jobs that come meanwhile stay, such as the follow-up of a batch that ends here.
+    Jobs that come meanwhile stay, such as the callback of a batch that ends here.
     """
     ((end,),) = yield NEXT_NUMBER, ()
     deletion = FORGET if selected.state in ("done", "dead") else CANCEL if selected.state else PURGE
-    purged, last, size = 0, -1, rules.CLEANING_LIMIT
-    while size == rules.CLEANING_LIMIT:
-        found = yield from queries.find(now, queue, selected, rules.CLEANING_LIMIT, last)
+    purged, last, size = 0, -1, rules.CLEANUP_LIMIT
+    while size == rules.CLEANUP_LIMIT:
+        found = yield from queries.find(now, queue, selected, rules.CLEANUP_LIMIT, last)
         # As a condition of the statement, this could mislead the planner.
         ids = [id for id in found if id < end]
         if ids:
@@ -60,8 +60,8 @@ def purge(now: int | None, queue: str, selected: JobFilter) -> Steps[int]:
     return purged
 
 
-def suspend(now: int | None, queue: str, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
-    ((changed,),) = yield SUSPEND, (now, queue, group or WHOLE_QUEUE, reason, until)
+def pause(now: int | None, queue: str, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
+    ((changed,),) = yield PAUSE, (now, queue, group or WHOLE_QUEUE, reason, until)
     return bool(changed)
 
 
@@ -103,7 +103,7 @@ def _write_options(
     # fmt: off
     ((was_stored, has_jobs),) = yield STORE_OPTIONS, (
         now, queue, before, json.dumps(wanted, sort_keys=True), options.ordered, options.transport,
-        options.on_dead == "suspend", options.max_running_per_group, *limit_columns, refusal is not None,
+        options.on_dead == "pause", options.max_running_per_group, *limit_columns, refusal is not None,
     )
     # fmt: on
     if has_jobs and refusal is not None:

@@ -24,8 +24,8 @@ GET = Statement(f"SELECT {_COLUMNS} FROM {{schema}}.batch_rows WHERE id = %s")
 def enqueue(now: int | None, queue: str, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
     """Store all jobs and their batch, and return its id."""
     values, keys = columns(jobs) if jobs else ((texts([]), *[None] * 9), (None,) * 3)
-    follow_up = json.dumps(deferred.to_document(batch.follow_up))
-    ((id,),) = yield ENQUEUE, (now, queue, *values, *keys, batch.name, batch.when, batch.queue, follow_up)
+    callback = json.dumps(deferred.to_document(batch.callback))
+    ((id,),) = yield ENQUEUE, (now, queue, *values, *keys, batch.name, batch.when, batch.queue, callback)
     if id is None:
         raise rules.missing_group(queue)
     number: int = id

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from rota.core import rules
-from rota.core.models import CauseRow, JobFilter
+from rota.core.models import ErrorGroupRow, JobFilter
 from rota.engines.base.statements import Statement, Steps
 
 NOW = Statement("SELECT {schema}.clock(%s)")
 FAILURES = Statement("SELECT * FROM {schema}.failures(%s, %s, %s, %s, %s, %s, %s, %s, %s, %s)")
 
 
-def failures(now: int | None, queue: str, selected: JobFilter, limit: int) -> Steps[list[CauseRow]]:
+def failures(now: int | None, queue: str, selected: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
     ((read_at,),) = yield NOW, (now,)
     _, *filters, _ = selected
     rows = yield FAILURES, (queue, *filters, rules.first_minute(read_at, rules.SHOWN_MINUTES), limit)
-    return [CauseRow._make(row) for row in rows]
+    return [ErrorGroupRow._make(row) for row in rows]

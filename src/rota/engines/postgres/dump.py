@@ -9,19 +9,19 @@ from itertools import chain
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import ActionRow, JobRow
+from rota.core.models import AuditRow, JobRow
 from rota.engines.base.operations import operation, reading
 from rota.engines.base.pagination import Page, read_page
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import migrations
-from rota.engines.protocol.moving import MOVED, HeldJob, MovedBatch, MovedJob, MovedStart
+from rota.engines.protocol.moving import MOVED, DumpedBatch, DumpedJob, DumpedStart, HeldJob
 
 # -- Reading -----------------------------------------------------------------------------------------------------------
 
 
 _JOB = ", ".join(f'a."{field}"' for field in JobRow._fields)
-_ACTION = ", ".join(ActionRow._fields)
+_ACTION = ", ".join(AuditRow._fields)
 _PAGES = {
     "job": Page(
         (-(2**31), 0),
@@ -57,7 +57,7 @@ _PAGES = {
         (0,),
         ("above", "last"),
         Statement(
-            f"""SELECT id, {", ".join(MovedBatch._fields)} FROM {{schema}}.batches
+            f"""SELECT id, {", ".join(DumpedBatch._fields)} FROM {{schema}}.batches
             WHERE id > greatest(%s::bigint, %s) AND id <= %s ORDER BY id LIMIT %s"""
         ),
     ),
@@ -85,18 +85,18 @@ HELD = Statement(
 
 def _moved_job(
     queue: str, key_until: int | None, parked_until: int | None, last_claims: list[int] | None, *fields: Any
-) -> MovedJob:
+) -> DumpedJob:
     numbers = iter(last_claims or ())
     turns = [(token, at, -rank) for token, at, rank in zip(numbers, numbers, numbers, strict=True)]
-    return MovedJob(queue, JobRow._make(fields), key_until, parked_until, turns)
+    return DumpedJob(queue, JobRow._make(fields), key_until, parked_until, turns)
 
 
-def _moved_start(key: str, full_at: int) -> MovedStart:
+def _moved_start(key: str, full_at: int) -> DumpedStart:
     name = rules.limit_name(key)
     return (
-        MovedStart(key.removeprefix(rules.own_limit("")), "", full_at)
+        DumpedStart(key.removeprefix(rules.own_limit("")), "", full_at)
         if name is None
-        else MovedStart("", name, full_at)
+        else DumpedStart("", name, full_at)
     )
 
 
@@ -105,7 +105,7 @@ def _moved_start(key: str, full_at: int) -> MovedStart:
 MOVE_IN = Statement("SELECT {schema}.move_in(%s, %s, %s, %s, %s, %s)")
 
 
-def _live_job(job: MovedJob) -> dict[str, Any]:
+def _live_job(job: DumpedJob) -> dict[str, Any]:
     row = job.row
     turns = list(chain.from_iterable((token, at, -priority) for token, at, priority in job.turns))
     return row._asdict() | {
@@ -117,7 +117,7 @@ def _live_job(job: MovedJob) -> dict[str, Any]:
     }
 
 
-def _ended_job(job: MovedJob) -> dict[str, Any]:
+def _ended_job(job: DumpedJob) -> dict[str, Any]:
     return job.row._asdict() | {"queue": job.queue, "key_until": job.key_until, "kept_until": job.kept_until}
 
 
@@ -148,7 +148,7 @@ START_ABOVE = Statement(
 
 
 class PostgresMoving(ServerPart):
-    """``rota.engines.protocol.MovingEngine`` of one schema."""
+    """``rota.engines.protocol.DumpEngine`` of one schema."""
 
     @reading
     def note(self) -> Steps[str | None]:
@@ -180,7 +180,7 @@ class PostgresMoving(ServerPart):
         deletions = ", ".join(f"{table} AS (DELETE FROM {{schema}}.{table})" for table in tables)
         yield Statement(f"WITH {deletions} SELECT 1"), ()
 
-    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[MovedJob]]) -> None:
+    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
         """Accept all ids, because each queue is one line."""
 
     @reading
@@ -201,8 +201,8 @@ class PostgresMoving(ServerPart):
     @operation
     def write(self, kind: str, records: Sequence[Any], before: str | None, note: str) -> Steps[bool]:
         if kind == "job":
-            live = _document(_live_job(job) for job in records if job.row.ended_at is None)
-            ended = _document(_ended_job(job) for job in records if job.row.ended_at is not None)
+            live = _document(_live_job(job) for job in records if job.row.finished_at is None)
+            ended = _document(_ended_job(job) for job in records if job.row.finished_at is not None)
         else:
             live, ended = _document(_columns(kind, record) for record in records), None
         ((was_written,),) = yield MOVE_IN, (self._now(), kind, live, ended, before, note)

@@ -28,11 +28,11 @@ from rota.engines.postgres.schedules import PostgresSchedules
 from rota.engines.postgres.sessions import Session
 from rota.engines.protocol import (
     BatchEngine,
+    DumpEngine,
     EngineTransaction,
-    MovingEngine,
+    MonitoringEngine,
     QueueEngine,
     ScheduleEngine,
-    WatchingEngine,
 )
 from rota.errors import EngineUnavailable
 
@@ -43,7 +43,7 @@ class PostgresEngine(ServerEngine):
     """An opened engine. Threads and event loops share it."""
 
     failures: Failures
-    wakeups: PostgresWakeups
+    notifier: PostgresWakeups
 
     def __init__(
         self,
@@ -72,7 +72,7 @@ class PostgresEngine(ServerEngine):
         self.start()
         self._prepare(migrate, create)
         self.failures.has_opened = listen_failures.has_opened = True
-        self.wakeups = PostgresWakeups(self, self.schema, notify=notify)
+        self.notifier = PostgresWakeups(self, self.schema, notify=notify)
         forks.watch(self)
 
     def start(self) -> None:
@@ -131,17 +131,17 @@ class PostgresEngine(ServerEngine):
         return cast(ScheduleEngine, PostgresSchedules(self))
 
     @property
-    def watching(self) -> WatchingEngine:
+    def monitoring(self) -> MonitoringEngine:
         """What operators see of the store."""
-        return cast(WatchingEngine, PostgresWatching(self))
+        return cast(MonitoringEngine, PostgresWatching(self))
 
     @property
-    def moving(self) -> MovingEngine:
+    def moving(self) -> DumpEngine:
         """The contents of the store, for another one."""
         # It is imported here, because most programs never move a store.
         from rota.engines.postgres.dump import PostgresMoving
 
-        return cast(MovingEngine, PostgresMoving(self))
+        return cast(DumpEngine, PostgresMoving(self))
 
     @reading
     def queues(self) -> Steps[list[str]]:
@@ -161,7 +161,7 @@ class PostgresEngine(ServerEngine):
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:
         """Notify the listeners of a channel."""
-        yield NOTIFY, self.wakeups.notification(channel, payload, 0)
+        yield NOTIFY, self.notifier.notification(channel, payload, 0)
 
     # -- Transactions ------------------------------------------------------------------------------------------------
 
@@ -193,7 +193,7 @@ class PostgresEngine(ServerEngine):
         return self.location
 
     @reading
-    def facts(self) -> Steps[dict[str, Any]]:
+    def diagnostics(self) -> Steps[dict[str, Any]]:
         """Return what ``rota doctor`` shows of this engine."""
         found = yield from diagnostics.gather()
         return found | {
@@ -201,5 +201,5 @@ class PostgresEngine(ServerEngine):
             "schema": self.schema,
             "clock_ahead_seconds": self.clock_ahead_seconds,
             "pooler": self.runner.is_behind_pooler,
-            "notifications": self.wakeups.state,
+            "notifications": self.notifier.state,
         }

@@ -9,7 +9,7 @@ from rota.core import rules
 from rota.core.models import NewJob
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.arrays import numbers, some_numbers, some_texts, texts
-from rota.errors import KeyTaken
+from rota.errors import DuplicateJob
 
 
 def _call(function: str, arguments: int) -> str:
@@ -26,10 +26,10 @@ def enqueue(now: int | None, queue: str, job: NewJob) -> Steps[int]:
     """Store a job and return its id, or minus the id of the job that has its key."""
     if job.key is not None:
         return (yield from enqueue_many(now, queue, [job]))[0]
-    payload, stamp, group, name, delay, run_at, priority, expires, key, key_ttl, _, headers = job
+    payload, stamp, group, name, delay, run_at, priority, expires, key, unique_for, _, headers = job
     # fmt: off
     ((job_id,),) = yield ENQUEUE, (
-        now, queue, payload, *stamp, group, name, delay, run_at, priority, expires, key, key_ttl, headers
+        now, queue, payload, *stamp, group, name, delay, run_at, priority, expires, key, unique_for, headers
     )
     # fmt: on
     if job_id is None:
@@ -45,13 +45,13 @@ def enqueue_many(now: int | None, queue: str, jobs: Sequence[NewJob], *, short: 
     """
     if not jobs:
         return []
-    values, (keys, ttls, if_taken) = columns(jobs)
+    values, (keys, ttls, on_conflict) = columns(jobs)
     if keys is None:
         ((ids,),) = yield ENQUEUE_MANY, (now, queue, *values, short and any(job.group for job in jobs))
     else:
-        ((ids, holder, taken),) = yield ENQUEUE_WITH_KEYS, (now, queue, *values, keys, ttls, if_taken)
+        ((ids, holder, taken),) = yield ENQUEUE_WITH_KEYS, (now, queue, *values, keys, ttls, on_conflict)
         if holder is not None:
-            raise KeyTaken(queue, taken, holder)
+            raise DuplicateJob(queue, taken, holder)
     if ids is None:
         raise rules.missing_group(queue)
     found: list[int] = ids
@@ -60,7 +60,7 @@ def enqueue_many(now: int | None, queue: str, jobs: Sequence[NewJob], *, short: 
 
 def columns(jobs: Sequence[NewJob]) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
     """Return jobs as the last arguments of ``enqueue_many``, and what ``enqueue_with_keys`` takes after them."""
-    payload, stamp, group, name, delay, run_at, priority, expires, key, key_ttl, if_taken, headers = map(
+    payload, stamp, group, name, delay, run_at, priority, expires, key, unique_for, on_conflict, headers = map(
         list, zip(*jobs, strict=True)
     )
     numbered = {stamp: number for number, stamp in enumerate(dict.fromkeys(stamp))}
@@ -70,7 +70,7 @@ def columns(jobs: Sequence[NewJob]) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         None if len(numbered) == 1 else numbers(map(numbered.__getitem__, stamp)),
         some_texts(group), some_texts(name), some_numbers(delay), some_numbers(run_at), some_numbers(priority),
         some_numbers(expires), some_texts(headers),
-    ), (some_texts(key), some_numbers(key_ttl), texts(if_taken))
+    ), (some_texts(key), some_numbers(unique_for), texts(on_conflict))
     # fmt: on
 
 

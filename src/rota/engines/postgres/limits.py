@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from rota.core import rates, rules
-from rota.core.models import LimitRow, LineOptions, Outlook
+from rota.core.models import LimitRow, NextDue, QueueOptions
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.arrays import texts
 
@@ -19,7 +19,7 @@ OF_QUEUE = Statement(
     WHERE q.name = %s AND q.limits IS NOT NULL"""
 )
 KNOWN = Statement("SELECT key FROM {schema}.limits WHERE key = ANY (%s::text[])")
-OUTLOOK = Statement("SELECT * FROM {schema}.outlook(%s, %s, %s)")
+OUTLOOK = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
 
 
 def define(now: int | None, key: str, max_running: int | None, rate: str | None) -> Steps[None]:
@@ -41,7 +41,7 @@ def _rows(found: Any) -> list[LimitRow]:
     return [LimitRow(rules.limit_name(key), *values) for key, *values in found]
 
 
-def columns(queue: str, options: LineOptions) -> Steps[tuple[Any, ...]]:
+def columns(queue: str, options: QueueOptions) -> Steps[tuple[Any, ...]]:
     """Return the limits of a queue as ``store_options`` takes them. Raises ``ValueError`` if one does not exist."""
     if options.limits:
         known = {key for (key,) in (yield KNOWN, (texts(map(rules.shared_limit, options.limits)),))}
@@ -57,7 +57,7 @@ def _gap_and_burst(rate: str | None) -> tuple[int | None, int | None]:
     return (None, None) if parsed is None else (parsed.gap, parsed.burst)
 
 
-def outlook(now: int | None, queue: str, elapsed: int = 0) -> Steps[Outlook]:
+def next_due(now: int | None, queue: str, elapsed: int = 0) -> Steps[NextDue]:
     """Return when a claim that found nothing may find a job."""
     (row,) = yield OUTLOOK, (now, queue, elapsed)
-    return rules.outlook(*row)
+    return rules.next_due(*row)

@@ -30,32 +30,32 @@ class Listener(listener.Listener):
     """Receives the notifications for one engine."""
 
     name, driver_error = "rota-postgres-listener", psycopg.Error
-    wakeups: PostgresWakeups
+    notifier: PostgresWakeups
 
     def subscribe(self, session: Session) -> None:
-        self._ask(session, f'LISTEN "{self.wakeups.channel}"')
+        self._ask(session, f'LISTEN "{self.notifier.channel}"')
         # Another connection notifies this process. A pooler in transaction mode does not pass it on.
         mark = f"t{secrets.token_hex(8)}"
-        self.wakeups.notify_listener(mark)
+        self.notifier.notify_listener(mark)
         if not self.receives(session, mark, _OWN_NOTIFICATION_LIMIT):
             advice = "name the server's own address with listen_url=, or open the store with notify=False"
             text = f"notifications do not arrive, as behind a pooler in transaction mode, so workers poll: {advice}"
-            self.wakeups.warn_once(text)
+            self.notifier.warn_once(text)
             raise EngineUnavailable(text, lasting=True)
-        self._ask(session, f"SELECT pg_advisory_lock_shared({LISTENER_LOCK}, {self.wakeups.lock_key})")
+        self._ask(session, f"SELECT pg_advisory_lock_shared({LISTENER_LOCK}, {self.notifier.lock_key})")
 
     def receive(self, session: Session, seconds: float) -> list[str]:
         texts = []
         for text in session.notifications(seconds):
             texts.append(text)
-            self.wakeups.receive(text)
+            self.notifier.receive(text)
         return texts
 
     def test(self, session: Session) -> None:
         """Ask for the server's time, which also corrects what the engine knows of its clock."""
         asked_at = wall_clock()
         result = self._ask(session, "SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint")
-        engine = self.wakeups.engine()
+        engine = self.notifier.engine()
         if engine is not None:
             engine.set_clock(asked_at, int(result.get_value(0, 0)))
 

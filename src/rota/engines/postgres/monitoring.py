@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rota.core import rules
-from rota.core.models import ActionRow, BacklogRow, FoundRow, OverviewRow, TallyRow, WorkerReport, WorkerRow
+from rota.core.models import AuditRow, BacklogRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
 from rota.engines.base.operations import operation, reading
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
@@ -32,13 +32,13 @@ OVERVIEW = Statement(
 SEARCH = Statement("SELECT * FROM {schema}.search(%s, %s, %s)")
 LOG_ACTION = Statement("SELECT {schema}.log_action(%s, %s, %s, %s, %s, %s)")
 ACTIONS = Statement(
-    f"SELECT {', '.join(ActionRow._fields)} FROM {{schema}}.actions WHERE id < %s ORDER BY id DESC LIMIT %s"
+    f"SELECT {', '.join(AuditRow._fields)} FROM {{schema}}.actions WHERE id < %s ORDER BY id DESC LIMIT %s"
 )
 _NEWEST = 2**63 - 1
 
 
 class PostgresWatching(ServerPart):
-    """``rota.engines.protocol.WatchingEngine`` of one schema."""
+    """``rota.engines.protocol.MonitoringEngine`` of one schema."""
 
     @operation
     def report(self, report: WorkerReport) -> Steps[list[BacklogRow]]:
@@ -63,9 +63,9 @@ class PostgresWatching(ServerPart):
         return rows[0][0], [WorkerRow._make(row) for _, *row in rows if row[0] is not None]
 
     @reading
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[TallyRow]]:
+    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
         rows = yield TALLIES if by_task else TALLIES_OF_QUEUES, self._recent(queue, minutes)
-        return [TallyRow._make(row) for row in rows]
+        return [MetricRow._make(row) for row in rows]
 
     @reading
     def backlogs(self, queue: str | None, minutes: int) -> Steps[list[BacklogRow]]:
@@ -85,14 +85,14 @@ class PostgresWatching(ServerPart):
         """Return nothing, because no server has a limit for the jobs."""
 
     @reading
-    def search(self, text: str, job_id: int) -> Steps[list[FoundRow]]:
-        return [FoundRow._make(row) for row in (yield SEARCH, (self._now(), text, job_id))]
+    def search(self, text: str, job_id: int) -> Steps[list[SearchRow]]:
+        return [SearchRow._make(row) for row in (yield SEARCH, (self._now(), text, job_id))]
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:
         yield LOG_ACTION, (self._now(), who, command, queue, outcome, ids)
 
     @reading
-    def actions(self, limit: int, before: int | None) -> Steps[list[ActionRow]]:
+    def audit_log(self, limit: int, before: int | None) -> Steps[list[AuditRow]]:
         rows = yield ACTIONS, (_NEWEST if before is None else before, limit)
-        return [ActionRow._make(row) for row in rows]
+        return [AuditRow._make(row) for row in rows]

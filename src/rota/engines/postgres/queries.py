@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from rota.core import explain, rules
-from rota.core.models import GroupRow, JobFilter, JobRow, LineOptions, Situation, StatsRow, Suspension
+from rota.core.models import ExplainInput, GroupRow, JobFilter, JobRow, Pause, QueueOptions, StatsRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits
 from rota.engines.postgres.arrays import numbers
@@ -18,7 +18,7 @@ GET = Statement(
 # Like GET, and notes that a call waits for the next change of a live job.
 WATCH = Statement(
     f"""WITH job AS ({GET.text}), note AS (
-        INSERT INTO {{schema}}.awaited SELECT id, hashtext(%s), %s FROM job WHERE ended_at IS NULL
+        INSERT INTO {{schema}}.awaited SELECT id, hashtext(%s), %s FROM job WHERE finished_at IS NULL
             AND NOT EXISTS (SELECT 1 FROM {{schema}}.awaited a WHERE a.job_id = job.id AND channel = %s))
     SELECT * FROM job"""
 )
@@ -28,7 +28,7 @@ _END = f"""(SELECT id FROM {{schema}}.%s WHERE queue_hash = hashtext(%%s) AND id
 HORIZON = Statement(f"SELECT least({_END % 'jobs'}, {_END % 'ended_jobs'})")
 PEEK = Statement(f"SELECT {_COLUMNS} FROM {{schema}}.peek(%s, %s, %s)")
 STATS = Statement("SELECT * FROM {schema}.stats(%s, %s, %s)")
-SITUATION = Statement("SELECT * FROM {schema}.situation(%s, %s, %s, %s)")
+SITUATION = Statement("SELECT * FROM {schema}.explain_input(%s, %s, %s, %s)")
 GROUPS = Statement("SELECT * FROM {schema}.list_groups(%s, %s, %s, %s, %s, %s)")
 JOBS_OF_GROUP = Statement("SELECT id FROM {schema}.jobs_of_group(%s, %s, %s) AS j (id)")
 
@@ -57,8 +57,8 @@ def peek(now: int | None, queue: str, n: int) -> Steps[list[JobRow]]:
 _VIEWS = {None: "all_jobs", "pending": "live_jobs", "processing": "live_jobs", "done": "kept_jobs", "dead": "kept_jobs"}
 # The conditions that are not simply equations.
 _CONDITIONS = {
-    "since": "ended_at >= %s",
-    "until": "ended_at < %s",
+    "since": "finished_at >= %s",
+    "until": "finished_at < %s",
     "last": "id <= %s",
     "error": "position(%s in last_error || chr(10) || cause) > 0",
 }
@@ -102,7 +102,7 @@ def _list(columns: str, queue: str, selected: JobFilter, limit: int, after: int 
         ids = [id for (id,) in (yield JOBS_OF_GROUP, (queue, selected.group, rules.COUNT_LIMIT + 1))]
         if len(ids) <= rules.COUNT_LIMIT:
             # Otherwise the first of them are found soon by id.
-            conditions += " AND (ended_at IS NOT NULL OR id = ANY (%s))"
+            conditions += " AND (finished_at IS NOT NULL OR id = ANY (%s))"
             values += (numbers(ids),)
     statement = Statement(
         f"SELECT {columns} FROM {{schema}}.{_VIEWS[selected.state]} WHERE queue_hash = hashtext(%s) AND queue = %s "
@@ -112,19 +112,17 @@ def _list(columns: str, queue: str, selected: JobFilter, limit: int, after: int 
     return rows
 
 
-def groups(
-    now: int | None, queue: str, limit: int, after: str | None, suspended: bool = False
-) -> Steps[list[GroupRow]]:
-    rows = yield GROUPS, (now, queue, limit, after or "", rules.COUNT_LIMIT, suspended)
+def groups(now: int | None, queue: str, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
+    rows = yield GROUPS, (now, queue, limit, after or "", rules.COUNT_LIMIT, paused)
     found = []
     for *values, since, until, reason, max_running_per_group, rate_per_group, starts_at in rows:
-        options = LineOptions(max_running_per_group=max_running_per_group, rate_per_group=rate_per_group)
+        options = QueueOptions(max_running_per_group=max_running_per_group, rate_per_group=rate_per_group)
         group = GroupRow._make([*values, read_suspension((since, until, reason)), None])
         found.append(group._replace(held_back=explain.explain_group_limits(options, group.running, starts_at)))
     return found
 
 
-def situation(now: int | None, queue: str, job_id: int | None, group: str | None) -> Steps[Situation]:
+def explain_input(now: int | None, queue: str, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
     (row,) = yield SITUATION, (now, queue, job_id, group)
     read_at, options, *suspensions, next_id, running_ids, group_starts_at = row
     found = {}
@@ -136,7 +134,7 @@ def situation(now: int | None, queue: str, job_id: int | None, group: str | None
     if running and running[0].state == "pending":
         # A group of a transport waits for the retry of this job (T4), which keeps the place of a running one.
         next_id, running = running[0].id, []
-    return Situation(
+    return ExplainInput(
         now=read_at,
         options=rules.resolve_options(json.loads(options or "{}")),
         queue_suspension=read_suspension(suspensions[:3]),
@@ -158,12 +156,12 @@ def stats(now: int | None, queue: str) -> Steps[StatsRow]:
         ready,
         capped,
         oldest_ready_at,
-        (yield from limits.outlook(now, queue)).due_at,
+        (yield from limits.next_due(now, queue)).due_at,
         read_suspension((since, until, reason)),
         read_at,
         (yield from limits.of_queue(now, queue)),
     )
 
 
-def read_suspension(values: Any) -> Suspension | None:
-    return None if values[0] is None else Suspension(*values)
+def read_suspension(values: Any) -> Pause | None:
+    return None if values[0] is None else Pause(*values)

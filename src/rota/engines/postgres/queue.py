@@ -35,7 +35,7 @@ _MANY = 500
 class QueueOwner(PartOwner, Protocol):
     """What a queue needs of the engine."""
 
-    wakeups: PostgresWakeups
+    notifier: PostgresWakeups
 
 
 class OptionsFirst:
@@ -81,7 +81,7 @@ class PostgresQueue(ServerPart):
         super().__init__(owner)
         self.name = name
         self._own_runner = owner.runner
-        self._wakeups = owner.wakeups
+        self._notifier = owner.notifier
         self._options = options
         self._has_stored_options = not options
 
@@ -107,7 +107,7 @@ class PostgresQueue(ServerPart):
     settle = operation(of_queue(settling.settle))
     ack_ids = operation(of_queue(settling.ack_ids))
     heartbeat = operation(of_queue(settling.heartbeat))
-    suspend = operation(of_queue(admin.suspend, stores_options=True))
+    pause = operation(of_queue(admin.pause, stores_options=True))
     configure = operation(of_queue(admin.configure, stores_options=True))
     redrive = operation(of_queue(dead.redrive, stores_options=True))
     cancel = operation(of_queue(admin.cancel))
@@ -125,9 +125,9 @@ class PostgresQueue(ServerPart):
     failures = reading(of_queue(causes.failures))
     foresee = reading(of_queue(dead.foresee))
     groups = reading(of_queue(queries.groups))
-    situation = reading(of_queue(queries.situation))
+    explain_input = reading(of_queue(queries.explain_input))
     stats = reading(of_queue(queries.stats))
-    outlook = reading(of_queue(limits.outlook))
+    next_due = reading(of_queue(limits.next_due))
 
     @operation
     def enqueue_many(self, jobs: Sequence[NewJob]) -> Steps[list[int]]:
@@ -165,6 +165,6 @@ class PostgresQueue(ServerPart):
 
     @reading
     def watch(self, job_id: int) -> Steps[JobRow | None]:
-        if not self._wakeups.notifies:
+        if not self._notifier.notifies:
             return (yield from queries.get(self._now(), self.name, job_id))
-        return (yield from queries.watch(self.name, job_id, self._wakeups.channel))
+        return (yield from queries.watch(self.name, job_id, self._notifier.channel))

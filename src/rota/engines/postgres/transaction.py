@@ -41,7 +41,7 @@ class TransactionOperations:
     def __init__(self, engine: PostgresEngine) -> None:
         self.engine = engine
         self.injected_now = engine.injected_now
-        self.wakeups = engine.wakeups
+        self.notifier = engine.notifier
         self._notifications = 0
 
     @property
@@ -71,7 +71,7 @@ class TransactionOperations:
         """Notify the listeners of a channel when the transaction commits."""
         # The server drops notifications that equal an earlier one of the same transaction, so each has a number.
         self._notifications += 1
-        yield NOTIFY, self.wakeups.notification(channel, payload, self._notifications)
+        yield NOTIFY, self.notifier.notification(channel, payload, self._notifications)
 
     @operation
     def savepoint(self, name: str) -> Steps[None]:

@@ -61,7 +61,7 @@ The clauses stand where they belong: here, in ``QueueEngine``, in ``LimitsEngine
 
 ## E. Errors
 
-`rota.RotaError` is the base: `PayloadError`, `PayloadTooLarge`, `KeyTaken`, `JobDead`, `StoreClosed`, `LeaseLost` (X3),
+`rota.RotaError` is the base: `PayloadError`, `PayloadTooLarge`, `DuplicateJob`, `JobDead`, `StoreClosed`, `LeaseLost` (X3),
 `TransactionError` (misuse), `TransactionAborted` (roll back and run again), `EngineUnavailable` (nothing happened),
 `OutcomeUnknown` (the connection broke during the commit), `EngineBusy` (no lock in time), `EngineFull`,
 `SchemaMismatch` (which versions, what to run). Raw driver exceptions never escape from Rota's own connections;
@@ -72,19 +72,19 @@ be accepted. They never contain a password.
 from rota.engines.protocol.batches import BatchEngine
 from rota.engines.protocol.engine import Engine, EngineTransaction, Subscription
 from rota.engines.protocol.limits import LimitsEngine
-from rota.engines.protocol.moving import MovingEngine
+from rota.engines.protocol.moving import DumpEngine
 from rota.engines.protocol.queue import QueueEngine
 from rota.engines.protocol.schedules import ScheduleEngine
-from rota.engines.protocol.watching import WatchingEngine
+from rota.engines.protocol.watching import MonitoringEngine
 
 __all__ = [
     "BatchEngine",
+    "DumpEngine",
     "Engine",
     "EngineTransaction",
     "LimitsEngine",
-    "MovingEngine",
+    "MonitoringEngine",
     "QueueEngine",
     "ScheduleEngine",
     "Subscription",
-    "WatchingEngine",
 ]

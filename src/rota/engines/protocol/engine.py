@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, ParamSpec, Protocol, TypeVar
 
-from rota.core.notifier import Wakeups
+from rota.core.notifier import Notifier
 from rota.engines.protocol.batches import BatchEngine
 from rota.engines.protocol.limits import LimitsEngine
-from rota.engines.protocol.moving import MovingEngine
+from rota.engines.protocol.moving import DumpEngine
 from rota.engines.protocol.queue import QueueEngine
 from rota.engines.protocol.schedules import ScheduleEngine
-from rota.engines.protocol.watching import WatchingEngine
+from rota.engines.protocol.watching import MonitoringEngine
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -109,7 +109,7 @@ class Engine(LimitsEngine, Protocol):
     """Identifies the stored data. Two engines with the same place have the same jobs."""
     durable: bool
     """Whether payloads are always encoded (P1, T6)."""
-    wakeups: Wakeups
+    notifier: Notifier
     now: Callable[[], int]
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
@@ -124,11 +124,11 @@ class Engine(LimitsEngine, Protocol):
         """The schedules of the store."""
 
     @property
-    def watching(self) -> WatchingEngine:
+    def monitoring(self) -> MonitoringEngine:
         """What operators see of the store."""
 
     @property
-    def moving(self) -> MovingEngine:
+    def moving(self) -> DumpEngine:
         """The contents of the store, for another one."""
 
     def queues(self) -> list[str]:
@@ -161,7 +161,7 @@ class Engine(LimitsEngine, Protocol):
     def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> Awaitable[T]:
         """Run a claim like ``call_async``. If the awaiting task is cancelled, ``release`` gets the claimed jobs."""
 
-    def facts(self) -> dict[str, Any]:
+    def diagnostics(self) -> dict[str, Any]:
         """Return what ``rota doctor`` shows of this engine."""
 
     def close(self) -> None:

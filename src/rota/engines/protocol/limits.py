@@ -31,7 +31,7 @@ class LimitsEngine(Protocol):
       renew the claim. The worker whose job ended claims again at once; other workers notice free capacity within a
       second (X7). Queues that share a limit do not take turns, and a busy one can use nearly all of it. To keep room
       for the others, give it a lower `max_running` of its own.
-    - **R4** `retry(delay=20, pause="group" | "queue")` also suspends the group or the queue for that time: for an API
+    - **R4** `retry(delay=20, pause="group" | "queue")` also pauses the group or the queue for that time: for an API
       that answers 429. `release` takes `pause` too, and uses no attempt. A suspension that ends later, or has no end,
       stays as it is. For a job without a group, `pause="group"` only delays the job.
     - **R5** Queues without limits pay nothing for this section.

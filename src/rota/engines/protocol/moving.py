@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from rota.core.models import ActionRow, JobRow, ScheduleRow, When
+from rota.core.models import AuditRow, JobRow, ScheduleRow, When
 
 
-class MovedLimit(NamedTuple):
+class DumpedLimit(NamedTuple):
     """A limit that queues share."""
 
     name: str
@@ -16,14 +16,14 @@ class MovedLimit(NamedTuple):
     rate: str | None
 
 
-class MovedQueue(NamedTuple):
+class DumpedQueue(NamedTuple):
     """A queue with those options of its line that are not the default."""
 
     name: str
     options: dict[str, Any]
 
 
-class MovedJob(NamedTuple):
+class DumpedJob(NamedTuple):
     """A job on its way to another store."""
 
     queue: str
@@ -42,10 +42,10 @@ class MovedJob(NamedTuple):
     def kept_until(self) -> int | None:
         """When an ended job will be deleted, or ``None`` for never."""
         keep = self.row.keep_done if self.row.state == "done" else self.row.keep_dead
-        return None if keep is None or self.row.ended_at is None else self.row.ended_at + keep
+        return None if keep is None or self.row.finished_at is None else self.row.finished_at + keep
 
 
-class MovedKey(NamedTuple):
+class DumpedKey(NamedTuple):
     """Which job has a key, and until when even if the job ends earlier (Q15)."""
 
     queue: str
@@ -54,7 +54,7 @@ class MovedKey(NamedTuple):
     until: int | None
 
 
-class MovedStart(NamedTuple):
+class DumpedStart(NamedTuple):
     """When a rate is free again, see ``rota.core.rules.full_at``."""
 
     queue: str
@@ -64,7 +64,7 @@ class MovedStart(NamedTuple):
     full_at: int
 
 
-class MovedSuspension(NamedTuple):
+class DumpedPause(NamedTuple):
     """A suspension of a group, or of a queue if the group is empty (L7)."""
 
     queue: str
@@ -74,19 +74,19 @@ class MovedSuspension(NamedTuple):
     reason: str | None
 
 
-class MovedBatch(NamedTuple):
-    """A batch. ``follow_up`` is a JSON object, until the job is enqueued."""
+class DumpedBatch(NamedTuple):
+    """A batch. ``callback`` is a JSON object, until the job is enqueued."""
 
     id: int
     name: str | None
     queue: str
     waits_for: When
     enqueued_at: int
-    ended_at: int | None
+    finished_at: int | None
     total: int
-    follow_up_queue: str
-    follow_up_id: int | None
-    follow_up: str | None
+    callback_queue: str
+    callback_id: int | None
+    callback: str | None
 
 
 class HeldJob(NamedTuple):
@@ -99,20 +99,20 @@ class HeldJob(NamedTuple):
 
 
 MOVED: dict[str, type[Any]] = {
-    "limit": MovedLimit,
-    "queue": MovedQueue,
-    "job": MovedJob,
-    "key": MovedKey,
-    "start": MovedStart,
-    "batch": MovedBatch,
-    "action": ActionRow,
+    "limit": DumpedLimit,
+    "queue": DumpedQueue,
+    "job": DumpedJob,
+    "key": DumpedKey,
+    "start": DumpedStart,
+    "batch": DumpedBatch,
+    "action": AuditRow,
     "schedule": ScheduleRow,
-    "suspension": MovedSuspension,
+    "suspension": DumpedPause,
 }
 """The kinds of records of which a store consists, in the order in which another one takes them."""
 
 
-class MovingEngine(Protocol):
+class DumpEngine(Protocol):
     r"""The contents of one store, to be written to another one as they are.
 
     ## M. Moving
@@ -151,7 +151,7 @@ class MovingEngine(Protocol):
     def clear(self) -> None:
         """Delete everything but the counter, after a test."""
 
-    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[MovedJob]]) -> None:
+    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
         """Raise ``ValueError`` if jobs cannot keep their ids in queues with so many partitions (L12)."""
 
     def held_jobs(self, limit: int) -> list[HeldJob]:

@@ -6,18 +6,18 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from rota.core.models import (
-    CauseRow,
     Claim,
+    ErrorGroupRow,
+    ExplainInput,
     GroupRow,
     JobFilter,
     JobRow,
     NewBatch,
     NewJob,
-    Outlook,
+    NextDue,
     Position,
-    RedrivenRow,
+    RedriveRow,
     Settlement,
-    Situation,
     StatsRow,
 )
 
@@ -53,12 +53,12 @@ class QueueEngine(Protocol):
       raises `ValueError`). A job that is delayed or waits for its retry holds up its group, and nothing else.
       Priorities never change the order within a group: each job counts with its own priority once it is next. A lower
       id that appears late (a late commit, a redrive) is next, unless a job of the group is running.
-    - **L6** An expired, cancelled or dead job leaves the line, and its group continues. With `on_dead="suspend"` the
-      group is suspended when one of its jobs fails for good (expiry does not count), so that nothing overtakes it:
+    - **L6** An expired, cancelled or dead job leaves the line, and its group continues. With `on_dead="pause"` the
+      group is paused when one of its jobs fails for good (expiry does not count), so that nothing overtakes it:
       `redrive` puts the job back in its old place, and `resume` continues in order.
-    - **L7 suspension.** `suspend(group=None, reason=…, until=…)` and `resume(group=None)` for one group or the whole
+    - **L7 suspension.** `pause(group=None, reason=…, until=…)` and `resume(group=None)` for one group or the whole
       queue. No job of it is handed out, running ones may finish, order and place are kept, restarts change nothing. A
-      group without jobs can be suspended, too. `explain` shows reason and end.
+      group without jobs can be paused, too. `explain` shows reason and end.
     - **L8** A group needs no set-up and no storage besides its jobs, and is forgotten with its last job (a suspension
       stays, and so does the time until which `rate_per_group` holds the group back).
     - **L9** The first operation that writes through a handle with a line option stores it; later handles inherit it; a
@@ -113,7 +113,7 @@ class QueueEngine(Protocol):
     - **Q9** `ack_batch(jobs_or_ids, worker_id)` acks each valid one, counts it once, and skips the others silently.
       Bare ids are checked by `worker_id` instead of the claim, so they are safe only if worker ids are never used
       again.
-    - **Q10** `cancel(id)` deletes a pending or processing job, even while a worker runs it, and frees its key. Dead,
+    - **Q10** `cancel(id)` deletes a pending or processing job, even while a worker runs it, and frees its key. DeadLetterFilter,
       done or unknown: `False`. The next heartbeat tells a running handler. `run_now(id)` makes a waiting job (delayed,
       or backing off) ready now.
     - **Q11** `get_job(id)` finds the job in any state. A job has one id for its whole life, also as a dead letter.
@@ -131,14 +131,14 @@ class QueueEngine(Protocol):
     | call | the key is taken | use it to |
     |---|---|---|
     | `key="page-42"` | until the first claim of the job | turn many changes into one run, without losing any |
-    | `key="sync-ada", key_ttl=0` | until the job has ended | skip an enqueue while one is waiting or running |
-    | `key="evt-9", key_ttl=86400` | until the job has ended, and at least a day | ignore what is delivered twice |
+    | `key="sync-ada", unique_for=0` | until the job has ended | skip an enqueue while one is waiting or running |
+    | `key="evt-9", unique_for=86400` | until the job has ended, and at least a day | ignore what is delivered twice |
 
     The last one also lets you repeat a call that ended in `OutcomeUnknown`.
 
     If the existing job still waits, no worker can claim it before the transaction of this call ends, so its run sees
-    what the transaction changed. `if_taken="replace"` gives the waiting job the new payload and ready time, `"raise"`
-    raises `KeyTaken`. If that job no longer waits, `"replace"` raises `KeyTaken`, too. For its key, an expired job
+    what the transaction changed. `on_conflict="replace"` gives the waiting job the new payload and ready time, `"raise"`
+    raises `DuplicateJob`. If that job no longer waits, `"replace"` raises `DuplicateJob`, too. For its key, an expired job
     counts as ended, swept or not, and so does one whose last attempt has ended with the claim. A job whose key became
     free at its first claim goes on without one, also after a retry or a redrive. A transaction sees its own changes
     here, too. Keys are unique per queue, by constraint.
@@ -188,7 +188,7 @@ class QueueEngine(Protocol):
     - **D1** Moving a job to the dead letters and out of the line is one atomic step. It keeps its id, payload, group,
       counters, `reason` (failed, max attempts exceeded, expired), `last_error` (the real error, never only the reason
       when there was one), its last five `failures`, and `died_at`.
-    - **D2** `dead_letters(where=None)` lists them by id. `where=rota.Dead(error=, name=, group=, since=, until=,
+    - **D2** `dead_letters(where=None)` lists them by id. `where=rota.DeadLetterFilter(error=, name=, group=, since=, until=,
       reason=, cause=)` filters here, in `failures`, in `redrive` and in `purge("dead", where=…)`. Those that died at
       `since` belong to it, those that died at `until` do not. `failures()` groups dead letters by **cause** (exception
       type and the place in the user's own code, no values), the most frequent first, with count, first, last and one
@@ -198,7 +198,7 @@ class QueueEngine(Protocol):
       payload, headers, priority, group and **place in an ordered group**, ready now, no expiry. It chooses the jobs at
       the start, the lowest ids first, and redrives them in rounds of 1,000, each a short transaction. With `rate`, job
       number i is ready at now + i / rate, so no process has to stay alive. If it is cut off and repeated, the rate goes
-      on. It does not resume suspended groups; its result names them. `position="tail"` gives new ids at the end
+      on. It does not resume paused groups; its result names them. `position="tail"` gives new ids at the end
       instead. A key that another job took meanwhile is dropped and counted. `dry_run` changes nothing and returns the
       same.
     - **D4** Error texts are cleaned (NUL, lone surrogates replaced) and cut to 64 KiB; they never make a settlement
@@ -252,8 +252,8 @@ class QueueEngine(Protocol):
     def run_now(self, job_id: int) -> bool:
         """Make a waiting job ready now. Contract: Q10."""
 
-    def suspend(self, group: str | None, reason: str | None, until: int | None) -> bool:
-        """Hand out no more jobs of a group or of the queue; return whether it was not suspended. Contract: L7."""
+    def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
+        """Hand out no more jobs of a group or of the queue; return whether it was not paused. Contract: L7."""
 
     def resume(self, group: str | None) -> bool:
         """End a suspension; return whether there was one. Contract: L7."""
@@ -261,7 +261,7 @@ class QueueEngine(Protocol):
     def sweep(self) -> int:
         """Bury expired jobs, then delete what is no longer kept; return how many were buried. Contract: Q12."""
 
-    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> list[RedrivenRow]:
+    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> list[RedriveRow]:
         """Make dead jobs pending again, in one step and the lowest id first. Ids of other jobs are ignored.
 
         The ids are different, and the lowest one comes first. ``times``: when each becomes ready, or nothing for now.
@@ -271,10 +271,10 @@ class QueueEngine(Protocol):
     def plan(self, job_id: int, run_at: int) -> None:
         """Note when a dead job is to become ready, in its ``run_at``. ``redrive`` replaces this. Contract: D3."""
 
-    def foresee(self, ids: Sequence[int]) -> list[RedrivenRow]:
+    def foresee(self, ids: Sequence[int]) -> list[RedriveRow]:
         """Return what ``redrive`` would return if each of the jobs was the only one. Contract: D3."""
 
-    def failures(self, selected: JobFilter, limit: int) -> list[CauseRow]:
+    def failures(self, selected: JobFilter, limit: int) -> list[ErrorGroupRow]:
         """Group the selected dead jobs by cause, the most frequent first, then by name. Contract: D2."""
 
     def purge(self, selected: JobFilter) -> int:
@@ -287,7 +287,7 @@ class QueueEngine(Protocol):
         """Do what ``get`` does. The next change of the job wakes the calls that wait for it (Q16).
 
         Each end, retry, release or new progress counts as a change. The waiters have the id of the job as address.
-        Engines whose ``wakeups.wake`` reaches other processes with ids need do no more than ``get``.
+        Engines whose ``notifier.wake`` reaches other processes with ids need do no more than ``get``.
         """
 
     def peek(self, n: int) -> list[JobRow]:
@@ -308,19 +308,19 @@ class QueueEngine(Protocol):
     def find_key(self, key: str) -> int | None:
         """Return the job that has a key, which may have ended, or ``None`` if the key is free. Contract: Q15."""
 
-    def groups(self, limit: int, after: str | None, suspended: bool = False) -> list[GroupRow]:
-        """Return the groups, or only suspended ones, that come after one of this name, ordered by name.
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
+        """Return the groups, or only paused ones, that come after one of this name, ordered by name.
 
         If a queue has more than 10,000 groups, the engine may choose another order that stays the same. Contract: Q14.
         """
 
-    def situation(self, job_id: int | None, group: str | None) -> Situation:
+    def explain_input(self, job_id: int | None, group: str | None) -> ExplainInput:
         """Return what decides whether a job, or the next job of a group, can run. Contract: Q14."""
 
     def stats(self) -> StatsRow:
         """Count the jobs. Contract: Q14."""
 
-    def outlook(self, elapsed: int = 0) -> Outlook:
+    def next_due(self, elapsed: int = 0) -> NextDue:
         """Return when a claim that found nothing may find a job.
 
         The claim began ``elapsed`` microseconds ago. What has changed since then counts, too. Contract: X7, R3.

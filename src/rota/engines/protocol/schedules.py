@@ -14,7 +14,7 @@ class ScheduleEngine(Protocol):
     ## S. Schedules
 
     `store.schedules.put(name, when, item, *, tz="UTC", missed="latest" | "all", within=None, overlap="allow" | "skip",
-    jitter=0, tx=None)`; the item is `task.item(…)` or `rota.Item(payload, queue=…, …)` and carries the options of
+    jitter=0, tx=None)`; the item is `task.item(…)` or `rota.JobSpec(payload, queue=…, …)` and carries the options of
     `enqueue`; `when` is a cron expression (five fields, or `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`), a
     number of seconds, or a `timedelta`. Also `get`, `list`, `pause`, `resume`, `run_now`, `next(name, n)`, `delete`.
 

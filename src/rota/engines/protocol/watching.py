@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from rota.core.models import ActionRow, BacklogRow, FoundRow, MemoryRow, OverviewRow, TallyRow, WorkerReport, WorkerRow
+from rota.core.models import AuditRow, BacklogRow, MemoryRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
 
 
-class WatchingEngine(Protocol):
+class MonitoringEngine(Protocol):
     r"""What workers report and people do.
 
     ## W. What operators see
@@ -26,10 +26,10 @@ class WatchingEngine(Protocol):
       worker of the queue runs. Ready are pending jobs whose time has come, also those that wait behind others of their
       group, or for a limit or a suspension. They are counted up to 10,000, so this number means "or more".
     - **W4 actions.** `store.log_action(who, command)` notes what a person has done, as the command line that does the
-      same. The command `rota` and the web page do so after each successful change. `store.actions()` lists the newest
+      same. The command `rota` and the web page do so after each successful change. `store.audit_log()` lists the newest
       first; 10,000 are kept.
     - **W5 overview.** `store.overview()` has for each queue what shows whether it needs attention: the number of ready
-      (W3) and running jobs, the age of the oldest ready one, and whether there are dead jobs or suspended groups.
+      (W3) and running jobs, the age of the oldest ready one, and whether there are dead jobs or paused groups.
     - **W6 search.** `store.search("17")` finds the job with this id or key, and the group of this name, in all queues.
       Of a group, it finds jobs that wait, run or are dead, and a suspension.
 
@@ -45,7 +45,7 @@ class WatchingEngine(Protocol):
     def workers(self) -> tuple[int, list[WorkerRow]]:
         """Return the time and the workers, by id. Contract: W1."""
 
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> list[TallyRow]:
+    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> list[MetricRow]:
         """Return the counts of the last minutes with the present one, ordered by minute, queue and task.
 
         Without ``by_task``, those of all tasks of a queue are added up. Contract: W2.
@@ -60,11 +60,11 @@ class WatchingEngine(Protocol):
     def memory(self) -> MemoryRow | None:
         """Return how full the memory is that holds the jobs, or ``None`` if it has no limit."""
 
-    def search(self, text: str, job_id: int) -> list[FoundRow]:
+    def search(self, text: str, job_id: int) -> list[SearchRow]:
         """Find jobs by id, and jobs and groups by key and name; ordered by queue, groups last. Contract: W6."""
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         """Note what a person has done. Contract: W4."""
 
-    def actions(self, limit: int, before: int | None) -> list[ActionRow]:
+    def audit_log(self, limit: int, before: int | None) -> list[AuditRow]:
         """Return the actions with ids below ``before``, newest first. Contract: W4."""

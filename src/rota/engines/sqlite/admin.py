@@ -1,4 +1,4 @@
-"""Calls of people: cancel, run now, suspend, resume, purge (L7, Q10, Q14)."""
+"""Calls of people: cancel, run now, pause, resume, purge (L7, Q10, Q14)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite import batches
 from rota.engines.sqlite.dead import DROP, FORGET, end
 from rota.engines.sqlite.finding import listing
-from rota.engines.sqlite.lines import SUSPEND_GROUP, SUSPEND_QUEUE, Handle, is_suspended, read_line
+from rota.engines.sqlite.lines import PAUSE_GROUP, PAUSE_QUEUE, Handle, is_paused, read_line
 from rota.engines.sqlite.options import open_line
 from rota.engines.sqlite.places import COLUMNS, Job, put_back, refresh
 
@@ -41,56 +41,56 @@ def run_now(now: int, handle: Handle, job_id: int) -> Steps[bool]:
     return False
 
 
-# -- Suspensions -------------------------------------------------------------------------------------------------------
+# -- Pauses -------------------------------------------------------------------------------------------------------
 
-_RESUME = "suspended_at = NULL, suspended_until = NULL, suspension_reason = NULL"
-QUEUE_IS_SUSPENDED = Statement(f"SELECT {is_suspended('?')} FROM rota_queues WHERE id = ?")
+_RESUME = "paused_at = NULL, paused_until = NULL, suspension_reason = NULL"
+QUEUE_IS_PAUSED = Statement(f"SELECT {is_paused('?')} FROM rota_queues WHERE id = ?")
 RESUME_QUEUE = Statement(f"UPDATE rota_queues SET {_RESUME} WHERE id = ?", False)
 
-# Until its first job arrives, a suspended group has a number below all ids.
+# Until its first job arrives, a paused group has a number below all ids.
 ADD_GROUP = Statement(
     """INSERT OR IGNORE INTO rota_groups (id, queue, name)
     SELECT min(0, coalesce((SELECT min(id) FROM rota_groups), 0)) - 1, ?, ?""",
     False,
 )
-FIND_GROUP = Statement(f"SELECT id, {is_suspended('?')} FROM rota_groups WHERE queue = ? AND name = ?")
+FIND_GROUP = Statement(f"SELECT id, {is_paused('?')} FROM rota_groups WHERE queue = ? AND name = ?")
 RESUME_GROUP = Statement(f"UPDATE rota_groups SET {_RESUME} WHERE id = ?", False)
 
 
-def suspend(now: int, handle: Handle, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
-    """Hand out no more jobs of a group or of the queue; return whether it was not suspended."""
+def pause(now: int, handle: Handle, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
+    """Hand out no more jobs of a group or of the queue; return whether it was not paused."""
     line = yield from open_line(now, handle)
     if group is None:
-        ((was_suspended,),) = yield QUEUE_IS_SUSPENDED, (now, line.queue)
-        yield SUSPEND_QUEUE, (now, until, reason, line.queue)
-        return not was_suspended
+        ((was_paused,),) = yield QUEUE_IS_PAUSED, (now, line.queue)
+        yield PAUSE_QUEUE, (now, until, reason, line.queue)
+        return not was_paused
     yield ADD_GROUP, (line.queue, group)
-    ((number, was_suspended),) = yield FIND_GROUP, (now, line.queue, group)
-    yield SUSPEND_GROUP, (now, until, reason, number)
+    ((number, was_paused),) = yield FIND_GROUP, (now, line.queue, group)
+    yield PAUSE_GROUP, (now, until, reason, number)
     yield from refresh(now, line, number)
-    return not was_suspended
+    return not was_paused
 
 
 def prolong_suspension(now: int, handle: Handle, group: str | None, until: int, reason: str) -> Steps[None]:
-    """Suspend a group or the queue, unless it is suspended for longer."""
+    """Pause a group or the queue, unless it is paused for longer."""
     line = yield from open_line(now, handle)
     values = (until - 1, line.queue) if group is None else (until - 1, line.queue, group)
-    rows = yield QUEUE_IS_SUSPENDED if group is None else FIND_GROUP, values
+    rows = yield QUEUE_IS_PAUSED if group is None else FIND_GROUP, values
     if not (rows and rows[0][-1]):
-        yield from suspend(now, handle, group, reason, until)
+        yield from pause(now, handle, group, reason, until)
 
 
 def resume(now: int, handle: Handle, group: str | None) -> Steps[bool]:
     """End a suspension; return whether there was one."""
     line = yield from open_line(now, handle)
     if group is None:
-        ((was_suspended,),) = yield QUEUE_IS_SUSPENDED, (now, line.queue)
+        ((was_paused,),) = yield QUEUE_IS_PAUSED, (now, line.queue)
         yield RESUME_QUEUE, (line.queue,)
-        return bool(was_suspended)
-    for number, was_suspended in (yield FIND_GROUP, (now, line.queue, group)):
+        return bool(was_paused)
+    for number, was_paused in (yield FIND_GROUP, (now, line.queue, group)):
         yield RESUME_GROUP, (number,)
         yield from refresh(now, line, number)
-        return bool(was_suspended)
+        return bool(was_paused)
     return False
 
 
@@ -108,11 +108,11 @@ def purge(now: int, handle: Handle, selected: JobFilter, last: int) -> Steps[int
     live: list[JobRow] = []
     ended: list[JobRow] = []
     for statement in listing(selected, only_ids=False):
-        for row in (yield statement, (line.queue, -1, rules.CLEANING_LIMIT, *selected)):
+        for row in (yield statement, (line.queue, -1, rules.CLEANUP_LIMIT, *selected)):
             job = JobRow._make(row)
             # As a condition of the statement, this could mislead the planner.
             if job.id <= last:
-                (live if job.ended_at is None else ended).append(job)
+                (live if job.finished_at is None else ended).append(job)
     if ended:
         yield FORGET, [(job.id,) for job in ended]
     if live:
@@ -124,7 +124,7 @@ def purge(now: int, handle: Handle, selected: JobFilter, last: int) -> Steps[int
         for (group,) in groups:
             yield from refresh(now, line, group)
     for batch in {job.batch for job in live + ended if job.batch is not None}:
-        yield from batches.follow_up_if_ended(now, batch)
+        yield from batches.callback_if_ended(now, batch)
     return len(live) + len(ended)
 
 
@@ -132,26 +132,28 @@ def purge(now: int, handle: Handle, selected: JobFilter, last: int) -> Steps[int
 
 FOLLOW_UP = Statement(
     f"""SELECT {COLUMNS} FROM rota_jobs
-    WHERE token IS NULL AND id = (SELECT follow_up_id FROM rota_batches WHERE id = ?)"""
+    WHERE token IS NULL AND id = (SELECT callback_id FROM rota_batches WHERE id = ?)"""
 )
-END_BATCH = Statement("UPDATE rota_batches SET ended_at = ?, follow_up = NULL WHERE id = ? AND ended_at IS NULL", False)
-# They held back the follow-up, and were kept for that.
+END_BATCH = Statement(
+    "UPDATE rota_batches SET finished_at = ?, callback = NULL WHERE id = ? AND finished_at IS NULL", False
+)
+# They held back the callback, and were kept for that.
 RELEASE_DEAD = Statement(
-    "UPDATE rota_ended_jobs SET kept_until = ended_at + keep_dead WHERE batch = ? AND state = 'dead'", False
+    "UPDATE rota_ended_jobs SET kept_until = finished_at + keep_dead WHERE batch = ? AND state = 'dead'", False
 )
 PENDING = Statement(
-    f"SELECT {COLUMNS} FROM rota_jobs WHERE batch = ? AND +token IS NULL ORDER BY id LIMIT {rules.CLEANING_LIMIT}"
+    f"SELECT {COLUMNS} FROM rota_jobs WHERE batch = ? AND +token IS NULL ORDER BY id LIMIT {rules.CLEANUP_LIMIT}"
 )
 OPTIONS = Statement("SELECT id, options FROM rota_queues WHERE id = ?")
 
 
 def cancel_batch(now: int, batch: int) -> Steps[int]:
-    """Cancel the follow-up and one round of the pending jobs of a batch, and return how many there were."""
-    follow_up = yield FOLLOW_UP, (batch,)
+    """Cancel the callback and one round of the pending jobs of a batch, and return how many there were."""
+    callback = yield FOLLOW_UP, (batch,)
     if (yield END_BATCH, (now, batch)):
         yield RELEASE_DEAD, (batch,)
     pending = yield PENDING, (batch,)
-    for row in follow_up + pending:
+    for row in callback + pending:
         job = Job._make(row)
         ((number, options),) = yield OPTIONS, (job.queue,)
         yield FREE_KEY, (job.queue, job.id)

@@ -15,7 +15,7 @@ ADD_GROUP = Statement("INSERT INTO rota_groups (id, queue, name, priority) VALUE
 def _known(columns: str, more: str, *, many: bool) -> Statement:
     chosen, name = ("json_each(?2) AS chosen CROSS JOIN", "chosen.value") if many else ("", "?2")
     return Statement(
-        f"""SELECT g.name, g.id, g.priority, g.suspended_at IS NOT NULL, {columns}
+        f"""SELECT g.name, g.id, g.priority, g.paused_at IS NOT NULL, {columns}
         FROM {chosen} rota_groups AS g {more} WHERE g.queue = ?1 AND g.name = {name}"""
     )
 
@@ -78,18 +78,18 @@ class Groups:
         values = line.queue, json.dumps([*names], ensure_ascii=False) if many else next(iter(names))
         if line.ordered and not late:
             rows = yield FIND_ORDERED_GROUPS if many else FIND_ORDERED_GROUP, values
-            for name, number, priority, is_suspended, has_expiring in rows:
+            for name, number, priority, is_paused, has_expiring in rows:
                 self.known[name] = Group(number, priority, None, _FIRST)
-                late = late or is_suspended or has_expiring
+                late = late or is_paused or has_expiring
             if not late:
                 return
         rows = yield FIND_GROUPS if many else FIND_GROUP, values
-        for name, number, priority, is_suspended, stage, running, rank, time, job, turn, expires_at in rows:
+        for name, number, priority, is_paused, stage, running, rank, time, job, turn, expires_at in rows:
             following: tuple[int, int, int] | None = None
             if stage == READY and expires_at is None:
                 if turn is not None:
                     following = rank, time, job
-                elif running or is_suspended:
+                elif running or is_paused:
                     following = _FIRST
             group = self.known[name] = Group(number, priority, None if turn is None else job, following)
             if following is None:

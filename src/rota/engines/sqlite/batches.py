@@ -19,7 +19,7 @@ from rota.engines.sqlite.options import open_line
 # The jobs that this transaction has enqueued after the number was drawn. Those whose keys were taken are older.
 JOIN = Statement("UPDATE rota_jobs SET batch = ?1 WHERE id > ?1", False)
 ADD = Statement(
-    """INSERT INTO rota_batches (id, name, queue, waits_for, enqueued_at, total, follow_up_queue, follow_up)
+    """INSERT INTO rota_batches (id, name, queue, waits_for, enqueued_at, total, callback_queue, callback)
     VALUES (?, ?, ?, ?, ?, ?, ?, ?)""",
     False,
 )
@@ -33,23 +33,23 @@ def enqueue_batch(now: int, handle: Handle, jobs: Sequence[NewJob], new: NewBatc
     number = yield from take_number()
     yield from enqueue.enqueue_many(now, handle, jobs)
     total = yield JOIN, (number,)
-    follow_up = json.dumps(deferred.to_document(new.follow_up))
-    yield ADD, (number, new.name, line.queue, new.when, now, total, new.queue, follow_up)
-    yield from follow_up_if_ended(now, number)
+    callback = json.dumps(deferred.to_document(new.callback))
+    yield ADD, (number, new.name, line.queue, new.when, now, total, new.queue, callback)
+    yield from callback_if_ended(now, number)
     return number
 
 
-# Nothing holds back the follow-up.
+# Nothing holds back the callback.
 ENDED = Statement(
-    """SELECT follow_up_queue, follow_up FROM rota_batches WHERE id = ?1 AND ended_at IS NULL
+    """SELECT callback_queue, callback FROM rota_batches WHERE id = ?1 AND finished_at IS NULL
         AND NOT EXISTS (SELECT 1 FROM rota_jobs WHERE batch = ?1)
         AND NOT (waits_for = 'done' AND EXISTS (SELECT 1 FROM rota_ended_jobs WHERE batch = ?1 AND state = 'dead'))"""
 )
-END = Statement("UPDATE rota_batches SET ended_at = ?, follow_up_id = ?, follow_up = NULL WHERE id = ?", False)
+END = Statement("UPDATE rota_batches SET finished_at = ?, callback_id = ?, callback = NULL WHERE id = ?", False)
 
 
-def follow_up_if_ended(now: int, batch: int) -> Steps[None]:
-    """Enqueue the follow-up of a batch if its last job has ended. To be called after the end of each of its jobs."""
+def callback_if_ended(now: int, batch: int) -> Steps[None]:
+    """Enqueue the callback of a batch if its last job has ended. To be called after the end of each of its jobs."""
     for queue, text in (yield ENDED, (batch,)):
         handle, job = Handle(queue, {}), deferred.from_document(json.loads(text))
         if job.group is None and (yield from open_line(now, handle)).transport:
@@ -61,7 +61,7 @@ def follow_up_if_ended(now: int, batch: int) -> Steps[None]:
 
 FORGET = Statement(
     f"""DELETE FROM rota_batches WHERE id IN (
-        SELECT id FROM rota_batches WHERE ended_at <= ? LIMIT {rules.CLEANING_LIMIT})""",
+        SELECT id FROM rota_batches WHERE finished_at <= ? LIMIT {rules.CLEANUP_LIMIT})""",
     False,
 )
 HAS_BATCHES = Statement("SELECT EXISTS (SELECT 1 FROM rota_batches)")
@@ -81,12 +81,12 @@ FIND = Statement(
 
 def next_look(now: int) -> Steps[int | None]:
     """Return when to forget old batches again, or ``None`` if there are no batches."""
-    return now + rules.BATCH_CLEANING_PAUSE if (yield HAS_BATCHES, ())[0][0] else None
+    return now + rules.BATCH_CLEANUP_INTERVAL if (yield HAS_BATCHES, ())[0][0] else None
 
 
 def forget_old(now: int) -> Steps[int]:
     """Forget one round of old batches, and return how many there were."""
-    forgotten: int = yield FORGET, (now - rules.KEEP_BATCHES,)
+    forgotten: int = yield FORGET, (now - rules.BATCH_RETENTION,)
     return forgotten
 
 

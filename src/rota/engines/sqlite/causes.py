@@ -6,7 +6,7 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from rota.core import rules
-from rota.core.models import CauseRow, JobFilter
+from rota.core.models import ErrorGroupRow, JobFilter
 from rota.core.units import LIMIT
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.lines import Handle
@@ -42,9 +42,9 @@ def statements(*given: str) -> Statements:
     if "group" in given:
         jobs += " AND group_name IS NOT NULL AND group_name = ?2"
     matches = " AND ".join(condition for field, condition in _MATCHES.items() if field in given) or "1"
-    died = f"{jobs} AND cause = ?3 AND ended_at >= ?4 AND ended_at < ?5"
-    in_minute = f"""{jobs} AND cause = ?3 AND ended_at >= max(?4, ?9 + number * {rules.MINUTE})
-        AND ended_at < min(?5, ?9 + (number + 1) * {rules.MINUTE})"""
+    died = f"{jobs} AND cause = ?3 AND finished_at >= ?4 AND finished_at < ?5"
+    in_minute = f"""{jobs} AND cause = ?3 AND finished_at >= max(?4, ?9 + number * {rules.MINUTE})
+        AND finished_at < min(?5, ?9 + (number + 1) * {rules.MINUTE})"""
     # Each statement has all values.
     values = " AND ".join(f"?{number} IS ?{number}" for number in range(1, 11))
     return Statements(
@@ -58,14 +58,14 @@ def statements(*given: str) -> Statements:
         ),
         Statement(
             f"""SELECT count(*), sum(matches),
-                coalesce((SELECT iif({matches}, ended_at, NULL) FROM {died} ORDER BY ended_at LIMIT 1),
-                    min(iif(matches, ended_at, NULL))),
-                max(iif(matches, ended_at, NULL))
-            FROM (SELECT ended_at, {matches} AS matches FROM {died} ORDER BY ended_at DESC
+                coalesce((SELECT iif({matches}, finished_at, NULL) FROM {died} ORDER BY finished_at LIMIT 1),
+                    min(iif(matches, finished_at, NULL))),
+                max(iif(matches, finished_at, NULL))
+            FROM (SELECT finished_at, {matches} AS matches FROM {died} ORDER BY finished_at DESC
                 LIMIT {rules.COUNT_LIMIT + 1}) WHERE {values}"""
         ),
         Statement(
-            f"SELECT id, last_error FROM {died} AND ended_at = ?4 AND {matches} AND {values} ORDER BY id DESC LIMIT 1"
+            f"SELECT id, last_error FROM {died} AND finished_at = ?4 AND {matches} AND {values} ORDER BY id DESC LIMIT 1"
         ),
         Statement(
             f"""WITH RECURSIVE minutes (number) AS (
@@ -80,7 +80,7 @@ def statements(*given: str) -> Statements:
 CAUSES, LOOK, EXAMPLE, MINUTES = statements()
 
 
-def failures(now: int, handle: Handle, selected: JobFilter, limit: int) -> Steps[list[CauseRow]]:
+def failures(now: int, handle: Handle, selected: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
     """Group the selected dead jobs by cause, the most frequent first."""
     line = yield from find_line(handle)
     if line is None:
@@ -105,5 +105,5 @@ def failures(now: int, handle: Handle, selected: JobFilter, limit: int) -> Steps
         values = line.queue, selected.group, cause, *filters, most
         minutes = [deaths for (deaths,) in (yield use.minutes, values)]
         ((example, error),) = yield use.example, (*values[:3], last_at, *values[4:])
-        shown.append(CauseRow(cause, -jobs, capped, first_at, last_at, example, error, minutes))
+        shown.append(ErrorGroupRow(cause, -jobs, capped, first_at, last_at, example, error, minutes))
     return shown

@@ -11,7 +11,7 @@ from rota.core import rules
 from rota.core.models import Claim
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite import dead, limits
-from rota.engines.sqlite.lines import SET_COUNTER, Handle, Line, is_suspended, read_line
+from rota.engines.sqlite.lines import SET_COUNTER, Handle, Line, is_paused, read_line
 from rota.engines.sqlite.options import open_line
 from rota.engines.sqlite.places import BESIDE, COLUMNS, DELAYED, STAND, Job, follow, put_back, refresh, spare_bytes
 
@@ -25,7 +25,7 @@ def _look(priorities: str) -> Statement:
     return Statement(
         f"""SELECT id, options, value,
             EXISTS (SELECT 1 FROM rota_jobs WHERE valid_until IS NOT NULL AND queue = q.id AND valid_until < ?2),
-            {is_suspended("?2")}, {priorities}
+            {is_paused("?2")}, {priorities}
         FROM rota_queues AS q CROSS JOIN rota_counter WHERE name = ?1"""
     )
 
@@ -45,7 +45,7 @@ class Look(NamedTuple):
     last_number: int
     is_dirty: int
     """Whether the place of a job is no longer right."""
-    is_suspended: int
+    is_paused: int
     highest: int | None
     """The highest priority in a transport."""
     lowest: int | None
@@ -80,11 +80,11 @@ def claim(
     rate = found.line.group_rate
     waited_too_long = rate is not None and (yield from limits.follow_clock(now, found.line.queue, rate))
     if found.is_dirty or waited_too_long:
-        if (yield from clean(now, found.line)) >= rules.CLEANING_LIMIT:
+        if (yield from clean(now, found.line)) >= rules.CLEANUP_LIMIT:
             return None
         found = yield from look(now, handle, min_priority)
     claims: list[Claim] = []
-    if found.is_suspended:
+    if found.is_paused:
         return claims
     line = found.line
     has_limits = line.limits or line.group_rate is not None
@@ -266,8 +266,8 @@ NOTE_LAPSE = Statement("UPDATE rota_jobs SET lapsed_at = valid_until WHERE id = 
 def clean(now: int, line: Line) -> Steps[int]:
     """Put lapsed, due and expired jobs where they belong, at most about 1,000. Returns how many."""
     cleaned = 0
-    while cleaned < rules.CLEANING_LIMIT:
-        rows = yield DUE, (line.queue, now, rules.CLEANING_LIMIT - cleaned)
+    while cleaned < rules.CLEANUP_LIMIT:
+        rows = yield DUE, (line.queue, now, rules.CLEANUP_LIMIT - cleaned)
         if not rows:
             break
         for row in sorted(rows):
@@ -277,7 +277,7 @@ def clean(now: int, line: Line) -> Steps[int]:
 
 def _clean_job(now: int, line: Line, job: Job) -> Steps[int]:
     if job.running and job.token is not None:
-        if rules.has_no_attempts(job.attempts, job.max_attempts) and not rules.is_expired(job.expires_at, now):
+        if rules.is_exhausted(job.attempts, job.max_attempts) and not rules.is_expired(job.expires_at, now):
             yield from dead.bury(now, line, job, rules.MAX_ATTEMPTS)
             return 0
         yield NOTE_LAPSE, (job.id,)

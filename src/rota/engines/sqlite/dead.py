@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from itertools import zip_longest
 
 from rota.core import rules
-from rota.core.models import Position, Reason, RedrivenRow, State
+from rota.core.models import Position, Reason, RedriveRow, State
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite import batches, keys, limits
 from rota.engines.sqlite.enqueue import StoredJob, store
-from rota.engines.sqlite.lines import SUSPEND_GROUP, Handle, Line, is_suspended, take_number
+from rota.engines.sqlite.lines import PAUSE_GROUP, Handle, Line, is_paused, take_number
 from rota.engines.sqlite.options import find_line, open_line
 from rota.engines.sqlite.places import COLUMNS, Job, refresh
 
@@ -19,12 +19,12 @@ _SHARED = """id, queue, priority, run_at, enqueued_at, expires_at, attempts, rel
     backoff, keep_done, keep_dead, batch, name, key_until, headers, failures, progress,
     payload"""
 
-# Dead jobs that hold back the follow-up of a batch are kept.
+# Dead jobs that hold back the callback of a batch are kept.
 KEEP_DEAD = """iif(EXISTS (SELECT 1 FROM rota_batches AS b
-    WHERE b.id = batch AND waits_for = 'done' AND ended_at IS NULL), NULL, keep_dead)"""
+    WHERE b.id = batch AND waits_for = 'done' AND finished_at IS NULL), NULL, keep_dead)"""
 KEEP = Statement(
     f"""INSERT INTO rota_ended_jobs
-        (state, ended_at, kept_until, reason, last_error, result, cause, group_name, key, {_SHARED})
+        (state, finished_at, kept_until, reason, last_error, result, cause, group_name, key, {_SHARED})
     SELECT ?1, ?2, ?2 + iif(?1 = 'done', keep_done, {KEEP_DEAD}), ?3, coalesce(last_error, ?3), ?4, ?6,
         (SELECT name FROM rota_groups WHERE id = group_number),
         iif(key_until IS NULL AND claimed_at IS NOT NULL, NULL, key), {_SHARED}
@@ -37,8 +37,8 @@ DROP = Statement("DELETE FROM rota_jobs WHERE id = ?", False)
 
 def bury(now: int, line: Line, job: Job, reason: Reason) -> Steps[None]:
     """Make a job a dead letter (D1)."""
-    if line.options.on_dead == "suspend" and job.group_number is not None and reason != rules.EXPIRED:
-        yield SUSPEND_GROUP, (now, None, f"job {job.id} died: {reason}", job.group_number)
+    if line.options.on_dead == "pause" and job.group_number is not None and reason != rules.EXPIRED:
+        yield PAUSE_GROUP, (now, None, f"job {job.id} died: {reason}", job.group_number)
     yield from end(now, line, job, "dead", reason=reason)
 
 
@@ -56,18 +56,18 @@ def end(
     if job.group_number is not None:
         yield from refresh(now, line, job.group_number)
     if job.batch is not None:
-        yield from batches.follow_up_if_ended(now, job.batch)
+        yield from batches.callback_if_ended(now, job.batch)
 
 
 # -- The sweep ---------------------------------------------------------------------------------------------------------
 
 EXPIRED = Statement(
     f"""SELECT {COLUMNS} FROM rota_jobs WHERE expires_at IS NOT NULL AND queue = ? AND expires_at <= ?
-    ORDER BY expires_at LIMIT {rules.CLEANING_LIMIT}"""
+    ORDER BY expires_at LIMIT {rules.CLEANUP_LIMIT}"""
 )
 FORGET_ENDED = Statement(
     f"""DELETE FROM rota_ended_jobs WHERE id IN (SELECT id FROM rota_ended_jobs
-        WHERE kept_until IS NOT NULL AND queue = ? AND kept_until <= ? LIMIT {rules.CLEANING_LIMIT})""",
+        WHERE kept_until IS NOT NULL AND queue = ? AND kept_until <= ? LIMIT {rules.CLEANUP_LIMIT})""",
     False,
 )
 
@@ -104,12 +104,12 @@ DEAD = Statement(
 )
 FORGET = Statement("DELETE FROM rota_ended_jobs WHERE id = ?", False)
 RESTORE = Statement("UPDATE rota_jobs SET releases = ?, last_error = ?, failures = ?, batch = ? WHERE id = ?", False)
-IS_SUSPENDED = Statement(f"SELECT {is_suspended('?')} FROM rota_groups WHERE queue = ? AND name = ?")
+IS_PAUSED = Statement(f"SELECT {is_paused('?')} FROM rota_groups WHERE queue = ? AND name = ?")
 
 
 def redrive(
     now: int, handle: Handle, ids: Sequence[int], position: Position, times: Sequence[int] = ()
-) -> Steps[list[RedrivenRow]]:
+) -> Steps[list[RedriveRow]]:
     """Make dead jobs pending again, lowest id first."""
     line = yield from open_line(now, handle)
     redriven = []
@@ -144,10 +144,10 @@ def plan(now: int, handle: Handle, job_id: int, run_at: int) -> Steps[None]:
 KEY = Statement("SELECT group_name, key FROM rota_ended_jobs WHERE id = ? AND queue = ? AND state = 'dead'")
 
 
-def foresee(now: int, handle: Handle, ids: Sequence[int]) -> Steps[list[RedrivenRow]]:
+def foresee(now: int, handle: Handle, ids: Sequence[int]) -> Steps[list[RedriveRow]]:
     """Return what ``redrive`` would return if each job was the only one."""
     line = yield from find_line(handle)
-    rows: list[RedrivenRow] = []
+    rows: list[RedriveRow] = []
     if line is not None:
         for id in ids:
             for group, key in (yield KEY, (id, line.queue)):
@@ -155,7 +155,7 @@ def foresee(now: int, handle: Handle, ids: Sequence[int]) -> Steps[list[Redriven
     return rows
 
 
-def _foresee(now: int, line: Line, id: int, group: str | None, key: str | None) -> Steps[RedrivenRow]:
-    suspended = yield IS_SUSPENDED, (now, line.queue, group)
+def _foresee(now: int, line: Line, id: int, group: str | None, key: str | None) -> Steps[RedriveRow]:
+    paused = yield IS_PAUSED, (now, line.queue, group)
     taken = None if key is None else (yield from keys.find_taken(now, line, key))
-    return RedrivenRow(id, id, group, bool(suspended and suspended[0][0]), key, taken is not None and taken[0] != id)
+    return RedriveRow(id, id, group, bool(paused and paused[0][0]), key, taken is not None and taken[0] != id)

@@ -8,16 +8,16 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from rota.core import rules
-from rota.core.models import ActionRow, JobRow
+from rota.core.models import AuditRow, JobRow
 from rota.engines.base.calls import only_reads
 from rota.engines.base.pagination import Page, read_page
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.protocol.moving import MOVED, HeldJob, MovedBatch, MovedJob, MovedKey, MovedStart, MovedSuspension
+from rota.engines.protocol.moving import MOVED, DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedStart, HeldJob
 from rota.engines.sqlite import batches, keys
-from rota.engines.sqlite.admin import suspend
+from rota.engines.sqlite.admin import pause
 from rota.engines.sqlite.enqueue import StoredJob, store
 from rota.engines.sqlite.finding import ENDED_FIELDS, LIVE_FIELDS
-from rota.engines.sqlite.lines import SET_COUNTER, Handle, Line, is_suspended, last_number
+from rota.engines.sqlite.lines import SET_COUNTER, Handle, Line, is_paused, last_number
 from rota.engines.sqlite.migrations import migrations
 from rota.engines.sqlite.options import open_line
 from rota.engines.sqlite.places import first_ready, refresh
@@ -38,7 +38,7 @@ _TURNS = f"""CASE WHEN {_IS_NEXT} THEN (SELECT json_group_array(json_array(numbe
         SELECT last_number AS number, last_at AS at, priority FROM rota_groups WHERE id = j.group_number
         UNION ALL SELECT number, at, priority FROM rota_turns WHERE group_number = j.group_number)
     WHERE number IS NOT NULL) END"""
-_ACTION = ", ".join(ActionRow._fields)
+_ACTION = ", ".join(AuditRow._fields)
 _PAGES = {
     "job": Page(
         (0,),
@@ -75,7 +75,7 @@ _PAGES = {
         (0,),
         ("above", "last"),
         Statement(
-            f"""SELECT id, {", ".join({"queue": _QUEUE}.get(field, field) for field in MovedBatch._fields)}
+            f"""SELECT id, {", ".join({"queue": _QUEUE}.get(field, field) for field in DumpedBatch._fields)}
             FROM rota_batches WHERE id > max(?1, ?2) AND id <= ?3 ORDER BY id LIMIT ?4"""
         ),
     ),
@@ -83,10 +83,10 @@ _PAGES = {
         (0, ""),
         ("now",),
         Statement(
-            f"""SELECT queue, name, {_QUEUE}, name, suspended_at, suspended_until, suspension_reason FROM (
-                SELECT queue, name, suspended_at, suspended_until, suspension_reason FROM rota_groups
-                UNION ALL SELECT id, '', suspended_at, suspended_until, suspension_reason FROM rota_queues)
-            WHERE (queue, name) > (?1, ?2) AND {is_suspended("?3")} ORDER BY queue, name LIMIT ?4"""
+            f"""SELECT queue, name, {_QUEUE}, name, paused_at, paused_until, suspension_reason FROM (
+                SELECT queue, name, paused_at, paused_until, suspension_reason FROM rota_groups
+                UNION ALL SELECT id, '', paused_at, paused_until, suspension_reason FROM rota_queues)
+            WHERE (queue, name) > (?1, ?2) AND {is_paused("?3")} ORDER BY queue, name LIMIT ?4"""
         ),
     ),
     "action": Page((0,), (), Statement(f"SELECT id, {_ACTION} FROM rota_actions WHERE id > ?1 ORDER BY id LIMIT ?2")),
@@ -104,15 +104,15 @@ def _read(
     rows, place = yield from read_page(_PAGES[kind], after, {"above": above, "last": last, "now": now}, limit)
     records: list[Any] = [_moved_job(*row) if kind == "job" else MOVED[kind]._make(row) for row in rows]
     if kind == "start" and after is None:
-        records += [MovedStart._make(row) for row in (yield LIMITS, (now,))]
+        records += [DumpedStart._make(row) for row in (yield LIMITS, (now,))]
     return records, place
 
 
 def _moved_job(
     queue: str, key_until: int | None, parked_until: int | None, turns: str | None, *fields: Any
-) -> MovedJob:
+) -> DumpedJob:
     newest = {priority: (number, at, priority) for number, at, priority in sorted(json.loads(turns or "[]"))}
-    return MovedJob(queue, JobRow._make(fields), key_until, parked_until, sorted(newest.values(), reverse=True))
+    return DumpedJob(queue, JobRow._make(fields), key_until, parked_until, sorted(newest.values(), reverse=True))
 
 
 HELD = Statement(
@@ -156,7 +156,7 @@ LEAVE_LINE = Statement(
 )
 
 
-def _write_jobs(now: int, jobs: Sequence[MovedJob]) -> Steps[None]:
+def _write_jobs(now: int, jobs: Sequence[DumpedJob]) -> Steps[None]:
     lines: dict[str, Line] = {}
     ended = []
     for job in jobs:
@@ -164,7 +164,7 @@ def _write_jobs(now: int, jobs: Sequence[MovedJob]) -> Steps[None]:
         line = lines.get(job.queue)
         if line is None:
             line = lines[job.queue] = yield from open_line(now, Handle(job.queue, {}))
-        if row.ended_at is None:
+        if row.finished_at is None:
             yield from _write_live_job(now, line, job)
             continue
         ended.append((line.queue, row.group, job.key_until, job.kept_until, *[getattr(row, field) for field in _KEPT]))
@@ -175,7 +175,7 @@ def _write_jobs(now: int, jobs: Sequence[MovedJob]) -> Steps[None]:
 _LIVE = [field for field in StoredJob._fields if field not in ("queue", "key_until")]
 
 
-def _write_live_job(now: int, line: Line, job: MovedJob) -> Steps[None]:
+def _write_live_job(now: int, line: Line, job: DumpedJob) -> Steps[None]:
     row = job.row
     fields = {field: getattr(row, field) for field in _LIVE}
     yield from store(now, line, StoredJob(queue=line.queue, key_until=job.key_until, **fields), row.group, late=True)
@@ -195,7 +195,7 @@ def _write_live_job(now: int, line: Line, job: MovedJob) -> Steps[None]:
         yield from refresh(now, line, group)
 
 
-def _write_keys(now: int, taken: Sequence[MovedKey]) -> Steps[None]:
+def _write_keys(now: int, taken: Sequence[DumpedKey]) -> Steps[None]:
     for key in taken:
         line = yield from open_line(now, Handle(key.queue, {}))
         yield keys.TAKE, (line.queue, key.key, key.job, key.until)
@@ -205,7 +205,7 @@ SET_FULL_AT = Statement("UPDATE rota_limits SET full_at = ? WHERE key = ?", Fals
 SET_START = Statement("INSERT OR REPLACE INTO rota_group_starts (queue, name, full_at) VALUES (?, ?, ?)", False)
 
 
-def _write_starts(now: int, starts: Sequence[MovedStart]) -> Steps[None]:
+def _write_starts(now: int, starts: Sequence[DumpedStart]) -> Steps[None]:
     for start in starts:
         if not start.queue:
             yield SET_FULL_AT, (start.full_at, rules.shared_limit(start.name))
@@ -218,31 +218,31 @@ def _write_starts(now: int, starts: Sequence[MovedStart]) -> Steps[None]:
 
 
 ADD_BATCH = Statement(
-    f"""INSERT INTO rota_batches ({", ".join(MovedBatch._fields)})
-    VALUES ({", ".join("?" * len(MovedBatch._fields))})""",
+    f"""INSERT INTO rota_batches ({", ".join(DumpedBatch._fields)})
+    VALUES ({", ".join("?" * len(DumpedBatch._fields))})""",
     False,
 )
 KEEP_DEAD = Statement("UPDATE rota_ended_jobs SET kept_until = NULL WHERE batch = ? AND state = 'dead'", False)
 
 
-def _write_batches(now: int, moved: Sequence[MovedBatch]) -> Steps[None]:
+def _write_batches(now: int, moved: Sequence[DumpedBatch]) -> Steps[None]:
     for batch in moved:
         line = yield from open_line(now, Handle(batch.queue, {}))
         yield ADD_BATCH, batch._replace(queue=line.queue)  # type: ignore[arg-type]
-        if batch.ended_at is None:
+        if batch.finished_at is None:
             if batch.waits_for == "done":
                 yield KEEP_DEAD, (batch.id,)
-            yield from batches.follow_up_if_ended(now, batch.id)
+            yield from batches.callback_if_ended(now, batch.id)
 
 
-SET_BEGINNING = Statement("UPDATE rota_groups SET suspended_at = ? WHERE queue = ? AND name = ?", False)
-SET_BEGINNING_OF_QUEUE = Statement("UPDATE rota_queues SET suspended_at = ? WHERE id = ?", False)
+SET_BEGINNING = Statement("UPDATE rota_groups SET paused_at = ? WHERE queue = ? AND name = ?", False)
+SET_BEGINNING_OF_QUEUE = Statement("UPDATE rota_queues SET paused_at = ? WHERE id = ?", False)
 
 
-def _write_suspensions(now: int, suspensions: Sequence[MovedSuspension]) -> Steps[None]:
+def _write_suspensions(now: int, suspensions: Sequence[DumpedPause]) -> Steps[None]:
     for suspension in suspensions:
         handle = Handle(suspension.queue, {})
-        yield from suspend(now, handle, suspension.group or None, suspension.reason, suspension.until)
+        yield from pause(now, handle, suspension.group or None, suspension.reason, suspension.until)
         line = yield from open_line(now, handle)
         if suspension.group:
             yield SET_BEGINNING, (suspension.since, line.queue, suspension.group)
@@ -250,9 +250,7 @@ def _write_suspensions(now: int, suspensions: Sequence[MovedSuspension]) -> Step
             yield SET_BEGINNING_OF_QUEUE, (suspension.since, line.queue)
 
 
-ADD_ACTION = Statement(
-    f"INSERT INTO rota_actions ({', '.join(ActionRow._fields[1:])}) VALUES (?, ?, ?, ?, ?, ?)", False
-)
+ADD_ACTION = Statement(f"INSERT INTO rota_actions ({', '.join(AuditRow._fields[1:])}) VALUES (?, ?, ?, ?, ?, ?)", False)
 
 
 def _write_actions(now: int, actions: Sequence[Any]) -> Steps[None]:
@@ -312,7 +310,7 @@ def _clear(now: int) -> Steps[None]:
 
 
 class SqliteMoving:
-    """``rota.engines.protocol.MovingEngine`` of a database file."""
+    """``rota.engines.protocol.DumpEngine`` of a database file."""
 
     def __init__(self, runner: Runner) -> None:
         self._runner = runner
@@ -338,7 +336,7 @@ class SqliteMoving:
     def clear(self) -> None:
         self._runner.write(_clear)
 
-    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[MovedJob]]) -> None:
+    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
         """Accept all ids, because each queue is one line."""
 
     @only_reads

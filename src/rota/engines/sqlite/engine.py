@@ -9,9 +9,9 @@ from typing import Any, ParamSpec, TypeVar
 
 from rota.core import forks
 from rota.core.models import LimitRow
-from rota.core.notifier import Wakeups
+from rota.core.notifier import Notifier
 from rota.engines.base.calls import Calls, only_reads
-from rota.engines.protocol import EngineTransaction, MovingEngine
+from rota.engines.protocol import DumpEngine, EngineTransaction
 from rota.engines.sqlite import channels, diagnostics, external, limits, queries, transaction
 from rota.engines.sqlite.connection import Connection, Reader, Writer
 from rota.engines.sqlite.monitoring import SqliteWatching
@@ -40,7 +40,7 @@ class SqliteEngine:
         self.file = file
         self.place = f"sqlite:{file.path}"
         self._listening = SqliteWakeups(file.path, _weak_version(self))
-        self.wakeups: Wakeups = self._listening
+        self.notifier: Notifier = self._listening
         self._start()
         forks.watch(self)
         try:
@@ -82,12 +82,12 @@ class SqliteEngine:
         return SqliteSchedules(self)
 
     @property
-    def watching(self) -> SqliteWatching:
+    def monitoring(self) -> SqliteWatching:
         """What operators see of the store."""
         return SqliteWatching(self, self._listening.wake_nobody)
 
     @property
-    def moving(self) -> MovingEngine:
+    def moving(self) -> DumpEngine:
         """The contents of the store, for another one."""
         # It is imported here, because most programs never move a store.
         from rota.engines.sqlite.dump import SqliteMoving
@@ -117,7 +117,7 @@ class SqliteEngine:
         return channels.TableSubscription(self, channel)
 
     @only_reads
-    def facts(self) -> dict[str, Any]:
+    def diagnostics(self) -> dict[str, Any]:
         """Return what ``rota doctor`` shows of this engine."""
         log_bytes = self.writer.checkpointer.log_size()
         return self._reader.use(lambda cursor: diagnostics.gather(cursor.connection, self.file, log_bytes))

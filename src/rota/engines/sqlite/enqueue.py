@@ -154,7 +154,7 @@ INSERT = Statement(f"INSERT INTO rota_jobs ({', '.join(_COLUMNS)}) VALUES ({', '
 
 def _store_any(now: int, handle: Handle, line: Line, number: int, new: NewJob) -> Steps[None]:
     _check_group(handle, line, new.group)
-    key_until = None if new.key_ttl is None else now + new.key_ttl
+    key_until = None if new.unique_for is None else now + new.unique_for
     if new.key is not None:
         yield keys.TAKE, (line.queue, new.key, number, key_until)
     job = StoredJob(

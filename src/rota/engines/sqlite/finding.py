@@ -27,7 +27,7 @@ _LIVE = {
     "result": "NULL",
     "reason": "NULL",
     "cause": "NULL",
-    "ended_at": "NULL",
+    "finished_at": "NULL",
 }
 _ENDED = {"group": "group_name", "worker_id": "NULL", "claimed_at": "NULL", "claim_expires_at": "NULL"}
 LIVE_FIELDS = ", ".join(_LIVE.get(field, field) for field in JobRow._fields)
@@ -118,8 +118,8 @@ _CONDITIONS = {
     "name": "name = ?6",
     "reason": "reason = ?7",
     "cause": "cause = ?8",
-    "since": "ended_at >= ?9",
-    "until": "ended_at < ?10",
+    "since": "finished_at >= ?9",
+    "until": "finished_at < ?10",
     "error": "(instr(last_error, ?11) OR instr(cause, ?11))",
     "last": "id <= ?12",
 }

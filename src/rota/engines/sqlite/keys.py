@@ -7,7 +7,7 @@ from rota.core.models import NewJob
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.lines import Handle, Line
 from rota.engines.sqlite.places import COLUMNS, Job, put_back
-from rota.errors import KeyTaken
+from rota.errors import DuplicateJob
 
 TAKE = Statement("INSERT OR REPLACE INTO rota_keys (queue, key, job, until) VALUES (?, ?, ?, ?)", False)
 HAS_KEY = "j.id = k.job AND j.key = k.key AND (j.key_until IS NOT NULL OR j.claimed_at IS NULL)"
@@ -36,13 +36,13 @@ def use_taken(now: int, handle: Handle, line: Line, job: NewJob) -> Steps[int | 
     if taken is None:
         return None
     existing, waits = taken
-    if job.if_taken == "raise" or (job.if_taken == "replace" and not waits):
-        raise KeyTaken(handle.name, job.key, existing)
-    if job.if_taken == "replace":
+    if job.on_conflict == "raise" or (job.on_conflict == "replace" and not waits):
+        raise DuplicateJob(handle.name, job.key, existing)
+    if job.on_conflict == "replace":
         ready = rules.ready_time(now, job.delay, job.run_at)
         rows = yield REPLACE, (job.payload, ready, existing, job.name)
         if not rows:
-            raise KeyTaken(handle.name, job.key, existing)
+            raise DuplicateJob(handle.name, job.key, existing)
         found = Job._make(rows[0])
         if not found.running:
             yield from put_back(now, line, found)
@@ -52,7 +52,7 @@ def use_taken(now: int, handle: Handle, line: Line, job: NewJob) -> Steps[int | 
 # A key without a job that has it is forgotten when its time is over.
 SOME = Statement(
     f"""SELECT key, (until IS NULL OR until <= ?3) AND NOT EXISTS (SELECT 1 FROM rota_jobs AS j WHERE {HAS_KEY})
-    FROM rota_keys AS k WHERE queue = ?1 AND key > ?2 ORDER BY key LIMIT {rules.CLEANING_LIMIT}"""
+    FROM rota_keys AS k WHERE queue = ?1 AND key > ?2 ORDER BY key LIMIT {rules.CLEANUP_LIMIT}"""
 )
 FORGET = Statement("DELETE FROM rota_keys WHERE queue = ? AND key = ?", False)
 
@@ -66,4 +66,4 @@ def forget_free(now: int, line: Line, after: str) -> Steps[tuple[int, str]]:
     free = [(line.queue, key) for key, is_free in rows if is_free]
     if free:
         yield FORGET, free
-    return len(free), rows[-1][0] if len(rows) == rules.CLEANING_LIMIT else ""
+    return len(free), rows[-1][0] if len(rows) == rules.CLEANUP_LIMIT else ""

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from rota.core import rates, rules
-from rota.core.models import LineOptions
+from rota.core.models import QueueOptions
 from rota.core.rates import Rate
 from rota.engines.base.statements import Statement, Steps
 
@@ -17,28 +17,28 @@ READ_COUNTER = Statement("SELECT value FROM rota_counter")
 SET_COUNTER = Statement("UPDATE rota_counter SET value = ?", False)
 
 
-def is_suspended(now: str) -> str:
-    """Return SQL for whether a queue or group is suspended. A suspension that has ended counts as none (L7)."""
-    return f"suspended_at IS NOT NULL AND (suspended_until IS NULL OR suspended_until > {now})"
+def is_paused(now: str) -> str:
+    """Return SQL for whether a queue or group is paused. A suspension that has ended counts as none (L7)."""
+    return f"paused_at IS NOT NULL AND (paused_until IS NULL OR paused_until > {now})"
 
 
-def suspend(table: str) -> Statement:
+def pause(table: str) -> Statement:
     """Return a statement with the time, end, reason and number. A suspension that is replaced keeps its beginning."""
     return Statement(
-        f"""UPDATE {table} SET suspended_at = iif({is_suspended("?1")}, suspended_at, ?1), suspended_until = ?2,
+        f"""UPDATE {table} SET paused_at = iif({is_paused("?1")}, paused_at, ?1), paused_until = ?2,
             suspension_reason = ?3 WHERE id = ?4""",
         False,
     )
 
 
-SUSPEND_QUEUE, SUSPEND_GROUP = suspend("rota_queues"), suspend("rota_groups")
+PAUSE_QUEUE, PAUSE_GROUP = pause("rota_queues"), pause("rota_groups")
 
 
 class Line(NamedTuple):
     """A queue and its options."""
 
     queue: int
-    options: LineOptions
+    options: QueueOptions
     limit: int
     """How many jobs of a group may run at the same time."""
     ordered: bool

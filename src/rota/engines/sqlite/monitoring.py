@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from rota.core import rules
-from rota.core.models import ActionRow, BacklogRow, FoundRow, OverviewRow, TallyRow, WorkerReport, WorkerRow
+from rota.core.models import AuditRow, BacklogRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
 from rota.engines.base.calls import only_reads
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.finding import read_job
 from rota.engines.sqlite.keys import find_taken
-from rota.engines.sqlite.lines import Handle, is_suspended
+from rota.engines.sqlite.lines import Handle, is_paused
 from rota.engines.sqlite.options import find_line
 from rota.engines.sqlite.queries import find_queues, find_ready, read_suspension
 
@@ -51,9 +51,9 @@ ADD_ACTION = Statement(
     "INSERT INTO rota_actions (at, who, command, queue, outcome, ids) VALUES (?, ?, ?, ?, ?, ?)", False
 )
 FORGET_ACTIONS = Statement(
-    f"DELETE FROM rota_actions WHERE id <= (SELECT max(id) FROM rota_actions) - {rules.KEPT_ACTIONS}", False
+    f"DELETE FROM rota_actions WHERE id <= (SELECT max(id) FROM rota_actions) - {rules.MAX_AUDIT_ENTRIES}", False
 )
-ACTIONS = Statement(f"SELECT {', '.join(ActionRow._fields)} FROM rota_actions WHERE id < ? ORDER BY id DESC LIMIT ?")
+ACTIONS = Statement(f"SELECT {', '.join(AuditRow._fields)} FROM rota_actions WHERE id < ? ORDER BY id DESC LIMIT ?")
 
 
 # Running jobs are among the first ones whose state changes by itself, unless very many others are.
@@ -62,21 +62,21 @@ LOOK = Statement(
         (SELECT count(*) FROM (SELECT running, token FROM rota_jobs WHERE valid_until IS NOT NULL AND queue = q.id
             ORDER BY valid_until LIMIT {rules.COUNT_LIMIT}) WHERE running AND token IS NOT NULL),
         EXISTS (SELECT 1 FROM rota_ended_jobs WHERE queue = q.id AND state = 'dead'),
-        EXISTS (SELECT 1 FROM rota_groups INDEXED BY rota_groups_suspended WHERE queue = q.id AND {is_suspended("?2")}),
-        suspended_at, suspended_until, suspension_reason
+        EXISTS (SELECT 1 FROM rota_groups INDEXED BY rota_groups_paused WHERE queue = q.id AND {is_paused("?2")}),
+        paused_at, paused_until, suspension_reason
     FROM rota_queues AS q WHERE id = ?1"""
 )
 # A group without a row may have dead jobs.
 FIND_GROUP = Statement(
     f"""SELECT 1 FROM rota_groups AS g WHERE queue = ?1 AND name = ?2
-        AND ({is_suspended("?3")} OR EXISTS (SELECT 1 FROM rota_jobs WHERE group_number = g.id))
+        AND ({is_paused("?3")} OR EXISTS (SELECT 1 FROM rota_jobs WHERE group_number = g.id))
     UNION ALL SELECT 1 FROM rota_ended_jobs WHERE cause IS NOT NULL AND queue = ?1 AND group_name = ?2 LIMIT 1"""
 )
 _NEWEST = 2**63 - 1
 
 
 class SqliteWatching:
-    """``rota.engines.protocol.WatchingEngine`` in a database file."""
+    """``rota.engines.protocol.MonitoringEngine`` in a database file."""
 
     def __init__(self, runner: Runner, wake_nobody: Callable[[], None]) -> None:
         self._runner = runner
@@ -95,7 +95,7 @@ class SqliteWatching:
         return self._runner.read(_list_workers)
 
     @only_reads
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> list[TallyRow]:
+    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> list[MetricRow]:
         return self._runner.read(_find_tallies, queue, minutes, by_task)
 
     @only_reads
@@ -110,14 +110,14 @@ class SqliteWatching:
         """Return nothing, because no server has a limit for the jobs."""
 
     @only_reads
-    def search(self, text: str, job_id: int) -> list[FoundRow]:
+    def search(self, text: str, job_id: int) -> list[SearchRow]:
         return self._runner.read(_search, text, job_id)
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         self._runner.write(_log_action, who, command, queue, outcome, ids)
 
     @only_reads
-    def actions(self, limit: int, before: int | None) -> list[ActionRow]:
+    def audit_log(self, limit: int, before: int | None) -> list[AuditRow]:
         return self._runner.read(_list_actions, limit, before)
 
 
@@ -146,7 +146,7 @@ def _report(now: int, report: WorkerReport, backlogs: Sequence[BacklogRow]) -> S
         # Another worker may have counted meanwhile.
         counted += [BacklogRow._make(row) for row in (yield ADD_BACKLOG, backlog)]
     for statement in FORGET:
-        yield statement, (now - rules.KEEP_REPORTS,)
+        yield statement, (now - rules.REPORT_RETENTION,)
     return counted
 
 
@@ -154,9 +154,9 @@ def _list_workers(now: int) -> Steps[tuple[int, list[WorkerRow]]]:
     return now, [WorkerRow._make(row) for row in (yield WORKERS, ())]
 
 
-def _find_tallies(now: int, queue: str | None, minutes: int, by_task: bool) -> Steps[list[TallyRow]]:
+def _find_tallies(now: int, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
     rows = yield TALLIES if by_task else TALLIES_OF_QUEUES, (rules.first_minute(now, minutes), queue)
-    return [TallyRow._make(row) for row in rows]
+    return [MetricRow._make(row) for row in rows]
 
 
 def _find_backlogs(now: int, queue: str | None, minutes: int) -> Steps[list[BacklogRow]]:
@@ -170,12 +170,12 @@ def _look_at_queues(now: int) -> Steps[tuple[int, list[OverviewRow]]]:
         assert line is not None
         ready, oldest_ready_at = yield from find_ready(now, line)
         ((running, has_dead, has_groups, *suspension),) = yield LOOK, (line.queue, now)
-        suspended = read_suspension(now, *suspension)
-        rows.append(OverviewRow(name, ready, running, oldest_ready_at, bool(has_dead), bool(has_groups), suspended))
+        paused = read_suspension(now, *suspension)
+        rows.append(OverviewRow(name, ready, running, oldest_ready_at, bool(has_dead), bool(has_groups), paused))
     return now, rows
 
 
-def _search(now: int, text: str, job_id: int) -> Steps[list[FoundRow]]:
+def _search(now: int, text: str, job_id: int) -> Steps[list[SearchRow]]:
     found = []
     for name in (yield from find_queues(now)):
         line = yield from find_line(Handle(name, {}))
@@ -185,9 +185,9 @@ def _search(now: int, text: str, job_id: int) -> Steps[list[FoundRow]]:
         for id in {job_id, job_id if taken is None else taken[0]}:
             if (yield from read_job(line, id)):
                 jobs.append(id)
-        found += [FoundRow(name, id) for id in sorted(jobs)]
+        found += [SearchRow(name, id) for id in sorted(jobs)]
         if (yield FIND_GROUP, (line.queue, text, now)):
-            found.append(FoundRow(name, None))
+            found.append(SearchRow(name, None))
     return found
 
 
@@ -196,5 +196,5 @@ def _log_action(now: int, *action: str | None) -> Steps[None]:
     yield FORGET_ACTIONS, ()
 
 
-def _list_actions(now: int, limit: int, before: int | None) -> Steps[list[ActionRow]]:
-    return [ActionRow._make(row) for row in (yield ACTIONS, (_NEWEST if before is None else before, limit))]
+def _list_actions(now: int, limit: int, before: int | None) -> Steps[list[AuditRow]]:
+    return [AuditRow._make(row) for row in (yield ACTIONS, (_NEWEST if before is None else before, limit))]

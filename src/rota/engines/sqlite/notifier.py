@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable
 
 from rota.core.clock import monotonic
-from rota.core.notifier import Address, Waiter, Wakeups
+from rota.core.notifier import Address, Notifier, Waiter
 from rota.engines.base.interrupts import wait_for
 from rota.engines.sqlite import mailbox
 from rota.engines.sqlite.mailbox import EVERYBODY, JOBS, NOBODY, Mailbox, Sender
@@ -23,7 +23,7 @@ IDLE_TIMEOUT = 5.0
 _STARTING_TIMEOUT, _CLOSING_TIMEOUT = 5.0, 1.0
 
 
-class SqliteWakeups(Wakeups):
+class SqliteWakeups(Notifier):
     """The waiters of one engine, which this and other processes wake."""
 
     def __init__(self, path: str, version: Callable[[], int | None]) -> None:
@@ -132,9 +132,9 @@ class SqliteWakeups(Wakeups):
 class _Listener:
     """The thread that listens for one engine."""
 
-    def __init__(self, wakeups: SqliteWakeups, version: Callable[[], int | None], box: Mailbox | None) -> None:
+    def __init__(self, notifier: SqliteWakeups, version: Callable[[], int | None], box: Mailbox | None) -> None:
         self.mailbox = box
-        self._wakeups = wakeups
+        self._notifier = notifier
         self._version = version
         # Read before the waiter looks for work, so that a later commit shows. ``None`` differs from all versions.
         self._seen = version()
@@ -171,12 +171,12 @@ class _Listener:
         pause = longest
         needed_at = monotonic()
         look_at = needed_at + pause
-        while not (self._ending.is_set() or self._wakeups.closed):
+        while not (self._ending.is_set() or self._notifier.closed):
             self._wait(max(look_at - monotonic(), 0))
             now = monotonic()
-            if self._wakeups.has_waiters():
+            if self._notifier.has_waiters():
                 needed_at = now
-            elif now - needed_at > IDLE_TIMEOUT and self._wakeups.leave(self):
+            elif now - needed_at > IDLE_TIMEOUT and self._notifier.leave(self):
                 return
             if now < look_at:
                 continue
@@ -184,7 +184,7 @@ class _Listener:
             if found is not None and found != self._seen:
                 # The version does not tell what has changed.
                 self._seen, pause = found, shortest
-                self._wakeups.wake_after_change()
+                self._notifier.wake_after_change()
             else:
                 pause = min(pause * 1.5, longest)
             look_at = now + pause
@@ -198,10 +198,10 @@ class _Listener:
             # If this hides another commit, the waiting calls find it by polling.
             self._seen = self._version() or self._seen
         if EVERYBODY in woken:
-            self._wakeups.wake_all()
+            self._notifier.wake_all()
         else:
             for address in woken:
                 if address.startswith(JOBS):
-                    self._wakeups.wake_jobs_here(address.removeprefix(JOBS))
+                    self._notifier.wake_jobs_here(address.removeprefix(JOBS))
                 else:
-                    self._wakeups.wake_here(address)
+                    self._notifier.wake_here(address)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from rota.core import rules
 from rota.core.models import Claim
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite.lines import NO_LIMIT, Line, is_suspended
+from rota.engines.sqlite.lines import NO_LIMIT, Line, is_paused
 
 # The parts of a group, each in order.
 # BESIDE: running, in a group where several jobs may run.
@@ -84,7 +84,7 @@ def _has_room(group: str, limit: str) -> str:
 GROUP = Statement(
     f"""SELECT NOT ({_has_room("rota_groups.id", "?2")}) OR ?2 = 1 AND EXISTS (SELECT 1 FROM rota_jobs
             WHERE id = last_job AND group_number = ?1 AND running),
-        {is_suspended("?3")}, suspended_until,
+        {is_paused("?3")}, paused_until,
         priority, last_at, last_number
     FROM rota_groups WHERE id = ?1"""
 )
@@ -97,7 +97,7 @@ STAND = Statement("UPDATE rota_jobs SET place = ?, turn = ?, valid_until = ? WHE
 MOVE = Statement(f"UPDATE rota_jobs SET ({', '.join(Place._fields)}) = (?, ?, ?, ?, ?, ?, ?) WHERE id = ?", False)
 # The last jobs of these groups have gone (L8).
 FORGET_GROUPS = Statement(
-    """DELETE FROM rota_groups WHERE id IN (SELECT value FROM json_each(?)) AND suspended_at IS NULL
+    """DELETE FROM rota_groups WHERE id IN (SELECT value FROM json_each(?)) AND paused_at IS NULL
         AND NOT EXISTS (SELECT 1 FROM rota_jobs WHERE group_number = rota_groups.id)""",
     False,
 )
@@ -130,21 +130,21 @@ def refresh(now: int, line: Line, group: int) -> Steps[int]:
     rows = yield GROUP, (group, line.limit, now)
     if not rows:
         return 0
-    ((full, suspended, suspended_until, priority, last_at, last_number),) = rows
+    ((full, paused, paused_until, priority, last_at, last_number),) = rows
     for hidden in range(_MOST_EXPIRED + 1):
         jobs = [Job._make(row) for row in (yield FIRST_TWO, (group,))]
         if not jobs:
             yield from forget([group])
             return hidden
         job = jobs[0]
-        if full or suspended or not rules.is_expired(job.expires_at, now) or hidden == _MOST_EXPIRED:
+        if full or paused or not rules.is_expired(job.expires_at, now) or hidden == _MOST_EXPIRED:
             break
         yield MOVE, (*Place(EXPIRED), job.id)
     place = turn = valid_until = None
     if full:
         pass
-    elif suspended:
-        valid_until = None if suspended_until is None else suspended_until - 1
+    elif paused:
+        valid_until = None if paused_until is None else paused_until - 1
     elif rules.is_expired(job.expires_at, now):
         valid_until = now - 1
     elif line.ordered and job.run_at > now and job.token is None:
@@ -210,7 +210,7 @@ def _step_in(line: str, *, many: bool) -> Statement:
         # After a settlement its group has room, and priority is no order.
         place, more = "1, last_number", ""
         # SQLite looks this up once, and not for each group.
-        shortcut = "NOT EXISTS (SELECT 1 FROM rota_groups WHERE suspended_at IS NOT NULL)"
+        shortcut = "NOT EXISTS (SELECT 1 FROM rota_groups WHERE paused_at IS NOT NULL)"
     chosen = f"= {first_ready('?1')}"
     if many:
         chosen = f"IN (SELECT {first_ready('chosen.value')} FROM json_each(?1) AS chosen)"
@@ -218,14 +218,14 @@ def _step_in(line: str, *, many: bool) -> Statement:
         f"""UPDATE rota_jobs SET spare = zeroblob(?3),
             (place, turn) = (SELECT {place} FROM rota_groups WHERE id = group_number)
         WHERE id {chosen} AND turn IS NULL AND NOT running AND +run_at <= ?2 AND +expires_at IS NULL
-            AND ({shortcut} OR (SELECT suspended_at IS NULL {more} FROM rota_groups AS g WHERE g.id = group_number))""",
+            AND ({shortcut} OR (SELECT paused_at IS NULL {more} FROM rota_groups AS g WHERE g.id = group_number))""",
         False,
     )
 
 
 STEP_IN, STEP_IN_MANY = _step_in("queue", many=False), _step_in("queue", many=True)
 TRANSPORT_STEP_IN, TRANSPORT_STEP_IN_MANY = _step_in("transport", many=False), _step_in("transport", many=True)
-# After a claim, the next job of the group goes to the back (L2). Its group is not suspended.
+# After a claim, the next job of the group goes to the back (L2). Its group is not paused.
 FOLLOW = Statement(
     f"""UPDATE rota_jobs SET spare = zeroblob(?6), place = ?1, turn = ?2 WHERE id = {first_ready("?4")} AND turn IS NULL
         AND +run_at <= ?1 AND +expires_at IS NULL AND +priority = ?3 AND {_has_room("?4", "?5")}""",

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from rota.core import explain, rules
-from rota.core.models import GroupRow, JobRow, LineOptions, Outlook, Situation, StatsRow, Suspension
+from rota.core.models import ExplainInput, GroupRow, JobRow, NextDue, Pause, QueueOptions, StatsRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite import limits
 from rota.engines.sqlite.claim import Look, clean, find_front, look, look_only
 from rota.engines.sqlite.finding import GET_LIVE, IS_PENDING, LIVE_FIELDS, read_job
-from rota.engines.sqlite.lines import Handle, Line, is_suspended
+from rota.engines.sqlite.lines import Handle, Line, is_paused
 from rota.engines.sqlite.options import find_line
 from rota.engines.sqlite.places import BESIDE, DELAYED, READY
 
@@ -23,7 +23,7 @@ FRONT = Statement(
 def peek(now: int, handle: Handle, n: int) -> Steps[list[JobRow] | None]:
     """Return the front of the line, or ``None`` if it can be seen only after cleaning."""
     found = yield from look_only(now, handle)
-    if found is None or found.is_suspended:
+    if found is None or found.is_paused:
         return []
     # Groups that wait for their rate may stand in the line until a claim finds them.
     is_exact = not found.is_dirty and found.line.group_rate is None
@@ -65,17 +65,17 @@ def peek_behind(now: int, handle: Handle, n: int) -> Steps[list[JobRow]]:
 
 # -- Groups ------------------------------------------------------------------------------------------------------------
 
-_SUSPENSION = "suspended_at, suspended_until, suspension_reason"
+_SUSPENSION = "paused_at, paused_until, suspension_reason"
 GROUPS = Statement(
     f"""SELECT id, name, last_at, last_job, {_SUSPENSION} FROM rota_groups AS g WHERE queue = ?1 AND name > ?2
         AND (EXISTS (SELECT 1 FROM rota_jobs WHERE group_number = g.id)
-            OR {is_suspended("?3")})
+            OR {is_paused("?3")})
     ORDER BY name LIMIT ?4"""
 )
 # With the other index, SQLite would read all groups.
-SUSPENDED_GROUPS = Statement(
-    f"""SELECT id, name, last_at, last_job, {_SUSPENSION} FROM rota_groups INDEXED BY rota_groups_suspended
-    WHERE queue = ?1 AND name > ?2 AND {is_suspended("?3")} ORDER BY name LIMIT ?4"""
+PAUSED_GROUPS = Statement(
+    f"""SELECT id, name, last_at, last_job, {_SUSPENSION} FROM rota_groups INDEXED BY rota_groups_paused
+    WHERE queue = ?1 AND name > ?2 AND {is_paused("?3")} ORDER BY name LIMIT ?4"""
 )
 COUNT_GROUP = Statement(
     f"""SELECT count(*), max(priority), min(enqueued_at) FROM
@@ -91,13 +91,13 @@ COUNT_RUNNING = Statement(
 )
 
 
-def groups(now: int, handle: Handle, limit: int, after: str | None, suspended: bool = False) -> Steps[list[GroupRow]]:
+def groups(now: int, handle: Handle, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
     """Return the groups with a name above ``after``, ordered by name."""
     line = yield from find_line(handle)
     found: list[GroupRow] = []
     if line is None:
         return found
-    rows = yield SUSPENDED_GROUPS if suspended else GROUPS, (line.queue, after or "", now, limit)
+    rows = yield PAUSED_GROUPS if paused else GROUPS, (line.queue, after or "", now, limit)
     for number, name, last_at, last_job, *suspension in rows:
         ((count, priority, oldest_at),) = yield COUNT_GROUP, (number,)
         ((running,),) = yield COUNT_RUNNING, (number, now, last_job)
@@ -110,10 +110,10 @@ def groups(now: int, handle: Handle, limit: int, after: str | None, suspended: b
     return found
 
 
-def read_suspension(now: int, since: int | None, until: int | None, reason: str | None) -> Suspension | None:
+def read_suspension(now: int, since: int | None, until: int | None, reason: str | None) -> Pause | None:
     if since is None or (until is not None and until <= now):
         return None
-    return Suspension(since, until, reason)
+    return Pause(since, until, reason)
 
 
 # -- One job or group --------------------------------------------------------------------------------------------------
@@ -127,7 +127,7 @@ def _jobs_of_group(stage: int) -> str:
     """Return SQL for the first jobs of a group in a stage. Without the limit, a look could read the whole group."""
     return f"""SELECT id, priority, run_at FROM (SELECT id, priority, run_at, running, valid_until, expires_at
             FROM rota_jobs WHERE group_number = (SELECT id FROM {_GROUP}) AND stage = {stage}
-            ORDER BY group_rank, group_time, id LIMIT {rules.CLEANING_LIMIT})
+            ORDER BY group_rank, group_time, id LIMIT {rules.CLEANUP_LIMIT})
         WHERE NOT (running AND valid_until >= ?3) AND (expires_at IS NULL OR expires_at > ?3)"""
 
 
@@ -148,16 +148,16 @@ NEXT_OF_GROUP = Statement(
 RUNNING_OF_GROUP = Statement(
     f"""SELECT {LIVE_FIELDS} FROM rota_jobs WHERE id IN (
         SELECT last_job FROM {_GROUP} UNION ALL SELECT * FROM (SELECT id FROM rota_jobs
-            WHERE group_number = (SELECT id FROM {_GROUP}) AND stage = {BESIDE} LIMIT {rules.CLEANING_LIMIT}))
+            WHERE group_number = (SELECT id FROM {_GROUP}) AND stage = {BESIDE} LIMIT {rules.CLEANUP_LIMIT}))
         AND {_RUNS} >= ?3 LIMIT ?4"""
 )
 
 
-def situation(now: int, handle: Handle, job_id: int | None, group: str | None) -> Steps[Situation]:
+def explain_input(now: int, handle: Handle, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
     """Return what decides whether a job, or the next job of a group, can run."""
     line = yield from find_line(handle)
     if line is None:
-        return Situation(now, LineOptions(), None, None, None, None, ())
+        return ExplainInput(now, QueueOptions(), None, None, None, None, ())
     ((*queue_suspension,),) = yield QUEUE_SUSPENSION, (line.queue,)
     job = None if job_id is None else (yield from read_job(line, job_id))
     group = job.group if job is not None else group
@@ -174,7 +174,7 @@ def situation(now: int, handle: Handle, job_id: int | None, group: str | None) -
         job = ahead
     if ahead is not None and job is not None and ahead.id == job.id:
         ahead = None
-    return Situation(
+    return ExplainInput(
         now,
         line.options,
         read_suspension(now, *queue_suspension),
@@ -259,7 +259,7 @@ OLDEST_OF_MANY = Statement(
 
 
 QUEUES = Statement(
-    """SELECT name FROM rota_queues AS q WHERE options <> '{}' OR suspended_at IS NOT NULL
+    """SELECT name FROM rota_queues AS q WHERE options <> '{}' OR paused_at IS NOT NULL
         OR EXISTS (SELECT 1 FROM rota_jobs WHERE turn IS NOT NULL AND queue = q.id)
         OR EXISTS (SELECT 1 FROM rota_jobs WHERE valid_until IS NOT NULL AND queue = q.id)
         OR EXISTS (SELECT 1 FROM rota_jobs WHERE expires_at IS NOT NULL AND queue = q.id)
@@ -310,33 +310,33 @@ NEXT_CHANGE = Statement(
 )
 
 
-def outlook(now: int, handle: Handle, elapsed: int = 0) -> Steps[Outlook]:
+def next_due(now: int, handle: Handle, elapsed: int = 0) -> Steps[NextDue]:
     """Return when a claim that found nothing may find a job."""
     line = yield from find_line(handle)
     if line is None:
-        return Outlook(now)
+        return NextDue(now)
     found = yield from look_only(now, handle)
-    if found is not None and found.is_dirty and not found.is_suspended:
+    if found is not None and found.is_dirty and not found.is_paused:
         # Only a claim finds out what has changed.
         return (yield from _outlook(now, handle, line, elapsed, now + 1))
     return (yield from _outlook(now, handle, line, elapsed, (yield from _next_due(now, line))))
 
 
-def _outlook(now: int, handle: Handle, line: Line, elapsed: int, due_at: int | None) -> Steps[Outlook]:
+def _outlook(now: int, handle: Handle, line: Line, elapsed: int, due_at: int | None) -> Steps[NextDue]:
     """Return when a queue may hand out a job that could do so at ``due_at`` without its limits."""
     if not line.limits and line.group_rate is None:
-        return Outlook(now, due_at)
+        return NextDue(now, due_at)
     found = yield from look_only(now, handle)
-    has_ready = found is not None and found.highest is not None and not found.is_suspended
+    has_ready = found is not None and found.highest is not None and not found.is_paused
     group_starts_at = yield from limits.next_group_start(now, line)
     starts_at, ends_count = yield from limits.find_start(now, line, now - elapsed)
-    return rules.outlook(now, due_at, has_ready, group_starts_at, starts_at, ends_count)
+    return rules.next_due(now, due_at, has_ready, group_starts_at, starts_at, ends_count)
 
 
 def _next_due(now: int, line: Line) -> Steps[int | None]:
     """Return the next instant after now at which a job may come into the line without any call."""
-    ((*suspended,),) = yield QUEUE_SUSPENSION, (line.queue,)
-    suspension = read_suspension(now, *suspended)
+    ((*paused,),) = yield QUEUE_SUSPENSION, (line.queue,)
+    suspension = read_suspension(now, *paused)
     if suspension is not None:
         return suspension.until
     ((at,),) = yield NEXT_CHANGE, (line.queue, now)

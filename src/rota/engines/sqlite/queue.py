@@ -71,7 +71,7 @@ class SqliteQueue:
     heartbeat = writing(settling.heartbeat)
     cancel = writing(admin.cancel)
     run_now = writing(admin.run_now)
-    suspend = writing(admin.suspend)
+    pause = writing(admin.pause)
     resume = writing(admin.resume)
     redrive = writing(dead.redrive)
     plan = writing(dead.plan)
@@ -84,9 +84,9 @@ class SqliteQueue:
     failures = reading(causes.failures)
     foresee = reading(dead.foresee)
     groups = reading(queries.groups)
-    situation = reading(queries.situation)
+    explain_input = reading(queries.explain_input)
     stats = reading(queries.stats)
-    outlook = reading(queries.outlook)
+    next_due = reading(queries.next_due)
 
     def claim(self, worker_id: str, n: int, visibility: int | None, min_priority: int | None) -> list[Claim]:
         claims: list[Claim] | None = [] if n <= 0 else None
@@ -109,7 +109,7 @@ class SqliteQueue:
         return buried
 
     def purge(self, selected: JobFilter) -> int:
-        # Jobs that come meanwhile stay, such as the follow-up of a batch that ends here.
+        # Jobs that come meanwhile stay, such as the callback of a batch that ends here.
         last = self.runner.read(last_number)
         return in_rounds(self.runner, admin.purge, self.handle, selected, last)
 
@@ -136,7 +136,7 @@ class SqliteBatches:
         return in_rounds(self._engine, admin.cancel_batch, batch_id)
 
     def look(self) -> int | None:
-        """Forget old batches. The follow-ups need no look, because each settlement decides on them."""
+        """Forget old batches. The callbacks need no look, because each settlement decides on them."""
         next_look = self._engine.read(batches.next_look)
         if next_look is not None:
             in_rounds(self._engine, batches.forget_old)
@@ -149,5 +149,5 @@ def in_rounds(runner: Runner, operation: Callable[..., Steps[int]], *args: Any) 
     while True:
         count = runner.write(operation, *args)
         total += count
-        if count < rules.CLEANING_LIMIT:
+        if count < rules.CLEANUP_LIMIT:
             return total

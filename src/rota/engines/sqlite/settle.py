@@ -9,7 +9,7 @@ from rota.core import rules
 from rota.core.models import Claim, Settlement
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.sqlite.admin import prolong_suspension
-from rota.engines.sqlite.batches import follow_up_if_ended
+from rota.engines.sqlite.batches import callback_if_ended
 from rota.engines.sqlite.claim import find_groups, find_runs
 from rota.engines.sqlite.dead import bury, end
 from rota.engines.sqlite.lines import NO_LIMIT, Handle, Line
@@ -74,7 +74,7 @@ def ack_many(now: int, handle: Handle, claims: Sequence[Claim], strict: bool) ->
             if groups:
                 yield from _leave(now, line, [*groups])
             for (batch,) in batches:
-                yield from follow_up_if_ended(now, batch)
+                yield from callback_if_ended(now, batch)
             return [True] * deleted
         if deleted:
             raise NotAllDeleted
@@ -130,7 +130,7 @@ def _find_claimed(now: int, line: Line, claim: Claim) -> Steps[Job | None]:
     """Return the job if the claim may still settle it (Q6)."""
     for row in (yield FIND, (claim.id, line.queue, claim.token, claim.claimed_at)):
         job = Job._make(row)
-        if job.running and job.valid_until is not None and not rules.has_lapsed(job.valid_until, now):
+        if job.running and job.valid_until is not None and not rules.is_lease_expired(job.valid_until, now):
             return job
         if line.transport and not rules.is_expired(job.expires_at, now):
             # T3: a lapsed lease counts until the next claim in the group, unless the message has expired.
@@ -149,7 +149,7 @@ def _settle_job(now: int, line: Line, job: Job, settlement: Settlement) -> Steps
         yield from _note_failure(now, job, settlement.error)
         if outcome == "fail":
             yield from bury(now, line, job, rules.FAILED)
-        elif rules.has_no_attempts(job.attempts, job.max_attempts):
+        elif rules.is_exhausted(job.attempts, job.max_attempts):
             yield from bury(now, line, job, rules.MAX_ATTEMPTS)
         else:
             yield from _give_back(now, line, job, settlement.delay, released=0)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import JobFilter, LineOptions
+from rota.core.models import JobFilter, QueueOptions
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.jobs import to_id
 from rota.engines.valkey.limits import gap_and_burst
@@ -21,7 +21,7 @@ STORE_OPTIONS = Statement("store_options")
 ARRANGE_GROUPS = Statement("arrange_groups")
 CANCEL = Statement("cancel")
 RUN_NOW = Statement("run_now")
-SUSPEND = Statement("suspend")
+PAUSE = Statement("pause")
 RESUME = Statement("resume")
 PURGE = Statement("purge")
 
@@ -51,7 +51,7 @@ def run_now(now: int | None, prefix: str, job_id: int) -> Steps[bool]:
 
 
 def purge(now: int | None, prefix: str, selected: JobFilter) -> Steps[int]:
-    """Delete in rounds. Jobs that come meanwhile stay, such as the follow-up of a batch that ends here."""
+    """Delete in rounds. Jobs that come meanwhile stay, such as the callback of a batch that ends here."""
     purged, last = 0, to_id(0)
     while last:
         last, count, newest = yield PURGE, (prefix, now, *write_filter(selected), last)
@@ -60,12 +60,10 @@ def purge(now: int | None, prefix: str, selected: JobFilter) -> Steps[int]:
     return purged
 
 
-def suspend(
-    now: int | None, prefix: str, group: str | None, reason: str | None, until: int | None
-) -> Steps[bool | None]:
-    """Return whether it was not suspended, or ``None`` if there is no queue."""
+def pause(now: int | None, prefix: str, group: str | None, reason: str | None, until: int | None) -> Steps[bool | None]:
+    """Return whether it was not paused, or ``None`` if there is no queue."""
     values = group or WHOLE_QUEUE, int(reason is not None), reason, until
-    changed: int | None = yield SUSPEND, (prefix, now, *values)
+    changed: int | None = yield PAUSE, (prefix, now, *values)
     return None if changed is None else bool(changed)
 
 
@@ -126,7 +124,7 @@ def _change_options(
                 return prefixes
 
 
-def _check_partitions(queue: str, stored: LineOptions, wanted: LineOptions) -> None:
+def _check_partitions(queue: str, stored: QueueOptions, wanted: QueueOptions) -> None:
     """Refuse what would need all partitions to be empty at the same moment."""
     if wanted.partitions != stored.partitions:
         raise ValueError(
@@ -165,12 +163,12 @@ def _write_options(
     return bool(answer == b"stored")
 
 
-def _numbers(options: LineOptions) -> tuple[int, ...]:
+def _numbers(options: QueueOptions) -> tuple[int, ...]:
     """Return the options as the functions store them."""
     mode = 2 if options.transport else int(options.ordered)
     # fmt: off
     return (
-        options.max_running_per_group or _NO_LIMIT, mode, int(options.on_dead == "suspend"), options.max_running or 0,
+        options.max_running_per_group or _NO_LIMIT, mode, int(options.on_dead == "pause"), options.max_running or 0,
         *gap_and_burst(options.rate), *gap_and_burst(options.rate_per_group),
     )
     # fmt: on

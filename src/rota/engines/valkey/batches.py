@@ -26,9 +26,9 @@ _LAST = 2**53
 
 
 def create_target(now: int | None, batch: NewBatch) -> Steps[str]:
-    """Create the queue of the follow-up, and return the partition to which it will go."""
+    """Create the queue of the callback, and return the partition to which it will go."""
     prefixes = yield from store_options(now, batch.queue, batch.options)
-    return next(iter(split_jobs(prefixes, [batch.follow_up])))
+    return next(iter(split_jobs(prefixes, [batch.callback])))
 
 
 def enqueue(
@@ -41,8 +41,8 @@ def enqueue(
 
 def write_batch(batch: NewBatch, target: str) -> tuple[str | int | bytes, ...]:
     """Return a batch as the functions take it."""
-    follow_up = write_job(batch.follow_up)
-    return batch.name or "", int(batch.when == "done"), batch.queue, target, *follow_up
+    callback = write_job(batch.callback)
+    return batch.name or "", int(batch.when == "done"), batch.queue, target, *callback
 
 
 class ValkeyBatches(ServerPart):
@@ -57,7 +57,7 @@ class ValkeyBatches(ServerPart):
     def find(self, name: str | None, limit: int, before: int | None) -> Steps[list[BatchRow]]:
         found: list[BatchRow] = []
         last = _LAST if before is None else before - 1
-        while len(found) < limit and (rows := (yield from self._list(last, rules.CLEANING_LIMIT if name else limit))):
+        while len(found) < limit and (rows := (yield from self._list(last, rules.CLEANUP_LIMIT if name else limit))):
             found += (row for row in rows if name in (None, row.name))
             last = rows[-1].id - 1
         return found[:limit]
@@ -72,16 +72,16 @@ class ValkeyBatches(ServerPart):
 
     @operation
     def look(self) -> Steps[int | None]:
-        """Forget old batches. The follow-ups need no look, because each settlement decides on them."""
+        """Forget old batches. The callbacks need no look, because each settlement decides on them."""
         now = self._now()
-        left = yield FORGET, (STORE, now, rules.KEEP_BATCHES)
+        left = yield FORGET, (STORE, now, rules.BATCH_RETENTION)
         if not left:
             return None
-        return (yield from read_clock(now)) + rules.BATCH_CLEANING_PAUSE
+        return (yield from read_clock(now)) + rules.BATCH_CLEANUP_INTERVAL
 
 
 def _read(values: list[Any]) -> BatchRow:
-    batch_id, name, prefix, needs_all, enqueued_at, total, live, dead, queue, follow_up_id, ended_at = values
+    batch_id, name, prefix, needs_all, enqueued_at, total, live, dead, queue, callback_id, finished_at = values
     return BatchRow(
         id=batch_id,
         name=name.decode() or None,
@@ -91,7 +91,7 @@ def _read(values: list[Any]) -> BatchRow:
         total=total,
         open=live,
         dead=dead,
-        follow_up_queue=queue.decode(),
-        follow_up_id=follow_up_id or None,
-        ended_at=ended_at or None,
+        callback_queue=queue.decode(),
+        callback_id=callback_id or None,
+        finished_at=finished_at or None,
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rota.core import rules
-from rota.core.models import CauseRow, JobFilter
+from rota.core.models import ErrorGroupRow, JobFilter
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.diagnostics import read_clock
 from rota.engines.valkey.queries import get, write_filter
@@ -12,9 +12,9 @@ LIST_DEATHS = Statement("list_deaths")
 FIRST_DEATH = Statement("first_death")
 
 
-def failures(now: int | None, prefix: str, selected: JobFilter, limit: int) -> Steps[list[CauseRow]]:
+def failures(now: int | None, prefix: str, selected: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
     """Group the selected dead jobs by cause, the most frequent first."""
-    rows: list[CauseRow] = []
+    rows: list[ErrorGroupRow] = []
     cause = b""
     for _ in range(rules.CAUSE_LIMIT):
         deaths: list[tuple[int, int]] = []
@@ -33,11 +33,13 @@ def failures(now: int | None, prefix: str, selected: JobFilter, limit: int) -> S
     return sorted(rows, key=lambda row: (-row.jobs, row.cause))[:limit]
 
 
-def _describe(now: int | None, prefix: str, cause: str, deaths: list[tuple[int, int]], capped: bool) -> Steps[CauseRow]:
+def _describe(
+    now: int | None, prefix: str, cause: str, deaths: list[tuple[int, int]], capped: bool
+) -> Steps[ErrorGroupRow]:
     """Return a cause, from its deaths with the last one first."""
     last_at, example = deaths[0]
     first_at, _ = (yield FIRST_DEATH, (prefix, now, cause)) if capped else deaths[-1]
     job = yield from get(now, prefix, example)
     minutes = rules.count_minutes([at for at, _ in deaths], (yield from read_clock(now)), capped=capped)
     error = (job and job.last_error) or cause
-    return CauseRow(cause, min(len(deaths), rules.COUNT_LIMIT), capped, first_at, last_at, example, error, minutes)
+    return ErrorGroupRow(cause, min(len(deaths), rules.COUNT_LIMIT), capped, first_at, last_at, example, error, minutes)

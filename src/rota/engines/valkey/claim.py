@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from rota.core import rules
-from rota.core.models import Claim, Outlook
+from rota.core.models import Claim, NextDue
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey import merging
 from rota.engines.valkey.jobs import read_claims, write_request
@@ -22,15 +22,15 @@ def claim(
     visibility: int | None,
     min_priority: int | None,
     waits: bool,
-) -> Steps[tuple[list[Claim], Outlook | None]]:
+) -> Steps[tuple[list[Claim], NextDue | None]]:
     """Hand out up to ``n`` jobs of partitions that lie on one server, the first ones first.
 
-    ``waits``: the caller will wait for a wake-up if there are fewer, and gets the outlook then.
+    ``waits``: the caller will wait for a wake-up if there are fewer, and gets the next_due then.
     """
     first, *others = prefixes
     claims: list[Claim] = []
     while len(claims) < n:
-        wanted = min(n - len(claims), rules.CLEANING_LIMIT)
+        wanted = min(n - len(claims), rules.CLEANUP_LIMIT)
         request = write_request(worker_id, wanted, visibility, min_priority, waits)
         reply = yield CLAIM, (first, now, request, *others)
         jobs, *outlooks = reply if isinstance(reply, list) else [reply]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Any
 
-from rota.core.models import Position, RedrivenRow
+from rota.core.models import Position, RedriveRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.jobs import to_id
 
@@ -27,7 +27,7 @@ def sweep(now: int | None, prefix: str) -> Steps[int]:
 
 def redrive(
     now: int | None, prefix: str, ids: Sequence[int], position: Position, times: Sequence[int]
-) -> Steps[list[RedrivenRow]]:
+) -> Steps[list[RedriveRow]]:
     pairs = [value for job_id, run_at in zip_longest(ids, times) for value in (to_id(job_id), run_at)]
     rows = yield REDRIVE, (prefix, now, int(position == "tail"), *pairs)
     return [_read(row) for row in rows]
@@ -38,11 +38,11 @@ def plan(now: int | None, prefix: str, job_id: int, run_at: int) -> Steps[None]:
     yield PLAN, (prefix, now, to_id(job_id), run_at)
 
 
-def foresee(now: int | None, prefix: str, ids: Sequence[int]) -> Steps[list[RedrivenRow]]:
+def foresee(now: int | None, prefix: str, ids: Sequence[int]) -> Steps[list[RedriveRow]]:
     rows = yield FORESEE, (prefix, now, *map(to_id, ids))
     return [_read(row) for row in rows]
 
 
-def _read(row: list[Any]) -> RedrivenRow:
-    job_id, old_id, group, is_suspended, key, is_taken = row
-    return RedrivenRow(job_id, old_id, group.decode() or None, bool(is_suspended), key.decode() or None, bool(is_taken))
+def _read(row: list[Any]) -> RedriveRow:
+    job_id, old_id, group, is_paused, key, is_taken = row
+    return RedriveRow(job_id, old_id, group.decode() or None, bool(is_paused), key.decode() or None, bool(is_taken))

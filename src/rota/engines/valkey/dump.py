@@ -8,12 +8,12 @@ from struct import Struct
 from typing import Any, Protocol
 
 from rota.core import rules
-from rota.core.models import ActionRow
+from rota.core.models import AuditRow
 from rota.engines.base import deferred
 from rota.engines.base.operations import operation, reading
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.protocol.moving import HeldJob, MovedBatch, MovedJob, MovedKey, MovedStart, MovedSuspension
+from rota.engines.protocol.moving import DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedStart, HeldJob
 from rota.engines.valkey import admin, jobs, schedules
 from rota.engines.valkey.admin import list_queues
 from rota.engines.valkey.jobs import to_id
@@ -60,26 +60,26 @@ class Owner(schedules.Owner, Protocol):
 # -- Reading -----------------------------------------------------------------------------------------------------------
 
 
-def _read_job(queue: str, values: list[Any]) -> MovedJob:
+def _read_job(queue: str, values: list[Any]) -> DumpedJob:
     *shown, key_until, is_parked, turns = values
     row = jobs.read_job(shown)
     claims = [(token, at, priority) for priority, at, token in _TURN.iter_unpack(turns)]
-    return MovedJob(queue, row, key_until - 1 if key_until else None, row.run_at if is_parked else None, claims)
+    return DumpedJob(queue, row, key_until - 1 if key_until else None, row.run_at if is_parked else None, claims)
 
 
-def _read_batch(values: list[Any]) -> MovedBatch:
-    batch_id, name, prefix, needs_all, enqueued_at, ended_at, total, queue, follow_up_id, when, follow_up = values
-    document = None if ended_at else json.dumps(deferred.to_document(jobs.read_new_job(when, follow_up)))
-    return MovedBatch(
+def _read_batch(values: list[Any]) -> DumpedBatch:
+    batch_id, name, prefix, needs_all, enqueued_at, finished_at, total, queue, callback_id, when, callback = values
+    document = None if finished_at else json.dumps(deferred.to_document(jobs.read_new_job(when, callback)))
+    return DumpedBatch(
         batch_id,
         name.decode() or None,
         queue_name(prefix.decode()),
         "done" if needs_all else "settled",
         enqueued_at,
-        ended_at or None,
+        finished_at or None,
         total,
         queue.decode(),
-        follow_up_id or None,
+        callback_id or None,
         document,
     )
 
@@ -87,13 +87,13 @@ def _read_batch(values: list[Any]) -> MovedBatch:
 # -- Writing -----------------------------------------------------------------------------------------------------------
 
 
-def _write_job(moved: MovedJob, prefixes: Prefixes) -> Iterator[Any]:
+def _write_job(moved: DumpedJob, prefixes: Prefixes) -> Iterator[Any]:
     turns = b"".join(_TURN.pack(priority, at, token) for token, at, priority in moved.turns)
     prefix = _find_place(moved, prefixes)
     yield from (prefix, 9, "job", to_id(moved.row.id), *jobs.write_moved(moved), turns)
 
 
-def _find_place(moved: MovedJob, prefixes: Prefixes) -> str:
+def _find_place(moved: DumpedJob, prefixes: Prefixes) -> str:
     """Return the partition of a job, or raise ``ValueError`` if its id names another one than its group."""
     queue, row = moved.queue, moved.row
     prefix = of_id(prefixes[queue], row.id)
@@ -107,40 +107,40 @@ def _find_place(moved: MovedJob, prefixes: Prefixes) -> str:
     return prefix
 
 
-def _write_key(moved: MovedKey, prefixes: Prefixes) -> Iterator[Any]:
+def _write_key(moved: DumpedKey, prefixes: Prefixes) -> Iterator[Any]:
     key_until = 0 if moved.until is None else moved.until + 1
     yield from (of_id(prefixes[moved.queue], moved.job), 3, "key", moved.key, to_id(moved.job), key_until)
 
 
-def _write_start(moved: MovedStart, prefixes: Prefixes) -> Iterator[Any]:
+def _write_start(moved: DumpedStart, prefixes: Prefixes) -> Iterator[Any]:
     prefix, kind = STORE, "shared_start"
     if moved.queue:
         prefix, kind = of_text(prefixes[moved.queue], moved.name), "start"
     yield from (prefix, 2, kind, moved.name, moved.full_at)
 
 
-def _write_suspension(moved: MovedSuspension, prefixes: Prefixes) -> Iterator[Any]:
+def _write_suspension(moved: DumpedPause, prefixes: Prefixes) -> Iterator[Any]:
     all_prefixes = prefixes[moved.queue]
     values = moved.group, int(moved.reason is not None), moved.reason, moved.since, moved.until
     for prefix in [of_text(all_prefixes, moved.group)] if moved.group else all_prefixes:
         yield from (prefix, 5, "suspension", *values)
 
 
-def _write_action(row: ActionRow, prefixes: Prefixes) -> Iterator[Any]:
+def _write_action(row: AuditRow, prefixes: Prefixes) -> Iterator[Any]:
     yield from (STORE, 1, "action", _ACTION.pack(0, row.at)[8:] + json.dumps(row[2:]).encode())
 
 
-def _write_batch(moved: MovedBatch, prefixes: Prefixes) -> Iterator[Any]:
-    follow_up, target = (b"", b""), prefixes[moved.follow_up_queue][0]
-    if moved.follow_up is not None:
-        job = deferred.from_document(json.loads(moved.follow_up))
-        follow_up, target = jobs.write_job(job), next(iter(split_jobs(prefixes[moved.follow_up_queue], [job])))
+def _write_batch(moved: DumpedBatch, prefixes: Prefixes) -> Iterator[Any]:
+    callback, target = (b"", b""), prefixes[moved.callback_queue][0]
+    if moved.callback is not None:
+        job = deferred.from_document(json.loads(moved.callback))
+        callback, target = jobs.write_job(job), next(iter(split_jobs(prefixes[moved.callback_queue], [job])))
     prefix = of_id(prefixes[moved.queue], moved.id)
     # fmt: off
     yield from (
         prefix, 11, "batch", to_id(moved.id), moved.name, int(moved.waits_for == "done"),
-        moved.enqueued_at, moved.ended_at or 0, moved.total, moved.follow_up_queue, target,
-        moved.follow_up_id or 0, *follow_up,
+        moved.enqueued_at, moved.finished_at or 0, moved.total, moved.callback_queue, target,
+        moved.callback_id or 0, *callback,
     )
     # fmt: on
 
@@ -158,7 +158,7 @@ _WRITERS: dict[str, Callable[[Any, Prefixes], Iterator[Any]]] = {
 
 
 class ValkeyMoving(ServerPart):
-    """``rota.engines.protocol.MovingEngine`` of one database.
+    """``rota.engines.protocol.DumpEngine`` of one database.
 
     A transaction that is open during a move must not enqueue jobs.
     """
@@ -211,7 +211,7 @@ class ValkeyMoving(ServerPart):
             if keys := [key for key in found if not key.endswith(b":counter")]:
                 yield DELETE, keys
 
-    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[MovedJob]]) -> None:
+    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
         prefixes = {queue: list_prefixes(queue, count) for queue, count in partitions.items()}
         for page in pages:
             for moved in page:
@@ -239,15 +239,15 @@ class ValkeyMoving(ServerPart):
             batches = [_read_batch(row) for row in (yield READ_BATCHES, values)]
             return batches, (batches[-1].id,) if len(batches) == limit else None
         if kind == "action":
-            records = yield LIST_ACTIONS, (STORE, self._now(), rules.KEPT_ACTIONS, None)
-            actions = [ActionRow(*_ACTION.unpack_from(one), *json.loads(one[_ACTION.size :])) for one in records]
+            records = yield LIST_ACTIONS, (STORE, self._now(), rules.MAX_AUDIT_ENTRIES, None)
+            actions = [AuditRow(*_ACTION.unpack_from(one), *json.loads(one[_ACTION.size :])) for one in records]
             return actions[::-1], None
         found: list[Any] = []
         for queue in (yield from list_queues(self._now())):
             found += yield from (self._read_keys(queue) if kind == "key" else self._read_line(kind, queue))
         if kind == "start":
             values = yield READ_SHARED_STARTS, (STORE, self._now())
-            found += [MovedStart("", name.decode(), at) for name, at in zip(values[::2], values[1::2], strict=True)]
+            found += [DumpedStart("", name.decode(), at) for name, at in zip(values[::2], values[1::2], strict=True)]
             since = self._estimate_now() - rules.MAX_LATENESS
             found = [one for one in found if one.full_at > since]
         return found, None
@@ -255,7 +255,7 @@ class ValkeyMoving(ServerPart):
     def _read_jobs(
         self, after: Sequence[Any], above: int, last: int, limit: int
     ) -> Steps[tuple[list[Any], Sequence[Any] | None]]:
-        found: list[MovedJob] = []
+        found: list[DumpedJob] = []
         present, place = after
         for queue in (yield from list_queues(self._now())):
             if queue >= present:
@@ -271,28 +271,28 @@ class ValkeyMoving(ServerPart):
         return found, None
 
     def _read_keys(self, queue: str) -> Steps[list[Any]]:
-        found: dict[str, MovedKey] = {}
+        found: dict[str, DumpedKey] = {}
         for prefix in (yield from read_prefixes(queue)):
             place = b""
             while place != b"0":
                 place, *values = yield READ_KEYS, (prefix, self._now(), place or b"0")
                 for key, job_id, key_until in zip(values[::3], values[1::3], values[2::3], strict=True):
-                    found[key.decode()] = MovedKey(queue, key.decode(), job_id, key_until - 1 if key_until else None)
+                    found[key.decode()] = DumpedKey(queue, key.decode(), job_id, key_until - 1 if key_until else None)
         return [*found.values()]
 
     def _read_line(self, kind: str, queue: str) -> Steps[list[Any]]:
         found: dict[bytes, Any] = {}
         for prefix in (yield from read_prefixes(queue)):
-            full_at, starts, suspended = yield READ_LINE, (prefix, self._now())
+            full_at, starts, paused = yield READ_LINE, (prefix, self._now())
             if kind == "start":
-                found[b""] = MovedStart(queue, "", full_at)
+                found[b""] = DumpedStart(queue, "", full_at)
                 for name, at in zip(starts[::2], starts[1::2], strict=True):
-                    found[name] = MovedStart(queue, name.decode(), int(at))
+                    found[name] = DumpedStart(queue, name.decode(), int(at))
                 continue
-            for name, record in zip(suspended[::2], suspended[1::2], strict=True):
+            for name, record in zip(paused[::2], paused[1::2], strict=True):
                 suspension = jobs.read_suspension(record)
                 assert suspension is not None
-                found[name] = MovedSuspension(queue, name.decode(), *suspension)
+                found[name] = DumpedPause(queue, name.decode(), *suspension)
         return [*found.values()]
 
     @operation
@@ -302,7 +302,7 @@ class ValkeyMoving(ServerPart):
             prefixes[queue] = yield from admin.store_options(self._now(), queue, {})
             if self._is_cluster:
                 check_together([STORE, *prefixes[queue]], f"copying to queue {queue!r}")
-        for queue in {record.follow_up_queue for record in records if kind == "batch"} - prefixes.keys():
+        for queue in {record.callback_queue for record in records if kind == "batch"} - prefixes.keys():
             prefixes[queue] = yield from read_prefixes(queue)
         values = [value for record in records for value in _WRITERS[kind](record, prefixes)]
         return bool((yield WRITE, (STORE, self._now(), before, note, *values)))

@@ -17,11 +17,11 @@ from rota.engines.base.server import ServerEngine
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.protocol import (
     BatchEngine,
+    DumpEngine,
     EngineTransaction,
-    MovingEngine,
+    MonitoringEngine,
     QueueEngine,
     ScheduleEngine,
-    WatchingEngine,
 )
 from rota.engines.valkey import diagnostics, durability, limits
 from rota.engines.valkey.address import Address
@@ -46,7 +46,7 @@ class ValkeyEngine(ServerEngine):
     """An opened engine. Threads and event loops share it."""
 
     failures: Failures
-    wakeups: ValkeyWakeups
+    notifier: ValkeyWakeups
 
     def __init__(
         self,
@@ -79,7 +79,7 @@ class ValkeyEngine(ServerEngine):
         )
         self.runner = self._make_runner()
         self.start()
-        self.wakeups = ValkeyWakeups(self)
+        self.notifier = ValkeyWakeups(self)
         try:
             self._check(wanted_durability)
             self.failures.has_opened = True
@@ -131,14 +131,14 @@ class ValkeyEngine(ServerEngine):
         return cast(ScheduleEngine, ValkeySchedules(self))
 
     @property
-    def watching(self) -> WatchingEngine:
+    def monitoring(self) -> MonitoringEngine:
         """What operators see of the store."""
-        return cast(WatchingEngine, ValkeyWatching(self))
+        return cast(MonitoringEngine, ValkeyWatching(self))
 
     @property
-    def moving(self) -> MovingEngine:
+    def moving(self) -> DumpEngine:
         """The contents of the store, for another one."""
-        return cast(MovingEngine, ValkeyMoving(self))
+        return cast(DumpEngine, ValkeyMoving(self))
 
     @reading
     def queues(self) -> Steps[list[str]]:
@@ -158,7 +158,7 @@ class ValkeyEngine(ServerEngine):
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:
         """Notify the listeners of a channel."""
-        yield _PUBLISH, self.wakeups.notification(channel, payload)
+        yield _PUBLISH, self.notifier.notification(channel, payload)
 
     # -- Transactions ------------------------------------------------------------------------------------------------
 
@@ -181,13 +181,13 @@ class ValkeyEngine(ServerEngine):
     # -- End ---------------------------------------------------------------------------------------------------------
 
     @reading
-    def facts(self) -> Steps[dict[str, Any]]:
+    def diagnostics(self) -> Steps[dict[str, Any]]:
         """Return what ``rota doctor`` shows of this engine."""
         found = yield from diagnostics.gather()
         return found | {
             "place": self.place,
             "clock_ahead_seconds": self.clock_ahead_seconds,
-            "notifications": self.wakeups.state,
+            "notifications": self.notifier.state,
         }
 
     def close(self) -> None:

@@ -10,7 +10,7 @@ from rota.core.models import NewJob
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.jobs import has_extras, write_job
 from rota.engines.valkey.partitions import id_step
-from rota.errors import KeyTaken
+from rota.errors import DuplicateJob
 
 ENQUEUE = Statement("enqueue")
 ENQUEUE_PLAIN = Statement("enqueue_plain")
@@ -68,5 +68,5 @@ def check_stored(queue: str, reply: list[Any]) -> list[int]:
     if reply and reply[0] == b"no group":
         raise rules.missing_group(queue)
     if reply and reply[0] == b"taken":
-        raise KeyTaken(queue, reply[2].decode(), reply[1])
+        raise DuplicateJob(queue, reply[2].decode(), reply[1])
     return reply

@@ -8,8 +8,8 @@ from struct import Struct
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import Claim, JobRow, NewJob, Reason, Stamp, State, Suspension
-from rota.engines.protocol.moving import MovedJob
+from rota.core.models import Claim, JobOptions, JobRow, NewJob, Pause, Reason, State
+from rota.engines.protocol.moving import DumpedJob
 
 _RECORD = Struct(">qqiHBIqqIH")
 _CALLERS_PART = Struct(">iHBIqqIH")
@@ -40,17 +40,17 @@ def to_claim(claim: Claim) -> bytes:
 
 def write_job(new: NewJob, batch: int = 0) -> tuple[bytes, bytes]:
     """Return when a new job becomes ready, and its record without the times, which the server knows."""
-    payload, stamp, group, name, delay, run_at, priority, expires, key, key_ttl, if_taken, headers = new
+    payload, stamp, group, name, delay, run_at, priority, expires, key, unique_for, on_conflict, headers = new
     visibility, max_attempts, backoff, keep_done, keep_dead = stamp
     when = extras = b""
     if delay is not None or run_at is not None or key is not None:
         is_instant = delay is None and run_at is not None
-        when = _WHEN.pack(_IF_TAKEN[if_taken], is_instant, (run_at if is_instant else delay) or 0)
+        when = _WHEN.pack(_IF_TAKEN[on_conflict], is_instant, (run_at if is_instant else delay) or 0)
     if expires is not None or key is not None or keep_done or keep_dead is not None or headers is not None or batch:
         key_text = (key or "").encode()
         # fmt: off
         extras = _EXTRAS.pack(
-            _NONE if expires is None else expires, _NONE if key_ttl is None or key is None else key_ttl, keep_done,
+            _NONE if expires is None else expires, _NONE if unique_for is None or key is None else unique_for, keep_done,
             0 if keep_dead is None else keep_dead + 1, batch, len(key_text),
         ) + key_text + (headers or "").encode()
         # fmt: on
@@ -159,7 +159,7 @@ def read_job(values: Sequence[Any]) -> JobRow:
         result=_text(result),
         reason=_REASONS.get(state),
         cause=_text(cause) if state in _REASONS else None,
-        ended_at=deadline if _STATES[state] in ("done", "dead") else None,
+        finished_at=deadline if _STATES[state] in ("done", "dead") else None,
     )
 
 
@@ -171,21 +171,23 @@ def _read_failures(data: bytes) -> str:
     """Return the failures as ``rules.add_failure`` writes them."""
     failures, at = [], 0
     while at < len(data):
-        ended_at, duration, worker_size, error_size = _FAILURE.unpack_from(data, at)
+        finished_at, duration, worker_size, error_size = _FAILURE.unpack_from(data, at)
         worker_at = at + _FAILURE.size
         error_at = worker_at + worker_size
         at = error_at + error_size
         worker_id, error = data[worker_at:error_at].decode(), data[error_at:at].decode()
-        failures.append({"at": ended_at, "worker_id": worker_id, "duration": duration, "error": error or rules.FAILED})
+        failures.append(
+            {"at": finished_at, "worker_id": worker_id, "duration": duration, "error": error or rules.FAILED}
+        )
     return json.dumps(failures, ensure_ascii=False)
 
 
-def read_suspension(record: bytes) -> Suspension | None:
+def read_suspension(record: bytes) -> Pause | None:
     """Return a suspension, or ``None`` for an empty record."""
     if not record:
         return None
     since, until, has_reason = _SUSPENSION.unpack_from(record)
-    return Suspension(since, until or None, record[_SUSPENSION.size :].decode() if has_reason else None)
+    return Pause(since, until or None, record[_SUSPENSION.size :].decode() if has_reason else None)
 
 
 # -- Jobs of another store ---------------------------------------------------------------------------------------------
@@ -206,7 +208,7 @@ def read_new_job(when: bytes, record: bytes) -> NewJob:
     _, is_instant, time = _WHEN.unpack(when) if when else (0, 0, None)
     return NewJob(
         record[payload_at:].decode(),
-        Stamp(visibility, max_attempts or None, backoff, keep_done, keep_dead - 1 if keep_dead else None),
+        JobOptions(visibility, max_attempts or None, backoff, keep_done, keep_dead - 1 if keep_dead else None),
         group=record[_CALLERS_PART.size : name_at].decode() or None,
         name=record[name_at:extras_at].decode() or None,
         delay=None if is_instant else time,
@@ -217,7 +219,7 @@ def read_new_job(when: bytes, record: bytes) -> NewJob:
     )
 
 
-def write_moved(moved: MovedJob) -> tuple[bytes | str, ...]:
+def write_moved(moved: DumpedJob) -> tuple[bytes | str, ...]:
     """Return the records of a job in any state: what is written once, what claims change, and its notes."""
     row = moved.row
     key, headers = (row.key or "").encode(), (row.headers or "").encode()
@@ -235,7 +237,7 @@ def write_moved(moved: MovedJob) -> tuple[bytes | str, ...]:
     if row.reason is not None:
         state = next(number for number, reason in _REASONS.items() if reason == row.reason)
     run = _RUN.pack(
-        0, row.ended_at or 0, state, 0, 1, 0, 0, len(group), 0, row.run_at, row.attempts, row.releases, 0, 0, row.id
+        0, row.finished_at or 0, state, 0, 1, 0, 0, len(group), 0, row.run_at, row.attempts, row.releases, 0, 0, row.id
     ) + group
     # fmt: on
     cause = row.cause or (rules.find_cause(row.last_error) if row.last_error else "")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rates
-from rota.core.models import LimitRow, LineOptions
+from rota.core.models import LimitRow, QueueOptions
 from rota.engines.base.statements import Statement, Steps
 
 DEFINE = Statement("define_limit")
@@ -26,10 +26,10 @@ def gap_and_burst(rate: str | None) -> tuple[int, int]:
 
 
 def list_shared(now: int | None) -> Steps[list[LimitRow]]:
-    return sorted(read((yield LIST, (STORE, now)), LineOptions()), key=lambda limit: limit.name or "")
+    return sorted(read((yield LIST, (STORE, now)), QueueOptions()), key=lambda limit: limit.name or "")
 
 
-def read(rows: Sequence[Any], options: LineOptions) -> list[LimitRow]:
+def read(rows: Sequence[Any], options: QueueOptions) -> list[LimitRow]:
     """Return limits. The rate of the queue's own limit stands in its options."""
     found = []
     for name, max_running, rate, running, starts_at in rows:

@@ -17,7 +17,7 @@ class Listener(listener.Listener):
     """Receives the messages for one engine."""
 
     name, driver_error = "rota-valkey-listener", hiredis.ReplyError
-    wakeups: ValkeyWakeups
+    notifier: ValkeyWakeups
 
     def subscribe(self, session: Session) -> None:
         self._call(session, b"psubscribe", "PSUBSCRIBE", "rota:*")
@@ -37,5 +37,5 @@ class Listener(listener.Listener):
             if isinstance(message, hiredis.ReplyError):
                 raise message
             if message[0] == b"pmessage":
-                self.wakeups.receive(*(part.decode(errors="replace") for part in message[2:]))
+                self.notifier.receive(*(part.decode(errors="replace") for part in message[2:]))
         return [message[0] for message in messages]

@@ -7,7 +7,7 @@ from struct import Struct
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import ActionRow, BacklogRow, FoundRow, MemoryRow, OverviewRow, TallyRow, WorkerReport, WorkerRow
+from rota.core.models import AuditRow, BacklogRow, MemoryRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
 from rota.engines.base.operations import operation, reading
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
@@ -31,7 +31,7 @@ _ACTION = Struct(">qq")
 
 
 class ValkeyWatching(ServerPart):
-    """``rota.engines.protocol.WatchingEngine`` on a Valkey server."""
+    """``rota.engines.protocol.MonitoringEngine`` on a Valkey server."""
 
     @operation
     def report(self, report: WorkerReport) -> Steps[list[BacklogRow]]:
@@ -48,7 +48,7 @@ class ValkeyWatching(ServerPart):
             for value in (f"{queue}\0{name or ''}", done, failed, retried, duration)
         ]
         about = report.about or ""
-        values = report.worker_id, about, rules.KEEP_REPORTS, len(report.queues), *queues, *tallies
+        values = report.worker_id, about, rules.REPORT_RETENTION, len(report.queues), *queues, *tallies
         minute, *counted = yield REPORT, (STORE, self._now(), *values)
         return [
             BacklogRow(minute, queue.decode(), ready) for queue, ready in zip(counted[::2], counted[1::2], strict=True)
@@ -64,12 +64,12 @@ class ValkeyWatching(ServerPart):
         return now, sorted(rows)
 
     @reading
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[TallyRow]]:
+    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
         rows = []
         for at, name, record in (yield from self._list_minutes("tallies", minutes)):
             of, _, task = name.partition("\0")
             if queue in (None, of):
-                rows.append(TallyRow(at, of, task or None, *_TALLY.unpack(record)))
+                rows.append(MetricRow(at, of, task or None, *_TALLY.unpack(record)))
         rows.sort(key=lambda row: (row.at, row.queue, row.name or ""))
         return rows if by_task else rules.add_up(rows)
 
@@ -103,7 +103,7 @@ class ValkeyWatching(ServerPart):
                     running=stats.processing,
                     oldest_ready_at=stats.oldest_ready_at,
                     has_dead=stats.dead > 0,
-                    has_suspended_groups=any(reply[7] for reply in replies),
+                    has_paused_groups=any(reply[7] for reply in replies),
                     suspension=stats.suspension,
                 )
             )
@@ -116,7 +116,7 @@ class ValkeyWatching(ServerPart):
         if not limit:
             return None
         # Workers note it once a minute.
-        noted = yield from self._list_minutes("memory", rules.KEEP_REPORTS // rules.MINUTE)
+        noted = yield from self._list_minutes("memory", rules.REPORT_RETENTION // rules.MINUTE)
         if not noted:
             return MemoryRow(used, limit, None)
         (first_at, _, first), (last_at, _, last) = noted[0], noted[-1]
@@ -124,7 +124,7 @@ class ValkeyWatching(ServerPart):
         return MemoryRow(used, limit, max(limit - used, 0) * (last_at - first_at) // grown if grown > 0 else None)
 
     @reading
-    def search(self, text: str, job_id: int) -> Steps[list[FoundRow]]:
+    def search(self, text: str, job_id: int) -> Steps[list[SearchRow]]:
         found = []
         now = self._now()
         for name in (yield from list_queues(now)):
@@ -132,17 +132,17 @@ class ValkeyWatching(ServerPart):
                 jobs = {job_id, (yield from find_key(now, prefix, text))} - {None}
                 for one in sorted(id for id in jobs if id):
                     if (yield from get(now, prefix, one)) is not None:
-                        found.append(FoundRow(name, one))
+                        found.append(SearchRow(name, one))
                 if (yield IS_GROUP, (prefix, now, text)):
-                    found.append(FoundRow(name, None))
+                    found.append(SearchRow(name, None))
         return found
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:
         text = json.dumps([who, command, queue, outcome, ids])
-        yield LOG_ACTION, (STORE, self._now(), rules.KEPT_ACTIONS, text)
+        yield LOG_ACTION, (STORE, self._now(), rules.MAX_AUDIT_ENTRIES, text)
 
     @reading
-    def actions(self, limit: int, before: int | None) -> Steps[list[ActionRow]]:
+    def audit_log(self, limit: int, before: int | None) -> Steps[list[AuditRow]]:
         records = yield LIST_ACTIONS, (STORE, self._now(), limit, before)
-        return [ActionRow(*_ACTION.unpack_from(record), *json.loads(record[_ACTION.size :])) for record in records]
+        return [AuditRow(*_ACTION.unpack_from(record), *json.loads(record[_ACTION.size :])) for record in records]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core import explain, rules
-from rota.core.models import GroupRow, JobFilter, JobRow, LimitRow, LineOptions, Outlook, Situation, StatsRow
+from rota.core.models import ExplainInput, GroupRow, JobFilter, JobRow, LimitRow, NextDue, QueueOptions, StatsRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey import limits, merging
 from rota.engines.valkey.jobs import read_job, read_suspension, to_id
@@ -19,9 +19,9 @@ SKIP_JOBS = Statement("skip_jobs")
 PEEK = Statement("peek")
 STATS = Statement("stats")
 OUTLOOKS = Statement("outlooks")
-SITUATION = Statement("situation")
+SITUATION = Statement("explain_input")
 LIST_GROUPS = Statement("list_groups")
-LIST_SUSPENDED = Statement("list_suspended")
+LIST_PAUSED = Statement("list_paused")
 SHOW_GROUPS = Statement("show_groups")
 LOOK_FOR_MEMBERS = Statement("look_for_members")
 _SLACK = 5_000
@@ -48,7 +48,7 @@ def _select(prefix: str, selected: JobFilter, limit: int, after: int | None, is_
     found: list[Any] = []
     last = to_id(max(after or 0, 0))
     while last and len(found) < limit:
-        wanted = min(limit - len(found), rules.CLEANING_LIMIT)
+        wanted = min(limit - len(found), rules.CLEANUP_LIMIT)
         last, *some = yield SELECT, (prefix, None, *write_filter(selected), wanted, last, int(is_whole))
         found += some
     return found
@@ -65,8 +65,8 @@ def find(prefix: str, selected: JobFilter, limit: int, after: int | None) -> Ste
 def horizon(prefix: str, after: int | None) -> Steps[int | None]:
     """Return the id at which a search has looked at enough jobs."""
     last: int | None = max(after or 0, 0)
-    for _ in range(rules.SEARCH_LIMIT // rules.CLEANING_LIMIT):
-        last = (yield SKIP_JOBS, (prefix, None, to_id(last or 0), rules.CLEANING_LIMIT)) or None
+    for _ in range(rules.SEARCH_LIMIT // rules.CLEANUP_LIMIT):
+        last = (yield SKIP_JOBS, (prefix, None, to_id(last or 0), rules.CLEANUP_LIMIT)) or None
         if last is None:
             return None
     return last
@@ -89,50 +89,50 @@ def read_stats(replies: Sequence[list[Any]], found: Sequence[LimitRow]) -> Stats
     numbers, capped = rules.cap(counts)
     oldest_ready_at = min((reply[5] for reply in replies if reply[5]), default=0)
     suspension = replies[0][6]
-    outlook = merging.outlooks([read_outlook(reply[8], 0) for reply in replies])
+    next_due = merging.outlooks([read_outlook(reply[8], 0) for reply in replies])
     return StatsRow(
         *numbers,
         min(ready, rules.COUNT_LIMIT),
         capped,
         oldest_ready_at or None,
-        outlook.due_at,
+        next_due.due_at,
         read_suspension(suspension),
-        outlook.now,
+        next_due.now,
         found,
     )
 
 
-def outlooks(now: int | None, prefixes: Sequence[str], elapsed: int) -> Steps[list[Outlook]]:
-    """Return the outlook of each partition. They lie on one server."""
+def outlooks(now: int | None, prefixes: Sequence[str], elapsed: int) -> Steps[list[NextDue]]:
+    """Return the next_due of each partition. They lie on one server."""
     # No two calls take the same time to reach the server.
     elapsed += _SLACK if now is None else 0
     first, *others = prefixes
     return [read_outlook(values, elapsed) for values in (yield OUTLOOKS, (first, now, elapsed, *others))]
 
 
-def read_outlook(values: list[Any], elapsed: int) -> Outlook:
+def read_outlook(values: list[Any], elapsed: int) -> NextDue:
     """Return when a claim that found nothing may find a job."""
     now, due_at, ready, rows = values
     if not rows:
-        return Outlook(now, due_at or None)
-    found = limits.read(rows, LineOptions())
+        return NextDue(now, due_at or None)
+    found = limits.read(rows, QueueOptions())
     starts_at = max((one.next_start_at or 0 for one in found), default=0)
     ends_count = any(one.max_running is not None for one in found)
-    return rules.outlook(
+    return rules.next_due(
         now, due_at or None, bool(ready), None, starts_at if starts_at > now - elapsed else None, ends_count
     )
 
 
-def _options(prefix: str) -> Steps[LineOptions]:
+def _options(prefix: str) -> Steps[QueueOptions]:
     return rules.resolve_options(json.loads((yield OPTIONS, (f"{prefix}options",)) or "{}"))
 
 
 # -- Groups ------------------------------------------------------------------------------------------------------------
 
 
-def groups(now: int | None, prefix: str, limit: int, after: str | None, suspended: bool) -> Steps[list[GroupRow]]:
-    names = {name.decode() for name in (yield LIST_SUSPENDED, (prefix, now))} - {""}
-    position = b"" if suspended else b"0"
+def groups(now: int | None, prefix: str, limit: int, after: str | None, paused: bool) -> Steps[list[GroupRow]]:
+    names = {name.decode() for name in (yield LIST_PAUSED, (prefix, now))} - {""}
+    position = b"" if paused else b"0"
     while position:
         position, *some = yield LIST_GROUPS, (prefix, now, position)
         names.update(name.decode() for name in some)
@@ -167,7 +167,7 @@ def _look_for_members(
     """Return the highest priority, the first enqueue and the number of parked jobs of groups, among the oldest jobs."""
     found: list[tuple[int, int | None, int]] = [(0, None, 0)] * len(names)
     last, looks = to_id(0), 0
-    while last and live > 0 and looks < rules.COUNT_LIMIT // rules.CLEANING_LIMIT:
+    while last and live > 0 and looks < rules.COUNT_LIMIT // rules.CLEANUP_LIMIT:
         last, *some = yield LOOK_FOR_MEMBERS, (prefix, now, last, *names)
         looks += 1
         for place, (seen, priority, oldest_at, parked) in enumerate(some):
@@ -180,7 +180,7 @@ def _look_for_members(
     return found
 
 
-def situation(now: int | None, prefix: str, job_id: int | None, group: str | None) -> Steps[Situation]:
+def explain_input(now: int | None, prefix: str, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
     asked = None if job_id is None else to_id(job_id)
     read_at, options, *suspensions, job, ahead, running, limit_rows, group_starts_at = yield (
         SITUATION,
@@ -188,7 +188,7 @@ def situation(now: int | None, prefix: str, job_id: int | None, group: str | Non
     )
     found = [read_job(values) if values else None for values in (job, ahead)]
     line = rules.resolve_options(json.loads(options or "{}"))
-    return Situation(
+    return ExplainInput(
         now=read_at,
         options=line,
         queue_suspension=read_suspension(suspensions[0]),

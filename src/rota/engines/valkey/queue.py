@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from rota.core.clock import monotonic
 from rota.core.models import (
-    CauseRow,
     Claim,
+    ErrorGroupRow,
+    ExplainInput,
     GroupRow,
     JobFilter,
     JobRow,
     NewBatch,
     NewJob,
-    Outlook,
+    NextDue,
     Position,
-    RedrivenRow,
+    RedriveRow,
     Settlement,
-    Situation,
     StatsRow,
 )
 from rota.core.notifier import queue_address
@@ -31,7 +31,7 @@ from rota.engines.base.statements import Steps
 from rota.engines.valkey import admin, batches, causes, dead, merging, queries, settle
 from rota.engines.valkey import claim as claiming
 from rota.engines.valkey import enqueue as enqueueing
-from rota.engines.valkey.foresight import Foresight
+from rota.engines.valkey.foresight import NextDueCache
 from rota.engines.valkey.limits import STORE
 from rota.engines.valkey.partitions import (
     check_together,
@@ -54,7 +54,7 @@ T = TypeVar("T")
 class Owner(PartOwner, Protocol):
     """What a queue needs of the engine."""
 
-    wakeups: ValkeyWakeups
+    notifier: ValkeyWakeups
     is_cluster: bool
     known_partitions: dict[str, list[str]]
     """The prefixes of the partitions of queues that exist."""
@@ -67,12 +67,12 @@ class ValkeyQueue(ServerPart):
         super().__init__(owner)
         self.name = name
         self.options = options
-        self._wakeups = owner.wakeups
+        self._notifier = owner.notifier
         self._known = owner.known_partitions
         self._is_cluster = owner.is_cluster
         self._turns = count(random.randrange(MAX_PARTITIONS))
         self._has_stored_options = not options
-        self._foresight = Foresight(owner.wakeups, name)
+        self._foresight = NextDueCache(owner.notifier, name)
 
     # -- Partitions ----------------------------------------------------------------------------------------------------
 
@@ -154,7 +154,7 @@ class ValkeyQueue(ServerPart):
     @operation
     def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
         now = self._now()
-        # The follow-up may go to this queue, whose options say where its partitions are.
+        # The callback may go to this queue, whose options say where its partitions are.
         yield from self._created()
         target = yield from batches.create_target(now, batch)
 
@@ -170,19 +170,19 @@ class ValkeyQueue(ServerPart):
         """Visit the partitions in turn, until there are enough jobs."""
         prefixes = yield from self._stored()
         address = queue_address(self.name)
-        waits = self._wakeups.is_awaited(address)
+        waits = self._notifier.is_awaited(address)
         turn = next(self._turns) % len(prefixes)
         places = self._group_by_server(prefixes[turn:] + prefixes[:turn])
         claims: list[Claim] = []
         failures = 0
-        polls = len(places) > 1 and self._wakeups.is_awaited_here(address)
+        polls = len(places) > 1 and self._notifier.is_awaited_here(address)
         for place in places:
             known = self._foresight.recall(place) if polls else None
             if known and not known.ends_count:
                 continue
             wanted, claimed_at = n - len(claims), monotonic()
             try:
-                found, outlook = yield from claiming.claim(
+                found, next_due = yield from claiming.claim(
                     self._now(), place, worker_id, wanted, visibility, min_priority, waits
                 )
             except (EngineUnavailable, OutcomeUnknown):
@@ -192,7 +192,7 @@ class ValkeyQueue(ServerPart):
                     raise
                 continue
             if min_priority is None:
-                self._foresight.note(place, claimed_at, outlook)
+                self._foresight.note(place, claimed_at, next_due)
             claims += found
             if len(claims) >= n:
                 break
@@ -262,19 +262,19 @@ class ValkeyQueue(ServerPart):
         return (yield from admin.run_now(self._now(), (yield from self._of(job_id)), job_id))
 
     @operation
-    def suspend(self, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
+    def pause(self, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
         now = self._now()
 
-        def suspend(prefixes: list[str]) -> Steps[bool | None]:
+        def pause(prefixes: list[str]) -> Steps[bool | None]:
             changed = False
             for prefix in prefixes if group is None else [of_text(prefixes, group)]:
-                answer = yield from admin.suspend(now, prefix, group, reason, until)
+                answer = yield from admin.pause(now, prefix, group, reason, until)
                 if answer is None:
                     return None
                 changed = changed or answer
             return changed
 
-        return (yield from self._creating(suspend))
+        return (yield from self._creating(pause))
 
     @operation
     def resume(self, group: str | None) -> Steps[bool]:
@@ -300,7 +300,7 @@ class ValkeyQueue(ServerPart):
         return sum((yield from self._each(lambda prefix: dead.sweep(self._now(), prefix))))
 
     @operation
-    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> Steps[list[RedrivenRow]]:
+    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> Steps[list[RedriveRow]]:
         rows = []
         for prefix, places in split_ids((yield from self._stored()), ids).items():
             some, instants = [ids[place] for place in places], [times[place] for place in places] if times else ()
@@ -331,14 +331,14 @@ class ValkeyQueue(ServerPart):
         return merging.lowest(found, limit, lambda row: row.id)
 
     @reading
-    def foresee(self, ids: Sequence[int]) -> Steps[list[RedrivenRow]]:
+    def foresee(self, ids: Sequence[int]) -> Steps[list[RedriveRow]]:
         rows = []
         for prefix, places in split_ids((yield from self._partitions()), ids).items():
             rows += yield from dead.foresee(self._now(), prefix, [ids[place] for place in places])
         return sorted(rows, key=lambda row: row.old_id)
 
     @reading
-    def failures(self, selected: JobFilter, limit: int) -> Steps[list[CauseRow]]:
+    def failures(self, selected: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
         found = yield from self._each(lambda prefix: causes.failures(self._now(), prefix, selected, limit))
         return merging.causes(found, limit)
 
@@ -358,26 +358,26 @@ class ValkeyQueue(ServerPart):
         return next(filter(None, found), None)
 
     @reading
-    def groups(self, limit: int, after: str | None, suspended: bool = False) -> Steps[list[GroupRow]]:
-        found = yield from self._each(lambda prefix: queries.groups(self._now(), prefix, limit, after, suspended))
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
+        found = yield from self._each(lambda prefix: queries.groups(self._now(), prefix, limit, after, paused))
         return merging.lowest(found, limit, lambda row: row.name)
 
     @reading
-    def situation(self, job_id: int | None, group: str | None) -> Steps[Situation]:
+    def explain_input(self, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
         prefixes = yield from self._partitions()
         if job_id is None:
             prefix = prefixes[0] if group is None else of_text(prefixes, group)
         else:
             prefix = of_id(prefixes, job_id)
-        return (yield from queries.situation(self._now(), prefix, job_id, group))
+        return (yield from queries.explain_input(self._now(), prefix, job_id, group))
 
     @reading
     def stats(self) -> Steps[StatsRow]:
         return (yield from queries.stats(self._now(), (yield from self._partitions())))
 
     @reading
-    def outlook(self, elapsed: int = 0) -> Steps[Outlook]:
-        found: list[Outlook] = []
+    def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
+        found: list[NextDue] = []
         for place in self._group_by_server((yield from self._partitions())):
             known = self._foresight.recall(place)
             found += [known] if known else (yield from queries.outlooks(self._now(), place, elapsed))

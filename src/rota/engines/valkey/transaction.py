@@ -13,7 +13,7 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from rota.core.models import Claim, NewBatch, NewJob, ScheduleRow, Settlement
-from rota.core.rules import has_no_attempts, missing_group
+from rota.core.rules import is_exhausted, missing_group
 from rota.engines.base.background import Background
 from rota.engines.base.operations import AsyncCalls, Runner, operation, reading
 from rota.engines.base.statements import Statement, Steps
@@ -24,7 +24,7 @@ from rota.engines.valkey.limits import STORE
 from rota.engines.valkey.partitions import check_together, key_prefix, only, split_jobs
 from rota.engines.valkey.queue import ValkeyQueue
 from rota.engines.valkey.schedules import ValkeySchedules, write_schedule
-from rota.errors import KeyTaken, TransactionAborted
+from rota.errors import DuplicateJob, TransactionAborted
 
 if TYPE_CHECKING:
     from rota.engines.valkey.engine import ValkeyEngine
@@ -119,7 +119,7 @@ class ValkeyTransaction(AsyncCalls):
 
     def notify(self, channel: str, payload: str | None) -> None:
         """Notify the listeners of a channel when the transaction commits."""
-        self.changes.add(STORE, self.engine.now(), "notify", *self.engine.wakeups.notification(channel, payload))
+        self.changes.add(STORE, self.engine.now(), "notify", *self.engine.notifier.notification(channel, payload))
 
     def savepoint(self, name: str) -> None:
         """Begin a part of the transaction that can be undone alone."""
@@ -291,7 +291,7 @@ class TransactionQueue(ValkeyQueue):
             if is_valid:
                 self._changes.add(prefix, now, "settle", *values[place * settle.VALUES :][: settle.VALUES])
                 claim, outcome = settlements[place][:2]
-                is_last = has_no_attempts(claim.attempts, claim.max_attempts)
+                is_last = is_exhausted(claim.attempts, claim.max_attempts)
                 self._changes.settled[claim.id] = outcome in ("ack", "fail") or (outcome == "retry" and is_last)
         return valid
 
@@ -362,7 +362,7 @@ def _add(
     holders: dict[str, tuple[int, int, bytes]],
     batch: int,
 ) -> int:
-    """Add a new job to the log, or do what ``if_taken`` says."""
+    """Add a new job to the log, or do what ``on_conflict`` says."""
     when, text = write_job(job, batch)
     expected = 0
     if job.key is not None:
@@ -374,13 +374,13 @@ def _add(
             reserved = Reserved(holder, waits == _WAITS or has_ended is False, name.decode() or None)
         if reserved is not None:
             can_replace = reserved.waits and reserved.name == job.name
-            if job.if_taken == "raise" or (job.if_taken == "replace" and not can_replace):
-                raise KeyTaken(queue, job.key, reserved.job)
-            if job.if_taken == "replace":
+            if job.on_conflict == "raise" or (job.on_conflict == "replace" and not can_replace):
+                raise DuplicateJob(queue, job.key, reserved.job)
+            if job.on_conflict == "replace":
                 changes.add(prefix, now, "replace", to_id(reserved.job), when, text)
             return -reserved.job
         expected = holder
-        if job.expires is None or job.expires > 0 or (job.key_ttl or 0) > 0:
+        if job.expires is None or job.expires > 0 or (job.unique_for or 0) > 0:
             changes.keys[prefix, job.key] = Reserved(number, job.expires is None or job.expires > 0, job.name)
     changes.add(prefix, now, "enqueue", to_id(number), when, text, batch, expected)
     return number

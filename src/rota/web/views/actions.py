@@ -17,7 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.responses import RedirectResponse, Response
 
 from rota.client._async.store import AsyncStore
-from rota.client.causes import Dead
+from rota.client.causes import DeadLetterFilter
 from rota.core.models import State
 from rota.core.units import seconds
 from rota.errors import RotaError
@@ -151,8 +151,8 @@ def _redrive(fields: Fields) -> Change:
         redriven = await store.queue(queue).redrive([job])
         if not redriven.ids:
             return Done(f"Job {job} is not dead, so nothing was changed.")
-        suspended = "".join(f" Group {group} is suspended: resume it." for group in redriven.suspended_groups)
-        return Done(f"Job {job} runs again.{suspended}", redriven.ids)
+        paused = "".join(f" Group {group} is paused: resume it." for group in redriven.paused_groups)
+        return Done(f"Job {job} runs again.{paused}", redriven.ids)
 
     return Change(
         f"Run job {job} again",
@@ -179,7 +179,7 @@ def _redrive_cause(fields: Fields) -> Change:
         title = f"Try {counted(len(ids), 'job')} again"
     else:
         rate, until = f"{fields.number('rate')}/s", float(fields["until"])
-        where = Dead(cause=cause, since=None if since is None else until - PERIODS[since], until=until)
+        where = DeadLetterFilter(cause=cause, since=None if since is None else until - PERIODS[since], until=until)
         command = redrive_command(queue, cause, since, rate=rate)
         title = f"Redrive the jobs that died of {cause}"
 
@@ -208,7 +208,7 @@ def _name(queue: str, group: str | None) -> str:
     return queue if group is None else f"group {group} of {queue}"
 
 
-def _suspend(fields: Fields) -> Change:
+def _pause(fields: Fields) -> Change:
     queue, group = fields["queue"], fields.get("group")
     reason, lasts = fields.get("reason"), fields.get("for")
     name = _name(queue, group)
@@ -217,13 +217,13 @@ def _suspend(fields: Fields) -> Change:
 
     async def run(store: AsyncStore) -> Done:
         until = None if lasts is None else seconds(store._core.engine.now()) + _SECONDS[lasts]
-        await store.queue(queue).suspend(group, reason=reason, until=until)
-        return Done(f"{name} is suspended {_TIMES[lasts or '']}.")
+        await store.queue(queue).pause(group, reason=reason, until=until)
+        return Done(f"{name} is paused {_TIMES[lasts or '']}.")
 
     return Change(
-        f"Suspend {name}",
+        f"Pause {name}",
         "No worker gets its jobs until it is resumed. Jobs that run now may finish.",
-        command_line("suspend", queue, group=group, reason=reason, until=lasts),
+        command_line("pause", queue, group=group, reason=reason, until=lasts),
         run,
         ("/jobs", {"queue": queue, "group": group}),
         queue,
@@ -237,7 +237,7 @@ def _resume(fields: Fields) -> Change:
 
     async def run(store: AsyncStore) -> Done:
         changed = await store.queue(queue).resume(group)
-        return Done(f"{name} is resumed." if changed else f"{name} was not suspended.")
+        return Done(f"{name} is resumed." if changed else f"{name} was not paused.")
 
     return Change(
         f"Resume {name}",
@@ -253,7 +253,9 @@ def _purge(fields: Fields) -> Change:
     queue, state, group = fields["queue"], fields.get("state"), fields.get("group")
     whose = _name(queue, group)
     # Only dead jobs that the user may have seen.
-    seen = Dead(group=group, until=float(fields["until"])) if state == "dead" and "until" in fields else None
+    seen = (
+        DeadLetterFilter(group=group, until=float(fields["until"])) if state == "dead" and "until" in fields else None
+    )
 
     async def run(store: AsyncStore) -> Done:
         handle = store.queue(queue)
@@ -295,7 +297,7 @@ def _configure(fields: Fields) -> Change:
 
     async def look(store: AsyncStore) -> str:
         handle = store.queue(queue)
-        stored = (await handle._alone.call(handle._engine.situation, None, None)).options._asdict()
+        stored = (await handle._alone.call(handle._engine.explain_input, None, None)).options._asdict()
         found = [f"{one.label.partition(',')[0].lower()} {stored[one.name]}" for one in inputs if stored[one.name]]
         return f"Its limits are now: {', '.join(found)}." if found else "It has no limits now."
 
@@ -362,7 +364,7 @@ ACTIONS: dict[str, Callable[[Fields], Change]] = {
     "cancel": _cancel,
     "run-now": _run_now,
     "redrive": _redrive,
-    "suspend": _suspend,
+    "pause": _pause,
     "resume": _resume,
     "purge": _purge,
     "configure": _configure,
@@ -406,7 +408,7 @@ async def _ask(context: Context, name: str, change: Change, fields: Fields, prob
         "action": name,
         "is_allowed": await context.may(name),
         "problem": problem,
-        "situation": await change.look(context.store) if change.look else None,
+        "explain_input": await change.look(context.store) if change.look else None,
     }
     status = 200 if problem is None else 400
     return Page("ask.html", change.title, values, live=False, status=status, section=change.back[0])

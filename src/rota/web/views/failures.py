@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from starlette.exceptions import HTTPException
 
-from rota.client.causes import Cause, Dead
+from rota.client.causes import DeadLetterFilter, ErrorGroup
 from rota.web.charts import Chart, chart
 from rota.web.frame import Context, Page
 from rota.web.redriving import PERIODS, check, find_last, has_others, next_options, redriven, rest, trial
@@ -25,7 +25,7 @@ class Row(NamedTuple):
     """One cause in one queue."""
 
     queue: str
-    cause: Cause
+    cause: ErrorGroup
     message: str
     when: str
     chart: Chart
@@ -38,7 +38,7 @@ class Row(NamedTuple):
 async def failures(context: Context) -> Page:
     """List the causes, the most frequent first."""
     queue, since, error = context.get("queue"), _since(context), context.get("error")
-    where = Dead(error=error, since=None if since is None else context.now - PERIODS[since])
+    where = DeadLetterFilter(error=error, since=None if since is None else context.now - PERIODS[since])
     names = await context.store.queues()
     # A site may have a queue for each of its thousands of customers, and this page refreshes itself.
     have_dead = {one.name for one in await context.store.overview() if one.has_dead}
@@ -83,11 +83,11 @@ async def redrive(context: Context) -> Page:
     if queue is None or text is None:
         raise HTTPException(404, "This address needs a queue and a cause.")
     since, at, handle = _since(context), context.now, context.store.queue(queue)
-    where = Dead(cause=text, since=None if since is None else at - PERIODS[since])
+    where = DeadLetterFilter(cause=text, since=None if since is None else at - PERIODS[since])
     causes, checked, actions, missing_worker = await asyncio.gather(
         handle.failures(where),
         handle.redrive(where=where, limit=_CHECKED, dry_run=True),
-        context.store.actions(limit=_ACTIONS),
+        context.store.audit_log(limit=_ACTIONS),
         find_missing_worker(context.store, queue),
     )
     count, capped = (causes[0].count, causes[0].capped) if causes else (0, False)

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from starlette.exceptions import HTTPException
 from starlette.responses import RedirectResponse
 
-from rota.client.monitoring import Found
+from rota.client.monitoring import SearchResult
 from rota.client.records import Explanation, Failure, JobRecord, count_old_failures
 from rota.core import rules
 from rota.web.frame import Context, Page
@@ -98,7 +98,7 @@ def facts(job: JobRecord, now: float) -> dict[str, str]:
     known = {
         "Attempts": attempts,
         "Priority": job.priority and str(job.priority),
-        "Key": job.key,
+        "Key": job.unique_key,
         "Batch": job.batch and str(job.batch),
         "Given back": job.releases and counted(job.releases, "time"),
         "Enqueued": moment(job.enqueued_at, now),
@@ -206,7 +206,7 @@ class Result(NamedTuple):
     address: str
 
 
-def _result(context: Context, text: str, found: Found) -> Result:
+def _result(context: Context, text: str, found: SearchResult) -> Result:
     if found.job is None:
         return Result("Group", text, found.queue, context.link("/jobs", queue=found.queue, group=text))
     return Result("Job", str(found.job), found.queue, context.link(f"/jobs/{found.job}", queue=found.queue))

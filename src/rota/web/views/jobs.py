@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, get_args
 from starlette.exceptions import HTTPException
 
 from rota.client._async.queue import AsyncQueue
-from rota.client.causes import Dead
+from rota.client.causes import DeadLetterFilter
 from rota.client.monitoring import QueueOverview
 from rota.client.records import Explanation, JobRecord, QueueStats
 from rota.core import rules
@@ -38,17 +38,17 @@ async def jobs(context: Context) -> Page:
     if since or error or cause or state == "dead":
         state = "dead"
         died = context.now - PERIODS[since] if since in PERIODS else None
-        found = await queue.page(where=Dead(error=error, cause=cause, since=died, **selected), **page)
+        found = await queue.page(where=DeadLetterFilter(error=error, cause=cause, since=died, **selected), **page)
     else:
         found = await queue.page(state, **selected, **page)  # type: ignore[arg-type]
     stats = await queue.stats()
     held_back = await queue.explain(group=group) if group else None
     reason = _sentence(stats, held_back)
     # If nothing starts, the page says why above the list.
-    suspended = {} if reason else await _find_suspended(queue, found.jobs)
+    paused = {} if reason else await _find_paused(queue, found.jobs)
     actions = [
         await offer_resume(context, reason, name, group)
-        or await offer(context, "suspend", "Suspend…", queue=name, group=group)
+        or await offer(context, "pause", "Pause…", queue=name, group=group)
     ]
     if group is None:
         actions.append(await offer(context, "configure", "Change limits…", queue=name))
@@ -65,7 +65,7 @@ async def jobs(context: Context) -> Page:
         "states": [(key, getattr(stats, key), key in stats.capped) for key in get_args(State)],
         "held_back": reason,
         "first_jobs": held_back.jobs if held_back else (),
-        "jobs": [(job, describe(job, context.now, suspended.get(job.group))) for job in found.jobs],
+        "jobs": [(job, describe(job, context.now, paused.get(job.group))) for job in found.jobs],
         # All jobs of a group have the same one.
         "has_groups": group is None and any(job.group for job in found.jobs),
         "next": found.next,
@@ -79,54 +79,54 @@ def _sentence(stats: QueueStats, group: Explanation | None) -> str | None:
     if group is not None:
         is_free = group.claimable or group.reason == rules.NO_SUCH_JOB
         return None if is_free else group.reason.replace("its group", "the group", 1)
-    if stats.suspended:
-        return "the queue is suspended" + (f": {stats.reason}" if stats.reason else "")
+    if stats.paused:
+        return "the queue is paused" + (f": {stats.reason}" if stats.reason else "")
     return stats.reason
 
 
-async def _find_suspended(queue: AsyncQueue, jobs: Sequence[JobRecord]) -> dict[str | None, str]:
-    """Return why groups are suspended, by name, if one of these jobs may wait for it.
+async def _find_paused(queue: AsyncQueue, jobs: Sequence[JobRecord]) -> dict[str | None, str]:
+    """Return why groups are paused, by name, if one of these jobs may wait for it.
 
     Only the first groups are looked at, because to explain each job would take hundreds of queries.
     """
     if not any(job.group and job.state == "pending" for job in jobs):
         return {}
-    groups = await queue.groups(suspended=True, limit=PAGE)
-    return {group.name: "suspended" + (f": {group.reason}" if group.reason else "") for group in groups}
+    groups = await queue.groups(paused=True, limit=PAGE)
+    return {group.name: "paused" + (f": {group.reason}" if group.reason else "") for group in groups}
 
 
 async def offer_resume(context: Context, reason: str | None, queue: str, group: str | None) -> Offer | None:
     """Return the change that ends the suspension that an explanation names, if it names one."""
-    found = re.match("(the queue|(?:its|the) group) is suspended", reason or "")
+    found = re.match("(the queue|(?:its|the) group) is paused", reason or "")
     if found is None:
         return None
     return await offer(context, "resume", "Resume…", queue=queue, group=None if found[1] == "the queue" else group)
 
 
-class Situation(NamedTuple):
+class ExplainInput(NamedTuple):
     """What happens to a job, and since or until when."""
 
     text: str
     time: str
 
 
-def describe(job: JobRecord, now: float, suspension: str | None = None) -> Situation:
+def describe(job: JobRecord, now: float, suspension: str | None = None) -> ExplainInput:
     """Return what a list says about a job. ``suspension`` is that of its group."""
     if job.state == "dead":
         _, error = rules.split_error(job.last_error or job.reason or "")
-        return Situation(_shorten(error.partition("\n")[0]), relative(job.died_at, now))
+        return ExplainInput(_shorten(error.partition("\n")[0]), relative(job.died_at, now))
     if job.state == "done":
-        return Situation("done", relative(job.done_at, now))
+        return ExplainInput("done", relative(job.done_at, now))
     if job.state == "processing":
         is_lost = (job.claim_expires_at or now) < now
         text = f"{job.worker_id} has lost it" if is_lost else f"runs on {job.worker_id}"
-        return Situation(text, f"for {span(now - (job.claimed_at or now))}")
+        return ExplainInput(text, f"for {span(now - (job.claimed_at or now))}")
     if job.run_at > now:
-        return Situation(
+        return ExplainInput(
             "waits for its next attempt" if job.attempts else "waits for its time", relative(job.run_at, now)
         )
     # It may be ready, or others of its group may come first.
-    return Situation(_shorten(suspension or "waits"), f"for {span(now - max(job.run_at, job.enqueued_at))}")
+    return ExplainInput(_shorten(suspension or "waits"), f"for {span(now - max(job.run_at, job.enqueued_at))}")
 
 
 def _shorten(text: str) -> str:
@@ -153,14 +153,14 @@ async def _queues(context: Context) -> Page:
 async def groups(context: Context) -> Page:
     """List the groups of a queue."""
     name = context.get("queue") or "default"
-    suspended = context.get("suspended") is not None
+    paused = context.get("paused") is not None
     page: dict[str, Any] = {"limit": PAGE + 1, "after": context.get("after")}
-    found = await context.store.queue(name).groups(suspended=suspended, **page)
+    found = await context.store.queue(name).groups(paused=paused, **page)
     values: dict[str, Any] = {
         "queue": name,
         "groups": found[:PAGE],
         "limit": rules.GROUP_COUNT_LIMIT,
-        "suspended": suspended,
+        "paused": paused,
         "next": found[PAGE - 1].name if len(found) > PAGE else None,
     }
     return Page("groups.html", f"Groups of {name}", values, section="/jobs")

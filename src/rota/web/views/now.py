@@ -7,8 +7,8 @@ from collections import Counter, defaultdict
 from functools import partial
 from typing import NamedTuple
 
-from rota.client.causes import Cause, Dead
-from rota.client.monitoring import Backlog, QueueOverview, Tally, WorkerRecord
+from rota.client.causes import DeadLetterFilter, ErrorGroup
+from rota.client.monitoring import Backlog, MetricPoint, QueueOverview, WorkerRecord
 from rota.client.records import Schedule
 from rota.core.rules import COUNT_LIMIT
 from rota.web.attention import MOST_GROUPS, Now, QueueNow, find_problems, headline
@@ -49,7 +49,7 @@ async def _look(context: Context) -> tuple[float, Page]:
     """Return the page, and the time that it shows."""
     store, at = context.store, context.now
     overview = {seen.name: seen for seen in await store.overview()}
-    tallies, backlogs = defaultdict[str, list[Tally]](list), defaultdict[str, list[Backlog]](list)
+    tallies, backlogs = defaultdict[str, list[MetricPoint]](list), defaultdict[str, list[Backlog]](list)
     for tally in await store.tallies():
         tallies[tally.queue].append(tally)
     if not (overview or tallies):
@@ -61,14 +61,14 @@ async def _look(context: Context) -> tuple[float, Page]:
     running = [worker for worker in workers if not worker.lost]
     served = Counter(name for worker in running for name in worker.queues)
 
-    queues, rows, causes, done = list[QueueNow](), list[Row](), list[tuple[str, Cause]](), 0
+    queues, rows, causes, done = list[QueueNow](), list[Row](), list[tuple[str, ErrorGroup]](), 0
     # The jobs of a fast queue are gone before anybody sees them.
     for name in sorted(overview.keys() | tallies.keys()):
         seen = overview.get(name) or _nothing_left(name)
         handle, minutes = store.queue(seen.name), per_minute(tallies[seen.name], at)
-        groups = await handle.groups(suspended=True, limit=MOST_GROUPS) if seen.has_suspended_groups else []
+        groups = await handle.groups(paused=True, limit=MOST_GROUPS) if seen.has_paused_groups else []
         if seen.has_dead:
-            found = await handle.failures(Dead(since=at - _HOUR), limit=_MOST_CAUSES)
+            found = await handle.failures(DeadLetterFilter(since=at - _HOUR), limit=_MOST_CAUSES)
             causes += [(seen.name, cause) for cause in found]
         speed = rate(minutes.done, at)
         left = empty_in(seen.ready, speed, backlogs[seen.name], at)
@@ -102,8 +102,8 @@ def _nothing_left(name: str) -> QueueOverview:
         running=0,
         oldest_ready_age=None,
         has_dead=False,
-        has_suspended_groups=False,
-        suspended=False,
+        has_paused_groups=False,
+        paused=False,
         since=None,
         until=None,
         reason=None,

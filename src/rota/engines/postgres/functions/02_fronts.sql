@@ -101,18 +101,18 @@ BEGIN
             WHERE stage = 4 AND queue_hash = hashtext(p_front.queue) AND queue = p_front.queue
                 AND rank = p_front.ranks[i] AND (place, turn) >= (p_front.places[i], p_front.turns[i])
                 AND place <= CASE WHEN p_transport THEN p_front.places[i] ELSE 9223372036854775807 END
-            ORDER BY queue_hash, rank, place, turn LIMIT {CLEANING_LIMIT}),
+            ORDER BY queue_hash, rank, place, turn LIMIT {CLEANUP_LIMIT}),
         noted AS (UPDATE {schema}.jobs SET due_at = claim_expires_at + 1 WHERE ctid = ANY (ARRAY(
                 SELECT ctid FROM {schema}.jobs WHERE running AND due_at IS NULL
                     AND ctid = ANY (ARRAY(SELECT ctid FROM first WHERE is_new)) FOR NO KEY UPDATE SKIP LOCKED)))
         SELECT count(*) FILTER (WHERE is_long) INTO v_count FROM first;
-        v_more := v_more OR v_count = {CLEANING_LIMIT};
+        v_more := v_more OR v_count = {CLEANUP_LIMIT};
     END LOOP;
     RETURN v_more;
 END $$;
 
 -- The lowest number in jobs_ahead, or null if it would take long to find. All its jobs are due some time or stand in
--- the line, except those of groups that are suspended, or were until now and still have a notice.
+-- the line, except those of groups that are paused, or were until now and still have a notice.
 CREATE OR REPLACE FUNCTION {schema}.first_ahead(p_front {schema}.fronts, p_number bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE

@@ -266,7 +266,7 @@ BEGIN
                 turn = v_stood[3], last_claims = NULL, low = NULL
             WHERE queue_hash = v_ahead.queue_hash AND id = v_ahead.id;
         END IF;
-    ELSIF v_ahead.stage = 5 AND NOT {schema}.is_suspended(p_now, v_queue, v_group) THEN
+    ELSIF v_ahead.stage = 5 AND NOT {schema}.is_paused(p_now, v_queue, v_group) THEN
         UPDATE {schema}.jobs SET stage = 4, early = true WHERE queue_hash = v_ahead.queue_hash AND id = v_ahead.id;
     ELSIF v_ahead.running
             AND (v_ahead.low, v_ahead.last_claims) IS DISTINCT FROM (p_notice.low, p_notice.last_claims) THEN
@@ -284,7 +284,7 @@ DECLARE
     v_queue text := p_front.queue;
     v_began bigint := nextval('{schema}.counter');
     -- In an ordered queue, a notice may have a hundred jobs.
-    v_limit bigint := CASE WHEN p_options.ordered THEN {CLEANING_LIMIT} / 5 ELSE {CLEANING_LIMIT} END;
+    v_limit bigint := CASE WHEN p_options.ordered THEN {CLEANUP_LIMIT} / 5 ELSE {CLEANUP_LIMIT} END;
     v_count bigint;
     v_free {schema}.notices[];
     v_others {schema}.notices[];

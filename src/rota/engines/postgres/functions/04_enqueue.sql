@@ -109,7 +109,7 @@ $$;
 CREATE OR REPLACE FUNCTION {schema}.enqueue(
     p_now bigint, p_queue text, p_payload text, p_visibility bigint, p_max_attempts bigint, p_backoff bigint,
     p_keep_done bigint, p_keep_dead bigint, p_group text, p_name text, p_delay bigint, p_run_at bigint,
-    p_priority bigint, p_expires bigint, p_key text, p_key_ttl bigint, p_headers text
+    p_priority bigint, p_expires bigint, p_key text, p_unique_for bigint, p_headers text
 ) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     -- A transaction that draws an id has a number already. Claims rely on it; see 05_claim.sql.
@@ -140,7 +140,7 @@ BEGIN
         CASE WHEN v_ordered THEN 0 ELSE v_run_at END, v_id, v_stage, v_run_at < v_now, v_run_at, v_now,
         v_now + p_expires, coalesce(v_sorted_at, {schema}.due_at(v_stage, v_run_at, v_now + p_expires)), p_visibility,
         p_max_attempts, p_backoff, p_keep_done, p_keep_dead, p_priority, {schema}.settled_xid(v_ordered),
-        hashtext(p_queue), p_queue, p_group, p_name, p_key, v_now + p_key_ttl, p_headers, p_payload);
+        hashtext(p_queue), p_queue, p_group, p_name, p_key, v_now + p_unique_for, p_headers, p_payload);
     IF v_stage = 1 AND v_ordered THEN
         INSERT INTO {schema}.notices (id, queue_hash, queue, groups, ids)
         VALUES (nextval('{schema}.counter'), hashtext(p_queue), p_queue, ARRAY[p_group], ARRAY[v_id]);
@@ -261,7 +261,7 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.enqueue_with_keys(
     p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[],
     p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[],
-    p_keys text[], p_key_ttls bigint[], p_if_taken text[], OUT o_ids bigint[], OUT o_holder bigint, OUT o_key text
+    p_keys text[], p_unique_fors bigint[], p_on_conflict text[], OUT o_ids bigint[], OUT o_holder bigint, OUT o_key text
 ) LANGUAGE plpgsql AS $$
 DECLARE
     v_id bigint;
@@ -277,10 +277,10 @@ BEGIN
             v_id := {schema}.enqueue(p_now, p_queue, p_payloads[i], p_stamps[v_stamp + 1], p_stamps[v_stamp + 2],
                 p_stamps[v_stamp + 3],
                 p_stamps[v_stamp + 4], p_stamps[v_stamp + 5], p_groups[i], p_names[i], p_delays[i], p_run_ats[i],
-                coalesce(p_priorities[i], 0), p_expires[i], p_keys[i], p_key_ttls[i], p_headers[i]);
-            UPDATE {schema}.keys SET job_id = v_id, until = coalesce({schema}.clock(p_now) + p_key_ttls[i], 0)
+                coalesce(p_priorities[i], 0), p_expires[i], p_keys[i], p_unique_fors[i], p_headers[i]);
+            UPDATE {schema}.keys SET job_id = v_id, until = coalesce({schema}.clock(p_now) + p_unique_fors[i], 0)
             WHERE queue = p_queue AND key = p_keys[i] AND v_id IS NOT NULL;
-        ELSIF p_if_taken[i] = 'raise' OR p_if_taken[i] = 'replace'
+        ELSIF p_on_conflict[i] = 'raise' OR p_on_conflict[i] = 'replace'
                 AND ((SELECT name FROM {schema}.jobs WHERE queue_hash = hashtext(p_queue) AND id = v_id)
                         IS DISTINCT FROM p_names[i]
                     OR NOT {schema}.replace_job(p_now, p_queue, v_id, p_payloads[i], p_delays[i], p_run_ats[i])) THEN

@@ -18,7 +18,7 @@ CREATE OR REPLACE FUNCTION {schema}.end_jobs(
 DECLARE
     v_free {schema}.notices[] := {schema}.places_of(p_queue, p_ids);
 BEGIN
-    INSERT INTO {schema}.ended_jobs (id, run_at, enqueued_at, expires_at, ended_at, kept_until, visibility, backoff,
+    INSERT INTO {schema}.ended_jobs (id, run_at, enqueued_at, expires_at, finished_at, kept_until, visibility, backoff,
         keep_done, keep_dead, key_until, max_attempts, attempts, releases, queue_hash, priority, queue, state, "group",
         name, key, headers, payload, last_error, failures, progress, result, reason, cause, batch)
     SELECT j.id, run_at, enqueued_at, expires_at, p_now, p_now + CASE WHEN p_state = 'done' THEN keep_done
@@ -32,12 +32,12 @@ BEGIN
     PERFORM {schema}.pass_on(p_now, v_free);
 END $$;
 
--- Make dead letters. With on_dead="suspend", the group of a job that failed for good is suspended (L6).
+-- Make dead letters. With on_dead="pause", the group of a job that failed for good is paused (L6).
 CREATE OR REPLACE FUNCTION {schema}.bury(p_now bigint, p_queue text, p_ids bigint[], p_reasons text[]) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    IF (SELECT suspend_dead FROM {schema}.queues WHERE name = p_queue) THEN
-        PERFORM {schema}.suspend(p_now, p_queue, dead."group", format('job %s died: %s', dead.id, dead.reason), NULL)
+    IF (SELECT pause_dead FROM {schema}.queues WHERE name = p_queue) THEN
+        PERFORM {schema}.pause(p_now, p_queue, dead."group", format('job %s died: %s', dead.id, dead.reason), NULL)
         FROM (SELECT DISTINCT ON ("group") "group", j.id, e.reason
             FROM unnest(p_ids, p_reasons) WITH ORDINALITY AS e (id, reason, at)
                 CROSS JOIN LATERAL (SELECT * FROM {schema}.jobs WHERE queue_hash = hashtext(p_queue)

@@ -1,6 +1,6 @@
 -- Claim (Q3 to Q5). A claim never waits for a lock, so it may read the clock at its start (C7).
 
-CREATE OR REPLACE FUNCTION {schema}.line_options(p_queue text) RETURNS {schema}.queues LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION {schema}.queue_options(p_queue text) RETURNS {schema}.queues LANGUAGE plpgsql STABLE AS $$
 DECLARE
     v_options {schema}.queues;
 BEGIN
@@ -30,7 +30,7 @@ BEGIN
         BEGIN
             PERFORM {schema}.bury(p_now, p_queue, v_dead, array_fill({MAX_ATTEMPTS}::text, ARRAY[cardinality(v_dead)]));
         EXCEPTION WHEN lock_not_available THEN
-            -- An open transaction is suspending one of their groups, so a later claim buries them.
+            -- An open transaction is pausing one of their groups, so a later claim buries them.
         END;
     END IF;
     IF v_expired IS NOT NULL THEN
@@ -49,12 +49,12 @@ LANGUAGE plpgsql AS $$
 DECLARE
     v_ids bigint[] := ARRAY(SELECT id FROM {schema}.jobs WHERE due_at IS NOT NULL AND queue_hash = hashtext(p_queue)
         AND due_at >= p_from AND due_at <= p_now AND queue = p_queue
-        ORDER BY queue_hash, due_at LIMIT {CLEANING_LIMIT} FOR UPDATE SKIP LOCKED);
+        ORDER BY queue_hash, due_at LIMIT {CLEANUP_LIMIT} FOR UPDATE SKIP LOCKED);
 BEGIN
     PERFORM {schema}.clean(p_now, p_queue, v_ids, p_bury);
     PERFORM {schema}.resume(p_now, p_queue, s."group")
     FROM (SELECT "group" FROM {schema}.suspensions WHERE queue = p_queue AND until <= p_now FOR UPDATE SKIP LOCKED) s;
-    RETURN cardinality(v_ids) = {CLEANING_LIMIT};
+    RETURN cardinality(v_ids) = {CLEANUP_LIMIT};
 END $$;
 
 -- Lock the first jobs between two places of the line, at most p_n, or only the early ones among them. Return their
@@ -120,7 +120,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Take jobs of suspended groups out of the line, and return whether there were any. resume waits for the lock on the
+-- Take jobs of paused groups out of the line, and return whether there were any. resume waits for the lock on the
 -- suspension, so it finds these jobs.
 CREATE OR REPLACE FUNCTION {schema}.set_aside(p_now bigint, p_queue text, p_rows tid[]) RETURNS boolean
 LANGUAGE plpgsql AS $$
@@ -168,7 +168,7 @@ DECLARE
     v_has_notices boolean;
     v_has_late boolean := false;
     v_held bigint := 0;
-    v_is_suspended boolean;
+    v_is_paused boolean;
     v_has_new_rank boolean;
     v_has_early boolean;
     v_has_one_rank boolean;
@@ -199,7 +199,7 @@ DECLARE
 BEGIN
     SELECT * INTO v_options FROM {schema}.queues WHERE name = p_queue;
     IF NOT FOUND THEN
-        v_options := {schema}.line_options(p_queue);
+        v_options := {schema}.queue_options(p_queue);
     END IF;
     v_has_limits := v_options.limits IS NOT NULL OR v_options.group_gap IS NOT NULL;
     SELECT * INTO v_front FROM {schema}.fronts WHERE queue = p_queue AND p_now IS NULL;
@@ -220,11 +220,11 @@ BEGIN
         EXISTS (SELECT 1 FROM {schema}.notices WHERE queue_hash = hashtext(p_queue) AND id >= v_front.notices_from
             AND queue = p_queue),
         EXISTS (SELECT 1 FROM {schema}.suspensions WHERE queue = p_queue)
-    INTO v_is_due, v_has_notices, v_is_suspended;
-    IF v_is_due OR v_is_suspended THEN
+    INTO v_is_due, v_has_notices, v_is_paused;
+    IF v_is_due OR v_is_paused THEN
         v_is_untidy := {schema}.tidy(v_now, p_queue, v_front.due_from, true);
         v_has_notices := true;
-        v_is_suspended := EXISTS (SELECT 1 FROM {schema}.suspensions WHERE queue = p_queue);
+        v_is_paused := EXISTS (SELECT 1 FROM {schema}.suspensions WHERE queue = p_queue);
     END IF;
     IF v_options.transport AND (v_moves OR p_now IS NOT NULL) THEN
         PERFORM {schema}.place_strays(v_front);
@@ -247,7 +247,7 @@ BEGIN
             v_has_late := EXISTS (SELECT 1 FROM {schema}.notices WHERE queue_hash = hashtext(p_queue)
                 AND id >= v_front.notices_from AND queue = p_queue);
         END IF;
-        EXIT WHEN v_left <= 0 OR v_is_suspended AND {schema}.is_suspended(v_now, p_queue, '');
+        EXIT WHEN v_left <= 0 OR v_is_paused AND {schema}.is_paused(v_now, p_queue, '');
         IF v_options.limits IS NOT NULL AND NOT v_has_room THEN
             SELECT o_n, o_now INTO v_left, v_now FROM {schema}.count_room(p_now, v_options.limits, v_left);
             v_has_room := true;
@@ -284,7 +284,7 @@ BEGIN
             INTO v_has_new_rank, v_has_early, v_is_turned;
             v_has_one_rank := NOT v_has_new_rank AND v_front.ranks[1] = v_front.ranks[cardinality(v_front.ranks)];
         END IF;
-        IF v_left = 1 AND NOT v_is_suspended AND NOT v_has_late AND NOT v_has_limits AND NOT v_has_heads
+        IF v_left = 1 AND NOT v_is_paused AND NOT v_has_late AND NOT v_has_limits AND NOT v_has_heads
                 AND (v_has_one_rank OR NOT v_options.transport) THEN
             -- One job has a shorter way: from each front to the next rank, after the early jobs before it, until there
             -- is a job. The first front of a transport is that of the groups which were never claimed.
@@ -351,11 +351,11 @@ BEGIN
             v_entries := v_entries[: v_left];
         END IF;
         EXIT WHEN coalesce(v_rows, '{}') = '{}';
-        IF v_options.ordered AND (v_is_suspended OR v_options.group_gap IS NOT NULL) THEN
+        IF v_options.ordered AND (v_is_paused OR v_options.group_gap IS NOT NULL) THEN
             -- The checks of groups need the places in the rows of the jobs.
             CONTINUE WHEN {schema}.write_places(v_now, v_options.transport, p_queue, v_ids, v_entries);
         END IF;
-        CONTINUE WHEN v_is_suspended AND {schema}.set_aside(v_now, p_queue, v_rows)
+        CONTINUE WHEN v_is_paused AND {schema}.set_aside(v_now, p_queue, v_rows)
             OR v_options.group_gap IS NOT NULL AND {schema}.hold_back(v_now, v_options, v_rows);
         v_has_notices := false;
         IF v_grouped THEN
@@ -415,5 +415,5 @@ BEGIN
         v_front := {schema}.no_front(p_queue);
     END IF;
     RETURN pg_try_advisory_xact_lock({schema}.lock_of(p_queue))
-        AND {schema}.fill_places({schema}.clock(p_now), {schema}.line_options(p_queue), v_front);
+        AND {schema}.fill_places({schema}.clock(p_now), {schema}.queue_options(p_queue), v_front);
 END $$;

@@ -27,7 +27,7 @@ DECLARE
     v_failures jsonb := coalesce(j.failures, '[]')::jsonb || jsonb_build_object('at', p_now, 'worker_id', j.worker_id,
         'duration', p_now - j.claimed_at, 'error', coalesce(p_error, {FAILED}));
 BEGIN
-    RETURN CASE WHEN jsonb_array_length(v_failures) > {KEPT_FAILURES} THEN v_failures - 0 ELSE v_failures END;
+    RETURN CASE WHEN jsonb_array_length(v_failures) > {MAX_FAILURES} THEN v_failures - 0 ELSE v_failures END;
 END $$;
 
 -- Ack claims, and return which of them were valid, or null if all were. The valid ones whose jobs are not kept and are
@@ -232,7 +232,7 @@ BEGIN
         FROM generate_subscripts(p_ids, 1) AS s (at) ORDER BY at);
 END $$;
 
--- The same for jobs that also suspend their group or the queue for their delay (R4). p_pauses: the group, '' for the
+-- The same for jobs that also pause their group or the queue for their delay (R4). p_pauses: the group, '' for the
 -- queue, or null for jobs that do not.
 CREATE OR REPLACE FUNCTION {schema}.settle_and_pause(
     p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_outcomes text[], p_delays bigint[],

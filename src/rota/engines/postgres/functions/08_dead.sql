@@ -63,10 +63,10 @@ BEGIN
 END $$;
 
 -- Make dead jobs pending again, lowest id first. p_tail: with new ids, at the end. p_times: when each becomes ready, or
--- null for now. Returns the fields of rota.records.RedrivenRow.
+-- null for now. Returns the fields of rota.records.RedriveRow.
 CREATE OR REPLACE FUNCTION {schema}.redrive(
     p_now bigint, p_queue text, p_ids bigint[], p_tail boolean, p_times bigint[]
-) RETURNS TABLE (id bigint, old_id bigint, "group" text, group_suspended boolean, key text, key_taken boolean)
+) RETURNS TABLE (id bigint, old_id bigint, "group" text, group_paused boolean, key text, key_taken boolean)
 LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
@@ -122,7 +122,7 @@ END $$;
 
 -- What redrive would return if each of these jobs was the only one. Whether a key is taken is decided as in lock_key.
 CREATE OR REPLACE FUNCTION {schema}.foresee(p_now bigint, p_queue text, p_ids bigint[])
-RETURNS TABLE (id bigint, old_id bigint, "group" text, group_suspended boolean, key text, key_taken boolean)
+RETURNS TABLE (id bigint, old_id bigint, "group" text, group_paused boolean, key text, key_taken boolean)
 LANGUAGE sql STABLE AS $$
     SELECT e.id, e.id, e."group",
         EXISTS (SELECT 1 FROM {schema}.suspensions s

@@ -1,34 +1,34 @@
 -- Control (Q10, L7, L9).
 
-CREATE OR REPLACE FUNCTION {schema}.is_suspended(p_now bigint, p_queue text, p_group text) RETURNS boolean
+CREATE OR REPLACE FUNCTION {schema}.is_paused(p_now bigint, p_queue text, p_group text) RETURNS boolean
 LANGUAGE sql STABLE AS $$
     SELECT EXISTS (SELECT 1 FROM {schema}.suspensions
         WHERE queue = p_queue AND "group" = p_group AND coalesce(until > p_now, true))
 $$;
 
--- Return whether the group, or the queue for "", was not suspended.
-CREATE OR REPLACE FUNCTION {schema}.suspend(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint)
+-- Return whether the group, or the queue for "", was not paused.
+CREATE OR REPLACE FUNCTION {schema}.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint)
 RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     v_now bigint := {schema}.clock(p_now);
-    v_suspended boolean := {schema}.is_suspended(v_now, p_queue, p_group);
+    v_paused boolean := {schema}.is_paused(v_now, p_queue, p_group);
 BEGIN
     INSERT INTO {schema}.suspensions AS s VALUES (p_queue, p_group, v_now, p_until, p_reason)
     ON CONFLICT (queue, "group") DO UPDATE SET until = p_until, reason = p_reason,
-        since = CASE WHEN v_suspended THEN s.since ELSE v_now END;
-    RETURN NOT v_suspended;
+        since = CASE WHEN v_paused THEN s.since ELSE v_now END;
+    RETURN NOT v_paused;
 END $$;
 
 CREATE OR REPLACE FUNCTION {schema}.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean
     LANGUAGE plpgsql AS $$
 DECLARE
-    v_suspended boolean := {schema}.is_suspended({schema}.clock(p_now), p_queue, p_group);
+    v_paused boolean := {schema}.is_paused({schema}.clock(p_now), p_queue, p_group);
 BEGIN
     DELETE FROM {schema}.suspensions WHERE queue = p_queue AND "group" = p_group;
     IF FOUND AND p_group <> '' THEN
         INSERT INTO {schema}.notices VALUES (nextval('{schema}.counter'), hashtext(p_queue), p_queue, p_group);
     END IF;
-    RETURN v_suspended;
+    RETURN v_paused;
 END $$;
 
 -- Delete live jobs, also running ones, and free their keys. Return how many there were.
@@ -74,7 +74,7 @@ BEGIN
         WHERE queue_hash = hashtext(p_queue) AND queue = p_queue AND id = ANY (p_ids) RETURNING batch)
     SELECT count(*), array_agg(DISTINCT batch) FILTER (WHERE batch IS NOT NULL) INTO v_count, v_batches FROM gone;
     IF v_batches IS NOT NULL THEN
-        PERFORM {schema}.follow_up_if_ended(p_now, batch) FROM unnest(v_batches) AS b (batch);
+        PERFORM {schema}.callback_if_ended(p_now, batch) FROM unnest(v_batches) AS b (batch);
         -- Another purge may be deleting the other dead jobs now.
         INSERT INTO {schema}.batch_checks SELECT unnest(v_batches);
     END IF;
@@ -86,7 +86,7 @@ END $$;
 -- says that it has some.
 CREATE OR REPLACE FUNCTION {schema}.store_options(
     p_now bigint, p_queue text, p_before text, p_options text, p_ordered boolean, p_transport boolean,
-        p_suspend_dead boolean,
+        p_pause_dead boolean,
     p_max_running_per_group bigint, p_limits text[], p_group_gap bigint, p_group_burst bigint,
     p_own_limit text, p_max_running bigint, p_rate text, p_gap bigint, p_burst bigint, p_only_empty boolean,
     OUT o_stored boolean, OUT o_live boolean
@@ -104,10 +104,10 @@ BEGIN
         RETURN;
     END IF;
     INSERT INTO {schema}.queues
-        VALUES (p_queue, p_options, p_ordered, p_transport, p_suspend_dead, p_max_running_per_group, p_limits,
+        VALUES (p_queue, p_options, p_ordered, p_transport, p_pause_dead, p_max_running_per_group, p_limits,
             p_group_gap, p_group_burst)
     ON CONFLICT (name) DO UPDATE SET options = p_options, ordered = p_ordered, transport = p_transport,
-        suspend_dead = p_suspend_dead, max_running_per_group = p_max_running_per_group, limits = p_limits,
+        pause_dead = p_pause_dead, max_running_per_group = p_max_running_per_group, limits = p_limits,
         group_gap = p_group_gap, group_burst = p_group_burst
     WHERE queues.options = p_before;
     o_stored := FOUND;

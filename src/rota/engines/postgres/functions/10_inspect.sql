@@ -1,13 +1,13 @@
 -- Inspection (Q11, Q14).
 
--- Pending and processing jobs, with the fields of rota.records.JobRow. The last three are for rota.contract.moving.MovedJob.
+-- Pending and processing jobs, with the fields of rota.records.JobRow. The last three are for rota.contract.moving.DumpedJob.
 CREATE OR REPLACE VIEW {schema}.live_jobs AS
 SELECT queue_hash, queue, id, (CASE WHEN worker_id IS NULL THEN 'pending' ELSE 'processing' END) COLLATE "C" AS state,
     "group", name, payload, headers, priority, attempts, max_attempts, releases, run_at, enqueued_at, expires_at,
     worker_id, CASE WHEN worker_id IS NOT NULL THEN claimed_at END AS claimed_at,
     CASE WHEN worker_id IS NOT NULL THEN claim_expires_at END AS claim_expires_at, visibility, backoff, keep_done,
     keep_dead, key, batch, last_error, failures, progress, NULL::text AS result, NULL::text AS reason,
-    NULL::text COLLATE "C" AS cause, NULL::bigint AS ended_at, key_until,
+    NULL::text COLLATE "C" AS cause, NULL::bigint AS finished_at, key_until,
     CASE WHEN running AND worker_id IS NULL THEN claim_expires_at END AS parked_until,
     CASE WHEN stage >= 4 THEN last_claims ELSE (SELECT {schema}.with_claim(transport, h.last_claims,
             CASE WHEN running THEN ARRAY[token, claimed_at, priority] END)
@@ -20,7 +20,7 @@ CREATE OR REPLACE VIEW {schema}.kept_jobs AS
 SELECT queue_hash, queue, id, state, "group", name, payload, headers, priority, attempts, max_attempts, releases,
     run_at, enqueued_at, expires_at, NULL::text COLLATE "C" AS worker_id, NULL::bigint AS claimed_at,
     NULL::bigint AS claim_expires_at, visibility, backoff, keep_done, keep_dead, key, batch, last_error, failures,
-    progress, result, reason, cause, ended_at, key_until, NULL::bigint AS parked_until, NULL::bigint[] AS last_claims
+    progress, result, reason, cause, finished_at, key_until, NULL::bigint AS parked_until, NULL::bigint[] AS last_claims
 FROM {schema}.ended_jobs;
 
 -- The same for jobs in any state.
@@ -57,9 +57,9 @@ BEGIN
             ORDER BY queue_hash, id LIMIT {COUNT_LIMIT})) found WHERE worker_id IS NOT NULL;
 END $$;
 
--- When a claim that found nothing may find a job: the arguments of rota.rules.outlook. The claim was p_elapsed ago, or
+-- When a claim that found nothing may find a job: the arguments of rota.rules.next_due. The claim was p_elapsed ago, or
 -- a little longer, because no two statements take the same time to get here. What has become due since then counts, too.
-CREATE OR REPLACE FUNCTION {schema}.outlook(
+CREATE OR REPLACE FUNCTION {schema}.next_due(
     p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_ready boolean,
     OUT o_group_starts_at bigint, OUT o_starts_at bigint, OUT o_ends_count boolean
 ) LANGUAGE plpgsql STABLE AS $$
@@ -81,7 +81,7 @@ BEGIN
     o_has_ready := false;
     o_ends_count := false;
     IF FOUND THEN
-        o_has_ready := NOT {schema}.is_suspended(v_since, p_queue, '')
+        o_has_ready := NOT {schema}.is_paused(v_since, p_queue, '')
             AND ((SELECT true FROM {schema}.jobs WHERE stage = 4 AND NOT running AND queue_hash = hashtext(p_queue)
                 AND queue = p_queue ORDER BY queue_hash, rank, place, turn LIMIT 1) IS NOT NULL
                 OR EXISTS (SELECT 1 FROM {schema}.line WHERE queue_hash = hashtext(p_queue))
@@ -104,7 +104,7 @@ CREATE OR REPLACE FUNCTION {schema}.peek(p_now bigint, p_queue text, p_n bigint)
 LANGUAGE plpgsql AS $$
 DECLARE
     v_now bigint := {schema}.clock(p_now);
-    v_options {schema}.queues := {schema}.line_options(p_queue);
+    v_options {schema}.queues := {schema}.queue_options(p_queue);
     v_limit bigint := p_n;
     v_is_locked boolean := pg_try_advisory_xact_lock({schema}.lock_of(p_queue));
 BEGIN
@@ -118,13 +118,13 @@ BEGIN
     IF v_is_locked THEN
         PERFORM {schema}.fill_places(v_now, v_options, {schema}.no_front(p_queue));
     END IF;
-    IF NOT {schema}.is_suspended(v_now, p_queue, '') THEN
+    IF NOT {schema}.is_paused(v_now, p_queue, '') THEN
         RETURN QUERY SELECT a.* FROM (SELECT id, rank, place, turn FROM {schema}.jobs
                 WHERE stage = 4 AND NOT running AND queue_hash = hashtext(p_queue)
             UNION ALL SELECT id, rank, place, turn FROM {schema}.line WHERE queue_hash = hashtext(p_queue)) first
             JOIN {schema}.all_jobs a ON a.queue_hash = hashtext(p_queue) AND a.id = first.id
         WHERE a.queue = p_queue
-            AND NOT (a."group" IS NOT NULL AND {schema}.is_suspended(v_now, p_queue, a."group"))
+            AND NOT (a."group" IS NOT NULL AND {schema}.is_paused(v_now, p_queue, a."group"))
             AND (v_options.group_gap IS NULL OR {schema}.group_start(v_now, v_options, a."group") IS NULL)
         ORDER BY CASE WHEN v_options.transport THEN 0 ELSE rank END, place, turn LIMIT v_limit;
     END IF;
@@ -202,19 +202,19 @@ END $$;
 -- The fields of rota.records.GroupRow. At most p_count jobs of each group are counted. No index has the names in order,
 -- so if there are many groups, they come in the order of their keys.
 CREATE OR REPLACE FUNCTION {schema}.list_groups(
-    p_now bigint, p_queue text, p_limit bigint, p_after text, p_count bigint, p_suspended boolean
+    p_now bigint, p_queue text, p_limit bigint, p_after text, p_count bigint, p_paused boolean
 ) RETURNS TABLE (name text, jobs bigint, running bigint, priority bigint, oldest_at bigint, last_claimed_at bigint,
     since bigint, until bigint, reason text, max_running_per_group integer, rate_per_group text, starts_at bigint)
 LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
     v_now bigint := {schema}.clock(p_now);
-    v_options {schema}.queues := {schema}.line_options(p_queue);
+    v_options {schema}.queues := {schema}.queue_options(p_queue);
     v_first bigint := hashtext(p_queue)::bigint << 32;
     v_names text[];
     v_by_key boolean := false;
 BEGIN
-    IF NOT p_suspended THEN
+    IF NOT p_paused THEN
         v_by_key := {schema}.has_many_groups(p_queue, {COUNT_LIMIT});
         IF v_by_key AND p_after > '' THEN
             v_first := {schema}.group_key(p_queue, p_after);
@@ -241,7 +241,7 @@ BEGIN
 END $$;
 
 -- Count the ready jobs (W3): those in the line, those that have become ready since the last claim, and those behind others
--- of their group or in suspended groups. Of jobs in groups, only some are looked at, because no index says how many are
+-- of their group or in paused groups. Of jobs in groups, only some are looked at, because no index says how many are
 -- ready.
 CREATE OR REPLACE FUNCTION {schema}.count_ready(p_now bigint, p_queue text, p_limit bigint) RETURNS bigint
 LANGUAGE plpgsql STABLE AS $$
@@ -320,9 +320,9 @@ BEGIN
     oldest_ready_at := {schema}.oldest_ready(read_at, p_queue);
 END $$;
 
--- What decides whether a job, or the next job of a group, can run; see rota.records.Situation. next_id: the next job of
+-- What decides whether a job, or the next job of a group, can run; see rota.records.ExplainInput. next_id: the next job of
 -- the group. running_ids: as many as its limit, or one.
-CREATE OR REPLACE FUNCTION {schema}.situation(
+CREATE OR REPLACE FUNCTION {schema}.explain_input(
     p_now bigint, p_queue text, p_id bigint, p_group text, OUT read_at bigint, OUT options text, OUT queue_since bigint,
     OUT queue_until bigint, OUT queue_reason text, OUT group_since bigint, OUT group_until bigint,
     OUT group_reason text, OUT next_id bigint, OUT running_ids bigint[], OUT group_starts_at bigint
@@ -347,9 +347,9 @@ BEGIN
             WHERE h.group_key = {schema}.group_key(p_queue, v_group) AND h.queue = p_queue AND h."group" = v_group
                 AND running AND claim_expires_at >= read_at) LIMIT coalesce(v_limit, 1));
     -- The last claim may have been some time ago, so this does not rely on the stages.
-    next_id := (SELECT id FROM {schema}.first_of_group(p_queue, v_group, {CLEANING_LIMIT})
+    next_id := (SELECT id FROM {schema}.first_of_group(p_queue, v_group, {CLEANUP_LIMIT})
         WHERE NOT (running AND claim_expires_at >= read_at) AND coalesce(expires_at > read_at, true)
             AND (v_ordered OR run_at <= read_at OR worker_id IS NOT NULL)
         ORDER BY CASE WHEN v_ordered THEN ARRAY[id] ELSE ARRAY[-priority, run_at, id] END LIMIT 1);
-    group_starts_at := {schema}.group_start(read_at, {schema}.line_options(p_queue), v_group);
+    group_starts_at := {schema}.group_start(read_at, {schema}.queue_options(p_queue), v_group);
 END $$;

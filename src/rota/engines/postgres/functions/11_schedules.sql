@@ -7,7 +7,7 @@
 CREATE OR REPLACE FUNCTION {schema}.replace_schedule(
     p_now bigint, p_wait boolean, p_name text, p_version bigint, p_row {schema}.schedules, p_payloads text[],
     p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[],
-    p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_key_ttls bigint[], p_if_taken text[],
+    p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_unique_fors bigint[], p_on_conflict text[],
     OUT o_replaced boolean, OUT o_ids bigint[]
 ) LANGUAGE plpgsql AS $$
 BEGIN
@@ -25,8 +25,8 @@ BEGIN
     END IF;
     IF p_payloads IS NOT NULL THEN
         SELECT e.o_ids INTO o_ids FROM {schema}.enqueue_with_keys(p_now, p_row.queue, p_payloads, p_stamps, p_stamp_of,
-            p_groups, p_names, p_delays, p_run_ats, p_priorities, p_expires, p_headers, p_keys, p_key_ttls,
-            p_if_taken) e;
+            p_groups, p_names, p_delays, p_run_ats, p_priorities, p_expires, p_headers, p_keys, p_unique_fors,
+            p_on_conflict) e;
         IF o_ids IS NULL THEN
             o_replaced := true;
             RETURN;

@@ -1,7 +1,7 @@
 -- Batches (section B).
 --
 -- One live job of each batch is its witness. Only the transaction that ends the witness looks at the batch: it enqueues
--- the follow-up, or makes another job the witness. The other settlements neither look nor wait for each other.
+-- the callback, or makes another job the witness. The other settlements neither look nor wait for each other.
 --
 -- A transaction does not see what another one has not committed yet. So if it cannot decide, it leaves a row in
 -- batch_checks, and a worker looks again after both have ended.
@@ -10,11 +10,11 @@
 CREATE OR REPLACE FUNCTION {schema}.note_caller() RETURNS void LANGUAGE sql AS
 $$ SELECT set_config('rota.transaction_of_caller', 'on', true) $$;
 
-CREATE OR REPLACE FUNCTION {schema}.enqueue_follow_up(p_now bigint, p_batch {schema}.batches) RETURNS bigint
+CREATE OR REPLACE FUNCTION {schema}.enqueue_callback(p_now bigint, p_batch {schema}.batches) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
-    v_queue text := p_batch.follow_up_queue;
-    v_job json := p_batch.follow_up;
+    v_queue text := p_batch.callback_queue;
+    v_job json := p_batch.callback;
     v_stamp json := v_job -> 'stamp';
 BEGIN
     RETURN {schema}.enqueue(p_now, v_queue, v_job ->> 'payload', (v_stamp ->> 'visibility')::bigint,
@@ -26,14 +26,14 @@ BEGIN
         (v_job ->> 'expires')::bigint, NULL, NULL, v_job ->> 'headers');
 END $$;
 
--- Whether dead jobs hold back the follow-up of a batch.
+-- Whether dead jobs hold back the callback of a batch.
 CREATE OR REPLACE FUNCTION {schema}.keeps_dead(p_batch bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN EXISTS (SELECT 1 FROM {schema}.batches WHERE id = p_batch AND waits_for = 'done' AND ended_at IS NULL);
+    RETURN EXISTS (SELECT 1 FROM {schema}.batches WHERE id = p_batch AND waits_for = 'done' AND finished_at IS NULL);
 END $$;
 
--- Enqueue the follow-up of a batch if its last job has ended, or see to it that another transaction does.
-CREATE OR REPLACE FUNCTION {schema}.follow_up_if_ended(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- Enqueue the callback of a batch if its last job has ended, or see to it that another transaction does.
+CREATE OR REPLACE FUNCTION {schema}.callback_if_ended(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     v_batch {schema}.batches;
 BEGIN
@@ -48,19 +48,19 @@ BEGIN
                     RETURN;
                 END IF;
             END IF;
-        ELSIF NOT EXISTS (SELECT 1 FROM {schema}.batches WHERE id = p_batch AND ended_at IS NULL
+        ELSIF NOT EXISTS (SELECT 1 FROM {schema}.batches WHERE id = p_batch AND finished_at IS NULL
                 -- One statement looks at live and dead jobs, so that it finds a job that is being redriven.
                 AND NOT EXISTS (SELECT 1 FROM {schema}.jobs WHERE batch = p_batch)
                 AND NOT (waits_for = 'done' AND EXISTS (SELECT 1 FROM {schema}.ended_jobs
                     WHERE batch = p_batch AND state = 'dead'))) THEN
             RETURN;
         ELSE
-            -- No job of the batch can become live any more before the follow-up.
-            SELECT * INTO v_batch FROM {schema}.batches WHERE id = p_batch AND ended_at IS NULL FOR UPDATE SKIP LOCKED;
+            -- No job of the batch can become live any more before the callback.
+            SELECT * INTO v_batch FROM {schema}.batches WHERE id = p_batch AND finished_at IS NULL FOR UPDATE SKIP LOCKED;
             IF FOUND THEN
-                v_batch.follow_up_id := {schema}.enqueue_follow_up(p_now, v_batch);
-                UPDATE {schema}.batches SET ended_at = {schema}.clock(p_now), follow_up_id = v_batch.follow_up_id,
-                    follow_up = NULL
+                v_batch.callback_id := {schema}.enqueue_callback(p_now, v_batch);
+                UPDATE {schema}.batches SET finished_at = {schema}.clock(p_now), callback_id = v_batch.callback_id,
+                    callback = NULL
                 WHERE id = p_batch;
                 RETURN;
             END IF;
@@ -80,7 +80,7 @@ BEGIN
         RETURNING CASE WHEN is_witness THEN batch END AS batch)
     SELECT count(*), array_agg(DISTINCT batch) FILTER (WHERE batch IS NOT NULL) INTO v_count, v_batches FROM gone;
     IF v_batches IS NOT NULL THEN
-        PERFORM {schema}.follow_up_if_ended(p_now, batch) FROM unnest(v_batches) AS b (batch);
+        PERFORM {schema}.callback_if_ended(p_now, batch) FROM unnest(v_batches) AS b (batch);
     END IF;
     RETURN v_count;
 END $$;
@@ -89,8 +89,8 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.enqueue_batch(
     p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[],
     p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[],
-    p_keys text[], p_key_ttls bigint[], p_if_taken text[], p_name text, p_waits_for text, p_follow_up_queue text,
-    p_follow_up text
+    p_keys text[], p_unique_fors bigint[], p_on_conflict text[], p_name text, p_waits_for text, p_callback_queue text,
+    p_callback text
 ) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     v_id bigint := nextval('{schema}.counter');
@@ -98,8 +98,8 @@ DECLARE
 BEGIN
     IF p_keys IS NOT NULL THEN
         SELECT o_ids INTO v_ids FROM {schema}.enqueue_with_keys(p_now, p_queue, p_payloads, p_stamps, p_stamp_of,
-            p_groups, p_names, p_delays, p_run_ats, p_priorities, p_expires, p_headers, p_keys, p_key_ttls,
-            p_if_taken);
+            p_groups, p_names, p_delays, p_run_ats, p_priorities, p_expires, p_headers, p_keys, p_unique_fors,
+            p_on_conflict);
         IF v_ids IS NOT NULL THEN
             -- The others have taken keys, so these jobs do not belong to the batch.
             v_ids := ARRAY(SELECT id FROM unnest(v_ids) AS i (id) WHERE id > 0);
@@ -113,28 +113,28 @@ BEGIN
     IF v_ids IS NULL THEN
         RETURN NULL;
     END IF;
-    INSERT INTO {schema}.batches (id, enqueued_at, total, queue, name, waits_for, follow_up_queue, follow_up)
-    VALUES (v_id, {schema}.clock(p_now), cardinality(v_ids), p_queue, p_name, p_waits_for, p_follow_up_queue,
-        p_follow_up);
+    INSERT INTO {schema}.batches (id, enqueued_at, total, queue, name, waits_for, callback_queue, callback)
+    VALUES (v_id, {schema}.clock(p_now), cardinality(v_ids), p_queue, p_name, p_waits_for, p_callback_queue,
+        p_callback);
     IF v_ids = '{}' THEN
-        PERFORM {schema}.follow_up_if_ended(p_now, v_id);
+        PERFORM {schema}.callback_if_ended(p_now, v_id);
     END IF;
     RETURN v_id;
 END $$;
 
--- Cancel the follow-up of a batch and its pending jobs, and return how many jobs that were.
+-- Cancel the callback of a batch and its pending jobs, and return how many jobs that were.
 CREATE OR REPLACE FUNCTION {schema}.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
     v_batch {schema}.batches;
 BEGIN
     SELECT * INTO v_batch FROM {schema}.batches WHERE id = p_batch FOR UPDATE;
-    IF v_batch.ended_at IS NULL THEN
-        UPDATE {schema}.batches SET ended_at = {schema}.clock(p_now), follow_up = NULL WHERE id = p_batch;
-        -- They held back the follow-up, and were kept for that.
-        UPDATE {schema}.ended_jobs SET kept_until = ended_at + keep_dead WHERE batch = p_batch AND state = 'dead';
+    IF v_batch.finished_at IS NULL THEN
+        UPDATE {schema}.batches SET finished_at = {schema}.clock(p_now), callback = NULL WHERE id = p_batch;
+        -- They held back the callback, and were kept for that.
+        UPDATE {schema}.ended_jobs SET kept_until = finished_at + keep_dead WHERE batch = p_batch AND state = 'dead';
     END IF;
-    PERFORM {schema}.cancel(p_now, v_batch.follow_up_queue, ARRAY(SELECT id FROM {schema}.jobs
-        WHERE queue_hash = hashtext(v_batch.follow_up_queue) AND id = v_batch.follow_up_id AND worker_id IS NULL
+    PERFORM {schema}.cancel(p_now, v_batch.callback_queue, ARRAY(SELECT id FROM {schema}.jobs
+        WHERE queue_hash = hashtext(v_batch.callback_queue) AND id = v_batch.callback_id AND worker_id IS NULL
         FOR UPDATE));
     RETURN {schema}.cancel(p_now, v_batch.queue, ARRAY(SELECT id FROM {schema}.jobs
         WHERE batch = p_batch AND worker_id IS NULL ORDER BY id FOR UPDATE));
@@ -148,16 +148,16 @@ DECLARE
     v_batches bigint[];
 BEGIN
     WITH asked AS (DELETE FROM {schema}.batch_checks WHERE ctid = ANY (ARRAY(
-        SELECT ctid FROM {schema}.batch_checks LIMIT {CLEANING_LIMIT} FOR UPDATE SKIP LOCKED)) RETURNING batch)
+        SELECT ctid FROM {schema}.batch_checks LIMIT {CLEANUP_LIMIT} FOR UPDATE SKIP LOCKED)) RETURNING batch)
     SELECT array_agg(DISTINCT batch) INTO v_batches FROM asked;
     IF v_batches IS NOT NULL THEN
         -- These are new statements, which see what the transactions that asked have committed.
-        PERFORM {schema}.follow_up_if_ended(p_now, batch) FROM unnest(v_batches) AS b (batch);
+        PERFORM {schema}.callback_if_ended(p_now, batch) FROM unnest(v_batches) AS b (batch);
     END IF;
     DELETE FROM {schema}.batches WHERE ctid = ANY (ARRAY(SELECT ctid FROM {schema}.batches
-        WHERE ended_at <= v_now - {KEEP_BATCHES} LIMIT {CLEANING_LIMIT} FOR UPDATE SKIP LOCKED));
+        WHERE finished_at <= v_now - {BATCH_RETENTION} LIMIT {CLEANUP_LIMIT} FOR UPDATE SKIP LOCKED));
     -- If the wake-up of a new batch was lost, this finds out that its end is undecided.
-    RETURN v_now + CASE WHEN EXISTS (SELECT 1 FROM {schema}.batches) THEN {BATCH_PAUSE} END;
+    RETURN v_now + CASE WHEN EXISTS (SELECT 1 FROM {schema}.batches) THEN {BATCH_CHECK_INTERVAL} END;
 END $$;
 
 -- The fields of rota.records.BatchRow.
@@ -165,5 +165,5 @@ CREATE OR REPLACE VIEW {schema}.batch_rows AS
 SELECT id, name, queue, waits_for AS "when", enqueued_at, total,
     (SELECT count(*) FROM {schema}.jobs WHERE batch = b.id) AS open,
     (SELECT count(*) FROM {schema}.ended_jobs WHERE batch = b.id AND state = 'dead') AS dead,
-    follow_up_queue, follow_up_id, ended_at
+    callback_queue, callback_id, finished_at
 FROM {schema}.batches b;

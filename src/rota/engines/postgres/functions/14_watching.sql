@@ -14,7 +14,7 @@ DECLARE
         WHERE at = v_minute AND queue = q) ORDER BY q COLLATE "C");
     v_ready bigint[] := ARRAY(SELECT {schema}.count_ready(v_now, q, {COUNT_LIMIT})
         FROM unnest(v_queues) WITH ORDINALITY AS n (q, i) ORDER BY i);
-    v_before bigint := v_now - {KEEP_REPORTS};
+    v_before bigint := v_now - {REPORT_RETENTION};
 BEGIN
     RETURN QUERY INSERT INTO {schema}.backlogs SELECT v_minute, ready, q FROM unnest(v_queues, v_ready) AS n (q, ready)
     ON CONFLICT DO NOTHING RETURNING *;
@@ -48,13 +48,13 @@ BEGIN
     INSERT INTO {schema}.actions (at, who, command, queue, outcome, ids)
     VALUES ({schema}.clock(p_now), p_who, p_command, p_queue, p_outcome, p_ids) RETURNING id INTO v_id;
     DELETE FROM {schema}.actions WHERE id IN
-        (SELECT id FROM {schema}.actions WHERE id <= v_id - {KEPT_ACTIONS} FOR UPDATE SKIP LOCKED);
+        (SELECT id FROM {schema}.actions WHERE id <= v_id - {MAX_AUDIT_ENTRIES} FOR UPDATE SKIP LOCKED);
 END $$;
 
 -- How each queue is doing: the fields of rota.records.OverviewRow. Running jobs are among the first ones
 -- whose state changes by itself, unless very many others are.
 CREATE OR REPLACE FUNCTION {schema}.overview(p_now bigint, p_limit bigint) RETURNS TABLE (name text,
-    ready bigint, running bigint, oldest_ready_at bigint, has_dead boolean, has_suspended_groups boolean, since bigint,
+    ready bigint, running bigint, oldest_ready_at bigint, has_dead boolean, has_paused_groups boolean, since bigint,
     until bigint, reason text)
 LANGUAGE plpgsql STABLE AS $$
 #variable_conflict use_column
@@ -77,7 +77,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Jobs by id or key and groups by name, in all queues: the fields of rota.records.FoundRow.
+-- Jobs by id or key and groups by name, in all queues: the fields of rota.records.SearchRow.
 CREATE OR REPLACE FUNCTION {schema}.search(p_now bigint, p_text text, p_id bigint)
 RETURNS TABLE (name text, job bigint) LANGUAGE plpgsql STABLE AS $$
 #variable_conflict use_column
@@ -95,7 +95,7 @@ BEGIN
         IF EXISTS (SELECT FROM {schema}.jobs_of_group(v_name, p_text, 1))
             OR EXISTS (SELECT FROM {schema}.ended_jobs WHERE cause IS NOT NULL AND queue_hash = v_hash
                 AND queue = v_name AND "group" = p_text)
-            OR {schema}.is_suspended(v_now, v_name, p_text)
+            OR {schema}.is_paused(v_now, v_name, p_text)
         THEN
             RETURN QUERY SELECT v_name, NULL::bigint;
         END IF;

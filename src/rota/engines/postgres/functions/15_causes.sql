@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION {schema}.died_of(
 ) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT e.cause IS NOT NULL AND e.queue_hash = hashtext(p_queue) AND e.queue = p_queue
         AND (p_group IS NULL OR e."group" = p_group) AND e.cause = p_cause
-        AND (p_since IS NULL OR e.ended_at >= p_since) AND (p_until IS NULL OR e.ended_at < p_until)
+        AND (p_since IS NULL OR e.finished_at >= p_since) AND (p_until IS NULL OR e.finished_at < p_until)
 $$;
 
 -- Whether a dead job matches the other fields of a filter.
@@ -37,7 +37,7 @@ BEGIN
     SELECT cause FROM causes WHERE cause IS NOT NULL;
 END $$;
 
--- The fields of rota.records.CauseRow. p_first_minute: see rota.rules.first_minute.
+-- The fields of rota.records.ErrorGroupRow. p_first_minute: see rota.rules.first_minute.
 CREATE OR REPLACE FUNCTION {schema}.failures(
     p_queue text, p_group text, p_name text, p_reason text, p_cause text, p_since bigint, p_until bigint, p_error text,
     p_first_minute bigint, p_limit bigint
@@ -53,26 +53,26 @@ BEGIN
         FROM (SELECT p_cause COLLATE "C" AS cause WHERE p_cause IS NOT NULL
                 UNION ALL (SELECT {schema}.causes(p_queue, p_group) WHERE p_cause IS NULL LIMIT {CAUSE_LIMIT})) c
             CROSS JOIN LATERAL (SELECT count(*) AS looked_at, count(*) FILTER (WHERE matches) AS matching,
-                    min(ended_at) FILTER (WHERE matches) AS first_at, max(ended_at) FILTER (WHERE matches) AS last_at
-                FROM (SELECT ended_at, {schema}.matches(e, p_name, p_reason, p_error) AS matches
+                    min(finished_at) FILTER (WHERE matches) AS first_at, max(finished_at) FILTER (WHERE matches) AS last_at
+                FROM (SELECT finished_at, {schema}.matches(e, p_name, p_reason, p_error) AS matches
                     FROM {schema}.ended_jobs e
                     WHERE {schema}.died_of(e, p_queue, p_group, c.cause, p_since, p_until)
-                    ORDER BY queue_hash DESC, e.cause DESC, ended_at DESC LIMIT {COUNT_LIMIT} + 1) newest) n
+                    ORDER BY queue_hash DESC, e.cause DESC, finished_at DESC LIMIT {COUNT_LIMIT} + 1) newest) n
         WHERE matching > 0 ORDER BY 2 DESC, cause LIMIT p_limit)
     SELECT f.cause, f.jobs, f.capped,
-        coalesce((SELECT CASE WHEN {schema}.matches(e, p_name, p_reason, p_error) THEN ended_at END
+        coalesce((SELECT CASE WHEN {schema}.matches(e, p_name, p_reason, p_error) THEN finished_at END
             FROM {schema}.ended_jobs e WHERE {schema}.died_of(e, p_queue, p_group, f.cause, p_since, p_until)
-            ORDER BY queue_hash, e.cause, ended_at LIMIT 1), f.first_at),
+            ORDER BY queue_hash, e.cause, finished_at LIMIT 1), f.first_at),
         f.last_at, last.id, last.last_error,
         ARRAY(SELECT (SELECT count(*) FILTER (WHERE matches) FROM (
                 SELECT {schema}.matches(e, p_name, p_reason, p_error) AS matches FROM {schema}.ended_jobs e
                 WHERE {schema}.died_of(e, p_queue, p_group, f.cause, p_since, p_until)
-                    AND ended_at >= minute AND ended_at < minute + {MINUTE} 
+                    AND finished_at >= minute AND finished_at < minute + {MINUTE} 
                 LIMIT CASE WHEN f.capped THEN {MINUTE_COUNT_LIMIT} END) died)
             FROM generate_series(p_first_minute, p_first_minute + ({SHOWN_MINUTES} - 1) * {MINUTE}::bigint, {MINUTE})
                 AS minute ORDER BY minute)
     FROM frequent f CROSS JOIN LATERAL (SELECT id, last_error FROM {schema}.ended_jobs e
-        WHERE {schema}.died_of(e, p_queue, p_group, f.cause, NULL, NULL) AND ended_at = f.last_at
+        WHERE {schema}.died_of(e, p_queue, p_group, f.cause, NULL, NULL) AND finished_at = f.last_at
             AND {schema}.matches(e, p_name, p_reason, p_error)
         ORDER BY id + 0 DESC LIMIT 1) last
     ORDER BY f.jobs DESC, f.cause;

@@ -1,7 +1,7 @@
 -- Jobs from another store (section M).
 
 -- Store live jobs as they are. Like a redriven one, such a job may have a lower id than others of its group.
--- parked_until, turns: see rota.contract.moving.MovedJob. cause: of last_error.
+-- parked_until, turns: see rota.contract.moving.DumpedJob. cause: of last_error.
 CREATE OR REPLACE FUNCTION {schema}.move_in_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     -- A transaction that reads a horizon has a number already; see 02_fronts.sql.
@@ -52,11 +52,11 @@ DECLARE
 BEGIN
     FOR v_batch IN SELECT * FROM json_populate_recordset(NULL::{schema}.batches, p_batches) LOOP
         INSERT INTO {schema}.batches SELECT v_batch.*;
-        IF v_batch.ended_at IS NULL THEN
+        IF v_batch.finished_at IS NULL THEN
             IF v_batch.waits_for = 'done' THEN
                 UPDATE {schema}.ended_jobs SET kept_until = NULL WHERE batch = v_batch.id AND state = 'dead';
             END IF;
-            PERFORM {schema}.follow_up_if_ended(p_now, v_batch.id);
+            PERFORM {schema}.callback_if_ended(p_now, v_batch.id);
         END IF;
     END LOOP;
 END $$;
@@ -74,10 +74,10 @@ BEGIN
     END IF;
     IF p_kind = 'job' THEN
         PERFORM {schema}.move_in_jobs(p_now, p_records);
-        INSERT INTO {schema}.ended_jobs (queue_hash, id, run_at, enqueued_at, expires_at, ended_at, kept_until, visibility, backoff, keep_done,
+        INSERT INTO {schema}.ended_jobs (queue_hash, id, run_at, enqueued_at, expires_at, finished_at, kept_until, visibility, backoff, keep_done,
             keep_dead, key_until, max_attempts, attempts, releases, batch, priority, queue, state,
             "group", name, key, headers, payload, last_error, failures, progress, result, reason, cause)
-        SELECT hashtext(queue), id, run_at, enqueued_at, expires_at, ended_at, kept_until, visibility, backoff,
+        SELECT hashtext(queue), id, run_at, enqueued_at, expires_at, finished_at, kept_until, visibility, backoff,
             keep_done, keep_dead, key_until, max_attempts, attempts, releases, batch, priority, queue,
             state, "group", name, key, headers, payload, last_error, failures, progress, result, reason,
             cause
@@ -99,7 +99,7 @@ BEGIN
             reason = excluded.reason;
     ELSIF p_kind = 'action' THEN
         INSERT INTO {schema}.actions (at, who, command, queue, outcome, ids)
-        SELECT at, who, command, queue, outcome, ids FROM json_populate_recordset(NULL::{schema}.actions, p_records)
+        SELECT at, who, command, queue, outcome, ids FROM json_populate_recordset(NULL::{schema}.audit_log, p_records)
         ORDER BY id;
     END IF;
     PERFORM {schema}.note_move(p_note);

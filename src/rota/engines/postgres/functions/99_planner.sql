@@ -9,7 +9,7 @@ BEGIN
         WHERE p.pronamespace = '{schema}'::regnamespace AND l.lanname = 'plpgsql'
             AND p.proname IN ('enqueue', 'enqueue_many', 'enqueue_with_keys', 'claim', 'fill_line', 'settle', 'ack', 'ack_one',
                 'ack_ids', 'heartbeat', 'bury_expired', 'forget_ended', 'forget_keys', 'redrive', 'cancel', 'run_now',
-                'store_options', 'suspend', 'resume', 'outlook', 'settle_and_pause', 'define_limit', 'peek',
+                'store_options', 'pause', 'resume', 'next_due', 'settle_and_pause', 'define_limit', 'peek',
                 'enqueue_batch', 'cancel_batch', 'look_at_batches', 'count_ready', 'oldest_ready', 'overview', 'forget',
                 'causes', 'failures', 'search', 'find_key', 'jobs_of_group')
     LOOP
@@ -35,7 +35,7 @@ BEGIN
     -- These wait for what an open transaction has changed, but not for long (X2).
     FOR v_function IN SELECT oid FROM pg_proc WHERE pronamespace = '{schema}'::regnamespace
         AND proname IN ('settle', 'ack', 'ack_one', 'ack_ids', 'redrive', 'cancel', 'run_now', 'forget',
-            'store_options', 'suspend', 'resume', 'cancel_batch', 'settle_and_pause', 'replace_schedule')
+            'store_options', 'pause', 'resume', 'cancel_batch', 'settle_and_pause', 'replace_schedule')
     LOOP
         EXECUTE format('ALTER FUNCTION %s SET lock_timeout = %L', v_function, '1s');
     END LOOP;

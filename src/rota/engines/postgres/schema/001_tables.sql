@@ -12,7 +12,7 @@ CREATE TABLE {schema}.queues (
     options text NOT NULL,
     ordered boolean NOT NULL,
     transport boolean NOT NULL,
-    suspend_dead boolean NOT NULL,
+    pause_dead boolean NOT NULL,
     max_running_per_group integer,
     limits text[] COLLATE "C",
     group_gap bigint,
@@ -51,7 +51,7 @@ CREATE INDEX group_starts_passed ON {schema}.group_starts (queue, full_at);
 --   2 delayed    not ready yet
 --   3 expired    waits for the sweep
 --   4 in line    can be claimed, unless it is running
---   5 suspended  like 4, but its group is suspended
+--   5 paused  like 4, but its group is paused
 --   6 blocking   like 4, but not ready yet: it holds up its ordered group (L5)
 -- A job of stage 4 to 6 that is not running has the place of its group. There is at most one in each group.
 --
@@ -170,7 +170,7 @@ CREATE TABLE {schema}.ended_jobs (
     run_at bigint NOT NULL,
     enqueued_at bigint NOT NULL,
     expires_at bigint,
-    ended_at bigint NOT NULL,
+    finished_at bigint NOT NULL,
     kept_until bigint,
     visibility bigint NOT NULL,
     backoff bigint NOT NULL,
@@ -204,32 +204,32 @@ CREATE INDEX ended_jobs_kept ON {schema}.ended_jobs (queue_hash, kept_until) WHE
 -- For pages of dead jobs with the same cause, for causes with their first and last jobs, and for those of one group. The
 -- names stand there so that counting does not read the rows.
 CREATE INDEX ended_jobs_cause ON {schema}.ended_jobs (queue_hash, cause, id) WHERE cause IS NOT NULL;
-CREATE INDEX ended_jobs_died ON {schema}.ended_jobs (queue_hash, cause, ended_at) INCLUDE (queue, name)
+CREATE INDEX ended_jobs_died ON {schema}.ended_jobs (queue_hash, cause, finished_at) INCLUDE (queue, name)
     WHERE cause IS NOT NULL;
-CREATE INDEX ended_jobs_group ON {schema}.ended_jobs (queue_hash, "group", cause, ended_at) INCLUDE (queue)
+CREATE INDEX ended_jobs_group ON {schema}.ended_jobs (queue_hash, "group", cause, finished_at) INCLUDE (queue)
     WHERE cause IS NOT NULL AND "group" IS NOT NULL;
 CREATE INDEX ended_jobs_batch ON {schema}.ended_jobs (batch, state) WHERE batch IS NOT NULL;
 
 -- Jobs that were enqueued together; see 13_batches.sql.
--- waits_for: 'settled' or 'done'. In a batch that waits for 'done', dead jobs hold back the follow-up.
--- follow_up: the job to enqueue at the end, as JSON. follow_up_id: its id since then.
--- ended_at: when the follow-up was enqueued or cancelled.
+-- waits_for: 'settled' or 'done'. In a batch that waits for 'done', dead jobs hold back the callback.
+-- callback: the job to enqueue at the end, as JSON. callback_id: its id since then.
+-- finished_at: when the callback was enqueued or cancelled.
 CREATE TABLE {schema}.batches (
     id bigint PRIMARY KEY,
     enqueued_at bigint NOT NULL,
-    ended_at bigint,
+    finished_at bigint,
     total bigint NOT NULL,
-    follow_up_id bigint,
+    callback_id bigint,
     queue text COLLATE "C" NOT NULL,
     name text COLLATE "C",
     waits_for text COLLATE "C" NOT NULL,
-    follow_up_queue text COLLATE "C" NOT NULL,
-    follow_up text
+    callback_queue text COLLATE "C" NOT NULL,
+    callback text
 );
 
 CREATE INDEX batches_named ON {schema}.batches (name, id) WHERE name IS NOT NULL;
-CREATE INDEX batches_open ON {schema}.batches (id) WHERE ended_at IS NULL;
-CREATE INDEX batches_ended ON {schema}.batches (ended_at) WHERE ended_at IS NOT NULL;
+CREATE INDEX batches_open ON {schema}.batches (id) WHERE finished_at IS NULL;
+CREATE INDEX batches_ended ON {schema}.batches (finished_at) WHERE finished_at IS NOT NULL;
 
 -- Batches at which a worker has to look again.
 CREATE TABLE {schema}.batch_checks (batch bigint NOT NULL);
@@ -307,13 +307,13 @@ CREATE TABLE {schema}.schedules (
     next_at bigint NOT NULL,
     paused_at bigint,
     reason text,
-    last_slot bigint,
+    last_fire_time bigint,
     last_job bigint
 );
 
 CREATE INDEX schedules_due ON {schema}.schedules (next_at) WHERE paused_at IS NULL;
 
--- What operators see. The columns are those of WorkerRow, TallyRow, BacklogRow and ActionRow in rota/records.py.
+-- What operators see. The columns are those of WorkerRow, MetricRow, BacklogRow and AuditRow in rota/records.py.
 CREATE TABLE {schema}.workers (
     started_at bigint NOT NULL,
     seen_at bigint NOT NULL,

@@ -17,15 +17,15 @@ CREATE TABLE rota_queues (
     id INTEGER PRIMARY KEY,
     name TEXT NOT NULL UNIQUE,
     options TEXT NOT NULL,
-    suspended_at INTEGER,
-    suspended_until INTEGER,
+    paused_at INTEGER,
+    paused_until INTEGER,
     suspension_reason TEXT
 );
 
--- A group has a row while it has jobs or is suspended.
+-- A group has a row while it has jobs or is paused.
 -- id: the id of its first job. Jobs refer to this number, not to the name. Numbers rise in the order in which groups
 --     begin, and groups are claimed in about that order, so a batch changes neighbouring pages whatever the names are.
---     A group that was suspended before its first job has a negative number.
+--     A group that was paused before its first job has a negative number.
 -- priority: that of the group's last claim; in a transport, that of the group.
 -- last_at, last_number, last_job: time, token and job of the last claim in the group.
 CREATE TABLE rota_groups (
@@ -36,13 +36,13 @@ CREATE TABLE rota_groups (
     last_at INTEGER,
     last_number INTEGER,
     last_job INTEGER,
-    suspended_at INTEGER,
-    suspended_until INTEGER,
+    paused_at INTEGER,
+    paused_until INTEGER,
     suspension_reason TEXT,
     UNIQUE (queue, name)
 );
 
-CREATE INDEX rota_groups_suspended ON rota_groups (queue) WHERE suspended_at IS NOT NULL;
+CREATE INDEX rota_groups_paused ON rota_groups (queue) WHERE paused_at IS NOT NULL;
 
 -- The last claims of a group with other priorities. Empty unless the jobs of one group have different priorities.
 CREATE TABLE rota_turns (
@@ -152,7 +152,7 @@ CREATE TABLE rota_ended_jobs (
     id INTEGER PRIMARY KEY,
     queue INTEGER NOT NULL,
     state TEXT NOT NULL,
-    ended_at INTEGER NOT NULL,
+    finished_at INTEGER NOT NULL,
     kept_until INTEGER,
     reason TEXT,
     cause TEXT,
@@ -185,30 +185,30 @@ CREATE INDEX rota_ended_jobs_kept ON rota_ended_jobs (queue, kept_until) WHERE k
 -- For pages of dead jobs with the same cause, for causes with their first and last jobs, and for those of one group. The
 -- name stands there so that counting the jobs of a task does not read their rows.
 CREATE INDEX rota_ended_jobs_cause ON rota_ended_jobs (queue, cause) WHERE cause IS NOT NULL;
-CREATE INDEX rota_ended_jobs_died ON rota_ended_jobs (queue, cause, ended_at, name) WHERE cause IS NOT NULL;
-CREATE INDEX rota_ended_jobs_group ON rota_ended_jobs (queue, group_name, cause, ended_at, name)
+CREATE INDEX rota_ended_jobs_died ON rota_ended_jobs (queue, cause, finished_at, name) WHERE cause IS NOT NULL;
+CREATE INDEX rota_ended_jobs_group ON rota_ended_jobs (queue, group_name, cause, finished_at, name)
     WHERE cause IS NOT NULL AND group_name IS NOT NULL;
 CREATE INDEX rota_ended_jobs_batch ON rota_ended_jobs (batch, state) WHERE batch IS NOT NULL;
 
 -- Jobs that were enqueued together.
--- waits_for: 'settled' or 'done'. In a batch that waits for 'done', dead jobs hold back the follow-up.
--- follow_up: the job to enqueue at the end, as JSON. follow_up_id: its id since then.
--- ended_at: when the follow-up was enqueued or cancelled.
+-- waits_for: 'settled' or 'done'. In a batch that waits for 'done', dead jobs hold back the callback.
+-- callback: the job to enqueue at the end, as JSON. callback_id: its id since then.
+-- finished_at: when the callback was enqueued or cancelled.
 CREATE TABLE rota_batches (
     id INTEGER PRIMARY KEY,
     name TEXT,
     queue INTEGER NOT NULL,
     waits_for TEXT NOT NULL,
     enqueued_at INTEGER NOT NULL,
-    ended_at INTEGER,
+    finished_at INTEGER,
     total INTEGER NOT NULL,
-    follow_up_queue TEXT NOT NULL,
-    follow_up_id INTEGER,
-    follow_up TEXT
+    callback_queue TEXT NOT NULL,
+    callback_id INTEGER,
+    callback TEXT
 );
 
 CREATE INDEX rota_batches_named ON rota_batches (name, id) WHERE name IS NOT NULL;
-CREATE INDEX rota_batches_ended ON rota_batches (ended_at) WHERE ended_at IS NOT NULL;
+CREATE INDEX rota_batches_ended ON rota_batches (finished_at) WHERE finished_at IS NOT NULL;
 
 -- The columns are those of ScheduleRow in rota/records.py.
 CREATE TABLE rota_schedules (
@@ -221,13 +221,13 @@ CREATE TABLE rota_schedules (
     next_at INTEGER NOT NULL,
     paused_at INTEGER,
     reason TEXT,
-    last_slot INTEGER,
+    last_fire_time INTEGER,
     last_job INTEGER
 ) WITHOUT ROWID;
 
 CREATE INDEX rota_schedules_due ON rota_schedules (next_at) WHERE paused_at IS NULL;
 
--- What operators see. The columns are those of WorkerRow, TallyRow, BacklogRow and ActionRow in rota/records.py.
+-- What operators see. The columns are those of WorkerRow, MetricRow, BacklogRow and AuditRow in rota/records.py.
 CREATE TABLE rota_workers (
     id TEXT PRIMARY KEY,
     started_at INTEGER NOT NULL,

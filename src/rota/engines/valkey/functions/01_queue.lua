@@ -33,10 +33,10 @@ local groups                        -- those that this call has read, by name, o
 local last_taken                    -- the last one of several entries that a claim has taken out of the line
 local functions = {}
 
--- format, next_due, when something was due last, waited_until, full_at, the highest id in "late", suspended groups,
--- lapsed jobs without attempts, jobs of open transactions, is_suspended
+-- format, next_due, when something was due last, waited_until, full_at, the highest id in "late", paused groups,
+-- lapsed jobs without attempts, jobs of open transactions, is_paused
 local QUEUE_RECORD = '>Bi8i8i8i8i8I4I4I4B'
--- per_group, mode, suspends_dead, max_running, gap, burst, group_gap, group_burst; then the names of shared limits
+-- per_group, mode, pauses_dead, max_running, gap, burst, group_gap, group_burst; then the names of shared limits
 local OPTIONS_RECORD = '>I4BBI4i8i8i8i8'
 
 local function name_keys(prefix)
@@ -47,7 +47,7 @@ local function name_keys(prefix)
     names.step = store and 1 or PARTITIONS
     names.counter = (store or prefix) .. 'counter'
     for name in ([[options order late jobs runs notes line wait running lapsed exhausted pins delayed later held groups
-        starts expired keys suspended dead done kept causes batches]]):gmatch('%a+') do
+        starts expired keys paused dead done kept causes batches]]):gmatch('%a+') do
         names[name] = prefix .. name
     end
     return names
@@ -56,7 +56,7 @@ end
 local function read_options(text)
     local read = {text = text}
     local at
-    read.per_group, read.mode, read.suspends_dead, read.max_running, read.gap, read.burst, read.group_gap,
+    read.per_group, read.mode, read.pauses_dead, read.max_running, read.gap, read.burst, read.group_gap,
         read.group_burst, at = parse(OPTIONS_RECORD, text)
     read.shared = {}
     for name in text:sub(at):gmatch('%Z+') do
@@ -67,14 +67,14 @@ local function read_options(text)
 end
 
 local function read_record_of_queue(text)
-    local format, next_due, last_due, waited_until, full_at, last_late, suspensions, exhausted, pins, is_suspended, at =
+    local format, next_due, last_due, waited_until, full_at, last_late, suspensions, exhausted, pins, is_paused, at =
         parse(QUEUE_RECORD, text)
     if format ~= FORMAT then
         error({err = 'FORMAT the queue was written by another release of Rota'})
     end
     return {stored = text, exists = true, next_due = next_due, last_due = last_due, waited_until = waited_until,
         full_at = full_at, last_late = last_late, suspensions = suspensions, exhausted = exhausted, pins = pins,
-        is_suspended = is_suspended, options = read_options(text:sub(at))}
+        is_paused = is_paused, options = read_options(text:sub(at))}
 end
 
 -- Functions remember queues from call to call, and read a record again only if it is not the one that they remember.

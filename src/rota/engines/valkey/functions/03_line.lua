@@ -71,7 +71,7 @@ local function close()
     end
     if queue.exists and not queue.stored then
         local text = pack(QUEUE_RECORD, FORMAT, queue.next_due, queue.last_due, queue.waited_until, queue.full_at,
-            queue.last_late, queue.suspensions, queue.exhausted, queue.pins, queue.is_suspended) .. options.text
+            queue.last_late, queue.suspensions, queue.exhausted, queue.pins, queue.is_paused) .. options.text
         call('SET', keys.queue, text)
         queue.stored = text
     end
@@ -151,7 +151,7 @@ local function stand(group)
     if group.head == 0 or group.turn ~= 0 then
         return
     end
-    if queue.suspensions > 0 and call('HEXISTS', keys.suspended, group.name) == 1 then
+    if queue.suspensions > 0 and call('HEXISTS', keys.paused, group.name) == 1 then
         return
     end
     -- In an ordered queue, a delayed job can be the head. In others, only the clock can have gone back (C9).

@@ -39,14 +39,14 @@ end
 -- since, until or 0, whether there is a reason; the reason
 local SUSPENSION_RECORD = '>i8i8B'
 
--- Suspends a group, or the queue for "". Returns 1 if it was not suspended.
-local function suspend(name, reason, till)
-    local record = call('HGET', keys.suspended, name)
+-- Pauses a group, or the queue for "". Returns 1 if it was not paused.
+local function pause(name, reason, till)
+    local record = call('HGET', keys.paused, name)
     local since, last = parse(SUSPENSION_RECORD, record or ('\0'):rep(17))
     -- One that has ended may still be there, because an ack or a failure cleans nothing.
     local is_new = not record or last > 0 and last <= now
     since = is_new and now or since
-    call('HSET', keys.suspended, name, pack(SUSPENSION_RECORD, since, till or 0, reason and 1 or 0) .. (reason or ''))
+    call('HSET', keys.paused, name, pack(SUSPENSION_RECORD, since, till or 0, reason and 1 or 0) .. (reason or ''))
     if till then
         call('ZADD', keys.later, till, 's' .. name)
         remind(till)
@@ -56,7 +56,7 @@ local function suspend(name, reason, till)
     if record then
         return is_new and 1 or 0
     elseif name == '' then
-        set('is_suspended', 1)
+        set('is_paused', 1)
     else
         set('suspensions', queue.suspensions + 1)
         step_back(read_group(name))
@@ -64,14 +64,14 @@ local function suspend(name, reason, till)
     return 1
 end
 
--- Returns 1 if it was suspended.
+-- Returns 1 if it was paused.
 local function resume(name)
-    if call('HDEL', keys.suspended, name) == 0 then
+    if call('HDEL', keys.paused, name) == 0 then
         return 0
     end
     call('ZREM', keys.later, 's' .. name)
     if name == '' then
-        set('is_suspended', 0)
+        set('is_paused', 0)
     else
         set('suspensions', queue.suspensions - 1)
         stand(read_group(name))
@@ -80,15 +80,15 @@ local function resume(name)
 end
 
 -- R4: a suspension that ends later, or has no end, stays as it is.
-local function pause(name, reason, till)
-    local record = call('HGET', keys.suspended, name)
+local function extend_pause(name, reason, till)
+    local record = call('HGET', keys.paused, name)
     if record then
         local _, present = parse(SUSPENSION_RECORD, record)
         if present == 0 or present >= till then
             return
         end
     end
-    suspend(name, reason, till)
+    pause(name, reason, till)
 end
 
 -- The job is no longer live, and its group goes on.
@@ -171,8 +171,8 @@ local function bury(job, state)
     call('ZADD', keys.dead, 0, job.id)
     keep(job, state, job.keep_dead ~= 0 and now + job.keep_dead - 1 or nil)
     call('ZADD', keys.causes, 0, cause_of(job, cause))
-    if options.suspends_dead == 1 and job.group and state ~= EXPIRED then
-        suspend(job.group, string.format('job %.0f died: %s', job.number, reason), nil)
+    if options.pauses_dead == 1 and job.group and state ~= EXPIRED then
+        pause(job.group, string.format('job %.0f died: %s', job.number, reason), nil)
     end
     count_end(job, 1)
 end

@@ -10,7 +10,7 @@ local function new_job(when, text)
     local job = read_record(pack('>I7', 0), pack('>i8i8', now, now) .. text)
     if when ~= '' then
         local is_instant, time
-        job.if_taken, is_instant, time = parse(WHEN_RECORD, when)
+        job.on_conflict, is_instant, time = parse(WHEN_RECORD, when)
         job.run_at = is_instant == 1 and time or now + time
         job.first_run_at = job.run_at
     end
@@ -73,8 +73,8 @@ local function find_refused(jobs)
                 other = holder and read(holder)
             end
             local waits = other and (not holder or other.state == PENDING) and not is_expired(other)
-            local is_refused = job.if_taken == RAISE
-                or job.if_taken == REPLACE and not (waits and other.name == job.name)
+            local is_refused = job.on_conflict == RAISE
+                or job.on_conflict == REPLACE and not (waits and other.name == job.name)
             if is_refused and (holder or other) then
                 return {'taken', holder and to_number(holder) or 0, job.key}
             elseif not holder and not other and (not is_expired(job) or job.key_until - 1 > now) then
@@ -113,7 +113,7 @@ local function enqueue(args, first, batch)
         local holder = job.key and key_holder(job.key)
         if holder then
             ids[at] = -to_number(holder)
-            if job.if_taken == REPLACE then
+            if job.on_conflict == REPLACE then
                 replace(holder, job)
             end
         else

@@ -132,14 +132,14 @@ local function show_limits()
 end
 
 local function show_suspension(name)
-    return call('HGET', keys.suspended, name) or ''
+    return call('HGET', keys.paused, name) or ''
 end
 
 -- Returns now, when a claim that found nothing may find a job without any call or 0, whether a job stands in the line,
 -- and the limits. The claim was before "since", so what has become due since then counts, too.
 local function foresee_claims(since)
     local due = next_instant()
-    if queue.is_suspended == 1 then
+    if queue.is_paused == 1 then
         due = select(2, parse('>i8i8', show_suspension('')))
     elseif due >= NEVER then
         due = 0
@@ -147,5 +147,5 @@ local function foresee_claims(since)
     if queue.last_due > since then
         due = queue.last_due
     end
-    return {now, due, queue.is_suspended == 0 and call('ZCARD', keys.line) or 0, show_limits()}
+    return {now, due, queue.is_paused == 0 and call('ZCARD', keys.line) or 0, show_limits()}
 end

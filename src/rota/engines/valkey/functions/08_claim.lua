@@ -35,7 +35,7 @@ end
 -- how many there were, and whether more must be cleaned.
 local function claim(worker, wanted, lasts, floor, found)
     local more = catch_up() + bury_exhausted() > 0
-    local n = queue.is_suspended == 1 and 0 or wanted
+    local n = queue.is_paused == 1 and 0 or wanted
     if options.are_limits then
         n = count_room(n)
     end
@@ -130,7 +130,7 @@ end
 local REQUEST = '>HBi8i8'
 
 -- REQUEST; then the prefixes of other partitions. Returns a text: "1" if more must be cleaned, or "0", and each job as
--- "claim" adds it. If the caller will wait, returns a list with this text and the outlook of each partition.
+-- "claim" adds it. If the caller will wait, returns a list with this text and the next_due of each partition.
 function functions.claim(key, args)
     local wanted, waits, lasts, floor, at = struct.unpack(REQUEST, args[1])
     local worker, found, outlooks, prefix = args[1]:sub(at), {'0', nil, nil}, nil, key[1]

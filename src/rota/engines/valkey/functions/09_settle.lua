@@ -2,7 +2,7 @@
 
 local CLAIM_RECORD = '>I7I7'            -- a job's id and the token of the claim
 local CLAIM_SIZE = 14
-local KEPT_FAILURES = 5
+local MAX_FAILURES = 5
 -- when, how long it ran, sizes of worker and error; the worker, the error
 local FAILURE_RECORD = '>i8i8HI4'
 
@@ -35,7 +35,7 @@ local function note_failure(job, error, cause)
         local _, _, worker_size, error_size, text = parse(FAILURE_RECORD, failures, at)
         at = text + worker_size + error_size
     end
-    if #starts == KEPT_FAILURES then
+    if #starts == MAX_FAILURES then
         failures = failures:sub(starts[2])
     end
     local failure = pack(FAILURE_RECORD, now, now - job.claimed_at, #job.worker, #error) .. job.worker .. error
@@ -80,7 +80,7 @@ end
 local function ask_for_pause(job, kind, delay)
     local till = now + (delay or 0)
     if till > now and (kind == 'queue' or kind == 'group' and job.group) then
-        pause(kind == 'queue' and '' or job.group, string.format('job %.0f asked for it', job.number), till)
+        extend_pause(kind == 'queue' and '' or job.group, string.format('job %.0f asked for it', job.number), till)
     end
 end
 

@@ -131,13 +131,13 @@ function functions.run_now(key, args)
 end
 
 -- group or "" for the queue, whether there is a reason, reason, until or "".
-function functions.suspend(key, args)
+function functions.pause(key, args)
     if not open(key[1]) then
         return false
     end
     catch_up()
     local till = tonumber(args[4])
-    local changed = suspend(args[1], args[2] == '1' and args[3] or nil, till)
+    local changed = pause(args[1], args[2] == '1' and args[3] or nil, till)
     if till and till <= now then
         resume(args[1])
     end

@@ -3,11 +3,11 @@
 
 -- The batches of the store in the order of their ids, each with the prefix of its queue after the id.
 local BATCHES = 'rota:{store}:batches'
--- enqueued_at, ended_at or 0, id of the follow-up or 0, total, live and dead jobs, the last id, whether dead jobs hold
--- back the follow-up, sizes of the texts: name, queue of the follow-up, its prefix, and the follow-up as "enqueue"
+-- enqueued_at, finished_at or 0, id of the callback or 0, total, live and dead jobs, the last id, whether dead jobs hold
+-- back the callback, sizes of the texts: name, queue of the callback, its prefix, and the callback as "enqueue"
 -- takes it
 local BATCH_RECORD = '>i8i8i8I4I4I4i8BHHHH'
-local TEXTS = {'name', 'queue', 'prefix', 'when', 'follow_up'}
+local TEXTS = {'name', 'queue', 'prefix', 'when', 'callback'}
 
 local function read_batch(id)
     local record = call('HGET', keys.batches, id)
@@ -15,7 +15,7 @@ local function read_batch(id)
         return nil
     end
     local batch, sizes, at = {id = id}, {}, nil
-    batch.enqueued_at, batch.ended_at, batch.follow_up_id, batch.total, batch.live, batch.dead, batch.last,
+    batch.enqueued_at, batch.finished_at, batch.callback_id, batch.total, batch.live, batch.dead, batch.last,
         batch.needs_all, sizes[1], sizes[2], sizes[3], sizes[4], at = parse(BATCH_RECORD, record)
     for place, text in ipairs(TEXTS) do
         batch[text] = record:sub(at, sizes[place] and at + sizes[place] - 1)
@@ -25,19 +25,19 @@ local function read_batch(id)
 end
 
 local function write_batch(batch)
-    call('HSET', keys.batches, batch.id, pack(BATCH_RECORD, batch.enqueued_at, batch.ended_at, batch.follow_up_id,
+    call('HSET', keys.batches, batch.id, pack(BATCH_RECORD, batch.enqueued_at, batch.finished_at, batch.callback_id,
         batch.total, batch.live, batch.dead, batch.last, batch.needs_all, #batch.name, #batch.queue, #batch.prefix,
-        #batch.when) .. batch.name .. batch.queue .. batch.prefix .. batch.when .. batch.follow_up)
+        #batch.when) .. batch.name .. batch.queue .. batch.prefix .. batch.when .. batch.callback)
 end
 
--- Enqueues the follow-up if nothing holds it back any more.
-local function follow_up(batch)
-    if batch.live > 0 or batch.ended_at ~= 0 or batch.needs_all == 1 and batch.dead > 0 then
+-- Enqueues the callback if nothing holds it back any more.
+local function callback(batch)
+    if batch.live > 0 or batch.finished_at ~= 0 or batch.needs_all == 1 and batch.dead > 0 then
         return
     end
-    batch.ended_at = now
-    batch.follow_up_id = in_queue(batch.prefix, function()
-        local job = new_job(batch.when, batch.follow_up)
+    batch.finished_at = now
+    batch.callback_id = in_queue(batch.prefix, function()
+        local job = new_job(batch.when, batch.callback)
         if options.mode == TRANSPORT and not job.group then
             job.group = string.format('%.0f', to_number(batch.id))
         end
@@ -54,7 +54,7 @@ function count_end(job, dead)
     if batch then
         batch.live = batch.live - (dead == -1 and 0 or 1)
         batch.dead = batch.dead + dead
-        follow_up(batch)
+        callback(batch)
         write_batch(batch)
     end
 end
@@ -67,25 +67,25 @@ local function count_revival(job)
     end
 end
 
--- B1: a dead job that holds back a follow-up is not deleted.
+-- B1: a dead job that holds back a callback is not deleted.
 local function is_needed(job)
     local batch = job.state ~= DONE and job.batch ~= 0 and read_batch(to_id(job.batch))
-    return batch and batch.needs_all == 1 and batch.ended_at == 0
+    return batch and batch.needs_all == 1 and batch.finished_at == 0
 end
 
--- Id, name or "", "1" if dead jobs hold back the follow-up, its queue, prefix and job as "enqueue" takes it, how many
+-- Id, name or "", "1" if dead jobs hold back the callback, its queue, prefix and job as "enqueue" takes it, how many
 -- jobs it has, the last id.
 local function start_batch(values)
     local id, name, needs_all, target, prefix, when, text, total, last = unpack(values)
-    local batch = {id = id, enqueued_at = now, ended_at = 0, follow_up_id = 0, total = tonumber(total),
+    local batch = {id = id, enqueued_at = now, finished_at = 0, callback_id = 0, total = tonumber(total),
         live = tonumber(total), dead = 0, last = tonumber(last), name = name, needs_all = tonumber(needs_all),
-        queue = target, prefix = prefix, when = when, follow_up = text}
+        queue = target, prefix = prefix, when = when, callback = text}
     call('ZADD', BATCHES, 0, id .. keys.queue)
-    follow_up(batch)
+    callback(batch)
     write_batch(batch)
 end
 
--- The values of a batch from its name to its follow-up; then the jobs. Returns {the id}, or why a job was refused.
+-- The values of a batch from its name to its callback; then the jobs. Returns {the id}, or why a job was refused.
 function functions.enqueue_batch(key, args)
     if not open(key[1]) then
         return false
@@ -116,7 +116,7 @@ local function show_batch(prefix, id)
     return in_queue(prefix, function()
         local batch = read_batch(id)
         return {to_number(id), batch.name, prefix, batch.needs_all, batch.enqueued_at, batch.total, batch.live,
-            batch.dead, batch.queue, batch.follow_up_id, batch.ended_at}
+            batch.dead, batch.queue, batch.callback_id, batch.finished_at}
     end)
 end
 
@@ -130,7 +130,7 @@ function functions.list_batches(key, args)
     return rows
 end
 
--- B3: deletes the pending jobs and the follow-up, and returns how many jobs that were.
+-- B3: deletes the pending jobs and the callback, and returns how many jobs that were.
 function functions.cancel_batch(key, args)
     open(key[1])
     local id = args[1]
@@ -145,12 +145,12 @@ function functions.cancel_batch(key, args)
                 check_unpinned(job)
             end
         end
-        if batch.ended_at == 0 then
-            batch.ended_at = now
+        if batch.finished_at == 0 then
+            batch.finished_at = now
             write_batch(batch)
-        elseif batch.follow_up_id ~= 0 then
+        elseif batch.callback_id ~= 0 then
             in_queue(batch.prefix, function()
-                local job = read(to_id(batch.follow_up_id))
+                local job = read(to_id(batch.callback_id))
                 if job and job.state == PENDING then
                     check_unpinned(job)
                     delete(job)
@@ -176,7 +176,7 @@ function functions.forget_batches(key, args)
     for _, member in ipairs(call('ZRANGE', BATCHES, 0, ROUND - 1)) do
         in_queue(member:sub(8), function()
             local batch = read_batch(member:sub(1, 7))
-            if not batch or batch.ended_at ~= 0 and batch.ended_at + args[1] <= now then
+            if not batch or batch.finished_at ~= 0 and batch.finished_at + args[1] <= now then
                 call('HDEL', keys.batches, member:sub(1, 7))
                 call('ZREM', BATCHES, member)
             end

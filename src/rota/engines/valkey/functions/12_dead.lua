@@ -37,12 +37,12 @@ function functions.sweep(key, args)
     return {buried, (is_full or #members == CLEANED) and 1 or 0}
 end
 
--- Returns what a redrive at the old place would do: the group, whether it is suspended, the key, whether another job
+-- Returns what a redrive at the old place would do: the group, whether it is paused, the key, whether another job
 -- has it.
 local function foresee(job)
     local holder = job.key and key_holder(job.key)
     return {
-        job.number, job.number, job.group or '', job.group and call('HEXISTS', keys.suspended, job.group) or 0,
+        job.number, job.number, job.group or '', job.group and call('HEXISTS', keys.paused, job.group) or 0,
         job.key or '', (holder and holder ~= job.id) and 1 or 0,
     }
 end

@@ -132,7 +132,7 @@ function functions.peek(key, args)
     local rows = {}
     if open(key[1]) then
         catch_up()
-        local n = queue.is_suspended == 1 and 0 or count_room(math.min(tonumber(args[1]), call('ZCARD', keys.line)))
+        local n = queue.is_paused == 1 and 0 or count_room(math.min(tonumber(args[1]), call('ZCARD', keys.line)))
         local entries = n > 0 and find_first(n, nil) or {}
         for at = 1, #entries, 2 do
             local id = entries[at]:sub(-7)
@@ -145,7 +145,7 @@ end
 
 -- Counts --------------------------------------------------------------------------------------------------------------
 
--- How long ago the claim began; then the prefixes of other partitions. Returns an outlook for each.
+-- How long ago the claim began; then the prefixes of other partitions. Returns an next_due for each.
 function functions.outlooks(key, args)
     local found, prefix, time = {}, key[1], nil
     for at = 2, #args + 1 do
@@ -173,7 +173,7 @@ local function find_oldest_ready()
 end
 
 -- Returns the numbers of pending, processing, done, dead and ready jobs, since when one is ready, the suspension, how
--- many groups are suspended, and its outlook.
+-- many groups are paused, and its next_due.
 function functions.stats(key, args)
     if not open(key[1]) then
         return {0, 0, 0, 0, 0, 0, '', 0, {now, 0, 0, {}}}
@@ -201,13 +201,13 @@ function functions.list_groups(key, args)
     return names
 end
 
-function functions.list_suspended(key, args)
+function functions.list_paused(key, args)
     if not open(key[1]) then
         return {}
     end
     catch_up()
     close()
-    return call('HKEYS', keys.suspended)
+    return call('HKEYS', keys.paused)
 end
 
 -- Names. Returns for each group how many jobs live and run, its last claim or 0, its suspension, and when its rate
@@ -267,7 +267,7 @@ end
 -- An id or "", a group or "". Returns what decides whether the job, or the next one of the group, can run: now, the
 -- options, the suspensions of queue and group, the job, the next job of its group, its running jobs, limits, when its
 -- rate allows a job.
-function functions.situation(key, args)
+function functions.explain_input(key, args)
     local exists = open(key[1])
     if exists then
         catch_up()
@@ -297,7 +297,7 @@ function functions.is_used(key, args)
     open(key[1])
     local named = call('GET', keys.options)
     local jobs = count_live() + call('ZCARD', keys.dead) + call('ZCARD', keys.done)
-    return (jobs > 0 or named and named ~= '{}' or call('HLEN', keys.suspended) > 0) and 1 or 0
+    return (jobs > 0 or named and named ~= '{}' or call('HLEN', keys.paused) > 0) and 1 or 0
 end
 
 -- Causes (D2) ---------------------------------------------------------------------------------------------------------
@@ -336,10 +336,10 @@ function functions.first_death(key, args)
     return {at, number}
 end
 
--- A name. Whether jobs of this group wait, run or are dead, or the group is suspended (W6).
+-- A name. Whether jobs of this group wait, run or are dead, or the group is paused (W6).
 function functions.is_group(key, args)
     open(key[1])
-    if call('HEXISTS', keys.groups, args[1]) == 1 or call('HEXISTS', keys.suspended, args[1]) == 1 then
+    if call('HEXISTS', keys.groups, args[1]) == 1 or call('HEXISTS', keys.paused, args[1]) == 1 then
         return 1
     end
     for _, id in ipairs(call('ZRANGE', keys.dead, 0, ROUND - 1)) do

@@ -42,7 +42,7 @@ end
 function functions.read_line(key, args)
     open(key[1])
     catch_up()
-    local found = {queue.full_at, call('HGETALL', keys.starts), call('HGETALL', keys.suspended)}
+    local found = {queue.full_at, call('HGETALL', keys.starts), call('HGETALL', keys.paused)}
     close()
     return found
 end
@@ -57,7 +57,7 @@ function functions.read_shared_starts(key, args)
     return rows
 end
 
--- An id, the last id, how many. Returns batches, each with its follow-up as "enqueue" takes it.
+-- An id, the last id, how many. Returns batches, each with its callback as "enqueue" takes it.
 function functions.read_batches(key, args)
     open(key[1])
     local rows = {}
@@ -65,8 +65,8 @@ function functions.read_batches(key, args)
     for at, member in ipairs(call('ZRANGEBYLEX', BATCHES, first, last, 'LIMIT', 0, args[3])) do
         rows[at] = in_queue(member:sub(8), function()
             local batch = read_batch(member:sub(1, 7))
-            return {to_number(batch.id), batch.name, keys.queue, batch.needs_all, batch.enqueued_at, batch.ended_at,
-                batch.total, batch.queue, batch.follow_up_id, batch.when, batch.follow_up}
+            return {to_number(batch.id), batch.name, keys.queue, batch.needs_all, batch.enqueued_at, batch.finished_at,
+                batch.total, batch.queue, batch.callback_id, batch.when, batch.callback}
         end)
     end
     return rows
@@ -92,8 +92,8 @@ local WRITE = {}
 local function count_moved(job)
     local id = to_id(job.batch)
     -- Its record comes later. If it never does, the batch counts as an old one.
-    local batch = read_batch(id) or {id = id, enqueued_at = 0, ended_at = 1, follow_up_id = 0, total = 0, live = 0,
-        dead = 0, last = 0, needs_all = 0, name = '', queue = '', prefix = '', when = '', follow_up = ''}
+    local batch = read_batch(id) or {id = id, enqueued_at = 0, finished_at = 1, callback_id = 0, total = 0, live = 0,
+        dead = 0, last = 0, needs_all = 0, name = '', queue = '', prefix = '', when = '', callback = ''}
     batch.live = batch.live + (is_live(job) and 1 or 0)
     batch.dead = batch.dead + (job.state > DONE and 1 or 0)
     batch.last = math.max(batch.last, job.number)
@@ -171,24 +171,24 @@ function WRITE.shared_start(name, full)
     write_limit(limit)
 end
 
--- id, name, whether dead jobs hold back the follow-up, enqueued_at, ended_at or 0, total, queue, prefix, id, "when" and
--- record of the follow-up.
-function WRITE.batch(id, name, needs_all, enqueued_at, ended_at, total, target, prefix, follow_up_id, when, text)
+-- id, name, whether dead jobs hold back the callback, enqueued_at, finished_at or 0, total, queue, prefix, id, "when" and
+-- record of the callback.
+function WRITE.batch(id, name, needs_all, enqueued_at, finished_at, total, target, prefix, callback_id, when, text)
     local known = read_batch(id) or {live = 0, dead = 0, last = to_number(id)}
     local batch = {id = id, name = name, needs_all = tonumber(needs_all), enqueued_at = tonumber(enqueued_at),
-        ended_at = tonumber(ended_at), total = tonumber(total), queue = target, prefix = prefix,
-        follow_up_id = tonumber(follow_up_id), when = when, follow_up = text, live = known.live, dead = known.dead,
+        finished_at = tonumber(finished_at), total = tonumber(total), queue = target, prefix = prefix,
+        callback_id = tonumber(callback_id), when = when, callback = text, live = known.live, dead = known.dead,
         last = known.last}
     call('ZADD', BATCHES, 0, id .. keys.queue)
-    follow_up(batch)
+    callback(batch)
     write_batch(batch)
 end
 
 -- The name of a group or "", whether there is a reason, reason, since, until or "".
 function WRITE.suspension(name, has_reason, reason, since, till)
-    suspend(name, has_reason == '1' and reason or nil, tonumber(till))
-    local record = call('HGET', keys.suspended, name)
-    call('HSET', keys.suspended, name, pack('>i8', since) .. record:sub(9))
+    pause(name, has_reason == '1' and reason or nil, tonumber(till))
+    local record = call('HGET', keys.paused, name)
+    call('HSET', keys.paused, name, pack('>i8', since) .. record:sub(9))
 end
 
 function WRITE.action(record)
