@@ -1,0 +1,47 @@
+"""An interrupt-safe lock for the memory and SQLite engines."""
+
+import threading
+from collections.abc import Callable
+from typing import TypeVar, TypeVarTuple
+
+from rota.errors import EngineBusy
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+
+class Mutex:
+    """Runs one function at a time, and is released even if a signal handler raises.
+
+    `with lock:` has no timeout, and Ctrl-C can leave it locked on Python 3.13 and 3.14 (CPython issues 130279 and
+    148874). An `RLock` records its owner, so it can be acquired inside `try` and released unconditionally.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+        self._is_running = False
+
+    def run(self, timeout: float, function: Callable[[*Ts], T], *args: *Ts) -> T:
+        """Call `function(*args)` while holding the lock.
+
+        Raises:
+            EngineBusy: If the lock is not free within `timeout` seconds, or if this thread already holds it.
+        """
+        try:
+            if not self._lock.acquire(timeout=timeout):
+                raise EngineBusy(f"other threads kept the store busy for {timeout:g} seconds, so nothing was changed")
+            if self._is_running:
+                raise EngineBusy(
+                    "the store was called during another operation of the same thread, probably from a signal "
+                    "handler, so nothing was changed: make the call after the handler returns"
+                )
+            try:
+                self._is_running = True
+                return function(*args)
+            finally:
+                self._is_running = False
+        finally:
+            try:  # noqa: SIM105 - a signal handler could raise inside `suppress`, before the release
+                self._lock.release()
+            except RuntimeError:
+                pass  # This thread never acquired the lock.
