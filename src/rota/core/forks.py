@@ -1,8 +1,11 @@
-"""Prepares objects with locks for a fork of the process (``os.fork``, ``multiprocessing``).
+"""Fork safety.
 
-A forked child has only one thread. A lock that another thread had at this moment would stay locked in the child for
-ever, and the data that it protects would stay half changed. So such objects take their locks before the fork, and
-release them afterwards in both processes.
+A forked child inherits its parent's locks and connections, but none of its threads. There are two remedies:
+
+- `ProcessLocal` gives each process its own instance of a resource, such as a connection pool.
+- `watch` lets an object hold its locks across the fork, so the child inherits consistent data.
+
+Servers that fork in C, such as uWSGI, bypass Python's fork hooks. `ProcessLocal` and `check` detect that by PID.
 """
 
 from __future__ import annotations
@@ -12,76 +15,103 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Generic, Protocol, TypeVar
 
-# How many seconds a fork waits for the operations of other threads, and at least for each lock, so that a lock that is
-# never released does not keep the fork from taking the others.
-PATIENCE = 10.0
-_LEAST = 0.1
+T = TypeVar("T")
+
+FORK_TIMEOUT = 10.0
+# One stuck lock must not use up the time for all the others.
+MIN_LOCK_TIMEOUT = 0.1
+
+
+class ProcessLocal(Generic[T]):
+    """A value that each process creates on first use.
+
+    Inherited values stay referenced, because their finalizers could close the parent's connections.
+    """
+
+    def __init__(self, factory: Callable[[], T]) -> None:
+        self._factory = factory
+        self._values: dict[int, T] = {}
+
+    def get(self) -> T:
+        """Return this process's value. Racing threads may each call the factory, but they all get the same value."""
+        pid = os.getpid()
+        if pid in self._values:
+            return self._values[pid]
+        return self._values.setdefault(pid, self._factory())
+
+
+class ForkAware(Protocol):
+    """An object that holds its locks across a fork."""
+
+    def before_fork(self, deadline: float) -> None:
+        """Acquire the locks, giving up when `time.monotonic()` reaches the deadline."""
+
+    def after_fork(self, *, child: bool) -> None:
+        """Release the locks. After a fork in C, this is called without `before_fork`."""
+
+
+_watched: weakref.WeakSet[ForkAware] = weakref.WeakSet()
+_prepared: list[ForkAware] = []
+_child_hooks: list[Callable[[], None]] = []
+_fork_lock = ProcessLocal(threading.RLock)
+_pid = os.getpid()
+
+
+def watch(resource: ForkAware) -> None:
+    """Call an object's fork hooks for as long as it exists."""
+    _watched.add(resource)
+
+
+def forget(resource: ForkAware) -> None:
+    """Stop calling an object's fork hooks."""
+    _watched.discard(resource)
+
+
+def in_child(hook: Callable[[], None]) -> None:
+    """Call a function in every forked child, before the `after_fork` hooks."""
+    _child_hooks.append(hook)
 
 
 def left(deadline: float) -> float:
-    """Return how many seconds to wait for a lock."""
-    return max(deadline - time.monotonic(), _LEAST)
+    """Return how many seconds `before_fork` may wait for its next lock."""
+    return max(deadline - time.monotonic(), MIN_LOCK_TIMEOUT)
 
 
-class Forking(Protocol):
-    """An object with locks."""
-
-    def before_fork(self, deadline: float) -> None:
-        """Take the locks. Give up when ``time.monotonic()`` reaches the deadline."""
-
-    def after_fork(self, *, child: bool) -> None:
-        """Release the locks. If a C library has forked, ``before_fork`` was not called."""
-
-
-_watched: weakref.WeakSet[Any] = weakref.WeakSet()
-_in_child: list[Callable[[], None]] = []
-_prepared: list[Forking] = []
-_turn = threading.RLock()
-
-
-def watch(one: Forking) -> None:
-    """Prepare an object for each fork, until it is deleted."""
-    _watched.add(one)
+def check() -> None:
+    """Run the child hooks if this process was forked and has not run them yet. The hooks must not call this."""
+    global _pid
+    if _pid == os.getpid():
+        return
+    with _fork_lock.get():
+        if _pid == os.getpid():
+            return
+        _prepared.clear()
+        for hook in _child_hooks:
+            hook()
+        for resource in list(_watched):
+            resource.after_fork(child=True)
+        _pid = os.getpid()
 
 
-def forget(one: Forking) -> None:
-    """Stop to prepare an object, if it was watched."""
-    _watched.discard(one)
+def _before_fork() -> None:
+    check()
+    deadline = time.monotonic() + FORK_TIMEOUT
+    # Two forking threads could deadlock by acquiring the locks in different orders.
+    _fork_lock.get().acquire()
+    for resource in list(_watched):
+        _prepared.append(resource)
+        resource.before_fork(deadline)
 
 
-def in_child(act: Callable[[], None]) -> None:
-    """Call a function in each child, before the ``after_fork`` of watched objects."""
-    _in_child.append(act)
-
-
-def _before() -> None:
-    deadline = time.monotonic() + PATIENCE
-    # Only one thread may fork at a time, because two that take the locks in different orders would wait for each other.
-    _turn.acquire()
-    for one in list(_watched):
-        _prepared.append(one)
-        one.before_fork(deadline)
-
-
-def _after_in_parent() -> None:
+def _after_fork_in_parent() -> None:
     try:
         while _prepared:
             _prepared.pop().after_fork(child=False)
     finally:
-        _turn.release()
-
-
-def _after_in_child() -> None:
-    global _turn
-    _turn = threading.RLock()
-    _prepared.clear()
-    for act in _in_child:
-        act()
-    for one in list(_watched):
-        one.after_fork(child=True)
+        _fork_lock.get().release()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before, after_in_parent=_after_in_parent, after_in_child=_after_in_child)
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=check)

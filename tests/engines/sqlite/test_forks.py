@@ -145,7 +145,7 @@ def test_a_fork_waits_for_the_operations_of_other_threads(engine: SqliteEngine) 
 def test_a_child_forked_in_a_transaction_refuses_the_file(
     engine: SqliteEngine, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(forks, "PATIENCE", 0.05)
+    monkeypatch.setattr(forks, "FORK_TIMEOUT", 0.05)
     queue = engine.queue("queue", {})
     transaction = engine.begin()
     transaction.queue(queue).enqueue(JOB)
