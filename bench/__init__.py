@@ -1,1 +1,1 @@
-"""Benchmarks: ratios against a yardstick in the same run, medians of several rounds. No test asserts them."""
+"""Benchmarks of Rota against other task queues. See README.md in this directory."""

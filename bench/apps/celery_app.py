@@ -1,0 +1,13 @@
+from celery import Celery
+
+from bench.apps import URL, work
+
+app = Celery(broker=URL)
+app.conf.update(
+    task_acks_late=True,
+    task_reject_on_worker_lost=True,
+    task_ignore_result=True,
+    worker_prefetch_multiplier=128,
+    worker_disable_rate_limits=True,
+)
+enqueue = app.task(work).delay

@@ -1,0 +1,6 @@
+from huey import SqliteHuey
+
+from bench.apps import URL, work
+
+huey = SqliteHuey(filename=URL.removeprefix("sqlite:///"), fsync=True, results=False)
+enqueue = huey.task()(work)

@@ -1,0 +1,41 @@
+"""The libraries under test, and how to start their workers."""
+
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True)
+class Library:
+    name: str
+    database: str
+    app: str
+    worker: str
+    """The arguments of `python -m` that start a worker."""
+    concurrency: int
+    """For no-op jobs, where fewer threads are often faster."""
+    backlog: int
+    """Enough no-op jobs to keep the worker busy for a second or more."""
+    env: dict[str, str] = field(default_factory=dict)
+
+
+ROTA = "rota worker {app}:app --quiet"
+CELERY = "celery -A {app} worker -c {concurrency} -l ERROR --without-gossip --without-mingle --without-heartbeat"
+DRAMATIQ = "dramatiq {app} --processes 1 --threads {concurrency}"
+DRAMATIQ_ENV = {"dramatiq_queue_prefetch": "1000", "dramatiq_worker_timeout": "20"}
+TASKIQ = (
+    "taskiq worker {app}:broker --workers 1 --max-async-tasks {concurrency} --max-prefetch 100"
+    " --ack-type when_executed --log-level ERROR"
+)
+HUEY = "huey.bin.huey_consumer {app}.huey --quiet --workers {concurrency} --delay 0.01 --max-delay 0.01 --no-periodic"
+
+LIBRARIES = [
+    Library("Rota", "Redis", "rota_app", ROTA, 10, 60_000),
+    Library("Dramatiq", "Redis", "dramatiq_app", DRAMATIQ, 2, 6_000, DRAMATIQ_ENV),
+    Library("Taskiq", "Redis", "taskiq_app", TASKIQ, 100, 6_000),
+    Library("Rota (processes)", "Redis", "rota_app", ROTA, 2, 10_000, {"BENCH_PROCESSES": "1"}),
+    Library("Celery (prefork)", "Redis", "celery_app", CELERY, 2, 2_500, {"C_FORCE_ROOT": "1"}),
+    Library("Rota", "PostgreSQL", "rota_app", ROTA, 10, 50_000),
+    Library("PgQueuer", "PostgreSQL", "pgqueuer_app", "{app}", 500, 20_000),
+    Library("Procrastinate", "PostgreSQL", "procrastinate_app", "{app}", 20, 1_500),
+    Library("Rota", "SQLite", "rota_app", ROTA, 10, 60_000),
+    Library("huey", "SQLite", "huey_app", HUEY, 1, 4_000),
+]
