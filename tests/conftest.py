@@ -77,7 +77,7 @@ def seed(request: pytest.FixtureRequest) -> str:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the table of the conformance suite. With ``pytest -n``, the reporting process loads only this conftest."""
-    from conformance.tally import count, table
+    from conformance.summary import count, table
 
     ends = terminalreporter.stats
     reports = [one for end in ("passed", "failed", "error") for one in ends.get(end, ())]

@@ -1,4 +1,4 @@
-"""A skipped test of the conformance suite has failed, because it proves nothing."""
+"""Treat skipped conformance tests as failures."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from conformance.tally import is_marked, mark
+from conformance.summary import is_marked, mark
 
-# Without ``--long``, each process would make thousands of tests of these and drop them.
+# Skip collecting these without --long: they would generate thousands of deselected tests.
 LONG = ("test_cluster.py", "test_redis.py")
 
 
@@ -18,12 +18,12 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return True if collection_path.name in LONG and not config.getoption("--long") else None
 
 
-def pytest_itemcollected(item: pytest.JobSpec) -> None:
+def pytest_itemcollected(item: pytest.Item) -> None:
     mark(item)
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.JobSpec, call: Any) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
     if report.skipped and is_marked(item):
         report.outcome = "failed"

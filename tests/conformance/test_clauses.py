@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from conformance import suite as tck
+from conformance import suite
 
 # Without P5 and P6, which are about tasks (see tests/tasks), R5, which is about cost, and section M, which is about two
-# stores (see tests/moving).
+# stores (see the transfer tests).
 CLAUSES = {"C": 11, "L": 12, "Q": 16, "T": 6, "R": 4, "D": 4, "P": 4, "X": 8, "S": 6, "B": 3, "W": 6}
 ALL = {f"{section}{number}" for section, last in CLAUSES.items() for number in range(1, last + 1)} | {"E"}
-TESTS = {name: getattr(tck, name) for name in tck.__all__ if name.startswith("test_")}
+TESTS = {name: getattr(suite, name) for name in suite.__all__ if name.startswith("test_")}
 
 
 def test_each_clause_is_named_by_a_test() -> None:
-    named = {clause for test in TESTS.values() for clause in tck.clauses_of(test)}
+    named = {clause for test in TESTS.values() for clause in suite.clauses_of(test)}
     assert (sorted(ALL - named), sorted(named - ALL)) == ([], [])
 
 
 def test_each_test_names_its_clauses() -> None:
-    assert [name for name, test in TESTS.items() if not tck.clauses_of(test)] == []
+    assert [name for name, test in TESTS.items() if not suite.clauses_of(test)] == []

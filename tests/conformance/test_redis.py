@@ -1,4 +1,4 @@
-"""The conformance suite on the oldest Redis, as if it allowed scripts, but no functions."""
+"""The conformance suite on the oldest Redis, using scripts instead of functions."""
 
 from __future__ import annotations
 

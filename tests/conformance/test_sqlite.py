@@ -12,5 +12,5 @@ from conformance.suite import *  # noqa: F403
 
 @pytest.fixture
 def rota_url(tmp_path: Path, new_sqlite_store: Path) -> str:
-    # The suite is about rules, so it does not wait for the disk.
+    # The suite does not test durability, so skip fsync.
     return f"sqlite:///{shutil.copy(new_sqlite_store, tmp_path / 'rota.db')}?durability=normal"

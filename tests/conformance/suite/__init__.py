@@ -1,6 +1,6 @@
-"""The conformance suite: what every engine has to do, as tests that read like examples.
+"""The conformance suite: the behaviour required of every engine.
 
-An engine runs it with a test module that says where its stores are:
+To run it on an engine, import it into a test module and define the store URL:
 
     import pytest
     from conformance.suite import *
@@ -9,9 +9,9 @@ An engine runs it with a test module that says where its stores are:
     def rota_url(tmp_path):
         return f"my://{tmp_path}/store"
 
-``rota_url`` is the URL of an empty store that only one test uses. A second store with this URL has the same jobs. Each
-test runs with ``rota.open`` and with ``rota.aopen``. The end of its docstring names the clauses of the
-contract that it proves, and ``pytest -k Q5`` runs the tests of one clause. The suite needs pytest.
+`rota_url` is the URL of an empty store that only one test uses. A second store with this URL has the same jobs. Each
+test runs with `rota.open` and with `rota.aopen`. The end of its docstring names the clauses of the
+contract that it proves, and `pytest -k Q5` runs the tests of one clause. The suite needs pytest.
 """
 
 from __future__ import annotations

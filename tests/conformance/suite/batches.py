@@ -1,4 +1,4 @@
-"""Batches: jobs that were enqueued together, and the job that follows when all of them have ended."""
+"""Batches and their callbacks."""
 
 from __future__ import annotations
 
@@ -8,36 +8,36 @@ from typing import Any
 import pytest
 
 import rota
-from conformance.suite.fixtures import PATIENCE, claimed, worked_off
+from conformance.suite.fixtures import TIMEOUT, claimed, drain
 from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 DAY = 86_400
 
 
-def look(store: Any) -> None:
-    """Do what a running worker does within a second."""
+def maintain(store: Any) -> None:
+    """Run batch maintenance, as a worker does periodically."""
     store._core.engine.batches.look()
 
 
-# -- The callback -----------------------------------------------------------------------------------------------------
+# -- The callback ------------------------------------------------------------------------------------------------------
 
 
-def test_the_callback_comes_when_all_jobs_have_ended(queue: Any) -> None:
+def test_callback_is_enqueued_when_all_members_finish(queue: Any) -> None:
     """Contract: B1."""
     queue.enqueue_batch(["a", "b", "c"], JobSpec("then"))
 
-    assert worked_off(queue) == ["a", "b", "c", "then"]
+    assert drain(queue) == ["a", "b", "c", "then"]
 
 
-def test_the_callback_has_the_options_of_its_item(store: Any, queue: Any, clock: ManualClock) -> None:
-    """Its delay begins when the last job has ended. Contract: B1."""
-    item = JobSpec({"n": 1}, queue="reports", group="a", name="sum", delay=20, priority=3, expires=60, max_attempts=7)
-    item.visibility, item.backoff, item.keep_done, item.keep_dead, item.headers = 11, 12, 13, 14, {"trace": "1"}
-    queue.enqueue_batch(["x"], item)
+def test_callback_uses_the_options_of_its_spec(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Its delay starts when the last member finishes. Contract: B1."""
+    spec = JobSpec({"n": 1}, queue="reports", group="a", name="sum", delay=20, priority=3, expires=60, max_attempts=7)
+    spec.visibility, spec.backoff, spec.keep_done, spec.keep_dead, spec.headers = 11, 12, 13, 14, {"trace": "1"}
+    queue.enqueue_batch(["x"], spec)
     clock.advance(100)
 
-    assert worked_off(queue) == ["x"]
+    assert drain(queue) == ["x"]
 
     (job,) = store.queue("reports").jobs()
     assert (job.payload, job.group, job.name, job.priority, job.headers) == ({"n": 1}, "a", "sum", 3, {"trace": "1"})
@@ -45,17 +45,17 @@ def test_the_callback_has_the_options_of_its_item(store: Any, queue: Any, clock:
     assert (job.max_attempts, job.visibility, job.backoff, job.keep_done, job.keep_dead) == (7, 11, 12, 13, 14)
 
 
-def test_the_jobs_of_a_batch_have_their_options(queue: Any) -> None:
+def test_batch_members_keep_their_options(queue: Any) -> None:
     """Contract: B1."""
-    items = [JobSpec("low"), JobSpec("high", priority=1, group="a"), JobSpec("later", delay=5)]
+    specs = [JobSpec("low"), JobSpec("high", priority=1, group="a"), JobSpec("later", delay=5)]
 
-    batch = queue.enqueue_batch(items, JobSpec("then"))
+    batch = queue.enqueue_batch(specs, JobSpec("then"))
 
     assert claimed(queue) == ["high", "low"]
-    assert [(job.payload, job.batch) for job in queue.jobs()] == [(item.payload, batch.id) for item in items]
+    assert [(job.payload, job.batch) for job in queue.jobs()] == [(spec.payload, batch.id) for spec in specs]
 
 
-def test_a_batch_is_enqueued_in_one_commit(store: Any, queue: Any) -> None:
+def test_batch_is_enqueued_in_one_commit(store: Any, queue: Any) -> None:
     """Contract: B1, X1."""
     with store.transaction() as tx:
         queue.enqueue_batch(["lost"], JobSpec("lost"), tx=tx)
@@ -68,10 +68,10 @@ def test_a_batch_is_enqueued_in_one_commit(store: Any, queue: Any) -> None:
         queue.enqueue_batch([], JobSpec("at once"), tx=tx)
         assert queue.jobs() == []
 
-    assert worked_off(queue) == ["a", "at once", "then"]
+    assert drain(queue) == ["a", "at once", "then"]
 
 
-def test_a_refused_job_leaves_no_batch(store: Any, queue: Any) -> None:
+def test_invalid_member_stores_no_batch(store: Any, queue: Any) -> None:
     """Contract: B1, P1."""
     with pytest.raises(rota.PayloadError, match="nan is not"):
         queue.enqueue_batch(["a", float("nan")], JobSpec("then"))
@@ -81,17 +81,17 @@ def test_a_refused_job_leaves_no_batch(store: Any, queue: Any) -> None:
     assert (queue.jobs(), store.batches()) == ([], [])
 
 
-def test_a_batch_refuses_what_it_cannot_do(queue: Any) -> None:
+def test_invalid_batch_arguments_are_rejected(queue: Any) -> None:
     """Contract: B1, C6."""
-    refused: list[tuple[dict[str, Any], str]] = [
+    cases: list[tuple[dict[str, Any], str]] = [
         ({"then": "sum"}, "rota.JobSpec"),
         ({"then": JobSpec("sum", unique_key="a")}, "unique_key"),
         ({"then": JobSpec("sum"), "when": "dead"}, "'settled', 'done'"),
         ({"then": JobSpec("sum"), "name": ""}, "name"),
     ]
-    for wrong, message in refused:
+    for invalid, message in cases:
         with pytest.raises((TypeError, ValueError), match=message):
-            queue.enqueue_batch(["a"], **wrong)
+            queue.enqueue_batch(["a"], **invalid)
     with pytest.raises(ValueError, match="queue 'other'"):
         queue.enqueue_batch([JobSpec("a", queue="other")], JobSpec("sum"))
     with pytest.raises(TypeError, match="several payloads or Items, got None"):
@@ -100,24 +100,24 @@ def test_a_batch_refuses_what_it_cannot_do(queue: Any) -> None:
     assert queue.jobs() == []
 
 
-def test_a_job_with_a_taken_key_does_not_belong_to_the_batch(queue: Any) -> None:
+def test_job_with_a_taken_key_does_not_belong_to_the_batch(queue: Any) -> None:
     """Contract: B1, Q15."""
     earlier = queue.enqueue("earlier", unique_key="a", unique_for=0)
-    items = [
+    specs = [
         JobSpec("taken", unique_key="a"),
         JobSpec("b", unique_key="b", unique_for=0),
         JobSpec("again", unique_key="b"),
     ]
 
-    batch = queue.enqueue_batch(items, JobSpec("then"))
+    batch = queue.enqueue_batch(specs, JobSpec("then"))
     at_once = queue.enqueue_batch([JobSpec("taken", unique_key="a")], JobSpec("at once"))
 
     assert (batch.stats().total, at_once.stats().total) == (1, 0)
     assert queue.get_job(earlier).batch is None
-    assert worked_off(queue) == ["earlier", "b", "at once", "then"]
+    assert drain(queue) == ["earlier", "b", "at once", "then"]
 
 
-def test_a_callback_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
+def test_callback_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
     """Contract: B1."""
     transport = store.transport("events")
     transport.publish("a", "first")
@@ -128,10 +128,10 @@ def test_a_callback_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
     assert [transport.claim().group_id for _ in range(3)] == ["a", str(batch.id), "b"]
 
 
-# -- Every end counts, once --------------------------------------------------------------------------------------------
+# -- Exactly one callback ----------------------------------------------------------------------------------------------
 
 
-def lapse(store: Any, queue: Any, clock: ManualClock) -> None:
+def exhaust_leases(store: Any, queue: Any, clock: ManualClock) -> None:
     for _ in range(3):
         queue.claim_batch("worker", 10, visibility=1)
         clock.advance(2)
@@ -149,7 +149,7 @@ def ack_in_transaction(store: Any, queue: Any, clock: ManualClock) -> None:
     for job in queue.claim_batch("worker", 10):
         with store.transaction() as tx:
             job.ack(tx=tx)
-    look(store)
+    maintain(store)
 
 
 def ack_all_in_one_transaction(store: Any, queue: Any, clock: ManualClock) -> None:
@@ -157,7 +157,7 @@ def ack_all_in_one_transaction(store: Any, queue: Any, clock: ManualClock) -> No
     with store.transaction() as tx:
         for job in jobs:
             job.ack(tx=tx)
-    look(store)
+    maintain(store)
 
 
 def retry(store: Any, queue: Any, clock: ManualClock) -> None:
@@ -166,7 +166,7 @@ def retry(store: Any, queue: Any, clock: ManualClock) -> None:
             assert job.retry(delay=0)
 
 
-ENDS: dict[str, Callable[[Any, Any, ManualClock], Any]] = {
+OUTCOMES: dict[str, Callable[[Any, Any, ManualClock], Any]] = {
     "ack": lambda store, queue, clock: [job.ack() for job in queue.claim_batch("worker", 10)],
     "ack backwards": lambda store, queue, clock: [job.ack() for job in queue.claim_batch("worker", 10)[::-1]],
     "ack with a result": lambda store, queue, clock: [job.ack("result") for job in queue.claim_batch("worker", 10)],
@@ -178,7 +178,7 @@ ENDS: dict[str, Callable[[Any, Any, ManualClock], Any]] = {
     "ack in one transaction": ack_all_in_one_transaction,
     "fail": lambda store, queue, clock: [job.fail() for job in queue.claim_batch("worker", 10)],
     "retry": retry,
-    "lapse": lapse,
+    "lease expiry": exhaust_leases,
     "expire": expire,
     "cancel": lambda store, queue, clock: [queue.cancel(job.id) for job in queue.jobs()],
     "cancel while running": lambda store, queue, clock: [
@@ -188,25 +188,25 @@ ENDS: dict[str, Callable[[Any, Any, ManualClock], Any]] = {
 }
 
 
-@pytest.mark.parametrize("end", ENDS.values(), ids=ENDS)
-def test_every_end_of_a_job_counts(store: Any, clock: ManualClock, end: Callable[..., Any]) -> None:
+@pytest.mark.parametrize("finish", OUTCOMES.values(), ids=OUTCOMES)
+def test_every_final_outcome_settles_a_member(store: Any, clock: ManualClock, finish: Callable[..., Any]) -> None:
     """Contract: B2."""
     kinds: dict[str, dict[str, Any]] = {"plain": {}, "grouped": {"group": "a"}, "kept": {"keep_done": DAY}}
     for size in (1, 3):
         for kind, options in kinds.items():
             queue, then = store.queue(f"{size} {kind}"), store.queue(f"after {size} {kind}")
-            items = [JobSpec(n, expires=DAY, **options) for n in range(size)]
-            batch = queue.enqueue_batch(items, JobSpec("then", queue=then.name))
+            specs = [JobSpec(n, expires=DAY, **options) for n in range(size)]
+            batch = queue.enqueue_batch(specs, JobSpec("then", queue=then.name))
             assert then.jobs() == []
 
-            end(store, queue, clock)
+            finish(store, queue, clock)
 
             stats = batch.stats()
             assert (stats.open, stats.done + stats.dead) == (0, size), kind
             assert [(job.payload, job.id) for job in then.jobs()] == [("then", stats.callback)], kind
 
 
-def test_an_empty_batch_has_ended(queue: Any) -> None:
+def test_empty_batch_finishes_immediately(queue: Any) -> None:
     """Contract: B2."""
     batch = queue.enqueue_batch([], JobSpec("then"))
 
@@ -214,7 +214,7 @@ def test_an_empty_batch_has_ended(queue: Any) -> None:
     assert claimed(queue) == ["then"]
 
 
-def test_a_job_that_runs_again_has_not_ended(queue: Any, clock: ManualClock) -> None:
+def test_requeued_member_is_still_open(queue: Any, clock: ManualClock) -> None:
     """Contract: B2."""
     queue.enqueue_batch(["a"], JobSpec("then"))
 
@@ -223,45 +223,45 @@ def test_a_job_that_runs_again_has_not_ended(queue: Any, clock: ManualClock) -> 
     assert queue.claim_one(visibility=1) is not None
     clock.advance(2)
 
-    assert worked_off(queue) == ["a", "then"]
+    assert drain(queue) == ["a", "then"]
 
 
-def test_jobs_that_end_at_the_same_instant_give_one_callback(store: Any, queue: Any, in_thread: Any) -> None:
+def test_concurrent_acks_enqueue_one_callback(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: B2."""
     for _ in range(20):
         queue.enqueue_batch(range(4), JobSpec("then", queue="then"))
-        ends = [in_thread(job.ack) for job in queue.claim_batch("worker", 4)]
-        assert all(end.result(PATIENCE) for end in ends)
-    look(store)
+        acks = [in_thread(job.ack) for job in queue.claim_batch("worker", 4)]
+        assert all(finish.result(TIMEOUT) for finish in acks)
+    maintain(store)
 
     assert len(store.queue("then").jobs()) == 20
 
 
-def test_an_open_transaction_does_not_hold_up_the_others(store: Any, queue: Any, in_thread: Any) -> None:
-    """If the engine lets others write at all. Contract: B2."""
+def test_open_transaction_does_not_block_other_members(store: Any, queue: Any, in_thread: Any) -> None:
+    """Except on single-writer engines. Contract: B2."""
     batch = queue.enqueue_batch(range(4), JobSpec("then"))
     *others, last = queue.claim_batch("worker", 4)
     with store.transaction() as tx:
         assert last.ack(tx=tx)
-        ends = [in_thread(job.ack) for job in others]
+        acks = [in_thread(job.ack) for job in others]
         if tx.connection is None or not hasattr(tx.connection, "in_transaction"):
-            assert all(end.result(PATIENCE) for end in ends)
-            in_thread(look, store).result(PATIENCE)
+            assert all(finish.result(TIMEOUT) for finish in acks)
+            in_thread(maintain, store).result(TIMEOUT)
             assert batch.stats().callback is None
 
-    assert all(end.result(PATIENCE) for end in ends)
-    look(store)
+    assert all(finish.result(TIMEOUT) for finish in acks)
+    maintain(store)
     assert claimed(queue) == ["then"]
 
 
-def test_a_rolled_back_end_is_none(store: Any, queue: Any) -> None:
+def test_rolled_back_ack_does_not_finish_a_batch(store: Any, queue: Any) -> None:
     """Contract: B2, X2."""
     queue.enqueue_batch(["a"], JobSpec("then"))
     job = queue.claim_one()
     with store.transaction() as tx:
         assert job.ack(tx=tx)
         tx.rollback()
-    look(store)
+    maintain(store)
     assert claimed(queue) == []
 
     assert job.ack()
@@ -269,7 +269,7 @@ def test_a_rolled_back_end_is_none(store: Any, queue: Any) -> None:
     assert claimed(queue) == ["then"]
 
 
-def test_a_job_that_is_redriven_after_the_callback_causes_no_other(store: Any, queue: Any) -> None:
+def test_redrive_does_not_enqueue_a_second_callback(store: Any, queue: Any) -> None:
     """Contract: B2."""
     batch = queue.enqueue_batch(["a", "b"], JobSpec("then"))
     for _ in range(2):
@@ -277,8 +277,8 @@ def test_a_job_that_is_redriven_after_the_callback_causes_no_other(store: Any, q
     queue.redrive([job.id for job in queue.dead_letters()])
     assert (batch.stats().open, batch.stats().dead) == (2, 0)
 
-    assert worked_off(queue) == ["a", "b", "then"]
-    look(store)
+    assert drain(queue) == ["a", "b", "then"]
+    maintain(store)
 
     assert claimed(queue) == []
 
@@ -287,7 +287,7 @@ def test_a_job_that_is_redriven_after_the_callback_causes_no_other(store: Any, q
 
 
 @pytest.mark.parametrize("position", ["original", "tail"])
-def test_a_dead_job_holds_back_the_callback_until_it_succeeds(queue: Any, position: str) -> None:
+def test_dead_job_blocks_the_callback_until_it_succeeds(queue: Any, position: str) -> None:
     """Contract: B1."""
     batch = queue.enqueue_batch(["a", "b"], JobSpec("then"), when="done")
     assert queue.claim_one().ack()
@@ -296,11 +296,11 @@ def test_a_dead_job_holds_back_the_callback_until_it_succeeds(queue: Any, positi
         assert (batch.stats().dead, claimed(queue)) == (1, [])
         queue.redrive([job.id for job in queue.dead_letters()], position=position)
 
-    assert worked_off(queue) == ["b", "then"]
+    assert drain(queue) == ["b", "then"]
 
 
 @pytest.mark.parametrize("group", [None, "b"], ids=["all", "one"])
-def test_a_dead_job_holds_back_the_callback_until_it_is_purged(store: Any, queue: Any, group: str | None) -> None:
+def test_dead_job_blocks_the_callback_until_it_is_purged(store: Any, queue: Any, group: str | None) -> None:
     """Contract: B1."""
     batch = queue.enqueue_batch([JobSpec("a", group="a"), JobSpec("b", group="b")], JobSpec("then"), when="done")
     assert queue.claim_one().ack()
@@ -312,8 +312,8 @@ def test_a_dead_job_holds_back_the_callback_until_it_is_purged(store: Any, queue
     assert claimed(queue) == ["then"]
 
 
-def test_a_dead_job_that_holds_back_a_callback_is_kept(queue: Any, clock: ManualClock) -> None:
-    """As long as it does. Contract: B1."""
+def test_dead_member_is_retained_while_it_blocks_the_callback(queue: Any, clock: ManualClock) -> None:
+    """Contract: B1."""
     waiting = queue.enqueue_batch([JobSpec("a", keep_dead=10)], JobSpec("then"), when="done")
     queue.enqueue_batch([JobSpec("b", keep_dead=10)], JobSpec("then"))
     queue.enqueue(JobSpec("c", keep_dead=10).payload, keep_dead=10)
@@ -330,10 +330,10 @@ def test_a_dead_job_that_holds_back_a_callback_is_kept(queue: Any, clock: Manual
     assert claimed(queue) == ["then"]
 
 
-# -- What people see and do --------------------------------------------------------------------------------------------
+# -- Inspection and cancellation ---------------------------------------------------------------------------------------
 
 
-def test_a_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
+def test_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
     batch = queue.enqueue_batch([*range(5)], JobSpec("then", queue="reports"), name="import-42", when="done")
     queue.enqueue("other")
@@ -349,16 +349,16 @@ def test_a_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
     assert (stats.callback, stats.callback_queue) == (None, "reports")
 
 
-def test_a_batch_can_be_found_again(store: Any, open_store: Any, queue: Any) -> None:
+def test_batches_can_be_looked_up_by_id_and_name(store: Any, open_store: Any, queue: Any) -> None:
     """Contract: B3."""
     first = queue.enqueue_batch(["a"], JobSpec("then"), name="import")
     second = queue.enqueue_batch(["b"], JobSpec("then"))
     third = store.queue("other").enqueue_batch(["c"], JobSpec("then"), name="import")
     other = open_store()
 
-    found = other.batch(first.id)
+    fetched = other.batch(first.id)
 
-    assert (found.id, found.name, found.queue, found.stats()) == (first.id, "import", "mail", first.stats())
+    assert (fetched.id, fetched.name, fetched.queue, fetched.stats()) == (first.id, "import", "mail", first.stats())
     assert other.batch(third.id + 1000) is None
     assert [batch.id for batch in other.batches()] == [third.id, second.id, first.id]
     assert [batch.id for batch in other.batches("import")] == [third.id, first.id]
@@ -367,7 +367,7 @@ def test_a_batch_can_be_found_again(store: Any, open_store: Any, queue: Any) -> 
 
 
 def test_cancelling_a_batch_deletes_the_pending_jobs_and_the_callback(store: Any, queue: Any) -> None:
-    """Running jobs go on. Contract: B3."""
+    """Running members are unaffected. Contract: B3."""
     batch = queue.enqueue_batch([JobSpec(n, unique_key=str(n), unique_for=0) for n in range(5)], JobSpec("then"))
     queue.enqueue("other")
     running = queue.claim_one()
@@ -377,13 +377,13 @@ def test_cancelling_a_batch_deletes_the_pending_jobs_and_the_callback(store: Any
     assert (batch.stats().open, batch.stats().done, batch.stats().callback) == (1, 4, None)
     assert batch.cancel() == 0
     assert running.ack()
-    look(store)
+    maintain(store)
     assert claimed(queue) == ["other"]
     assert queue.enqueue("new", unique_key="3") != running.id
 
 
-def test_cancelling_a_batch_deletes_a_callback_that_waits(store: Any, queue: Any) -> None:
-    """But not one that runs. Contract: B3."""
+def test_cancelling_a_batch_deletes_a_pending_callback(store: Any, queue: Any) -> None:
+    """A running callback is unaffected. Contract: B3."""
     then = store.queue("then")
     for is_running in (True, False):
         batch = queue.enqueue_batch([], JobSpec("then", queue="then"))
@@ -395,16 +395,16 @@ def test_cancelling_a_batch_deletes_a_callback_that_waits(store: Any, queue: Any
         assert job is None or job.ack()
 
 
-def test_a_batch_is_forgotten_a_week_after_its_end(store: Any, queue: Any, clock: ManualClock) -> None:
+def test_batch_is_deleted_a_week_after_it_finishes(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
     ended = queue.enqueue_batch([], JobSpec("then"))
     waiting = queue.enqueue_batch(["a"], JobSpec("then"))
     clock.advance(7 * DAY - 1)
-    look(store)
+    maintain(store)
     assert ended.stats().total == 0
 
     clock.advance(1)
-    look(store)
+    maintain(store)
 
     assert [batch.id for batch in store.batches()] == [waiting.id]
     with pytest.raises(LookupError, match="a week after"):

@@ -1,4 +1,4 @@
-"""Waiting for jobs and notifications, and the end of a store."""
+"""Blocking claims, notifications and closing a store."""
 
 from __future__ import annotations
 
@@ -10,68 +10,68 @@ from typing import Any
 import pytest
 
 import rota.errors
-from conformance.suite.fixtures import PATIENCE
+from conformance.suite.fixtures import TIMEOUT
 from rota import JobSpec
 from rota.errors import RotaError, StoreClosed
 
 
-def test_a_waiting_claim_gets_a_job_that_arrives(queue: Any, in_thread: Callable[..., Any]) -> None:
+def test_blocking_claim_wakes_on_enqueue(queue: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: X7."""
-    claim = in_thread(queue.claim_one, wait=PATIENCE)
+    claim = in_thread(queue.claim_one, wait=TIMEOUT)
     wait([claim], timeout=0.05)
     queue.enqueue("first")
-    assert claim.result(PATIENCE).payload == "first"
+    assert claim.result(TIMEOUT).payload == "first"
 
-    batch = in_thread(queue.claim_batch, "worker", 5, wait=PATIENCE)
+    batch = in_thread(queue.claim_batch, "worker", 5, wait=TIMEOUT)
     wait([batch], timeout=0.05)
     queue.enqueue("second")
-    assert [job.payload for job in batch.result(PATIENCE)] == ["second"]
+    assert [job.payload for job in batch.result(TIMEOUT)] == ["second"]
 
 
-def test_a_waiting_claim_gets_a_job_of_another_store(
+def test_blocking_claim_wakes_on_enqueue_from_another_store(
     open_store: Callable[..., Any], queue: Any, in_thread: Callable[..., Any]
 ) -> None:
     """Contract: X7."""
-    claim = in_thread(queue.claim_one, wait=PATIENCE)
+    claim = in_thread(queue.claim_one, wait=TIMEOUT)
     wait([claim], timeout=0.05)
 
     open_store().queue("mail").enqueue("x")
 
-    assert claim.result(PATIENCE).payload == "x"
+    assert claim.result(TIMEOUT).payload == "x"
 
 
-def test_a_waiting_claim_gets_a_job_after_the_commit(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
+def test_blocking_claim_wakes_on_commit(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: X1, X7."""
     with store.transaction() as tx:
         queue.enqueue("x", tx=tx)
-        claim = in_thread(queue.claim_one, wait=PATIENCE)
+        claim = in_thread(queue.claim_one, wait=TIMEOUT)
         wait([claim], timeout=0.05)
         assert not claim.done()
 
-    assert claim.result(PATIENCE).payload == "x"
+    assert claim.result(TIMEOUT).payload == "x"
 
 
-def test_a_waiting_claim_gets_the_next_job_of_a_group_that_was_full(store: Any, in_thread: Callable[..., Any]) -> None:
+def test_blocking_claim_wakes_when_a_group_has_capacity(store: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: L3, X7."""
-    queue = store.queue("line", max_running_per_group=1)
+    queue = store.queue("jobs", max_running_per_group=1)
     queue.enqueue_many([JobSpec(1, group="a"), JobSpec(2, group="a")])
     job = queue.claim_one()
-    claim = in_thread(queue.claim_one, wait=PATIENCE)
+    claim = in_thread(queue.claim_one, wait=TIMEOUT)
     wait([claim], timeout=0.05)
 
     assert job.ack()
 
-    assert claim.result(PATIENCE).payload == 2
+    assert claim.result(TIMEOUT).payload == 2
 
 
 # -- Notifications -----------------------------------------------------------------------------------------------------
 
 
-def test_a_notification_reaches_everybody_who_listens(open_store: Callable[..., Any], store: Any) -> None:
-    """Once, in order, and not those who listen later. Contract: X6."""
+def test_notification_reaches_every_listener(open_store: Callable[..., Any], store: Any) -> None:
+    """Once, in order, and without replay. Contract: X6."""
     store.notify("news", "too early")
-    listeners = [store.listen("news", timeout=PATIENCE), open_store().listen("news", timeout=PATIENCE)]
-    weather = store.listen("weather", timeout=PATIENCE)
+    listeners = [store.listen("news", timeout=TIMEOUT), open_store().listen("news", timeout=TIMEOUT)]
+    weather = store.listen("weather", timeout=TIMEOUT)
 
     for payload in ("first", None, "é😀", "x" * 7000):
         store.notify("news", payload)
@@ -82,9 +82,9 @@ def test_a_notification_reaches_everybody_who_listens(open_store: Callable[..., 
     assert next(weather) == "sunny"
 
 
-def test_a_notification_in_a_transaction_is_sent_at_its_commit(store: Any) -> None:
+def test_notification_in_a_transaction_is_sent_at_its_commit(store: Any) -> None:
     """Contract: X1, X6."""
-    listener = store.listen("news", timeout=PATIENCE)
+    listener = store.listen("news", timeout=TIMEOUT)
 
     with store.transaction() as tx:
         tx.notify("news", "undone")
@@ -95,12 +95,12 @@ def test_a_notification_in_a_transaction_is_sent_at_its_commit(store: Any) -> No
     assert next(listener) == "done"
 
 
-def test_a_listener_ends_after_its_timeout(store: Any) -> None:
+def test_listener_ends_after_its_timeout(store: Any) -> None:
     """Contract: X6."""
     assert list(store.listen("news", timeout=0.05)) == []
 
 
-def test_a_notification_has_at_most_7_000_bytes(store: Any) -> None:
+def test_notification_has_at_most_7_000_bytes(store: Any) -> None:
     """Contract: X6."""
     for payload in ("x" * 7001, "é" * 3501):
         with pytest.raises(ValueError, match="7000"):
@@ -112,20 +112,20 @@ def test_a_notification_has_at_most_7_000_bytes(store: Any) -> None:
 # -- Closing and errors ------------------------------------------------------------------------------------------------
 
 
-def test_closing_a_store_ends_waiting_calls(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
+def test_closing_a_store_interrupts_blocking_calls(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: X8."""
-    calls = [in_thread(queue.claim_one, wait=PATIENCE), in_thread(next, store.listen("news"))]
+    calls = [in_thread(queue.claim_one, wait=TIMEOUT), in_thread(next, store.listen("news"))]
     wait(calls, timeout=0.05)
 
     store.close()
 
     for call in calls:
         with pytest.raises(StoreClosed):
-            call.result(PATIENCE / 2)
+            call.result(TIMEOUT / 2)
 
 
-def test_a_closed_store_refuses_all_calls(open_store: Callable[..., Any], store: Any, queue: Any) -> None:
-    """Its jobs stay, and other stores go on. Contract: X8, E."""
+def test_closed_store_rejects_all_calls(open_store: Callable[..., Any], store: Any, queue: Any) -> None:
+    """Its jobs and other open stores are unaffected. Contract: X8, E."""
     other = open_store()
     queue.enqueue("x")
     job = queue.claim_one()
@@ -143,7 +143,7 @@ def test_a_closed_store_refuses_all_calls(open_store: Callable[..., Any], store:
     assert [job.payload for job in other.queue("mail").jobs()] == ["x"]
 
 
-def test_all_errors_of_rota_have_one_base(store: Any) -> None:
+def test_all_errors_derive_from_rota_error(store: Any) -> None:
     """Contract: E."""
     errors = [
         error for _, error in inspect.getmembers(rota.errors, inspect.isclass) if error.__module__ == "rota.errors"

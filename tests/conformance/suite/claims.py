@@ -1,4 +1,4 @@
-"""What a claim hands out, and how long it is valid."""
+"""Claiming jobs, leases and lease expiry."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ from rota.testing.clock import ManualClock
 SETTLEMENTS = ["ack", "retry", "fail", "release", "heartbeat"]
 
 
-def test_a_claimed_job_belongs_to_one_worker_until_its_deadline(queue: Any, clock: ManualClock) -> None:
+def test_claim_leases_a_job_to_one_worker(queue: Any, clock: ManualClock) -> None:
     """Contract: Q4."""
-    id = queue.enqueue({"to": "ada"}, group="ada", name="send", priority=3, expires=60, headers={"trace": "1"})
+    job_id = queue.enqueue({"to": "ada"}, group="ada", name="send", priority=3, expires=60, headers={"trace": "1"})
     clock.advance(5)
 
     job = queue.claim_one("worker-1")
 
-    assert (job.id, job.queue, job.group, job.name, job.payload) == (id, "mail", "ada", "send", {"to": "ada"})
+    assert (job.id, job.queue, job.group, job.name, job.payload) == (job_id, "mail", "ada", "send", {"to": "ada"})
     assert (job.priority, job.attempts, job.max_attempts, job.releases, job.headers) == (3, 1, 3, 0, {"trace": "1"})
     assert (job.run_at, job.enqueued_at, job.expires_at) == (1000.0, 1000.0, 1060.0)
     assert (job.worker_id, job.claimed_at, job.claim_expires_at, job.last_error) == ("worker-1", 1005, 1305, None)
-    record = queue.get_job(id)
+    record = queue.get_job(job_id)
     assert (record.state, record.attempts, record.worker_id) == ("processing", 1, "worker-1")
     assert (record.claimed_at, record.claim_expires_at) == (1005, 1305)
     assert queue.claim_one() is None
 
 
-def test_a_claim_can_have_its_own_visibility(queue: Any) -> None:
-    """The next claim has that of the job again. Contract: Q4."""
+def test_claim_can_override_the_visibility_timeout(queue: Any) -> None:
+    """The override applies to that lease only. Contract: Q4."""
     queue.enqueue("x", visibility=20)
 
     job = queue.claim_one(visibility=3)
@@ -42,7 +42,7 @@ def test_a_claim_can_have_its_own_visibility(queue: Any) -> None:
     assert queue.claim_one().claim_expires_at == 1020
 
 
-def test_a_claim_can_leave_out_low_priorities(queue: Any) -> None:
+def test_min_priority_skips_lower_priorities(queue: Any) -> None:
     """Contract: L1, Q4."""
     queue.enqueue_many([JobSpec("normal"), JobSpec("high", priority=5), JobSpec("higher", priority=6, group="a")])
 
@@ -51,8 +51,8 @@ def test_a_claim_can_leave_out_low_priorities(queue: Any) -> None:
     assert queue.claim_one(min_priority=0).payload == "normal"
 
 
-def test_a_worker_needs_an_id(queue: Any) -> None:
-    """Without one, the store makes one. Contract: Q4."""
+def test_empty_worker_id_is_rejected(queue: Any) -> None:
+    """An omitted ID is generated. Contract: Q4."""
     queue.enqueue("x")
 
     with pytest.raises(ValueError, match="worker_id must not be empty"):
@@ -63,7 +63,7 @@ def test_a_worker_needs_an_id(queue: Any) -> None:
     assert queue.claim_one().worker_id
 
 
-def test_a_claim_makes_lapsed_jobs_without_attempts_dead_letters(queue: Any, clock: ManualClock) -> None:
+def test_claim_dead_letters_jobs_whose_last_lease_expired(queue: Any, clock: ManualClock) -> None:
     """Contract: Q4."""
     queue.enqueue_many([JobSpec("last attempt", max_attempts=1), "next"])
     queue.claim_one(visibility=10)
@@ -78,9 +78,9 @@ def test_a_claim_makes_lapsed_jobs_without_attempts_dead_letters(queue: Any, clo
     assert (dead.payload, dead.reason) == ("last attempt", "max attempts exceeded")
 
 
-@pytest.mark.parametrize("end", ["lapse", "retry", "both"])
-def test_a_job_runs_as_often_as_max_attempts_says(queue: Any, clock: ManualClock, end: str) -> None:
-    """Claiming a lapsed job uses an attempt, like any claim. Contract: Q5."""
+@pytest.mark.parametrize("end", ["lease expiry", "retry", "both"])
+def test_job_is_delivered_exactly_max_attempts_times(queue: Any, clock: ManualClock, end: str) -> None:
+    """Reclaiming after lease expiry consumes an attempt. Contract: Q5."""
     queue.enqueue("x", max_attempts=4)
 
     attempts = []
@@ -94,7 +94,7 @@ def test_a_job_runs_as_often_as_max_attempts_says(queue: Any, clock: ManualClock
     assert [dead.reason for dead in queue.dead_letters()] == ["max attempts exceeded"]
 
 
-def test_a_job_can_have_unlimited_attempts(store: Any) -> None:
+def test_job_can_have_unlimited_attempts(store: Any) -> None:
     """Contract: Q5."""
     queue = store.queue("mail", max_attempts=None)
     queue.enqueue("x")
@@ -105,7 +105,7 @@ def test_a_job_can_have_unlimited_attempts(store: Any) -> None:
         assert job.retry(delay=0)
 
 
-def test_a_lapsed_job_is_delivered_again(queue: Any, clock: ManualClock) -> None:
+def test_job_is_redelivered_after_lease_expiry(queue: Any, clock: ManualClock) -> None:
     """Contract: Q3, Q5."""
     queue.enqueue("x")
     first = queue.claim_one("worker-1", visibility=10)
@@ -119,9 +119,7 @@ def test_a_lapsed_job_is_delivered_again(queue: Any, clock: ManualClock) -> None
 
 
 @pytest.mark.parametrize("settlement", SETTLEMENTS)
-def test_a_claim_is_valid_at_its_deadline_and_not_one_microsecond_later(
-    queue: Any, clock: ManualClock, settlement: str
-) -> None:
+def test_lease_expires_one_microsecond_after_its_deadline(queue: Any, clock: ManualClock, settlement: str) -> None:
     """Contract: Q6."""
     queue.enqueue_many([1, 2])
     in_time, too_late = queue.claim_batch("worker", 2, visibility=10)
@@ -138,8 +136,8 @@ def test_a_claim_is_valid_at_its_deadline_and_not_one_microsecond_later(
 
 
 @pytest.mark.parametrize("settlement", SETTLEMENTS)
-def test_a_claim_that_another_one_replaced_is_not_valid(queue: Any, clock: ManualClock, settlement: str) -> None:
-    """Also if the same worker has claimed the job again. Contract: Q6."""
+def test_superseded_lease_is_invalid(queue: Any, clock: ManualClock, settlement: str) -> None:
+    """Even if the same worker reclaimed the job. Contract: Q6."""
     queue.enqueue("x")
     old = queue.claim_one("worker", visibility=10)
     clock.advance(11)
@@ -151,7 +149,7 @@ def test_a_claim_that_another_one_replaced_is_not_valid(queue: Any, clock: Manua
 
 
 @pytest.mark.parametrize("end", ["ack", "retry", "fail", "release"])
-def test_a_claim_is_spent_after_it_was_settled(queue: Any, end: str) -> None:
+def test_lease_can_be_settled_only_once(queue: Any, end: str) -> None:
     """Contract: Q7."""
     queue.enqueue("x", keep_done=60)
     job = queue.claim_one()
@@ -165,8 +163,8 @@ def test_a_claim_is_spent_after_it_was_settled(queue: Any, end: str) -> None:
 
 
 @pytest.mark.parametrize("visibility", [0.02, 0.4])
-def test_the_next_claim_gets_a_lapsed_job(open_store: Callable[..., Any], visibility: float) -> None:
-    """The server's clock decides here, and no other call looks for lapsed claims before. Contract: Q3, C3, L4."""
+def test_lease_expires_on_the_real_clock(open_store: Callable[..., Any], visibility: float) -> None:
+    """Contract: Q3, C3, L4."""
     queue = open_store(clock=None).queue("mail")
     first, _ = queue.enqueue_many(["x", "y"])
 
@@ -180,8 +178,8 @@ def test_the_next_claim_gets_a_lapsed_job(open_store: Callable[..., Any], visibi
     assert [job.attempts for job in queue.claim_batch("worker", 2)] == [3, 1]
 
 
-def test_an_expired_job_is_never_handed_out(queue: Any, clock: ManualClock) -> None:
-    """Also not after its claim has lapsed. Contract: Q3, Q12."""
+def test_expired_job_is_never_claimed(queue: Any, clock: ManualClock) -> None:
+    """Not even after its lease expires. Contract: Q3, Q12."""
     queue.enqueue_many([JobSpec("a", expires=10), JobSpec("b", expires=10)])
 
     clock.advance(9.999999)

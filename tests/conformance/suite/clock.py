@@ -1,4 +1,4 @@
-"""Times are exact, and the clock of the store decides."""
+"""Time precision, injected clocks and clock skew."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import PATIENCE, claimed, worked_off
+from conformance.suite.fixtures import TIMEOUT, claimed, drain
 from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
 def test_times_are_whole_microseconds(queue: Any, clock: ManualClock) -> None:
-    """Also instants that are far away. Contract: C1."""
+    """Including the distant past and future. Contract: C1."""
     job = queue.get_job(queue.enqueue("x", delay=0.1 + 0.2, visibility=1.0000004))
     assert (job.run_at, job.visibility) == (1000.3, 1.0)
 
@@ -24,7 +24,7 @@ def test_times_are_whole_microseconds(queue: Any, clock: ManualClock) -> None:
         assert queue.get_job(queue.enqueue("x", run_at=instant)).run_at == microseconds / 1_000_000
 
 
-def test_the_range_of_a_duration_is_checked_after_rounding(queue: Any) -> None:
+def test_range_of_a_duration_is_checked_after_rounding(queue: Any) -> None:
     """Contract: C1."""
     with pytest.raises(ValueError, match="visibility must be more than 0 seconds"):
         queue.enqueue("x", visibility=0.0000004)
@@ -32,7 +32,7 @@ def test_the_range_of_a_duration_is_checked_after_rounding(queue: Any) -> None:
     assert queue.enqueue("x", visibility=0.0000006)
 
 
-def test_durations_and_instants_have_several_types(queue: Any) -> None:
+def test_durations_and_timestamps_accept_several_types(queue: Any) -> None:
     """All public times are floats. Contract: C2."""
     for delay in (90, 90.0, timedelta(seconds=90)):
         assert queue.get_job(queue.enqueue("x", delay=delay)).run_at == 1090
@@ -44,9 +44,9 @@ def test_durations_and_instants_have_several_types(queue: Any) -> None:
         assert type(job.run_at) is float
 
 
-def test_a_wrong_time_is_refused_with_what_to_pass(queue: Any) -> None:
+def test_invalid_time_is_rejected_with_advice(queue: Any) -> None:
     """Contract: C2."""
-    wrong: list[tuple[str, Any, type[Exception], str]] = [
+    invalid: list[tuple[str, Any, type[Exception], str]] = [
         ("run_at", datetime(2026, 7, 1, 12), ValueError, "make it aware"),
         ("delay", float("nan"), ValueError, "must be a finite number, got nan"),
         ("expires", float("inf"), ValueError, "must be a finite number, got inf"),
@@ -54,14 +54,14 @@ def test_a_wrong_time_is_refused_with_what_to_pass(queue: Any) -> None:
         ("run_at", True, TypeError, "must be POSIX seconds or an aware datetime, got True"),
         ("delay", "5", TypeError, "must be seconds as int, float or timedelta, got '5'"),
     ]
-    for option, value, error, message in wrong:
+    for option, value, error, message in invalid:
         with pytest.raises(error, match=f"{option}.*{message}"):
             queue.enqueue("x", **{option: value})
 
     assert queue.jobs() == []
 
 
-def test_a_store_without_a_clock_has_the_real_time(open_store: Callable[..., Any]) -> None:
+def test_default_clock_is_real_time(open_store: Callable[..., Any]) -> None:
     """Contract: C3."""
     queue = open_store(clock=None).queue("mail")
 
@@ -86,27 +86,27 @@ def test_any_object_with_now_is_a_clock(open_store: Callable[..., Any]) -> None:
 
 
 @pytest.mark.parametrize("move", ["advance", "set"])
-def test_moving_the_clock_wakes_waiting_calls(
+def test_moving_the_clock_wakes_blocking_calls(
     queue: Any, clock: ManualClock, in_thread: Callable[..., Any], move: str
 ) -> None:
     """Contract: C4."""
     queue.enqueue("later", delay=3600)
-    claim = in_thread(queue.claim_one, wait=PATIENCE)
+    claim = in_thread(queue.claim_one, wait=TIMEOUT)
 
     if move == "advance":
         clock.advance(3600)
     else:
         clock.set(4600)
 
-    assert claim.result(PATIENCE / 2).payload == "later"
+    assert claim.result(TIMEOUT / 2).payload == "later"
 
 
-def test_a_wait_takes_real_seconds_while_the_clock_stands(queue: Any) -> None:
+def test_wait_uses_real_time_while_the_clock_is_frozen(queue: Any) -> None:
     """Contract: C4."""
     assert queue.claim_one(wait=0.05) is None
 
 
-def test_a_wait_can_move_the_clock_to_the_next_job(open_store: Callable[..., Any]) -> None:
+def test_autojump_advances_to_the_next_due_job(open_store: Callable[..., Any]) -> None:
     """Contract: C4."""
     clock = ManualClock(1000, autojump=True)
     queue = open_store(clock=clock).queue("mail")
@@ -116,7 +116,7 @@ def test_a_wait_can_move_the_clock_to_the_next_job(open_store: Callable[..., Any
     assert clock.now() == 1600
     assert queue.claim_one(visibility=10, wait=86_400).payload == "later"
     assert clock.now() == 4600
-    # A claim lapses one microsecond after its deadline.
+    # A lease expires one microsecond after its deadline.
     assert queue.claim_one(wait=86_400).attempts == 2
     assert clock.now() == 4610.000001
 
@@ -133,7 +133,7 @@ def test_deadlines_need_no_background_thread(queue: Any, clock: ManualClock) -> 
     assert claimed(queue) == ["a", "b", "c"]
 
 
-def test_an_operation_has_one_time(open_store: Callable[..., Any]) -> None:
+def test_operation_reads_the_clock_once(open_store: Callable[..., Any]) -> None:
     """Contract: C7."""
 
     class Ticking:
@@ -150,7 +150,7 @@ def test_an_operation_has_one_time(open_store: Callable[..., Any]) -> None:
     assert len({(job.claimed_at, job.claim_expires_at) for job in queue.claim_batch("worker", 3)}) == 1
 
 
-def test_a_clock_that_goes_back_loses_no_job(queue: Any, clock: ManualClock) -> None:
+def test_backward_clock_loses_no_job(queue: Any, clock: ManualClock) -> None:
     """Contract: C9."""
     queue.enqueue_many(JobSpec(n, group=f"group {n % 2}") for n in range(4))
     queue.enqueue_many([4, 5])
@@ -162,13 +162,13 @@ def test_a_clock_that_goes_back_loses_no_job(queue: Any, clock: ManualClock) -> 
     assert job.ack()
 
     # A job that was ready does not wait until the clock reaches its time again.
-    early = worked_off(queue)
+    early = drain(queue)
     assert {4, 5, 6} <= {*early} <= {1, 2, 3, 4, 5, 6}
     clock.set(1000)
-    assert sorted([*early, *worked_off(queue)]) == [1, 2, 3, 4, 5, 6, 7]
+    assert sorted([*early, *drain(queue)]) == [1, 2, 3, 4, 5, 6, 7]
 
 
-def test_a_clock_that_goes_back_makes_no_lapsed_claim_valid(queue: Any, clock: ManualClock) -> None:
+def test_backward_clock_does_not_revive_a_superseded_lease(queue: Any, clock: ManualClock) -> None:
     """Contract: C9."""
     queue.enqueue("x")
     old = queue.claim_one("worker", visibility=10)

@@ -1,4 +1,4 @@
-"""Dead letters: what they tell, and how their jobs run again."""
+"""The dead-letter queue and redrive."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import claimed, worked_off
+from conformance.suite.fixtures import claimed, drain
 from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def bury(queue: Any, *jobs: Any) -> list[int]:
-    """Enqueue jobs and let them fail."""
+def fail_jobs(queue: Any, *jobs: Any) -> list[int]:
+    """Enqueue and fail jobs, and return their IDs."""
     ids: list[int] = queue.enqueue_many(jobs)
     while (job := queue.claim_one()) is not None:
         assert job.fail("broken")
     return ids
 
 
-def test_a_dead_letter_tells_what_happened(queue: Any, clock: ManualClock) -> None:
+def test_dead_letter_records_its_history(queue: Any, clock: ManualClock) -> None:
     """Contract: D1."""
-    id = queue.enqueue({"n": 1}, group="a", name="send", priority=3, headers={"trace": "1"}, max_attempts=2)
+    job_id = queue.enqueue({"n": 1}, group="a", name="send", priority=3, headers={"trace": "1"}, max_attempts=2)
     assert queue.claim_one("worker-1").retry(ValueError("first"), delay=0)
     clock.advance(5)
     job = queue.claim_one("worker-2")
@@ -31,10 +31,10 @@ def test_a_dead_letter_tells_what_happened(queue: Any, clock: ManualClock) -> No
     assert job.retry("second")
 
     (dead,) = queue.dead_letters()
-    assert (dead.id, dead.state, dead.payload, dead.group, dead.name) == (id, "dead", {"n": 1}, "a", "send")
+    assert (dead.id, dead.state, dead.payload, dead.group, dead.name) == (job_id, "dead", {"n": 1}, "a", "send")
     assert (dead.priority, dead.headers, dead.attempts, dead.releases) == (3, {"trace": "1"}, 2, 0)
     assert (dead.reason, dead.last_error, dead.died_at) == ("max attempts exceeded", "second", 1008)
-    assert [(one.at, one.worker_id, one.seconds, one.error) for one in dead.failures] == [
+    assert [(failure.at, failure.worker_id, failure.seconds, failure.error) for failure in dead.failures] == [
         (1000, "worker-1", 0, "ValueError: first"),
         (1008, "worker-2", 3, "second"),
     ]
@@ -42,9 +42,9 @@ def test_a_dead_letter_tells_what_happened(queue: Any, clock: ManualClock) -> No
     assert queue.claim_one() is None
 
 
-def test_a_dead_letter_keeps_the_real_error(queue: Any, clock: ManualClock) -> None:
-    """Whatever ended the job. Contract: D1."""
-    queue.enqueue_many([JobSpec("lapsed", max_attempts=2), JobSpec("expired", expires=20), JobSpec("failed")])
+def test_dead_letter_keeps_the_real_error(queue: Any, clock: ManualClock) -> None:
+    """Regardless of why it was dead-lettered. Contract: D1."""
+    queue.enqueue_many([JobSpec("abandoned", max_attempts=2), JobSpec("expired", expires=20), JobSpec("failed")])
     for job in queue.claim_batch("worker", 3):
         assert job.retry("real error", delay=0)
     *_, failed = queue.claim_batch("worker", 3, visibility=10)
@@ -54,13 +54,13 @@ def test_a_dead_letter_keeps_the_real_error(queue: Any, clock: ManualClock) -> N
     assert queue.sweep_expired() == 1
 
     assert [(dead.payload, dead.reason, dead.last_error) for dead in queue.dead_letters()] == [
-        ("lapsed", "max attempts exceeded", "real error"),
+        ("abandoned", "max attempts exceeded", "real error"),
         ("expired", "expired", "real error"),
         ("failed", "failed", "real error"),
     ]
 
 
-def test_a_dead_letter_has_the_last_five_failures(queue: Any) -> None:
+def test_dead_letter_has_the_last_five_failures(queue: Any) -> None:
     """Contract: D1."""
     queue.enqueue("x", max_attempts=7)
     for attempt in range(7):
@@ -70,23 +70,25 @@ def test_a_dead_letter_has_the_last_five_failures(queue: Any) -> None:
     assert [failure.error for failure in dead.failures] == [f"error {attempt}" for attempt in range(2, 7)]
 
 
-def test_dead_letters_are_listed_in_pages(queue: Any) -> None:
+def test_dead_letters_are_paginated(queue: Any) -> None:
     """Contract: D2."""
-    ids = bury(queue, *range(5))
+    ids = fail_jobs(queue, *range(5))
     queue.enqueue("alive")
 
     assert [dead.id for dead in queue.dead_letters()] == ids
     assert [dead.id for dead in queue.dead_letters(limit=2, after=ids[1])] == ids[2:4]
 
 
-def test_a_redriven_job_is_as_good_as_new(queue: Any, clock: ManualClock) -> None:
+def test_redrive_resets_attempts_and_expiry(queue: Any, clock: ManualClock) -> None:
     """Contract: D3."""
-    (id,) = bury(queue, JobSpec({"n": 1}, group="a", priority=4, expires=50, headers={"trace": "1"}, max_attempts=1))
+    (job_id,) = fail_jobs(
+        queue, JobSpec({"n": 1}, group="a", priority=4, expires=50, headers={"trace": "1"}, max_attempts=1)
+    )
     clock.advance(100)
 
-    assert queue.redrive([id]).ids == [id]
+    assert queue.redrive([job_id]).ids == [job_id]
 
-    job = queue.get_job(id)
+    job = queue.get_job(job_id)
     assert (job.state, job.attempts, job.run_at, job.expires_at) == ("pending", 0, 1100, None)
     assert (job.payload, job.headers, job.priority, job.group) == ({"n": 1}, {"trace": "1"}, 4, "a")
     assert (job.reason, job.died_at) == (None, None)
@@ -94,7 +96,7 @@ def test_a_redriven_job_is_as_good_as_new(queue: Any, clock: ManualClock) -> Non
     assert queue.claim_one().attempts == 1
 
 
-def test_redriven_jobs_go_back_to_their_place_in_an_ordered_group(store: Any) -> None:
+def test_redrive_restores_the_position_in_an_ordered_group(store: Any) -> None:
     """Contract: D3."""
     queue = store.queue("orders", ordered=True)
     ids = queue.enqueue_many(JobSpec(n, group="a") for n in range(6))
@@ -103,11 +105,11 @@ def test_redriven_jobs_go_back_to_their_place_in_an_ordered_group(store: Any) ->
 
     assert queue.redrive([ids[2], ids[0], ids[4], 12345]).ids == [ids[0], ids[2]]
 
-    assert worked_off(queue) == [0, 2, 3, 4, 5]
+    assert drain(queue) == [0, 2, 3, 4, 5]
 
 
-def test_redriven_jobs_can_go_to_the_end(store: Any) -> None:
-    """With new ids. Contract: D3."""
+def test_redrive_to_the_tail_assigns_new_ids(store: Any) -> None:
+    """Contract: D3."""
     queue = store.queue("orders", ordered=True)
     ids = queue.enqueue_many(JobSpec(n, group="a") for n in range(4))
     for _ in range(2):
@@ -118,12 +120,12 @@ def test_redriven_jobs_can_go_to_the_end(store: Any) -> None:
     assert len(new) == 2
     assert ids[-1] < new[0] < new[1]
     assert queue.get_job(ids[0]) is None
-    assert worked_off(queue) == [2, 3, 0, 1]
+    assert drain(queue) == [2, 3, 0, 1]
 
 
-def test_redrive_resumes_no_group_and_names_paused_ones(queue: Any) -> None:
+def test_redrive_reports_paused_groups_without_resuming_them(queue: Any) -> None:
     """Contract: D3."""
-    ids = bury(queue, *(JobSpec(group, group=group) for group in "abc"))
+    ids = fail_jobs(queue, *(JobSpec(group, group=group) for group in "abc"))
     queue.pause("c")
     queue.pause("a")
 
@@ -133,21 +135,23 @@ def test_redrive_resumes_no_group_and_names_paused_ones(queue: Any) -> None:
     assert claimed(queue) == ["b"]
 
 
-def test_a_redriven_job_drops_a_key_that_another_job_took(queue: Any) -> None:
+def test_redriven_job_drops_a_key_that_another_job_took(queue: Any) -> None:
     """Contract: D3, Q15."""
-    old, free = bury(queue, JobSpec("old", unique_key="a", unique_for=0), JobSpec("free", unique_key="b", unique_for=0))
+    old, free = fail_jobs(
+        queue, JobSpec("old", unique_key="a", unique_for=0), JobSpec("free", unique_key="b", unique_for=0)
+    )
     new = queue.enqueue("new", unique_key="a", unique_for=0)
 
     assert queue.redrive([old, free]).ids == [old, free]
 
-    assert [queue.get_job(id).unique_key for id in (old, new, free)] == [None, "a", "b"]
+    assert [queue.get_job(job_id).unique_key for job_id in (old, new, free)] == [None, "a", "b"]
     assert queue.enqueue("newer", unique_key="a") == new
     assert queue.enqueue("newer", unique_key="b") == free
 
 
-def test_a_redrive_loses_no_job_whose_key_an_open_transaction_has_taken(store: Any, queue: Any, in_thread: Any) -> None:
+def test_redrive_loses_no_job_whose_key_an_open_transaction_has_taken(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: D3, Q15."""
-    (old,) = bury(queue, JobSpec("old", unique_key="a", unique_for=0))
+    (old,) = fail_jobs(queue, JobSpec("old", unique_key="a", unique_for=0))
 
     with store.transaction() as tx:
         queue.enqueue("new", unique_key="a", unique_for=0, tx=tx)
@@ -161,7 +165,7 @@ def test_a_redrive_loses_no_job_whose_key_an_open_transaction_has_taken(store: A
 
 
 @pytest.mark.parametrize("error", ["a\0b", "a\ud800b", "\0", "é\0\udfff"], ids=ascii)
-def test_an_error_text_never_makes_a_settlement_fail(queue: Any, error: str) -> None:
+def test_error_messages_are_sanitized(queue: Any, error: str) -> None:
     """Characters that no database can store are replaced. Contract: D4."""
     queue.enqueue("x")
 
@@ -174,7 +178,7 @@ def test_an_error_text_never_makes_a_settlement_fail(queue: Any, error: str) -> 
     assert [failure.error for failure in dead.failures] == [dead.last_error] * 2
 
 
-def test_an_error_text_is_cut_to_64_kib(queue: Any) -> None:
+def test_error_messages_are_truncated_to_64_kib(queue: Any) -> None:
     """Contract: D4."""
     for error in ("x" * 1_000_000, "x" + "😀" * 100_000):
         queue.enqueue("x")
@@ -184,7 +188,7 @@ def test_an_error_text_is_cut_to_64_kib(queue: Any) -> None:
         assert 65_533 <= len(text.encode()) <= 65_536
 
 
-def test_an_error_that_cannot_be_shown_keeps_its_type(queue: Any) -> None:
+def test_unprintable_exception_keeps_its_type(queue: Any) -> None:
     """Contract: D4."""
 
     class Unprintable(Exception):

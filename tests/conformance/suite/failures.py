@@ -1,4 +1,4 @@
-"""Dead letters by cause: found with filters, and run again in portions."""
+"""Error groups, dead-letter filters and bulk redrive."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 import rota
-from conformance.suite.fixtures import worked_off
+from conformance.suite.fixtures import drain
 from rota import DeadLetterFilter, JobSpec
 from rota.core import rules
 from rota.testing.clock import ManualClock
 
-# A traceback as workers store it. Only the last place outside of libraries belongs to the cause.
+# A traceback as workers store it. The cause uses the last frame outside of libraries.
 _TRACEBACK = """\
 Traceback (most recent call last):
   File "/srv/app/shop/mails.py", line {line}, in deliver
@@ -25,12 +25,12 @@ Traceback (most recent call last):
 
 
 def traceback(error: str, line: int = 41) -> str:
-    """Return the traceback of an error in ``deliver``."""
+    """Return the traceback of an error in `deliver`."""
     return _TRACEBACK.format(line=line, error=error)
 
 
-def bury(queue: Any, errors: dict[Any, str | None]) -> list[int]:
-    """Enqueue jobs, let each fail with its error, and return their ids."""
+def fail_jobs(queue: Any, errors: dict[Any, str | None]) -> list[int]:
+    """Enqueue jobs, fail each with its error, and return their IDs."""
     ids: list[int] = queue.enqueue_many([*errors])
     failed = dict(zip(ids, errors.values(), strict=True))
     while (job := queue.claim_one("worker")) is not None:
@@ -39,10 +39,10 @@ def bury(queue: Any, errors: dict[Any, str | None]) -> list[int]:
 
 
 def test_failures_groups_dead_letters_by_cause(queue: Any, clock: ManualClock) -> None:
-    """The values in messages do not matter, but the place does. Contract: D2."""
-    ids = bury(queue, {n: traceback(f"smtplib.SMTPTimeout: no answer to {n}") for n in range(3)})
+    """Grouping ignores values in the message, but not the source location. Contract: D2."""
+    ids = fail_jobs(queue, {n: traceback(f"smtplib.SMTPTimeout: no answer to {n}") for n in range(3)})
     clock.advance(61)
-    ids += bury(
+    ids += fail_jobs(
         queue, {"other place": traceback("smtplib.SMTPTimeout: no answer", line=50), "last": traceback("SMTPTimeout")}
     )
 
@@ -52,50 +52,50 @@ def test_failures_groups_dead_letters_by_cause(queue: Any, clock: ManualClock) -
     assert (first.count, first.capped, first.first_at, first.last_at, first.example) == (4, False, 1000, 1061, ids[4])
     assert (len(first.minutes), first.minutes[-3:], sum(first.minutes)) == (60, [0, 3, 1], 4)
     assert (second.count, second.place, second.message) == (1, "deliver, shop/mails.py:50", "no answer")
-    assert {queue.get_job(id).cause for id in (ids[0], ids[4])} == {first.cause}
+    assert {queue.get_job(job_id).cause for job_id in (ids[0], ids[4])} == {first.cause}
     assert queue.failures(limit=1) == [first]
 
 
-def test_a_job_with_the_longest_names_can_die(open_store: Callable[..., Any]) -> None:
+def test_job_with_maximum_length_names_can_be_dead_lettered(open_store: Callable[..., Any]) -> None:
     """Contract: P4, D2."""
     rng = random.Random(0)
     queue, group, name, key, error = (
         "".join(chr(rng.randrange(0x20000, 0x2A000)) for _ in range(255)) for _ in "12345"
     )
     jobs = open_store().queue(queue)
-    id = jobs.enqueue(1, group=group, name=name, unique_key=key)
+    job_id = jobs.enqueue(1, group=group, name=name, unique_key=key)
 
     assert jobs.claim_one("worker").fail(error)
 
-    (found,) = jobs.failures(DeadLetterFilter(group=group, name=name))
-    assert found.example == id
+    (result,) = jobs.failures(DeadLetterFilter(group=group, name=name))
+    assert result.example == job_id
 
 
 @pytest.mark.parametrize(
     ("error", "cause"),
     [
         ("no mailbox 'ada' at 10.0.0.1", "no mailbox … at …"),
-        ("ValueError: id 7 is taken\nDETAIL: more", "ValueError: id … is taken"),
+        ("ValueError: job_id 7 is taken\nDETAIL: more", "ValueError: job_id … is taken"),
         ("a\0b\x1b[1m\u202e\n<script>", "a\ufffdb …"),
         ("\n", "failed"),
         (None, "failed"),
     ],
 )
-def test_an_error_without_a_traceback_is_a_cause_without_its_values(queue: Any, error: str, cause: str) -> None:
+def test_plain_error_is_grouped_without_its_values(queue: Any, error: str, cause: str) -> None:
     """Contract: D2."""
-    bury(queue, {"x": error})
+    fail_jobs(queue, {"x": error})
 
-    (found,) = queue.failures()
-    assert (found.cause, found.place) == (cause, None)
-    assert queue.failures(DeadLetterFilter(cause=found.cause)) == [found]
+    (result,) = queue.failures()
+    assert (result.cause, result.place) == (cause, None)
+    assert queue.failures(DeadLetterFilter(cause=result.cause)) == [result]
 
 
 def test_every_dead_letter_has_a_cause(queue: Any, clock: ManualClock) -> None:
-    """Also one that expired or whose worker crashed: the last real error, or else the reason. Contract: D1, D2."""
+    """The last error if there is one, otherwise the reason. Contract: D1, D2."""
     queue.enqueue_many(
         [
             JobSpec("expired", expires=5),
-            JobSpec("lapsed", max_attempts=1),
+            JobSpec("abandoned", max_attempts=1),
             JobSpec("retried", max_attempts=2, group="a"),
         ]
     )
@@ -105,7 +105,7 @@ def test_every_dead_letter_has_a_cause(queue: Any, clock: ManualClock) -> None:
     assert queue.sweep_expired() == 1
     assert queue.claim_one() is None
 
-    assert [(one.cause, one.count) for one in queue.failures()] == [
+    assert [(group.cause, group.count) for group in queue.failures()] == [
         ("busy", 1),
         ("expired", 1),
         ("max attempts exceeded", 1),
@@ -113,18 +113,18 @@ def test_every_dead_letter_has_a_cause(queue: Any, clock: ManualClock) -> None:
     assert queue.jobs("pending") == []
 
 
-def test_a_job_that_is_not_dead_has_no_cause(queue: Any) -> None:
+def test_job_that_is_not_dead_has_no_cause(queue: Any) -> None:
     """Contract: D2, D3."""
-    (id,) = bury(queue, {"x": "broken"})
+    (job_id,) = fail_jobs(queue, {"x": "broken"})
 
-    queue.redrive([id])
+    queue.redrive([job_id])
 
-    assert queue.get_job(id).cause is None
+    assert queue.get_job(job_id).cause is None
     assert queue.failures() == []
 
 
-def test_counts_of_failures_stop_at_10_000(large_queue: Any, clock: ManualClock) -> None:
-    """When the first and the last one died is exact. Then each minute counts up to 166. Contract: D2."""
+def test_error_group_counts_are_capped(large_queue: Any, clock: ManualClock) -> None:
+    """The first and last timestamps stay exact. Contract: D2."""
     large_queue.enqueue_many([JobSpec("x", expires=0)] * 10_000)
     assert large_queue.sweep_expired() == 10_000
     (cause,) = large_queue.failures()
@@ -158,7 +158,7 @@ FILTERS: dict[str, tuple[dict[str, Any], list[str]]] = {
 }
 
 
-def bury_four(queue: Any, clock: ManualClock) -> None:
+def create_dead_letters(queue: Any, clock: ManualClock) -> None:
     """Leave four dead letters, one every ten seconds, and a live job."""
     errors = ["broken", traceback("SMTPTimeout: no answer from mx"), traceback("SMTPTimeout: busy")]
     for payload, name, group, error in zip("abc", ["send", "send", None], ["x", None, "x"], errors, strict=True):
@@ -172,22 +172,22 @@ def bury_four(queue: Any, clock: ManualClock) -> None:
 
 @pytest.mark.parametrize("name", FILTERS)
 def test_dead_letters_can_be_filtered(queue: Any, clock: ManualClock, name: str) -> None:
-    """The same in every call. Contract: D2, D3."""
-    bury_four(queue, clock)
+    """Listing, grouping, redrive and purge agree. Contract: D2, D3."""
+    create_dead_letters(queue, clock)
     options, payloads = FILTERS[name]
     where = DeadLetterFilter(**options)
-    found = queue.dead_letters(where)
+    result = queue.dead_letters(where)
 
-    assert [job.payload for job in found] == payloads
-    assert queue.dead_letters(where, limit=1, after=found[0].id if found else None) == found[1:2]
-    assert sum(one.count for one in queue.failures(where)) == len(payloads)
-    assert queue.redrive(where=where, dry_run=True).ids == [job.id for job in found]
+    assert [job.payload for job in result] == payloads
+    assert queue.dead_letters(where, limit=1, after=result[0].id if result else None) == result[1:2]
+    assert sum(group.count for group in queue.failures(where)) == len(payloads)
+    assert queue.redrive(where=where, dry_run=True).ids == [job.id for job in result]
     assert queue.purge("dead", where=where) == len(payloads)
     assert queue.stats().dead == 4 - len(payloads)
     assert queue.stats().pending == 1
 
 
-def test_a_wrong_filter_is_refused(queue: Any) -> None:
+def test_invalid_filter_is_rejected(queue: Any) -> None:
     """Contract: C6, D2, D3."""
     for call in (queue.dead_letters, queue.failures, lambda where: queue.redrive(where=where)):
         with pytest.raises(TypeError, match=r"rota\.DeadLetterFilter"):
@@ -210,9 +210,9 @@ def test_a_wrong_filter_is_refused(queue: Any) -> None:
         queue.redrive(where=DeadLetterFilter(), rate=0)
 
 
-def test_redrive_in_three_steps(queue: Any, clock: ManualClock) -> None:
-    """Look, try some, then run the rest at a rate. Contract: D3."""
-    ids = bury(queue, {n: "SMTPTimeout: busy" if n % 2 else "KeyError: 'x'" for n in range(10)})
+def test_redrive_supports_dry_run_limit_and_rate(queue: Any, clock: ManualClock) -> None:
+    """Contract: D3."""
+    ids = fail_jobs(queue, {n: "SMTPTimeout: busy" if n % 2 else "KeyError: 'x'" for n in range(10)})
     where = DeadLetterFilter(error="SMTPTimeout")
 
     assert queue.redrive(where=where, dry_run=True).ids == ids[1::2]
@@ -220,17 +220,17 @@ def test_redrive_in_three_steps(queue: Any, clock: ManualClock) -> None:
     assert queue.redrive(where=where, limit=2).ids == [ids[1], ids[3]]
     assert queue.redrive(where=where, rate=2).count == 3
 
-    assert [queue.get_job(id).run_at for id in ids[1::2]] == [1000, 1000, 1000, 1000.5, 1001]
-    assert [one.error for one in queue.failures()] == ["KeyError"]
+    assert [queue.get_job(job_id).run_at for job_id in ids[1::2]] == [1000, 1000, 1000, 1000.5, 1001]
+    assert [group.error for group in queue.failures()] == ["KeyError"]
     assert [job.payload for job in queue.claim_batch("worker", 10)] == [1, 3, 5]
     clock.advance(1)
     assert [job.payload for job in queue.claim_batch("worker", 10)] == [7, 9]
 
 
-def test_a_large_redrive_goes_in_rounds(queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The rate holds over all of them, and a job that dies again at once is not redriven twice. Contract: D3."""
+def test_large_redrive_keeps_its_rate_across_chunks(queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Contract: D3."""
     monkeypatch.setattr(rules, "CLEANUP_LIMIT", 3)
-    ids = bury(queue, dict.fromkeys(range(8), "broken"))
+    ids = fail_jobs(queue, dict.fromkeys(range(8), "broken"))
 
     assert queue.redrive(where=DeadLetterFilter(), rate=rota.Rate(10, per=1), position="tail").count == 8
 
@@ -238,10 +238,10 @@ def test_a_large_redrive_goes_in_rounds(queue: Any, monkeypatch: pytest.MonkeyPa
     assert queue.jobs("pending")[0].id > ids[-1]
 
 
-def test_a_redrive_that_was_cut_off_can_go_on(queue: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_redrive_that_was_cut_off_can_go_on(queue: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
     """At the same rate. Contract: D3, C11."""
     monkeypatch.setattr(rules, "CLEANUP_LIMIT", 3)
-    ids = bury(queue, dict.fromkeys(range(8), "broken"))
+    ids = fail_jobs(queue, dict.fromkeys(range(8), "broken"))
 
     class Interrupted(Exception):
         pass
@@ -264,27 +264,27 @@ def test_a_redrive_that_was_cut_off_can_go_on(queue: Any, clock: ManualClock, mo
     assert [job.run_at for job in queue.jobs("pending")] == [1000 + n / 10 for n in range(8)]
 
 
-def test_a_job_that_expired_before_its_time_is_redriven_now(queue: Any) -> None:
+def test_expired_scheduled_job_is_redriven_immediately(queue: Any) -> None:
     """Contract: D3."""
-    id = queue.enqueue("late", delay=60, expires=0)
+    job_id = queue.enqueue("late", delay=60, expires=0)
     assert queue.sweep_expired() == 1
 
-    assert queue.redrive([id], rate=10).count == 1
+    assert queue.redrive([job_id], rate=10).count == 1
 
     assert queue.claim_one().payload == "late"
 
 
-def test_two_redrives_at_once_take_each_job_once(queue: Any, in_thread: Any) -> None:
+def test_concurrent_redrives_requeue_each_job_once(queue: Any, in_thread: Any) -> None:
     """Contract: D3, Q13."""
-    ids = bury(queue, dict.fromkeys(range(30), "broken"))
+    ids = fail_jobs(queue, dict.fromkeys(range(30), "broken"))
 
     redrives = [in_thread(queue.redrive, where=DeadLetterFilter(), limit=limit) for limit in (None, 20)]
 
-    assert sorted(id for redrive in redrives for id in redrive.result().ids) == ids
+    assert sorted(job_id for redrive in redrives for job_id in redrive.result().ids) == ids
 
 
-def test_an_ordered_group_keeps_its_order_when_it_is_redriven(store: Any, clock: ManualClock) -> None:
-    """Also at a rate. Contract: D3, L5."""
+def test_rate_limited_redrive_preserves_group_order(store: Any, clock: ManualClock) -> None:
+    """Contract: D3, L5."""
     queue = store.queue("orders", ordered=True)
     queue.enqueue_many(JobSpec(n, group="a") for n in range(6))
     for end in ("fail", "ack", "fail", "fail"):
@@ -292,27 +292,27 @@ def test_an_ordered_group_keeps_its_order_when_it_is_redriven(store: Any, clock:
 
     assert queue.redrive(where=DeadLetterFilter(), rate="1/s").count == 3
 
-    assert worked_off(queue) == [0]
+    assert drain(queue) == [0]
     clock.advance(10)
-    assert worked_off(queue) == [2, 3, 4, 5]
+    assert drain(queue) == [2, 3, 4, 5]
 
 
-def test_a_dry_run_says_what_will_happen(queue: Any) -> None:
-    """Paused groups, and keys that other jobs have taken. Contract: D3, Q15."""
+def test_dry_run_reports_paused_groups_and_key_conflicts(queue: Any) -> None:
+    """Contract: D3, Q15."""
     for payload in ("old", "older"):
         queue.enqueue(payload, unique_key="a", unique_for=0, group=payload)
         assert queue.claim_one().fail("broken")
     queue.enqueue("free", unique_key="b", unique_for=0)
     assert queue.claim_one().fail("broken")
-    foreseen = queue.redrive(where=DeadLetterFilter(), dry_run=True)
+    preview = queue.redrive(where=DeadLetterFilter(), dry_run=True)
     # The second job finds that the first one has taken the key.
-    assert (foreseen.count, foreseen.keys_taken, foreseen.paused_groups) == (3, 1, [])
+    assert (preview.count, preview.keys_taken, preview.paused_groups) == (3, 1, [])
 
     queue.enqueue("new", unique_key="a", unique_for=0)
     queue.pause("old")
-    foreseen = queue.redrive(where=DeadLetterFilter(), dry_run=True)
+    preview = queue.redrive(where=DeadLetterFilter(), dry_run=True)
     assert queue.stats().dead == 3
 
-    assert queue.redrive(where=DeadLetterFilter()) == foreseen
-    assert (foreseen.count, foreseen.keys_taken, foreseen.paused_groups) == (3, 2, ["old"])
+    assert queue.redrive(where=DeadLetterFilter()) == preview
+    assert (preview.count, preview.keys_taken, preview.paused_groups) == (3, 2, ["old"])
     assert [job.unique_key for job in queue.jobs("pending")] == [None, None, "b", "a"]

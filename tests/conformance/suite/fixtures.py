@@ -15,23 +15,23 @@ from rota.core.models import NewMetric, WorkerReport
 from rota.testing.clock import ManualClock
 from support.blocking import Stores
 
-__all__ = ["clock", "in_thread", "large_queue", "open_store", "queue", "report", "store", "transport", "work"]
+__all__ = ["clock", "in_thread", "large_queue", "open_store", "queue", "report", "store", "tick", "transport"]
 
-# Nothing in the suite takes so many seconds, unless a call hangs.
-PATIENCE = 60
+# Seconds before a call is considered hung.
+TIMEOUT = 60
 
 
 @pytest.fixture
 def clock() -> ManualClock:
-    """A clock that stands at 1000 until the test moves it."""
+    """A manual clock that starts at 1000."""
     return ManualClock(1000)
 
 
 @pytest.fixture(params=["sync", "async"])
 def open_store(request: pytest.FixtureRequest, rota_url: str, clock: ManualClock) -> Iterator[Callable[..., Any]]:
-    """Opens the store of this test, again and with other options if called again.
+    """A factory that opens this test's store.
 
-    The same test runs on sync and async stores: the async ones look as if they were sync.
+    Async stores are wrapped in a blocking facade, so each test covers both APIs.
     """
     stores = Stores(request.param)
     yield partial(stores.open, rota_url, clock=clock)
@@ -40,7 +40,7 @@ def open_store(request: pytest.FixtureRequest, rota_url: str, clock: ManualClock
 
 @pytest.fixture
 def store(open_store: Callable[..., Any]) -> Any:
-    """An empty store with ``clock``."""
+    """An empty store with `clock`."""
     return open_store()
 
 
@@ -52,7 +52,7 @@ def queue(store: Any) -> Any:
 
 @pytest.fixture
 def large_queue(rota_url: str, clock: ManualClock) -> Iterator[rota.Queue]:
-    """A queue for thousands of jobs: only a sync one, because they take long, and async ones do the same with them."""
+    """A sync-only queue, for slow tests with thousands of jobs."""
     with rota.open(rota_url, clock=clock) as store:
         yield store.queue("mail")
 
@@ -64,21 +64,21 @@ def transport(store: Any) -> Any:
 
 
 @pytest.fixture
-def work(rota_url: str, clock: ManualClock) -> Iterator[Callable[[], int]]:
-    """Does once what a worker without tasks does all the time: it enqueues the jobs of schedules."""
+def tick(rota_url: str, clock: ManualClock) -> Iterator[Callable[[], int]]:
+    """A function that fires all due schedules."""
     with rota.open(rota_url, clock=clock) as store:
         yield rota.App(store).drain
 
 
 @pytest.fixture
 def report(rota_url: str, clock: ManualClock) -> Iterator[Callable[..., None]]:
-    """Stores what a worker reports: ``tallies`` of its queue "mail", and its sign of life, unless it has ended."""
+    """Stores what a worker reports: `metrics` of its queue "mail", and its sign of life, unless it has stopped."""
     with rota.open(rota_url, clock=clock) as store:
 
-        def report(*tallies: NewMetric, worker: str = "worker", ended: bool = False, **about: Any) -> None:
-            known = {"host": "h", "version": "1", "process": 7, "queues": ["mail"], "concurrency": 5, "busy": 0}
-            text = None if ended else json.dumps(known | {"running": []} | about)
-            store._core.engine.monitoring.report(WorkerReport(worker, text, ["mail"], tallies))
+        def report(*metrics: NewMetric, worker: str = "worker", stopped: bool = False, **about: Any) -> None:
+            defaults = {"host": "h", "version": "1", "process": 7, "queues": ["mail"], "concurrency": 5, "busy": 0}
+            text = None if stopped else json.dumps(defaults | {"running": []} | about)
+            store._core.engine.monitoring.report(WorkerReport(worker, text, ["mail"], metrics))
 
         yield report
 
@@ -91,12 +91,12 @@ def in_thread() -> Iterator[Callable[..., Future[Any]]]:
 
 
 def claimed(queue: Any, n: int = 1000) -> list[Any]:
-    """Claim up to ``n`` jobs and return their payloads."""
+    """Claim up to `n` jobs and return their payloads."""
     return [job.payload for job in queue.claim_batch("worker", n)]
 
 
-def worked_off(queue: Any) -> list[Any]:
-    """Claim and ack one job after the other until none is left, and return their payloads in this order."""
+def drain(queue: Any) -> list[Any]:
+    """Claim and ack jobs one at a time, and return their payloads in order."""
     payloads = []
     while (job := queue.claim_one("worker")) is not None:
         payloads.append(job.payload)

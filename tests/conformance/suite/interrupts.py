@@ -1,4 +1,4 @@
-"""An operation that an exception cuts off has happened completely or not at all."""
+"""Interrupts and asyncio cancellation."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OPERATIONS: dict[str, Callable[[Any, Any], Any]] = {
 
 
 class Clock:
-    """Calls ``action`` in the middle of the next operation, as a signal handler would."""
+    """Calls `action` in the middle of the next operation, as a signal handler would."""
 
     action: Callable[[], object] | None = None
 
@@ -34,8 +34,8 @@ class Clock:
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_an_interrupted_operation_changes_nothing_and_leaves_a_store_that_works(rota_url: str, operation: str) -> None:
-    """The caller gets the exception of the signal handler. Contract: C11."""
+def test_interrupt_before_a_write_leaves_the_store_usable(rota_url: str, operation: str) -> None:
+    """Contract: C11."""
     clock = Clock()
     with rota.open(rota_url, clock=clock) as store:
         queue: Any = store.queue("mail")
@@ -55,7 +55,7 @@ def test_an_interrupted_operation_changes_nothing_and_leaves_a_store_that_works(
         assert queue.claim_one("worker").payload == "second"
 
 
-def test_a_signal_handler_can_call_the_store(rota_url: str) -> None:
+def test_signal_handler_can_call_the_store(rota_url: str) -> None:
     """If the interrupted operation holds a lock that the call needs, the call is refused at once. Contract: C11."""
     clock = Clock()
     stored = ["by the program"]
@@ -75,8 +75,8 @@ def test_a_signal_handler_can_call_the_store(rota_url: str) -> None:
         assert sorted(job.payload for job in queue.jobs()) == sorted(stored)
 
 
-def test_a_cancelled_claim_gives_its_jobs_back(rota_url: str) -> None:
-    """At whatever point its task is cancelled. Contract: C11."""
+def test_cancelled_claim_releases_its_jobs(rota_url: str) -> None:
+    """Contract: C11."""
 
     async def main() -> None:
         async with rota.aopen(rota_url) as store:
@@ -98,7 +98,7 @@ def test_a_cancelled_claim_gives_its_jobs_back(rota_url: str) -> None:
     asyncio.run(main())
 
 
-def test_a_cancelled_transaction_leaves_nothing(rota_url: str) -> None:
+def test_cancelled_transaction_rolls_back(rota_url: str) -> None:
     """Contract: C11."""
 
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""How many jobs run at the same time, and what is known of limits."""
+"""Concurrency limits, per queue and shared."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from rota import JobSpec, Rate
 from rota.testing.clock import ManualClock
 
 
-def test_a_queue_runs_no_more_jobs_than_its_limit(store: Any) -> None:
+def test_queue_runs_no_more_jobs_than_its_limit(store: Any) -> None:
     """Contract: R1."""
-    queue = store.queue("line", max_running=3)
+    queue = store.queue("jobs", max_running=3)
     queue.enqueue_many([JobSpec(n, group="ab"[n % 2] if n % 3 else None) for n in range(9)])
 
     running = queue.claim_batch("worker", 9)
@@ -26,9 +26,9 @@ def test_a_queue_runs_no_more_jobs_than_its_limit(store: Any) -> None:
 
 
 @pytest.mark.parametrize("end", ["ack", "retry", "release", "fail", "cancel"])
-def test_the_end_of_a_job_makes_room_for_another(store: Any, end: str) -> None:
+def test_settling_a_job_frees_capacity(store: Any, end: str) -> None:
     """Contract: R1."""
-    queue = store.queue("line", max_running=1)
+    queue = store.queue("jobs", max_running=1)
     queue.enqueue_many([1, 2])
     job = queue.claim_one()
 
@@ -37,9 +37,9 @@ def test_the_end_of_a_job_makes_room_for_another(store: Any, end: str) -> None:
     assert len(claimed(queue)) == 1
 
 
-def test_a_crash_makes_room_at_the_deadline(store: Any, clock: ManualClock) -> None:
-    """The lapsed job is handed out again, also while the limit is reached otherwise. Contract: R1."""
-    queue = store.queue("line", max_running=2)
+def test_lease_expiry_frees_capacity(store: Any, clock: ManualClock) -> None:
+    """Contract: R1."""
+    queue = store.queue("jobs", max_running=2)
     queue.enqueue_many([1, 2, 3])
     queue.claim_one("crashed", visibility=10)
     renewed = queue.claim_one("worker", visibility=10)
@@ -52,9 +52,9 @@ def test_a_crash_makes_room_at_the_deadline(store: Any, clock: ManualClock) -> N
     assert claimed(queue) == [1]
 
 
-def test_a_job_without_attempts_left_dies_and_makes_room(store: Any, clock: ManualClock) -> None:
+def test_exhausted_job_frees_capacity(store: Any, clock: ManualClock) -> None:
     """Contract: R1."""
-    queue = store.queue("line", max_running=1, max_attempts=1)
+    queue = store.queue("jobs", max_running=1, max_attempts=1)
     queue.enqueue_many([1, 2])
     queue.claim_one("crashed", visibility=10)
 
@@ -65,7 +65,7 @@ def test_a_job_without_attempts_left_dies_and_makes_room(store: Any, clock: Manu
 
 
 def test_queues_share_a_limit(store: Any, clock: ManualClock) -> None:
-    """Each of them keeps its own limit, too. A crash in one queue makes room in the other. Contract: R1."""
+    """Each queue's own limit still applies. Contract: R1."""
     store.limit("api", max_running=3)
     mail = store.queue("mail", limits=["api"])
     reports = store.queue("reports", limits=["api"], max_running=2)
@@ -81,8 +81,8 @@ def test_queues_share_a_limit(store: Any, clock: ManualClock) -> None:
     assert claimed(mail) == [1]
 
 
-def test_a_crash_in_one_queue_makes_room_in_another(store: Any, clock: ManualClock) -> None:
-    """Its claim can not be renewed any more. Contract: R1."""
+def test_lease_expiry_frees_shared_capacity(store: Any, clock: ManualClock) -> None:
+    """Contract: R1."""
     store.limit("api", max_running=1)
     mail, reports = store.queue("mail", limits=["api"]), store.queue("reports", limits=["api"])
     mail.enqueue(1)
@@ -98,10 +98,10 @@ def test_a_crash_in_one_queue_makes_room_in_another(store: Any, clock: ManualClo
     assert mail.claim_one() is None
 
 
-def test_a_limit_changes_while_jobs_run(store: Any) -> None:
-    """After it is lowered, no job starts until fewer jobs run. Contract: R1, L9."""
+def test_limit_changes_while_jobs_run(store: Any) -> None:
+    """Lowering it blocks claims until enough jobs finish. Contract: R1, L9."""
     store.limit("api", max_running=1)
-    queue = store.queue("line", limits=["api"])
+    queue = store.queue("jobs", limits=["api"])
     queue.enqueue_many(range(9))
     running = queue.claim_batch("worker", 9)
     assert len(running) == 1
@@ -121,24 +121,24 @@ def test_a_limit_changes_while_jobs_run(store: Any) -> None:
     assert claimed(queue) == [5, 6, 7, 8]
 
 
-def test_a_new_limit_counts_the_jobs_that_run_already(store: Any) -> None:
+def test_new_limit_counts_running_jobs(store: Any) -> None:
     """Contract: R1."""
-    queue = store.queue("line")
+    queue = store.queue("jobs")
     queue.enqueue_many(range(5))
     running = queue.claim_batch("worker", 2)
 
-    store.configure("line", max_running=2)
+    store.configure("jobs", max_running=2)
     assert queue.claim_one() is None
     assert running[0].ack()
     assert claimed(queue) == [2]
 
     store.limit("api", max_running=1)
-    store.configure("line", max_running=None, limits=["api"])
+    store.configure("jobs", max_running=None, limits=["api"])
     assert running[1].ack()
     assert queue.claim_one() is None
 
 
-def test_a_queue_comes_to_a_shared_limit_with_the_jobs_that_it_runs(store: Any) -> None:
+def test_joining_a_shared_limit_counts_running_jobs(store: Any) -> None:
     """Contract: R1, L10."""
     store.limit("api", max_running=2)
     old, new = store.queue("old", limits=["api"]), store.queue("new")
@@ -152,9 +152,9 @@ def test_a_queue_comes_to_a_shared_limit_with_the_jobs_that_it_runs(store: Any) 
     assert new.claim_one() is None
 
 
-def test_groups_take_turns_under_a_limit_of_the_queue(store: Any) -> None:
-    """A group that runs as many jobs as it may does not stand before the others. Contract: R3, L2."""
-    queue = store.queue("line", max_running=3, max_running_per_group=1)
+def test_round_robin_applies_under_a_queue_limit(store: Any) -> None:
+    """A saturated group does not block the others. Contract: R3, L2."""
+    queue = store.queue("jobs", max_running=3, max_running_per_group=1)
     queue.enqueue_many([JobSpec(f"{group}{n}", group=group) for group in "abcd" for n in range(2)])
 
     first, *_ = jobs = queue.claim_batch("worker", 9)
@@ -163,29 +163,29 @@ def test_groups_take_turns_under_a_limit_of_the_queue(store: Any) -> None:
     assert claimed(queue) == ["d0"]
 
 
-def test_a_limit_that_does_not_exist_is_refused(store: Any) -> None:
+def test_unknown_limit_is_rejected(store: Any) -> None:
     """Contract: R1."""
     with pytest.raises(ValueError, match=r"limit 'api', which does not exist.*store\.limit"):
-        store.queue("line", limits=["api"]).enqueue(1)
-    assert store.queue("line").jobs() == []
+        store.queue("jobs", limits=["api"]).enqueue(1)
+    assert store.queue("jobs").jobs() == []
 
 
-# -- What is known of the wait -----------------------------------------------------------------------------------------
+# -- Inspection --------------------------------------------------------------------------------------------------------
 
 
-def test_a_waiting_call_returns_when_the_rate_allows_a_job(open_store: Callable[..., Any]) -> None:
+def test_blocking_call_returns_when_the_rate_allows_a_job(open_store: Callable[..., Any]) -> None:
     """Contract: R3, C4."""
     clock = ManualClock(1000, autojump=True)
-    queue = open_store(clock=clock).queue("line", rate="6/m")
+    queue = open_store(clock=clock).queue("jobs", rate="6/m")
     queue.enqueue_many([1, 2, 3])
 
     assert [queue.claim_one(wait=60).claimed_at for _ in range(3)] == [1000, 1009.9, 1019.9]
 
 
-def test_explain_and_stats_name_the_limit_and_its_next_instant(store: Any, clock: ManualClock) -> None:
+def test_explain_and_stats_report_the_blocking_limit(store: Any, clock: ManualClock) -> None:
     """Contract: R3, Q14."""
     store.limit("api", max_running=2, rate=Rate(6, per=60, burst=2))
-    queue = store.queue("line", limits=["api"])
+    queue = store.queue("jobs", limits=["api"])
     queue.enqueue_many([1, 2, 3])
     jobs = queue.claim_batch("worker", 3)
     waiting = queue.jobs("pending")[0].id
@@ -210,9 +210,9 @@ def test_explain_and_stats_name_the_limit_and_its_next_instant(store: Any, clock
     assert [job.id for job in queue.peek()] == [waiting]
 
 
-def test_explain_and_groups_say_which_limit_holds_back_a_group(store: Any, clock: ManualClock) -> None:
+def test_explain_and_groups_report_the_blocking_group_limit(store: Any, clock: ManualClock) -> None:
     """Contract: R3, Q14."""
-    queue = store.queue("line", rate_per_group="6/m", max_running_per_group=1)
+    queue = store.queue("jobs", rate_per_group="6/m", max_running_per_group=1)
     queue.enqueue_many([JobSpec(n, group="a") for n in range(2)])
     job = queue.claim_one()
     (group,) = queue.groups()

@@ -1,4 +1,4 @@
-"""What operators see: workers, tallies, backlogs and actions."""
+"""Workers, metrics, the overview, search and the audit log."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import rota
-from conformance.suite.fixtures import PATIENCE
+from conformance.suite.fixtures import TIMEOUT
 from rota.core.models import NewMetric, WorkerReport
 from rota.core.units import MICROSECONDS
 from rota.testing.clock import ManualClock
@@ -17,7 +17,7 @@ Report = Callable[..., None]
 HOURS = 3600
 
 
-def tally(
+def metric(
     name: str | None = None, *, queue: str = "mail", done: int = 0, failed: int = 0, retried: int = 0
 ) -> NewMetric:
     """Return counts of jobs that took half a second each."""
@@ -25,14 +25,16 @@ def tally(
     return NewMetric(queue, name, done, failed, retried, duration)
 
 
-def rows(tallies: list[Any]) -> list[tuple[Any, ...]]:
-    return [(one.at, one.queue, one.name, one.done, one.failed, one.retried, one.seconds) for one in tallies]
+def rows(metrics: list[Any]) -> list[tuple[Any, ...]]:
+    return [
+        (point.at, point.queue, point.name, point.done, point.failed, point.retried, point.seconds) for point in metrics
+    ]
 
 
 # -- Workers -----------------------------------------------------------------------------------------------------------
 
 
-def test_workers_are_listed_until_they_end(store: Any, clock: ManualClock, report: Report) -> None:
+def test_workers_are_listed_until_they_stop(store: Any, clock: ManualClock, report: Report) -> None:
     """Contract: W1."""
     assert store.workers() == []
     report(worker="b", busy=1, running=[(17, "mail", "digest", 1000 * MICROSECONDS)])
@@ -46,12 +48,12 @@ def test_workers_are_listed_until_they_end(store: Any, clock: ManualClock, repor
     assert (second.id, second.started_at, second.seen_at) == ("b", 1000, 1010)
     assert (second.version, second.process, second.queues, second.concurrency) == ("1", 7, ["mail"], 5)
     assert (second.busy, second.running) == (0, [])
-    report(worker="a", ended=True)
-    report(worker="unknown", ended=True)
+    report(worker="a", stopped=True)
+    report(worker="unknown", stopped=True)
     assert [worker.id for worker in store.workers()] == ["b"]
 
 
-def test_a_worker_shows_what_it_runs(store: Any, report: Report) -> None:
+def test_worker_reports_its_running_jobs(store: Any, report: Report) -> None:
     """Contract: W1."""
     report(busy=1, running=[(17, "mail", None, 999 * MICROSECONDS)])
 
@@ -60,7 +62,7 @@ def test_a_worker_shows_what_it_runs(store: Any, report: Report) -> None:
     assert (worker.busy, worker.running) == (1, [rota.RunningJob(17, "mail", None, 999.0)])
 
 
-def test_a_worker_that_gives_no_sign_of_life_is_lost(store: Any, clock: ManualClock, report: Report) -> None:
+def test_silent_worker_is_marked_lost(store: Any, clock: ManualClock, report: Report) -> None:
     """Contract: W1."""
     report(worker="killed")
     clock.advance(30)
@@ -76,16 +78,16 @@ def test_a_worker_that_gives_no_sign_of_life_is_lost(store: Any, clock: ManualCl
     assert [worker.id for worker in store.workers()] == ["other"]
 
 
-# -- Tallies -----------------------------------------------------------------------------------------------------------
+# -- Metrics -----------------------------------------------------------------------------------------------------------
 
 
-def test_tallies_of_several_workers_are_added_up(store: Any, clock: ManualClock, report: Report) -> None:
-    """For each minute and queue, and for each task if wanted. Contract: W2."""
+def test_metrics_are_summed_across_workers(store: Any, clock: ManualClock, report: Report) -> None:
+    """Per minute and queue, and optionally per task. Contract: W2."""
     clock.set(1079)
-    report(tally("digest", done=3, retried=1), tally("invoice", failed=1), worker="a")
-    report(tally("digest", done=2), tally(done=1), tally(queue="images", done=9), worker="b")
+    report(metric("digest", done=3, retried=1), metric("invoice", failed=1), worker="a")
+    report(metric("digest", done=2), metric(done=1), metric(queue="images", done=9), worker="b")
     clock.set(1080)
-    report(tally("digest", done=1), worker="a")
+    report(metric("digest", done=1), worker="a")
 
     assert rows(store.tallies()) == [
         (1020, "images", None, 9, 0, 0, 4.5),
@@ -98,29 +100,29 @@ def test_tallies_of_several_workers_are_added_up(store: Any, clock: ManualClock,
         (1020, "mail", "invoice", 0, 1, 0, 0.5),
         (1080, "mail", "digest", 1, 0, 0, 0.5),
     ]
-    assert [one.at for one in store.tallies(minutes=1)] == [1080]
+    assert [point.at for point in store.tallies(minutes=1)] == [1080]
     assert store.tallies("unknown") == []
 
 
-def test_tallies_and_backlogs_are_kept_for_two_hours(store: Any, clock: ManualClock, report: Report) -> None:
+def test_metrics_are_kept_for_two_hours(store: Any, clock: ManualClock, report: Report) -> None:
     """Contract: W2, W3."""
     clock.set(1020)
-    report(tally(done=1))
+    report(metric(done=1))
     clock.set(1020 + 2 * HOURS - 60)
-    report(tally(done=2))
+    report(metric(done=2))
 
-    assert [one.done for one in store.tallies(minutes=120)] == [1, 2]
-    assert [one.at for one in store.backlogs(minutes=120)] == [1020, 1020 + 2 * HOURS - 60]
-    assert [one.done for one in store.tallies(minutes=119)] == [2]
+    assert [point.done for point in store.tallies(minutes=120)] == [1, 2]
+    assert [point.at for point in store.backlogs(minutes=120)] == [1020, 1020 + 2 * HOURS - 60]
+    assert [point.done for point in store.tallies(minutes=119)] == [2]
     clock.set(1020 + 2 * HOURS + 1)
     report()
     clock.set(1020)
-    assert [one.done for one in store.tallies()] == [2]
+    assert [point.done for point in store.tallies()] == [2]
     with pytest.raises(ValueError, match="minutes"):
         store.tallies(minutes=121)
 
 
-def test_workers_that_report_at_once_lose_no_count(
+def test_concurrent_reports_lose_no_counts(
     store: Any, rota_url: str, clock: ManualClock, in_thread: Callable[..., Any]
 ) -> None:
     """Contract: W2, W3."""
@@ -129,18 +131,18 @@ def test_workers_that_report_at_once_lose_no_count(
 
     def work(number: int) -> None:
         for _ in range(10):
-            # Each worker has another order.
-            tallies = [tally(name, queue=f"q{len(name)}", done=1) for name in names[number:] + names[:number]]
+            # Vary the lock order to provoke deadlocks.
+            metrics = [metric(name, queue=f"q{len(name)}", done=1) for name in names[number:] + names[:number]]
             queues = ["a", "b", "c"][:: 1 if number % 2 else -1]
-            stores[number]._core.engine.monitoring.report(WorkerReport(f"w{number}", None, queues, tallies))
+            stores[number]._core.engine.monitoring.report(WorkerReport(f"w{number}", None, queues, metrics))
 
     for future in [in_thread(work, number) for number in range(4)]:
-        future.result(PATIENCE)
+        future.result(TIMEOUT)
     for other in stores:
         other.close()
 
-    assert [one.done for one in store.tallies(by_task=True)] == [40] * 20
-    assert [one.queue for one in store.backlogs()] == ["a", "b", "c"]
+    assert [point.done for point in store.tallies(by_task=True)] == [40] * 20
+    assert [point.queue for point in store.backlogs()] == ["a", "b", "c"]
 
 
 # -- Backlogs ----------------------------------------------------------------------------------------------------------
@@ -160,14 +162,14 @@ def test_ready_jobs_are_counted_once_a_minute(store: Any, queue: Any, clock: Man
     assert store.backlogs("other") == []
 
 
-def test_the_overview_shows_how_each_queue_is_doing(store: Any, clock: ManualClock) -> None:
+def test_overview_summarizes_each_queue(store: Any, clock: ManualClock) -> None:
     """Contract: W5."""
     assert store.overview() == []
     mails, orders = store.queue("mails"), store.queue("orders", ordered=True)
     mails.enqueue_many([rota.JobSpec(number, delay=number) for number in range(5)])
     orders.enqueue_many([rota.JobSpec(number, group="a") for number in range(3)])
     clock.advance(2)
-    # No claim has looked at the delayed jobs yet.
+    # Delayed jobs count as ready even before a claim promotes them.
     assert store.overview()[0].ready == mails.stats().ready == 3
     mails.claim_one().fail()
     mails.claim_one()
@@ -184,7 +186,7 @@ def test_the_overview_shows_how_each_queue_is_doing(store: Any, clock: ManualClo
     assert (first.has_paused_groups, second.has_paused_groups) == (False, True)
 
 
-def test_the_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: ManualClock) -> None:
+def test_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: ManualClock) -> None:
     """Contract: W6."""
     mails, orders = store.queue("mails", max_attempts=1, keep_done=60), store.queue("orders")
     job = mails.enqueue("a", unique_key="cover", group="ada")
@@ -204,10 +206,10 @@ def test_the_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: Manua
     assert store.search(str(job)) == [rota.SearchResult("mails", job)]
 
 
-# -- Actions -----------------------------------------------------------------------------------------------------------
+# -- Audit log ---------------------------------------------------------------------------------------------------------
 
 
-def test_actions_are_listed_newest_first(store: Any, clock: ManualClock) -> None:
+def test_audit_log_lists_newest_first(store: Any, clock: ManualClock) -> None:
     """Contract: W4."""
     assert store.audit_log() == []
     store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
@@ -223,7 +225,7 @@ def test_actions_are_listed_newest_first(store: Any, clock: ManualClock) -> None
     assert store.audit_log(before=newest.id) == [first]
 
 
-def test_actions_have_no_passwords(store: Any) -> None:
+def test_audit_log_redacts_passwords(store: Any) -> None:
     """Contract: W4."""
     store.log_action("ada", "rota pause mails --reason 'see postgresql://ada:secret@db/shop'")
 

@@ -1,4 +1,4 @@
-"""Numbers outside their range, batches of any size, and ids that never come back."""
+"""Numeric ranges, bulk sizes and ID uniqueness."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def test_a_number_outside_its_range_is_refused_before_any_effect(queue: Any) -> None:
+def test_out_of_range_number_is_rejected_before_any_effect(queue: Any) -> None:
     """Contract: C6."""
-    wrong: list[tuple[str, Any, type[Exception]]] = [
+    invalid: list[tuple[str, Any, type[Exception]]] = [
         ("visibility", 0, ValueError),
         ("max_attempts", 0, ValueError),
         ("backoff", -1, ValueError),
@@ -27,14 +27,14 @@ def test_a_number_outside_its_range_is_refused_before_any_effect(queue: Any) -> 
         ("priority", 1.5, TypeError),
         ("max_attempts", "3", TypeError),
     ]
-    for option, value, error in wrong:
+    for option, value, error in invalid:
         with pytest.raises(error, match=option):
             queue.enqueue_many(["x", JobSpec("y", **{option: value})])
 
     assert queue.jobs() == []
 
 
-def test_the_largest_numbers_are_stored(queue: Any) -> None:
+def test_largest_numbers_are_stored(queue: Any) -> None:
     """Contract: C6."""
     far = 3_999_999_999_000
     job = queue.get_job(queue.enqueue("x", priority=2**31 - 1, max_attempts=2**31 - 1, run_at=-far, expires=far))
@@ -47,10 +47,10 @@ def test_the_largest_numbers_are_stored(queue: Any) -> None:
 
 
 @pytest.mark.parametrize("ordered", [False, True])
-def test_the_lowest_priority_comes_last(store: Any, ordered: bool) -> None:
+def test_lowest_priority_comes_last(store: Any, ordered: bool) -> None:
     """Contract: C6, L1."""
     lowest = 1 - 2**31
-    queue = store.queue("line", ordered=ordered)
+    queue = store.queue("jobs", ordered=ordered)
     queue.enqueue_many([JobSpec("x", group="a", priority=lowest), JobSpec("y", group="b", priority=2**31 - 1)])
 
     assert queue.claim_one(min_priority=lowest + 1).payload == "y"
@@ -61,7 +61,7 @@ def test_the_lowest_priority_comes_last(store: Any, ordered: bool) -> None:
 
 
 def test_none_means_not_given_and_zero_is_zero(store: Any) -> None:
-    """For ``max_attempts`` of a queue, ``None`` means unlimited, and for ``keep_dead`` for ever. Contract: C6."""
+    """For `max_attempts` of a queue, `None` means unlimited, and for `keep_dead` forever. Contract: C6."""
     queue = store.queue("mail", max_attempts=None, keep_dead=7, backoff=0)
 
     plain = queue.get_job(queue.enqueue("x", max_attempts=None, keep_dead=None, backoff=None, delay=None, run_at=None))
@@ -73,14 +73,14 @@ def test_none_means_not_given_and_zero_is_zero(store: Any) -> None:
 
 
 @pytest.mark.parametrize("n", [0, -1])
-def test_a_batch_of_no_jobs_is_empty(queue: Any, n: int) -> None:
+def test_non_positive_limit_returns_nothing(queue: Any, n: int) -> None:
     """Contract: C6."""
     queue.enqueue("x")
 
     assert queue.claim_batch("worker", n) == queue.peek(n) == queue.jobs(limit=n) == queue.page(limit=n).jobs == []
 
 
-def test_a_batch_has_no_largest_number(queue: Any) -> None:
+def test_huge_limit_is_accepted(queue: Any) -> None:
     """Contract: C6."""
     number = queue.enqueue("x")
 
@@ -89,7 +89,7 @@ def test_a_batch_has_no_largest_number(queue: Any) -> None:
         assert [job.id for job in queue.claim_batch("worker", n) if job.release()] == [number]
 
 
-def test_a_batch_can_have_50_000_jobs(large_queue: Any) -> None:
+def test_bulk_operations_handle_50_000_jobs(large_queue: Any) -> None:
     """Contract: C6."""
     ids = large_queue.enqueue_many(range(50_000))
     assert ids == sorted(set(ids))
@@ -100,9 +100,11 @@ def test_a_batch_can_have_50_000_jobs(large_queue: Any) -> None:
     assert large_queue.ack_batch(jobs, "worker") == 50_000
 
 
-def test_a_claim_comes_back_full_behind_thousands_of_jobs_that_cannot_run(large_queue: Any, clock: ManualClock) -> None:
-    """Cleaning goes in rounds, until the claim can hand out what was asked for. Contract: C8."""
-    large_queue.enqueue_many(JobSpec("lapsed", max_attempts=1, priority=2, group=f"group {n % 9}") for n in range(1500))
+def test_claim_skips_thousands_of_unclaimable_jobs(large_queue: Any, clock: ManualClock) -> None:
+    """Contract: C8."""
+    large_queue.enqueue_many(
+        JobSpec("abandoned", max_attempts=1, priority=2, group=f"group {n % 9}") for n in range(1500)
+    )
     assert len(large_queue.claim_batch("worker", 1500, visibility=1)) == 1500
     large_queue.enqueue_many(JobSpec("expired", expires=5, priority=1) for _ in range(1500))
     large_queue.enqueue_many(range(10))
@@ -110,14 +112,14 @@ def test_a_claim_comes_back_full_behind_thousands_of_jobs_that_cannot_run(large_
 
     assert claimed(large_queue, 10) == list(range(10))
 
-    # The claim takes expired jobs out of the line, and only the sweep makes them dead letters.
+    # Claims skip expired jobs; only the sweep dead-letters them.
     assert (large_queue.stats().dead, large_queue.stats().pending) == (1500, 1500)
     assert large_queue.sweep_expired() == 1500
     assert large_queue.stats().dead == 3000
 
 
-def test_ids_grow_in_the_whole_store_and_are_not_used_again(open_store: Callable[..., Any], store: Any) -> None:
-    """Not those of jobs that have ended, and not those of a transaction that was rolled back. Contract: C10."""
+def test_ids_increase_and_are_never_reused(open_store: Callable[..., Any], store: Any) -> None:
+    """Not even after deletion or rollback. Contract: C10."""
     one, two = store.queue("one"), store.queue("two")
     ids = [one.enqueue("x"), two.enqueue("x"), one.enqueue("x")]
     for job in (*one.claim_batch("worker", 2), two.claim_one()):
@@ -131,8 +133,8 @@ def test_ids_grow_in_the_whole_store_and_are_not_used_again(open_store: Callable
     assert ids == sorted(set(ids))
 
 
-def test_an_old_claim_of_the_same_worker_settles_nothing(queue: Any) -> None:
-    """Claims have numbers that are never used again. Contract: C10, Q6."""
+def test_stale_lease_of_the_same_worker_is_fenced(queue: Any) -> None:
+    """Lease tokens are never reused. Contract: C10, Q6."""
     queue.enqueue("x")
     old = queue.claim_one("worker")
     assert old.release()

@@ -1,4 +1,4 @@
-"""Queues that an engine may keep as several lines. What holds for one group holds on every engine."""
+"""Partitioned queues keep every per-group guarantee."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 
 import rota
-from conformance.suite.fixtures import worked_off
+from conformance.suite.fixtures import drain
 
 GROUPS = [f"customer-{number}" for number in range(12)]
 
 
 def enqueue_for_all(queue: Any, rounds: int = 1) -> list[int]:
-    """Enqueue jobs for each group, and return their ids."""
+    """Enqueue jobs for each group, and return their IDs."""
     return [queue.enqueue([group, number], group=group) for number in range(rounds) for group in GROUPS]
 
 
-def test_the_jobs_of_a_group_keep_their_order_and_limit(store: Any) -> None:
+def test_partitions_preserve_group_order_and_concurrency(store: Any) -> None:
     """Contract: L3, L12."""
     queue = store.queue("imports", partitions=4, max_running_per_group=1)
     ids = enqueue_for_all(queue, 3)
@@ -31,7 +31,7 @@ def test_the_jobs_of_a_group_keep_their_order_and_limit(store: Any) -> None:
     assert queue.stats().pending == 0
 
 
-def test_reads_look_at_the_whole_queue(store: Any) -> None:
+def test_queries_span_all_partitions(store: Any) -> None:
     """Contract: L12, Q14."""
     queue = store.queue("imports", partitions=4)
     alone = queue.enqueue("no group")
@@ -49,7 +49,7 @@ def test_reads_look_at_the_whole_queue(store: Any) -> None:
     assert queue.purge() == 11
 
 
-def test_a_suspension_holds_everywhere(store: Any) -> None:
+def test_pause_applies_to_all_partitions(store: Any) -> None:
     """Contract: L7, L12."""
     queue = store.queue("imports", partitions=4)
     enqueue_for_all(queue)
@@ -58,7 +58,7 @@ def test_a_suspension_holds_everywhere(store: Any) -> None:
     assert queue.claim_batch("worker", 100) == []
     assert queue.resume()
     assert queue.pause(GROUPS[0])
-    assert len(worked_off(queue)) == len(GROUPS) - 1
+    assert len(drain(queue)) == len(GROUPS) - 1
 
 
 def test_keys_are_unique_without_groups(store: Any) -> None:
@@ -80,11 +80,11 @@ def test_dead_jobs_return_to_their_groups(store: Any) -> None:
     assert cause.count == 12
 
     assert len(queue.redrive(where=rota.DeadLetterFilter()).ids) == 12
-    assert len(worked_off(queue)) == 12
+    assert len(drain(queue)) == 12
 
 
 @pytest.mark.parametrize("option", [{"max_running": 5}, {"rate": "5/s"}])
-def test_options_of_the_whole_line_are_refused(store: Any, option: dict[str, Any]) -> None:
+def test_partitions_reject_queue_wide_limits(store: Any, option: dict[str, Any]) -> None:
     """Contract: L12."""
     with pytest.raises(ValueError, match=r"needs the whole line, but partitions=2 splits it: use .*one partition"):
         store.queue("imports", partitions=2, **option)
@@ -93,9 +93,9 @@ def test_options_of_the_whole_line_are_refused(store: Any, option: dict[str, Any
         store.configure("imports", **option)
 
 
-def test_a_queue_has_at_most_16_partitions(store: Any) -> None:
+def test_queue_has_at_most_16_partitions(store: Any) -> None:
     """Contract: L12."""
     store.queue("imports", partitions=16).enqueue("x")
-    for wrong in (0, 17):
+    for invalid in (0, 17):
         with pytest.raises(ValueError, match="partitions"):
-            store.queue("imports", partitions=wrong)
+            store.queue("imports", partitions=invalid)

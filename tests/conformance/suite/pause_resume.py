@@ -1,4 +1,4 @@
-"""A paused queue or group hands out no jobs."""
+"""Pausing and resuming queues and groups."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import claimed, worked_off
+from conformance.suite.fixtures import claimed, drain
 from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def test_a_paused_group_runs_nothing_until_it_is_resumed(queue: Any) -> None:
-    """Running jobs may finish, and order and place are kept. Contract: L7."""
+def test_paused_group_runs_nothing_until_it_is_resumed(queue: Any) -> None:
+    """Running jobs may finish, and the order is preserved. Contract: L7."""
     queue.enqueue_many(JobSpec(f"{group}{n}", group=group) for n in (1, 2, 3) for group in "ab")
     running = queue.claim_one()
 
@@ -27,7 +27,7 @@ def test_a_paused_group_runs_nothing_until_it_is_resumed(queue: Any) -> None:
     assert claimed(queue) == ["a2", "b3", "a3", "a4"]
 
 
-def test_a_paused_queue_runs_nothing_until_it_is_resumed(queue: Any) -> None:
+def test_paused_queue_runs_nothing_until_it_is_resumed(queue: Any) -> None:
     """Contract: L7."""
     queue.enqueue_many([1, JobSpec(2, group="a"), 3])
     running = queue.claim_one()
@@ -39,10 +39,10 @@ def test_a_paused_queue_runs_nothing_until_it_is_resumed(queue: Any) -> None:
     assert running.ack()
 
     assert queue.resume()
-    assert worked_off(queue) == [2, 3, 4]
+    assert drain(queue) == [2, 3, 4]
 
 
-def test_queue_and_group_are_paused_each_by_itself(queue: Any) -> None:
+def test_queue_and_group_pauses_are_independent(queue: Any) -> None:
     """Contract: L7."""
     queue.enqueue("a", group="a")
     queue.pause("a")
@@ -54,7 +54,7 @@ def test_queue_and_group_are_paused_each_by_itself(queue: Any) -> None:
     assert claimed(queue) == ["a"]
 
 
-def test_a_suspension_ends_by_itself(queue: Any, clock: ManualClock) -> None:
+def test_group_pause_expires(queue: Any, clock: ManualClock) -> None:
     """Contract: L7."""
     queue.enqueue("a", group="a")
     queue.pause("a", reason="their API is down", until=1060)
@@ -68,7 +68,7 @@ def test_a_suspension_ends_by_itself(queue: Any, clock: ManualClock) -> None:
     assert not queue.groups()[0].paused
 
 
-def test_a_paused_queue_ends_its_suspension_by_itself(queue: Any, clock: ManualClock) -> None:
+def test_queue_pause_expires(queue: Any, clock: ManualClock) -> None:
     """Contract: L7."""
     queue.enqueue("x")
     queue.pause(reason="maintenance", until=1060)
@@ -81,7 +81,7 @@ def test_a_paused_queue_ends_its_suspension_by_itself(queue: Any, clock: ManualC
     assert claimed(queue) == ["x"]
 
 
-def test_in_a_paused_queue_no_job_is_due(queue: Any) -> None:
+def test_paused_queue_is_due_when_the_pause_ends(queue: Any) -> None:
     """Contract: L7, Q14."""
     queue.enqueue("later", delay=5)
 
@@ -104,8 +104,8 @@ def test_pause_and_resume_return_whether_they_changed_something(queue: Any, cloc
     assert queue.resume(group)
 
 
-def test_a_group_without_jobs_can_be_paused(queue: Any) -> None:
-    """The suspension stays when the group has no jobs left. Contract: L7, L8."""
+def test_group_without_jobs_can_be_paused(queue: Any) -> None:
+    """The pause stays when the group has no jobs left. Contract: L7, L8."""
     assert queue.pause("a", reason="not yet")
     queue.enqueue("x", group="a")
     assert queue.claim_one() is None
@@ -118,7 +118,7 @@ def test_a_group_without_jobs_can_be_paused(queue: Any) -> None:
     assert queue.claim_one() is None
 
 
-def test_paused_groups_can_be_listed_alone(queue: Any, clock: ManualClock) -> None:
+def test_groups_can_be_filtered_by_pause(queue: Any, clock: ManualClock) -> None:
     """Contract: L7, Q14."""
     queue.enqueue_many([JobSpec(group, group=group) for group in ("a", "b", "c", "d")])
     queue.pause("b")
@@ -139,7 +139,7 @@ def test_paused_groups_can_be_listed_alone(queue: Any, clock: ManualClock) -> No
     assert [group.since for group in queue.groups()] == [None, 1000, None, 1005, 1005]
 
 
-def test_explain_shows_reason_and_end_of_a_suspension(queue: Any) -> None:
+def test_explain_shows_reason_and_end_of_a_pause(queue: Any) -> None:
     """Contract: L7, Q14."""
     job = queue.enqueue("x", group="a")
     queue.pause("a", reason="their API is down", until=1060)
@@ -151,7 +151,7 @@ def test_explain_shows_reason_and_end_of_a_suspension(queue: Any) -> None:
         assert "resume('a')" in explanation.advice
 
 
-def test_suspensions_hold_for_stores_that_are_opened_later(open_store: Callable[..., Any], store: Any) -> None:
+def test_pauses_are_persisted(open_store: Callable[..., Any], store: Any) -> None:
     """Contract: L7."""
     queue = store.queue("mail")
     queue.enqueue_many([1, JobSpec(2, group="a")])

@@ -1,4 +1,4 @@
-"""What a payload can be, and what a name can be."""
+"""Payload encoding and name validation."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ class Order:
     lines: list[str]
 
 
-def test_what_comes_out_equals_what_went_in(queue: Any) -> None:
-    """Also results, and also the types. Contract: P1."""
+def test_payloads_and_results_round_trip_exactly(queue: Any) -> None:
+    """Contract: P1."""
     queue.enqueue_many([JobSpec(payload, keep_done=60) for payload in EXACT])
 
     jobs = queue.claim_batch("worker", len(EXACT))
@@ -46,9 +46,9 @@ def test_what_comes_out_equals_what_went_in(queue: Any) -> None:
     assert [repr(job.result) for job in queue.jobs()] == [repr(payload) for payload in EXACT]
 
 
-def test_a_payload_that_json_cannot_carry_exactly_is_refused(queue: Any) -> None:
-    """The error has the path to the value. Contract: P1."""
-    wrong: list[tuple[Any, str]] = [
+def test_lossy_payload_is_rejected(queue: Any) -> None:
+    """The error includes the path to the value. Contract: P1."""
+    invalid: list[tuple[Any, str]] = [
         (math.nan, "payload"),
         ({"a": [1, math.inf]}, r"\['a'\]\[1\]"),
         ([b"x"], r"\[0\]"),
@@ -58,7 +58,7 @@ def test_a_payload_that_json_cannot_carry_exactly_is_refused(queue: Any) -> None
         ({1: "a"}, "1"),
         (["\ud800"], r"\[0\]"),
     ]
-    for payload, path in wrong:
+    for payload, path in invalid:
         with pytest.raises(PayloadError, match=path):
             queue.enqueue(payload)
         with pytest.raises(PayloadError, match=path):
@@ -67,7 +67,7 @@ def test_a_payload_that_json_cannot_carry_exactly_is_refused(queue: Any) -> None
     assert queue.jobs() == []
 
 
-def test_each_claim_decodes_the_payload_afresh(queue: Any) -> None:
+def test_each_claim_decodes_a_fresh_payload(queue: Any) -> None:
     """Contract: P1."""
     payload = {"a": [1]}
     queue.enqueue(payload)
@@ -80,7 +80,7 @@ def test_each_claim_decodes_the_payload_afresh(queue: Any) -> None:
     assert queue.claim_one().payload == {"a": [1]}
 
 
-def test_a_payload_has_at_most_one_mebibyte(queue: Any) -> None:
+def test_payload_has_at_most_one_mebibyte(queue: Any) -> None:
     """Contract: P2."""
     queue.enqueue("x" * (2**20 - 2))
 
@@ -90,8 +90,8 @@ def test_a_payload_has_at_most_one_mebibyte(queue: Any) -> None:
     assert len(queue.claim_one().payload) == 2**20 - 2
 
 
-def test_a_store_can_have_another_limit(open_store: Callable[..., Any]) -> None:
-    """It counts bytes of UTF-8. Contract: P2."""
+def test_payload_size_limit_is_configurable(open_store: Callable[..., Any]) -> None:
+    """It is measured in UTF-8 bytes. Contract: P2."""
     queue = open_store(max_payload_bytes=10).queue("mail")
     queue.enqueue_many(["x" * 8, "é" * 4])
 
@@ -102,8 +102,8 @@ def test_a_store_can_have_another_limit(open_store: Callable[..., Any]) -> None:
     assert queue.stats().pending == 2
 
 
-def test_a_codec_carries_other_types(open_store: Callable[..., Any], store: Any) -> None:
-    """For a queue, a transport or the whole store. What is stored is text. Contract: P3."""
+def test_custom_codec_supports_other_types(open_store: Callable[..., Any], store: Any) -> None:
+    """Per queue, transport or store. Contract: P3."""
     order = Order(7, ["a", "b"])
     store.queue("orders", codec=TypedCodec(Order)).enqueue(order)
     assert store.queue("orders", codec=JsonCodec()).peek(1)[0].payload == {"number": 7, "lines": ["a", "b"]}
@@ -116,7 +116,7 @@ def test_a_codec_carries_other_types(open_store: Callable[..., Any], store: Any)
         transport.publish("a", Order("7", []))  # type: ignore[arg-type]
 
 
-def test_a_payload_that_cannot_be_decoded_is_delivered_as_its_error(store: Any) -> None:
+def test_payload_that_cannot_be_decoded_is_delivered_as_its_error(store: Any) -> None:
     """It never breaks the batch. Contract: P3."""
 
     class Fragile:
@@ -164,7 +164,7 @@ def test_groups_and_keys_are_compared_code_point_by_code_point(queue: Any) -> No
     assert [group.name for group in queue.groups()] == sorted(NAMES)
 
 
-def test_other_names_are_refused(store: Any, queue: Any) -> None:
+def test_invalid_names_are_rejected(store: Any, queue: Any) -> None:
     """Contract: P4."""
     calls: list[Callable[[Any], Any]] = [
         store.queue,
@@ -186,12 +186,12 @@ def test_other_names_are_refused(store: Any, queue: Any) -> None:
     assert store.queues() == []
 
 
-def test_headers_are_texts(queue: Any) -> None:
+def test_headers_must_be_strings(queue: Any) -> None:
     """Contract: P4."""
     headers = {"trace-id": "é😀\n\t", "empty": ""}
 
     assert queue.get_job(queue.enqueue(1, headers=headers)).headers == headers
 
-    for wrong in ({"a": 1}, {"a": None}, ["a"]):
+    for invalid in ({"a": 1}, {"a": None}, ["a"]):
         with pytest.raises(TypeError, match="headers"):
-            queue.enqueue(1, headers=wrong)
+            queue.enqueue(1, headers=invalid)

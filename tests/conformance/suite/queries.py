@@ -1,4 +1,4 @@
-"""Looking at jobs, groups and queues, and removing them."""
+"""Inspecting, sweeping and purging jobs."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from rota import DeadLetterFilter, JobSpec
 from rota.testing.clock import ManualClock
 
 
-def test_a_job_has_one_id_for_its_whole_life(queue: Any) -> None:
+def test_job_id_is_stable_across_states(queue: Any) -> None:
     """Contract: Q11."""
-    id = queue.enqueue("x")
-    states = [queue.get_job(id).state]
+    job_id = queue.enqueue("x")
+    states = [queue.get_job(job_id).state]
 
     for end in ("release", "retry", "fail"):
         job = queue.claim_one()
-        assert job.id == id
-        states.append(queue.get_job(id).state)
+        assert job.id == job_id
+        states.append(queue.get_job(job_id).state)
         assert job.retry(delay=0) if end == "retry" else getattr(job, end)()
-        states.append(queue.get_job(id).state)
+        states.append(queue.get_job(job_id).state)
 
     assert states == ["pending", *("processing", "pending") * 2, "processing", "dead"]
     assert queue.get_job(12345) is None
 
 
-def test_the_sweep_makes_expired_jobs_dead_letters(queue: Any, clock: ManualClock) -> None:
-    """Also one that runs under a valid claim. Contract: Q12."""
+def test_sweep_dead_letters_expired_jobs(queue: Any, clock: ManualClock) -> None:
+    """Including jobs with a valid lease. Contract: Q12."""
     running, pending = queue.enqueue("running", expires=10), queue.enqueue("pending", expires=10)
     queue.enqueue("later", expires=10.000001)
     job = queue.claim_one()
@@ -45,7 +45,7 @@ def test_the_sweep_makes_expired_jobs_dead_letters(queue: Any, clock: ManualCloc
     assert queue.claim_one().payload == "later"
 
 
-def test_the_sweep_belongs_to_one_queue(store: Any) -> None:
+def test_sweep_affects_only_its_queue(store: Any) -> None:
     """Contract: Q12."""
     store.queue("one").enqueue("x", expires=0)
 
@@ -53,9 +53,9 @@ def test_the_sweep_belongs_to_one_queue(store: Any) -> None:
     assert store.queue("one").sweep_expired() == 1
 
 
-def test_the_sweep_deletes_what_is_no_longer_kept(queue: Any, clock: ManualClock) -> None:
+def test_sweep_deletes_jobs_past_retention(queue: Any, clock: ManualClock) -> None:
     """Contract: Q12."""
-    queue.enqueue_many([JobSpec("kept for ever"), JobSpec("short", keep_dead=10), JobSpec("done", keep_done=20)])
+    queue.enqueue_many([JobSpec("kept forever"), JobSpec("short", keep_dead=10), JobSpec("done", keep_done=20)])
     forever, short, done = queue.claim_batch("worker", 3)
     assert forever.fail()
     assert short.fail()
@@ -63,18 +63,18 @@ def test_the_sweep_deletes_what_is_no_longer_kept(queue: Any, clock: ManualClock
 
     clock.advance(9.999999)
     queue.sweep_expired()
-    assert [job.payload for job in queue.jobs()] == ["kept for ever", "short", "done"]
+    assert [job.payload for job in queue.jobs()] == ["kept forever", "short", "done"]
     clock.advance(0.000001)
     queue.sweep_expired()
-    assert [job.payload for job in queue.jobs()] == ["kept for ever", "done"]
+    assert [job.payload for job in queue.jobs()] == ["kept forever", "done"]
     clock.advance(1_000_000)
     queue.sweep_expired()
-    assert [job.payload for job in queue.jobs()] == ["kept for ever"]
+    assert [job.payload for job in queue.jobs()] == ["kept forever"]
 
 
 def test_peek_shows_what_the_next_claim_gets(store: Any) -> None:
     """Contract: Q14."""
-    queue = store.queue("line", max_running_per_group=1)
+    queue = store.queue("jobs", max_running_per_group=1)
     queue.enqueue_many(
         [JobSpec("a1", group="a"), JobSpec("a2", group="a"), JobSpec("b1", group="b"), JobSpec("x", priority=1)]
     )
@@ -87,7 +87,7 @@ def test_peek_shows_what_the_next_claim_gets(store: Any) -> None:
     assert [job.payload for job in queue.claim_batch("worker", 10)] == peeked
 
 
-def test_jobs_are_listed_in_pages(queue: Any) -> None:
+def test_jobs_are_paginated(queue: Any) -> None:
     """Contract: Q14."""
     ids = queue.enqueue_many([JobSpec(n, group="ab"[n % 2], name="odd" if n % 2 else "even") for n in range(6)])
     assert queue.claim_one().fail()
@@ -100,24 +100,24 @@ def test_jobs_are_listed_in_pages(queue: Any) -> None:
     assert queue.jobs("done") == queue.jobs(after=ids[-1]) == []
 
 
-def test_pages_lead_to_a_rare_job(large_queue: Any) -> None:
-    """A page may be empty, because no index has the names of tasks. Contract: Q14."""
+def test_pagination_reaches_a_rare_job(large_queue: Any) -> None:
+    """Task names are not indexed, so a page may be empty. Contract: Q14."""
     ids = large_queue.enqueue_many([1] * 20_000 + [JobSpec(2, name="rare")])
     assert [job.id for job in large_queue.page(limit=2).jobs] == ids[:2]
     assert large_queue.page(limit=2).next == ids[1]
 
-    found, after = [], 0
+    matches, after = [], 0
     while after is not None:
         page = large_queue.page(name="rare", after=after)
-        found += [job.id for job in page.jobs]
+        matches += [job.id for job in page.jobs]
         after = page.next
-    assert found == ids[-1:]
+    assert matches == ids[-1:]
     assert large_queue.page(where=DeadLetterFilter(error="broken")).jobs == []
     with pytest.raises(TypeError, match="either where="):
         large_queue.page(where=DeadLetterFilter(), name="rare")
 
 
-def test_groups_are_listed_in_pages(queue: Any, clock: ManualClock) -> None:
+def test_groups_are_paginated(queue: Any, clock: ManualClock) -> None:
     """Contract: Q14."""
     queue.enqueue_many([JobSpec(1, group="b"), JobSpec(2, group="c"), JobSpec(3, group="a"), 4])
     clock.advance(5)
@@ -144,9 +144,9 @@ def test_thousands_of_groups_are_ordered_by_name(large_queue: Any) -> None:
     assert first + [group.name for group in large_queue.groups(limit=20, after=first[-1])] == sorted(names)[:40]
 
 
-def test_explain_says_why_a_job_does_not_run_and_what_to_do(store: Any, clock: ManualClock) -> None:
+def test_explain_gives_a_reason_and_advice(store: Any, clock: ManualClock) -> None:
     """Contract: Q14."""
-    queue = store.queue("line", ordered=True)
+    queue = store.queue("jobs", ordered=True)
     first, second = queue.enqueue("first", group="a", delay=60), queue.enqueue("second", group="a")
     running, ready = queue.enqueue("running", priority=1), queue.enqueue("ready")
     queue.claim_one("worker-1", visibility=20)
@@ -165,7 +165,7 @@ def test_explain_says_why_a_job_does_not_run_and_what_to_do(store: Any, clock: M
     assert queue.explain(group="a").claimable
 
 
-def test_explain_finds_a_group_whose_jobs_all_run_or_wait_for_their_time(queue: Any) -> None:
+def test_explain_handles_groups_without_ready_jobs(queue: Any) -> None:
     """Contract: Q14."""
     queue.enqueue("fails", group="retried")
     queue.enqueue("works", group="busy")
@@ -184,7 +184,7 @@ def test_explain_finds_a_group_whose_jobs_all_run_or_wait_for_their_time(queue: 
     assert "no such job" in queue.explain(group="unknown").reason
 
 
-def test_stats_count_jobs_and_show_when_there_is_work(queue: Any, clock: ManualClock) -> None:
+def test_stats_report_counts_and_the_next_due_time(queue: Any, clock: ManualClock) -> None:
     """Contract: Q14."""
     assert (queue.stats().pending, queue.stats().oldest_ready_age, queue.stats().next_due_at) == (0, None, None)
     queue.enqueue_many([JobSpec("done", keep_done=60), "dead", "running"])
@@ -200,9 +200,9 @@ def test_stats_count_jobs_and_show_when_there_is_work(queue: Any, clock: ManualC
     assert (stats.oldest_ready_age, stats.next_due_at) == (3, 1010)
     clock.advance(10)
     assert len(queue.claim_batch("worker", 9)) == 2
-    # A claim lapses one microsecond after its deadline.
+    # A lease expires one microsecond after its deadline.
     assert queue.stats().next_due_at == 1020.000001
-    # What is due already is not due next.
+    # The next due time is always in the future.
     queue.enqueue("much later", delay=60)
     clock.set(1020.000001)
     assert queue.stats().next_due_at == 1073
@@ -210,8 +210,8 @@ def test_stats_count_jobs_and_show_when_there_is_work(queue: Any, clock: ManualC
     assert queue.stats().next_due_at == 1313.000001
 
 
-def test_ready_jobs_are_counted_wherever_they_wait(store: Any, clock: ManualClock) -> None:
-    """Behind others of their group, for a limit or in a suspension. Contract: W3."""
+def test_ready_count_includes_blocked_jobs(store: Any, clock: ManualClock) -> None:
+    """Whether blocked by their group, a limit or a pause. Contract: W3."""
     queue = store.queue("mail", max_running_per_group=1, max_running=1)
     queue.enqueue_many([JobSpec(number, group=group) for group in "ab" for number in range(3)])
     queue.enqueue_many([JobSpec("alone"), JobSpec("later", delay=10), JobSpec("late", group="a", delay=10)])
@@ -227,10 +227,10 @@ def test_ready_jobs_are_counted_wherever_they_wait(store: Any, clock: ManualCloc
     assert queue.stats().ready == 8
 
 
-def test_the_oldest_ready_job_is_one_of_the_ready_jobs(store: Any, clock: ManualClock) -> None:
-    """It does not run, has not lapsed or expired, and may wait behind another one. Contract: Q14, W3, W5."""
+def test_oldest_ready_age_ignores_processing_and_expired_jobs(store: Any, clock: ManualClock) -> None:
+    """Contract: Q14, W3, W5."""
     queue = store.queue("mail", max_running_per_group=1)
-    queue.enqueue_many(["lapses", JobSpec("runs", group="a")])
+    queue.enqueue_many(["abandoned", JobSpec("runs", group="a")])
     queue.claim_batch("worker", 1, visibility=10)
     queue.claim_batch("worker", 1, visibility=60)
     clock.advance(1)
@@ -243,7 +243,7 @@ def test_the_oldest_ready_job_is_one_of_the_ready_jobs(store: Any, clock: Manual
         clock.set(now)
         assert store.overview()[0].oldest_ready_age == queue.stats().oldest_ready_age == age
     assert queue.cancel(behind)
-    assert queue.claim_one(visibility=60).payload == "lapses"
+    assert queue.claim_one(visibility=60).payload == "abandoned"
     assert store.overview()[0].oldest_ready_age == queue.stats().oldest_ready_age == 18
     assert queue.claim_one(visibility=60).payload == "delayed"
     assert store.overview()[0].oldest_ready_age is queue.stats().oldest_ready_age is None
@@ -275,7 +275,7 @@ def test_stats_count_up_to_10_000(large_queue: Any) -> None:
 
 
 def test_purge_deletes_jobs_of_one_state_or_group(queue: Any) -> None:
-    """Running ones, too. Contract: Q14."""
+    """Including running jobs. Contract: Q14."""
     queue.enqueue_many([JobSpec("done", keep_done=60), "dead", JobSpec("running", group="a"), "running"])
     done, dead, running, _ = queue.claim_batch("worker", 4)
     assert done.ack()
@@ -291,8 +291,8 @@ def test_purge_deletes_jobs_of_one_state_or_group(queue: Any) -> None:
     assert queue.jobs() == queue.groups() == []
 
 
-def test_purge_leaves_jobs_that_came_after_it_began(large_queue: Any) -> None:
-    """Such as the callback of a batch that it ends. Contract: Q14, B1."""
+def test_purge_spares_jobs_enqueued_while_it_runs(large_queue: Any) -> None:
+    """Such as the callback of a batch that it settles. Contract: Q14, B1."""
     large_queue.enqueue_batch(["a", "b"], then=JobSpec("then"))
     large_queue.enqueue_many(["x"] * 2000)
 
@@ -301,8 +301,8 @@ def test_purge_leaves_jobs_that_came_after_it_began(large_queue: Any) -> None:
     assert [job.payload for job in large_queue.jobs()] == ["then"]
 
 
-def test_a_store_lists_its_queues(store: Any) -> None:
-    """Those with jobs, options or a suspension. Contract: Q14."""
+def test_store_lists_its_queues(store: Any) -> None:
+    """Those with jobs, options or a pause. Contract: Q14."""
     store.queue("jobs").enqueue("x")
     store.queue("paused").pause()
     store.configure("configured", ordered=True)

@@ -1,16 +1,16 @@
-"""A queue is a line, and groups take turns."""
+"""Claim order and fair scheduling across groups."""
 
 from __future__ import annotations
 
 from collections import Counter
 from typing import Any
 
-from conformance.suite.fixtures import claimed, worked_off
+from conformance.suite.fixtures import claimed, drain
 from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def test_jobs_run_by_priority_then_in_the_order_in_which_they_became_ready(queue: Any, clock: ManualClock) -> None:
+def test_jobs_are_claimed_by_priority_then_ready_time(queue: Any, clock: ManualClock) -> None:
     """Contract: L1."""
     queue.enqueue("delayed", delay=20)
     queue.enqueue("first")
@@ -25,14 +25,14 @@ def test_jobs_run_by_priority_then_in_the_order_in_which_they_became_ready(queue
     assert claimed(queue) == ["same time as the delayed one", "unimportant"]
 
 
-def test_jobs_keep_their_order_while_the_clock_stands_still(queue: Any) -> None:
+def test_order_is_fifo_while_the_clock_is_frozen(queue: Any) -> None:
     """Contract: L1."""
     queue.enqueue_many(range(100))
 
-    assert worked_off(queue) == list(range(100))
+    assert drain(queue) == list(range(100))
 
 
-def test_a_job_steps_into_the_line_when_it_is_ready(queue: Any, clock: ManualClock) -> None:
+def test_delayed_job_is_claimable_at_its_ready_time(queue: Any, clock: ManualClock) -> None:
     """Contract: L1, Q3."""
     queue.enqueue("x", delay=10)
 
@@ -42,15 +42,15 @@ def test_a_job_steps_into_the_line_when_it_is_ready(queue: Any, clock: ManualClo
     assert queue.claim_one().payload == "x"
 
 
-def test_groups_take_turns(queue: Any) -> None:
+def test_groups_are_served_round_robin(queue: Any) -> None:
     """Contract: L2."""
     for group, n in (("ada", 3), ("bob", 2), ("eve", 2)):
         queue.enqueue_many(JobSpec(f"{group} {i}", group=group) for i in range(n))
 
-    assert worked_off(queue) == ["ada 0", "bob 0", "eve 0", "ada 1", "bob 1", "eve 1", "ada 2"]
+    assert drain(queue) == ["ada 0", "bob 0", "eve 0", "ada 1", "bob 1", "eve 1", "ada 2"]
 
 
-def test_a_small_tenant_starts_as_soon_as_a_worker_is_free(queue: Any, clock: ManualClock) -> None:
+def test_small_tenant_starts_as_soon_as_a_worker_is_free(queue: Any, clock: ManualClock) -> None:
     """All workers are busy with the 10,000 jobs of another tenant. Contract: L2."""
     queue.enqueue_many(JobSpec("large", group="large") for _ in range(10_000))
     busy = queue.claim_batch("worker", 20)
@@ -67,7 +67,7 @@ def test_a_small_tenant_starts_as_soon_as_a_worker_is_free(queue: Any, clock: Ma
     assert Counter(started) == {"small": 3, "large": 3}
 
 
-def test_jobs_without_a_group_do_not_wait_for_turns(queue: Any, clock: ManualClock) -> None:
+def test_ungrouped_jobs_are_exempt_from_round_robin(queue: Any, clock: ManualClock) -> None:
     """Contract: L2."""
     queue.enqueue_many([JobSpec("a1", group="a"), JobSpec("a2", group="a"), JobSpec("a3", group="a"), "x", "y", "z"])
     clock.advance(1)
@@ -75,7 +75,7 @@ def test_jobs_without_a_group_do_not_wait_for_turns(queue: Any, clock: ManualClo
     assert claimed(queue) == ["a1", "x", "y", "z", "a2", "a3"]
 
 
-def test_a_group_stands_in_the_line_since_its_last_claim(queue: Any, clock: ManualClock) -> None:
+def test_group_is_positioned_by_its_last_claim(queue: Any, clock: ManualClock) -> None:
     """Contract: L2."""
     queue.enqueue_many([JobSpec("a1", group="a"), JobSpec("a2", group="a")])
     clock.advance(10)
@@ -88,8 +88,8 @@ def test_a_group_stands_in_the_line_since_its_last_claim(queue: Any, clock: Manu
     assert claimed(queue) == ["before the claim", "a2", "after the claim"]
 
 
-def test_a_past_run_at_does_not_move_a_group_forward(queue: Any, clock: ManualClock) -> None:
-    """A group stands in the line since the enqueue of its next job at the earliest. Contract: L2."""
+def test_past_run_at_does_not_move_a_group_forward(queue: Any, clock: ManualClock) -> None:
+    """Contract: L2."""
     queue.enqueue("x")
     clock.advance(10)
     queue.enqueue("a", group="a", run_at=0)
@@ -98,7 +98,7 @@ def test_a_past_run_at_does_not_move_a_group_forward(queue: Any, clock: ManualCl
     assert claimed(queue) == ["alone", "x", "a"]
 
 
-def test_a_delayed_job_of_a_group_stands_in_the_line_since_its_ready_time(queue: Any, clock: ManualClock) -> None:
+def test_delayed_group_head_is_positioned_by_its_ready_time(queue: Any, clock: ManualClock) -> None:
     """Contract: L2."""
     queue.enqueue("a", group="a", delay=20)
     clock.advance(10)
@@ -109,8 +109,8 @@ def test_a_delayed_job_of_a_group_stands_in_the_line_since_its_ready_time(queue:
     assert claimed(queue) == ["x", "a", "y"]
 
 
-def test_urgent_jobs_use_up_no_turns_of_the_normal_ones(queue: Any, clock: ManualClock) -> None:
-    """One tenant enqueues urgent jobs all the time. Its normal jobs run as often as those of others. Contract: L2."""
+def test_round_robin_is_tracked_per_priority(queue: Any, clock: ManualClock) -> None:
+    """A tenant's urgent jobs do not starve its normal ones. Contract: L2."""
     for group in ("ada", "bob", "eve"):
         queue.enqueue_many(JobSpec("normal", group=group) for _ in range(20))
 

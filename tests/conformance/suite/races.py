@@ -1,4 +1,4 @@
-"""Threads that use one store at the same time."""
+"""Concurrent access from several threads."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import PATIENCE, claimed
+from conformance.suite.fixtures import TIMEOUT, claimed
 from rota import JobSpec
 
 
 class Workers:
-    """Four threads that claim and ack until all jobs have ended."""
+    """Four threads that claim and ack until all jobs have finished."""
 
     def __init__(self, queue: Any, jobs: int) -> None:
         self.started: list[Any] = []
-        self.most: Counter[str] = Counter()
-        """The highest number of jobs of each group that ran at the same time."""
+        self.peak: Counter[str] = Counter()
+        """Peak concurrency per group."""
         self._queue = queue
         self._jobs = jobs
         self._running: Counter[str] = Counter()
@@ -29,7 +29,7 @@ class Workers:
 
     def run(self, in_thread: Callable[..., Any]) -> None:
         for thread in [in_thread(self._work, f"worker-{n}") for n in range(4)]:
-            thread.result(PATIENCE)
+            thread.result(TIMEOUT)
 
     def _work(self, worker_id: str) -> None:
         # A worker that fails leaves jobs behind, so the others must not wait for them.
@@ -45,7 +45,7 @@ class Workers:
             with self._lock:
                 self.started.append(job.payload)
                 self._running[job.group] += 1
-                self.most[job.group] = max(self.most[job.group], self._running[job.group])
+                self.peak[job.group] = max(self.peak[job.group], self._running[job.group])
             with self._lock:
                 self._running[job.group] -= 1
             assert job.ack()
@@ -65,16 +65,14 @@ def test_racing_workers_get_each_job_once_and_keep_to_the_limit(
     workers.run(in_thread)
 
     assert sorted(workers.started) == list(range(100))
-    assert max(workers.most.values()) <= limit
+    assert max(workers.peak.values()) <= limit
     if "ordered" in options:
         for group in range(5):
-            of_group = [n for n in workers.started if n % 5 == group]
-            assert of_group == sorted(of_group)
+            group_jobs = [n for n in workers.started if n % 5 == group]
+            assert group_jobs == sorted(group_jobs)
 
 
-def test_a_job_that_arrives_while_the_last_one_of_its_group_ends_is_claimable(
-    store: Any, in_thread: Callable[..., Any]
-) -> None:
+def test_enqueue_racing_with_a_groups_last_ack_is_not_stranded(store: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: L11."""
     queue = store.queue("race", max_running_per_group=1)
     queue.enqueue(0, group="a")
@@ -82,12 +80,10 @@ def test_a_job_that_arrives_while_the_last_one_of_its_group_ends_is_claimable(
         job = queue.claim_one()
         assert job.payload == n - 1
         for call in (in_thread(job.ack), in_thread(queue.enqueue, n, group="a")):
-            assert call.result(PATIENCE)
+            assert call.result(TIMEOUT)
 
 
-def test_a_job_whose_transaction_outlasts_the_last_one_of_its_group_is_claimable(
-    store: Any, in_thread: Callable[..., Any]
-) -> None:
+def test_commit_after_a_groups_last_ack_is_not_stranded(store: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: L11."""
     queue = store.queue("race", max_running_per_group=1)
     queue.enqueue("first", group="a")
@@ -96,8 +92,8 @@ def test_a_job_whose_transaction_outlasts_the_last_one_of_its_group_is_claimable
     with store.transaction() as tx:
         queue.enqueue("second", group="a", tx=tx)
         acked = in_thread(job.ack)
-        # Engines with one writer let the ack wait for the transaction.
+        # Single-writer engines make the ack wait for the transaction.
         wait([acked], timeout=0.05)
 
-    assert acked.result(PATIENCE)
+    assert acked.result(TIMEOUT)
     assert claimed(queue) == ["second"]

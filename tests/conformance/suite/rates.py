@@ -1,4 +1,4 @@
-"""How often jobs start."""
+"""Rate limiting."""
 
 from __future__ import annotations
 
@@ -6,33 +6,33 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import claimed, worked_off
+from conformance.suite.fixtures import claimed, drain
 from rota import JobSpec, Rate
 from rota.testing.clock import ManualClock
 
 
 def starts(queue: Any, clock: ManualClock, seconds: float, step: float = 0.25) -> list[float]:
-    """Work off a queue for some time, looking every ``step`` seconds, and return when its jobs started."""
-    began, found = clock.now(), []
-    while clock.now() - began < seconds:
+    """Poll a queue every `step` seconds, and return the relative claim times."""
+    started_at, times = clock.now(), []
+    while clock.now() - started_at < seconds:
         for job in queue.claim_batch("worker", 100):
-            found.append(job.claimed_at - began)
+            times.append(job.claimed_at - started_at)
             job.ack()
         clock.advance(step)
-    return found
+    return times
 
 
 def test_jobs_start_evenly_at_the_rate_of_their_queue(store: Any, clock: ManualClock) -> None:
     """Contract: R2."""
-    queue = store.queue("line", rate="60/m")
+    queue = store.queue("jobs", rate="60/m")
     queue.enqueue_many(range(20))
 
     assert starts(queue, clock, 5) == [0, 1, 2, 3, 4]
 
 
-def test_a_rate_is_exact_to_the_microsecond(store: Any, clock: ManualClock) -> None:
+def test_rate_is_exact_to_the_microsecond(store: Any, clock: ManualClock) -> None:
     """The first start counts as if it were 0.1 s late. Contract: R2, C1."""
-    queue = store.queue("line", rate="1/m")
+    queue = store.queue("jobs", rate="1/m")
     queue.enqueue_many(range(20))
 
     assert claimed(queue) == [0]
@@ -43,9 +43,9 @@ def test_a_rate_is_exact_to_the_microsecond(store: Any, clock: ManualClock) -> N
         assert claimed(queue) == [number]
 
 
-def test_a_burst_starts_at_once_and_comes_back_with_time(store: Any, clock: ManualClock) -> None:
-    """There are no windows at whose border twice as many jobs start. Contract: R2."""
-    queue = store.queue("line", rate=Rate(60, per=60, burst=5))
+def test_burst_refills_over_time(store: Any, clock: ManualClock) -> None:
+    """There are no fixed windows. Contract: R2."""
+    queue = store.queue("jobs", rate=Rate(60, per=60, burst=5))
     queue.enqueue_many(range(200))
 
     assert len(claimed(queue)) == 5
@@ -58,7 +58,7 @@ def test_a_burst_starts_at_once_and_comes_back_with_time(store: Any, clock: Manu
 
 def test_late_starts_lose_no_capacity(store: Any, clock: ManualClock) -> None:
     """A start may be late by half the interval, at most 0.1 s. Contract: R2."""
-    queue = store.queue("line", rate="10/s")
+    queue = store.queue("jobs", rate="10/s")
     queue.enqueue_many(range(1000))
 
     assert len(starts(queue, clock, 10, step=0.03)) == 100 + 1
@@ -67,7 +67,7 @@ def test_late_starts_lose_no_capacity(store: Any, clock: ManualClock) -> None:
 @pytest.mark.parametrize("end", ["retry", "release", "crash"])
 def test_every_claim_counts_for_the_rate(store: Any, clock: ManualClock, end: str) -> None:
     """Contract: R2."""
-    queue = store.queue("line", rate="6/m")
+    queue = store.queue("jobs", rate="6/m")
     queue.enqueue(1)
     job = queue.claim_one("worker", visibility=1)
 
@@ -80,7 +80,7 @@ def test_every_claim_counts_for_the_rate(store: Any, clock: ManualClock, end: st
 
 
 def test_queues_share_a_rate(store: Any, clock: ManualClock) -> None:
-    """A new rate holds at once, also after a much slower one. Contract: R2."""
+    """A new rate takes effect immediately. Contract: R2."""
     store.limit("api", rate="1/h")
     mail, reports = store.queue("mail", limits=["api"]), store.queue("reports", limits=["api"])
     mail.enqueue_many([1, 2])
@@ -96,9 +96,9 @@ def test_queues_share_a_rate(store: Any, clock: ManualClock) -> None:
     assert (claimed(mail), claimed(reports)) == ([2], [])
 
 
-def test_a_rate_goes_on_after_the_clock_went_back(store: Any, clock: ManualClock) -> None:
+def test_rate_limit_survives_a_backward_clock(store: Any, clock: ManualClock) -> None:
     """Contract: R2, C9."""
-    queue = store.queue("line", rate="1/m")
+    queue = store.queue("jobs", rate="1/m")
     queue.enqueue_many([JobSpec(n, run_at=0) for n in (1, 2)])
     assert len(claimed(queue, 1)) == 1
 
@@ -109,24 +109,24 @@ def test_a_rate_goes_on_after_the_clock_went_back(store: Any, clock: ManualClock
     assert queue.claim_one() is not None
 
 
-def test_a_group_waits_no_longer_than_its_rate_says_after_the_clock_went_back(store: Any, clock: ManualClock) -> None:
+def test_group_rate_limit_survives_a_backward_clock(store: Any, clock: ManualClock) -> None:
     """Contract: R2, C9."""
-    queue = store.queue("line", rate_per_group=Rate(1, per=60, burst=2))
+    queue = store.queue("jobs", rate_per_group=Rate(1, per=60, burst=2))
     queue.enqueue_many([JobSpec(n, group="a", run_at=0) for n in range(5)])
-    assert worked_off(queue) == [0, 1]
+    assert drain(queue) == [0, 1]
 
     clock.set(10)
     assert claimed(queue) == []
     assert queue.explain(group="a").until == 70
     clock.advance(60)
-    assert worked_off(queue) == [2]
+    assert drain(queue) == [2]
     clock.advance(60)
-    assert worked_off(queue) == [3]
+    assert drain(queue) == [3]
 
 
 def test_each_group_has_its_own_rate(store: Any, clock: ManualClock) -> None:
-    """A group that waits for it holds up no other. Contract: R2, R3."""
-    queue = store.queue("line", rate_per_group="1/s")
+    """A throttled group does not block the others. Contract: R2, R3."""
+    queue = store.queue("jobs", rate_per_group="1/s")
     queue.enqueue_many([JobSpec(f"{group}{n}", group=group) for group in "ab" for n in range(3)])
     queue.enqueue_many(["x", "y"])
 
@@ -139,17 +139,17 @@ def test_each_group_has_its_own_rate(store: Any, clock: ManualClock) -> None:
     assert queue.peek() == []
 
 
-def test_jobs_that_wait_for_the_rate_of_their_group_are_ready(store: Any) -> None:
+def test_throttled_jobs_count_as_ready(store: Any) -> None:
     """Contract: R2, W3."""
-    queue = store.queue("line", rate_per_group="1/s")
+    queue = store.queue("jobs", rate_per_group="1/s")
     queue.enqueue_many(JobSpec(n, group="a") for n in range(3))
     assert claimed(queue) == [0]
     assert queue.stats().ready == 2
 
 
-def test_peek_leaves_out_groups_that_wait_for_their_rate(store: Any, clock: ManualClock) -> None:
+def test_peek_skips_throttled_groups(store: Any, clock: ManualClock) -> None:
     """Contract: R2, Q14."""
-    queue = store.queue("line", rate_per_group="1/s")
+    queue = store.queue("jobs", rate_per_group="1/s")
     queue.enqueue_many([JobSpec(f"{group}{n}", group=group, priority=ord(group)) for group in "abc" for n in range(2)])
     assert claimed(queue, 2) == ["c0", "b0"]
 
@@ -160,24 +160,22 @@ def test_peek_leaves_out_groups_that_wait_for_their_rate(store: Any, clock: Manu
 
 
 @pytest.mark.parametrize("options", [{"max_running_per_group": 1}, {"max_running_per_group": 2}, {"ordered": True}])
-def test_the_rate_of_a_group_goes_with_its_other_limits(
-    store: Any, clock: ManualClock, options: dict[str, Any]
-) -> None:
+def test_group_rate_combines_with_other_limits(store: Any, clock: ManualClock, options: dict[str, Any]) -> None:
     """Contract: R2, L3, L5."""
-    queue = store.queue("line", rate_per_group=Rate(1, per=1, burst=2), **options)
+    queue = store.queue("jobs", rate_per_group=Rate(1, per=1, burst=2), **options)
     queue.enqueue_many([JobSpec(n, group="a") for n in range(9)])
 
-    assert worked_off(queue) == [0, 1]
+    assert drain(queue) == [0, 1]
     clock.advance(1)
-    assert worked_off(queue) == [2]
+    assert drain(queue) == [2]
     assert starts(queue, clock, 3) == [1, 2]
 
 
-def test_a_group_is_forgotten_but_not_its_rate(store: Any, clock: ManualClock) -> None:
+def test_group_rate_outlives_the_group(store: Any, clock: ManualClock) -> None:
     """Contract: R2, L8."""
-    queue = store.queue("line", rate_per_group="1/s")
+    queue = store.queue("jobs", rate_per_group="1/s")
     queue.enqueue(1, group="a")
-    assert worked_off(queue) == [1]
+    assert drain(queue) == [1]
     assert queue.groups() == []
 
     queue.enqueue(2, group="a")
@@ -186,25 +184,25 @@ def test_a_group_is_forgotten_but_not_its_rate(store: Any, clock: ManualClock) -
     assert claimed(queue) == [2]
 
 
-def test_a_new_rate_of_groups_holds_for_those_that_wait(store: Any, clock: ManualClock) -> None:
+def test_new_group_rate_applies_to_throttled_groups(store: Any, clock: ManualClock) -> None:
     """Contract: R2, L9."""
-    queue = store.queue("line", rate_per_group="1/h")
+    queue = store.queue("jobs", rate_per_group="1/h")
     queue.enqueue_many([JobSpec(n, group="a") for n in range(4)])
     assert claimed(queue) == [0]
     assert queue.claim_one() is None
 
-    store.configure("line", rate_per_group="1/s")
+    store.configure("jobs", rate_per_group="1/s")
     clock.advance(1)
     assert claimed(queue) == [1]
     assert queue.claim_one() is None
 
-    store.configure("line", rate_per_group=None)
+    store.configure("jobs", rate_per_group=None)
     assert claimed(queue) == [2, 3]
 
 
-def test_an_urgent_job_does_not_pass_the_rate_of_its_group(store: Any, clock: ManualClock) -> None:
+def test_priority_does_not_bypass_the_group_rate(store: Any, clock: ManualClock) -> None:
     """Contract: R2, L4."""
-    queue = store.queue("line", rate_per_group="1/s")
+    queue = store.queue("jobs", rate_per_group="1/s")
     queue.enqueue_many([JobSpec(n, group="a") for n in range(3)])
     assert claimed(queue) == [0]
 
@@ -214,9 +212,9 @@ def test_an_urgent_job_does_not_pass_the_rate_of_its_group(store: Any, clock: Ma
     assert claimed(queue) == ["urgent"]
 
 
-def test_wrong_limits_are_refused(store: Any) -> None:
+def test_invalid_limits_are_rejected(store: Any) -> None:
     """Contract: R2, C6."""
-    wrong: list[dict[str, Any]] = [
+    invalid: list[dict[str, Any]] = [
         {"rate": "10001/s"},
         {"rate": "60"},
         {"rate": "0/s"},
@@ -224,12 +222,12 @@ def test_wrong_limits_are_refused(store: Any) -> None:
         {"max_running": 0},
         {"limits": [""]},
     ]
-    for options in wrong:
+    for options in invalid:
         with pytest.raises(ValueError, match=next(iter(options)).rstrip("s")):
-            store.queue("line", **options)
+            store.queue("jobs", **options)
 
 
-def test_a_transport_has_no_rate_per_group(store: Any, transport: Any) -> None:
+def test_transport_has_no_rate_per_group(store: Any, transport: Any) -> None:
     """Its queue can have the other limits. Contract: R2."""
     for _ in range(2):
         transport.publish("a", 1)

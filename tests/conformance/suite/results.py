@@ -1,4 +1,4 @@
-"""Results, and calls that wait for the end or a change of a job."""
+"""Results, watching jobs and progress."""
 
 from __future__ import annotations
 
@@ -8,61 +8,57 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import PATIENCE
+from conformance.suite.fixtures import TIMEOUT
 from rota import JobDead, JobSpec, StoreClosed
 
 
-def test_the_result_of_a_job_that_has_ended(queue: Any) -> None:
+def test_finished_job_returns_its_result(queue: Any) -> None:
     """Contract: Q16."""
     job_id = queue.enqueue("x", keep_done=60)
     assert queue.claim_one().ack({"sum": 17})
     assert queue.result(job_id) == {"sum": 17}
-    assert queue.result(job_id, wait=PATIENCE) == {"sum": 17}
+    assert queue.result(job_id, wait=TIMEOUT) == {"sum": 17}
 
 
-def test_a_call_that_waits_for_a_result_gets_it(
-    open_store: Callable[..., Any], queue: Any, in_thread: Callable[..., Any]
-) -> None:
-    """Also when another store ends the job. Contract: Q16."""
+def test_result_blocks_until_the_ack(open_store: Callable[..., Any], queue: Any, in_thread: Callable[..., Any]) -> None:
+    """Even if another store acks the job. Contract: Q16."""
     for worker in (queue, open_store().queue("mail")):
         job_id = queue.enqueue("x", keep_done=60)
-        result = in_thread(queue.result, job_id, wait=PATIENCE)
+        result = in_thread(queue.result, job_id, wait=TIMEOUT)
         wait([result], timeout=0.05)
         assert worker.claim_one().ack(17)
-        assert result.result(PATIENCE) == 17
+        assert result.result(TIMEOUT) == 17
 
 
-def test_a_call_that_waits_for_a_result_gets_it_after_the_commit(
-    store: Any, queue: Any, in_thread: Callable[..., Any]
-) -> None:
+def test_result_blocks_until_the_commit(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: X1, Q16."""
     job_id = queue.enqueue("x", keep_done=60)
     job = queue.claim_one()
     with store.transaction() as tx:
         job.ack(17, tx=tx)
-        result = in_thread(queue.result, job_id, wait=PATIENCE)
+        result = in_thread(queue.result, job_id, wait=TIMEOUT)
         wait([result], timeout=0.05)
         assert not result.done()
 
-    assert result.result(PATIENCE) == 17
+    assert result.result(TIMEOUT) == 17
 
 
-def test_a_job_that_fails_for_good_has_no_result(queue: Any, in_thread: Callable[..., Any]) -> None:
-    """Whether a call waits for it or comes later. A failed attempt is not the end. Contract: Q16."""
+def test_result_raises_for_a_dead_job(queue: Any, in_thread: Callable[..., Any]) -> None:
+    """A failed attempt alone does not end the wait. Contract: Q16."""
     job_id = queue.enqueue("x", keep_done=60, max_attempts=2)
-    result = in_thread(queue.result, job_id, wait=PATIENCE)
+    result = in_thread(queue.result, job_id, wait=TIMEOUT)
     wait([result], timeout=0.05)
     assert queue.claim_one().retry("first error", delay=0)
     assert queue.claim_one().retry("last error")
 
-    for call, argument in ((result.result, PATIENCE), (queue.result, job_id)):
+    for call, argument in ((result.result, TIMEOUT), (queue.result, job_id)):
         with pytest.raises(JobDead, match="last error") as caught:
             call(argument)
         assert (caught.value.record.id, caught.value.record.attempts) == (job_id, 2)
 
 
-def test_a_job_that_has_not_ended_in_time(queue: Any) -> None:
-    """The error says what the job waits for. Contract: Q16."""
+def test_result_times_out(queue: Any) -> None:
+    """The error explains what the job is waiting for. Contract: Q16."""
     job_id = queue.enqueue("x", keep_done=60)
     with pytest.raises(TimeoutError, match="no worker has claimed it"):
         queue.result(job_id)
@@ -71,47 +67,47 @@ def test_a_job_that_has_not_ended_in_time(queue: Any) -> None:
         queue.result(job_id, wait=0.01)
 
 
-def test_a_result_that_is_not_kept(queue: Any) -> None:
-    """The call does not wait for it. Contract: Q16."""
+def test_result_requires_keep_done(queue: Any) -> None:
+    """Contract: Q16."""
     job_id = queue.enqueue("x")
     with pytest.raises(ValueError, match="keep_done="):
-        queue.result(job_id, wait=PATIENCE)
+        queue.result(job_id, wait=TIMEOUT)
     assert queue.claim_one().ack(17)
     for missing in (job_id, 10**9):
         with pytest.raises(ValueError, match="keep_done="):
-            queue.result(missing, wait=PATIENCE)
+            queue.result(missing, wait=TIMEOUT)
 
 
-def test_a_job_that_is_cancelled_while_calls_wait_for_it(queue: Any, in_thread: Callable[..., Any]) -> None:
+def test_cancellation_wakes_result_and_watch(queue: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: Q10, Q16."""
     job_id = queue.enqueue("x", keep_done=60)
     records = queue.watch(job_id)
     assert next(records).state == "pending"
-    result, rest = in_thread(queue.result, job_id, wait=PATIENCE), in_thread(list, records)
+    result, rest = in_thread(queue.result, job_id, wait=TIMEOUT), in_thread(list, records)
     wait([result, rest], timeout=0.05)
 
     assert queue.cancel(job_id)
 
     with pytest.raises(ValueError, match=f"there is no job {job_id}"):
-        result.result(PATIENCE)
-    assert rest.result(PATIENCE) == []
+        result.result(TIMEOUT)
+    assert rest.result(TIMEOUT) == []
 
 
-def test_closing_a_store_ends_calls_that_wait_for_a_job(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
+def test_closing_a_store_interrupts_result_and_watch(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
     """Contract: X8, Q16."""
     job_id = queue.enqueue("x", keep_done=60)
-    calls = [in_thread(queue.result, job_id, wait=PATIENCE), in_thread(list, queue.watch(job_id))]
+    calls = [in_thread(queue.result, job_id, wait=TIMEOUT), in_thread(list, queue.watch(job_id))]
     wait(calls, timeout=0.05)
 
     store.close()
 
     for call in calls:
         with pytest.raises(StoreClosed):
-            call.result(PATIENCE / 2)
+            call.result(TIMEOUT / 2)
 
 
-def test_watching_a_job(queue: Any) -> None:
-    """Each change gives a record, until the job has ended. Heartbeats alone are no changes. Contract: Q16."""
+def test_watch_yields_each_change(queue: Any) -> None:
+    """A heartbeat alone is not a change. Contract: Q16."""
     job_id = queue.enqueue("x", keep_done=60)
     records = queue.watch(job_id)
     assert next(records).state == "pending"
@@ -131,8 +127,8 @@ def test_watching_a_job(queue: Any) -> None:
 # -- Progress ----------------------------------------------------------------------------------------------------------
 
 
-def test_progress_travels_with_the_next_heartbeat(queue: Any) -> None:
-    """The last one counts, and stays when the job has ended. Contract: Q16."""
+def test_progress_is_stored_by_the_next_heartbeat(queue: Any) -> None:
+    """The latest value wins and outlives the attempt. Contract: Q16."""
     ids = queue.enqueue_many([JobSpec(number, keep_done=60) for number in range(3)])
     jobs = queue.claim_batch("worker", 3)
 
@@ -157,15 +153,15 @@ def test_progress_travels_with_the_next_heartbeat(queue: Any) -> None:
     assert progress() == [stored, None, None]
 
 
-def test_progress_of_a_lost_claim_is_not_stored(queue: Any, clock: Any) -> None:
+def test_progress_of_a_lost_lease_is_not_stored(queue: Any, clock: Any) -> None:
     """Contract: Q6, Q16."""
     job_id = queue.enqueue("x")
     lost = queue.claim_one(visibility=10)
     clock.advance(11)
     job = queue.claim_one()
-    for one, done in ((lost, 0.9), (job, 0.1)):
-        one.progress(done)
-        assert one.heartbeat() == (one is job)
+    for lease, done in ((lost, 0.9), (job, 0.1)):
+        lease.progress(done)
+        assert lease.heartbeat() == (lease is job)
     assert queue.get_job(job_id).progress == (0.1, "")
 
 
@@ -186,6 +182,6 @@ def test_progress_goes_from_0_to_1(queue: Any) -> None:
     for done in (-0.1, 1.1, float("nan"), float("inf")):
         with pytest.raises(ValueError, match="from 0 to 1"):
             job.progress(done)
-    for wrong in (("0.5", ""), (True, ""), (0.5, None)):
+    for invalid in (("0.5", ""), (True, ""), (0.5, None)):
         with pytest.raises(TypeError, match="from 0 to 1"):
-            job.progress(*wrong)
+            job.progress(*invalid)

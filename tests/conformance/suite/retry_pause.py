@@ -1,4 +1,4 @@
-"""Jobs that pause their group or queue."""
+"""Pausing a group or queue from `retry` and `release`."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from rota.testing.clock import ManualClock
 
 
 @pytest.mark.parametrize("end", ["retry", "release"])
-def test_a_job_can_pause_its_group(store: Any, clock: ManualClock, end: str) -> None:
+def test_job_can_pause_its_group(store: Any, clock: ManualClock, end: str) -> None:
     """A released job uses no attempt. Contract: R4."""
-    queue = store.queue("line")
+    queue = store.queue("jobs")
     queue.enqueue_many([JobSpec(n, group="a") for n in range(3)])
     queue.enqueue("other", group="b")
 
@@ -30,9 +30,9 @@ def test_a_job_can_pause_its_group(store: Any, clock: ManualClock, end: str) -> 
     assert {job.attempts for job in first if job.payload == 0} == {1 if end == "release" else 2}
 
 
-def test_a_job_can_pause_its_queue(store: Any, clock: ManualClock) -> None:
+def test_job_can_pause_its_queue(store: Any, clock: ManualClock) -> None:
     """Contract: R4."""
-    queue = store.queue("line")
+    queue = store.queue("jobs")
     queue.enqueue_many([1, 2])
 
     assert queue.claim_one().retry("429", delay=20, pause="queue")
@@ -43,9 +43,9 @@ def test_a_job_can_pause_its_queue(store: Any, clock: ManualClock) -> None:
     assert sorted(claimed(queue)) == [1, 2]
 
 
-def test_a_pause_does_not_shorten_a_suspension(store: Any) -> None:
+def test_retry_does_not_shorten_an_existing_pause(store: Any) -> None:
     """Contract: R4."""
-    queue = store.queue("line")
+    queue = store.queue("jobs")
     queue.enqueue_many([JobSpec(n, group="a") for n in range(9)])
     jobs = queue.claim_batch("worker", 5)
 
@@ -59,7 +59,7 @@ def test_a_pause_does_not_shorten_a_suspension(store: Any) -> None:
     assert (queue.groups()[0].reason, queue.groups()[0].until) == ("by hand", None)
 
 
-def test_a_pause_of_no_group_only_delays_the_job(queue: Any, clock: ManualClock) -> None:
+def test_group_pause_only_delays_an_ungrouped_job(queue: Any, clock: ManualClock) -> None:
     """Contract: R4."""
     queue.enqueue_many([1, 2])
 
@@ -70,9 +70,9 @@ def test_a_pause_of_no_group_only_delays_the_job(queue: Any, clock: ManualClock)
     assert claimed(queue) == [1]
 
 
-def test_a_pause_comes_with_its_transaction(store: Any) -> None:
+def test_retry_pause_is_transactional(store: Any) -> None:
     """Contract: R4, X1."""
-    queue = store.queue("line")
+    queue = store.queue("jobs")
     queue.enqueue_many([1, 2])
     job = queue.claim_one()
 
@@ -86,7 +86,7 @@ def test_a_pause_comes_with_its_transaction(store: Any) -> None:
     assert queue.stats().paused
 
 
-def test_a_pause_needs_a_time(queue: Any) -> None:
+def test_retry_pause_requires_a_delay(queue: Any) -> None:
     """Contract: R4."""
     queue.enqueue(1)
     job = queue.claim_one()

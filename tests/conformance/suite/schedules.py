@@ -1,4 +1,4 @@
-"""Schedules enqueue jobs at their slots, each of them once."""
+"""Cron and interval schedules."""
 
 from __future__ import annotations
 
@@ -11,40 +11,40 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import rota
-from conformance.suite.fixtures import PATIENCE, claimed, worked_off
+from conformance.suite.fixtures import TIMEOUT, claimed, drain
 from rota import JobSpec
 from rota.testing.clock import ManualClock
 
-Work = Callable[[], int]
+Tick = Callable[[], int]
 MAIL = JobSpec("digest", queue="mail")
 DAY = 86_400
 PRAGUE = ZoneInfo("Europe/Prague")
 
 
-def slots_of(queue: Any) -> list[str]:
-    """Claim all jobs and return their slots."""
+def fire_times_of(queue: Any) -> list[str]:
+    """Claim all jobs and return their fire_times."""
     return [job.headers["rota-slot"] for job in queue.claim_batch("worker", 10_000)]
 
 
-# -- Slots -------------------------------------------------------------------------------------------------------------
+# -- Fire times --------------------------------------------------------------------------------------------------------
 
 
-def test_a_schedule_enqueues_one_job_at_each_slot(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_schedule_enqueues_one_job_at_each_fire_time(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S1, S3."""
     store.schedules.put("digest", 60, MAIL)
     clock.set(1059.999999)
-    work()
+    tick()
     assert claimed(queue) == []
 
     clock.set(1060)
-    work()
-    work()
+    tick()
+    tick()
     (job,) = queue.claim_batch("worker", 10)
     assert (job.payload, job.headers) == ("digest", {"rota-slot": "1970-01-01T00:17:40Z"})
     assert store.schedules.get("digest").next_at == 1120
 
 
-def test_workers_that_race_enqueue_each_slot_once(
+def test_workers_that_race_enqueue_each_fire_time_once(
     store: Any, queue: Any, clock: ManualClock, rota_url: str, in_thread: Any
 ) -> None:
     """Contract: S1."""
@@ -54,7 +54,7 @@ def test_workers_that_race_enqueue_each_slot_once(
     for minutes in range(3, 31, 3):
         clock.set(1000 + 60 * minutes)
         for future in [in_thread(worker.drain) for worker in workers]:
-            future.result(PATIENCE)
+            future.result(TIMEOUT)
         workers[0].drain()
     for worker in workers:
         worker.store.close()
@@ -67,66 +67,62 @@ def test_workers_that_race_enqueue_each_slot_once(
     ("options", "jobs"),
     [({}, 1), ({"missed": "all"}, 144), ({"within": 60}, 0), ({"missed": "all", "within": 3600}, 6)],
 )
-def test_after_a_day_without_workers(
-    store: Any, queue: Any, clock: ManualClock, work: Work, options: Any, jobs: int
+def test_missed_runs_follow_the_catch_up_policy(
+    store: Any, queue: Any, clock: ManualClock, tick: Tick, options: Any, jobs: int
 ) -> None:
-    """``missed="latest"`` runs the newest slot, ``"all"`` each of them, oldest first. Contract: S2."""
+    """Contract: S2."""
     store.schedules.put("report", "*/10 * * * *", MAIL, **options)
     clock.set(1200 + DAY - 1)
-    work()
+    tick()
 
-    slots = slots_of(queue)
-    assert len(slots) == jobs
-    assert slots == sorted(slots)
-    assert not slots or slots[-1] == "1970-01-02T00:10:00Z"
+    fire_times = fire_times_of(queue)
+    assert len(fire_times) == jobs
+    assert fire_times == sorted(fire_times)
+    assert not fire_times or fire_times[-1] == "1970-01-02T00:10:00Z"
 
 
-def test_a_slot_that_is_too_late_is_left_out(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_run_later_than_within_is_skipped(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S2."""
     for name, late in (("a", 60), ("b", 59.999999)):
         store.schedules.put(name, 600, JobSpec(name, queue="mail"), within=late)
     clock.set(1660)
-    work()
+    tick()
     assert claimed(queue) == ["a"]
 
 
-def test_schedules_go_on_after_the_clock_was_years_ahead(
-    store: Any, queue: Any, clock: ManualClock, work: Work
-) -> None:
-    """Also one that was created then. Contract: S1, C9."""
+def test_schedules_recover_from_a_clock_years_ahead(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
+    """Contract: S1, C9."""
     store.schedules.put("daily", "0 1 * * *", JobSpec("daily", queue="mail"))
     store.schedules.put("old", 60, JobSpec("old", queue="mail"))
     clock.set(1000 + 3000 * DAY)
     store.schedules.put("new", 60, JobSpec("new", queue="mail"))
-    work()
-    assert sorted(worked_off(queue)) == ["daily", "old"]
+    tick()
+    assert sorted(drain(queue)) == ["daily", "old"]
 
     clock.set(3500)
-    work()
+    tick()
     clock.set(3600)
-    work()
-    assert sorted(worked_off(queue)) == ["daily", "new", "old"]
+    tick()
+    assert sorted(drain(queue)) == ["daily", "new", "old"]
 
 
-def test_a_clock_that_goes_back_a_little_repeats_no_slot(
-    store: Any, queue: Any, clock: ManualClock, work: Work
-) -> None:
+def test_small_clock_correction_repeats_no_run(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S1, C9."""
     store.schedules.put("digest", 600, MAIL)
     for now, jobs in ((4600, 1), (1600, 0), (4599, 0), (5200, 1)):
         clock.set(now)
-        work()
-        assert len(worked_off(queue)) == jobs
+        tick()
+        assert len(drain(queue)) == jobs
 
 
 @pytest.mark.parametrize(
     ("day", "night", "hours"),
     [("2026-03-29", "2026-03-29T01:00:00Z", 23), ("2026-10-25", "2026-10-25T00:30:00Z", 25)],
 )
-def test_nights_in_which_clocks_change(
-    store: Any, queue: Any, clock: ManualClock, work: Work, day: str, night: str, hours: int
+def test_daylight_saving_transitions(
+    store: Any, queue: Any, clock: ManualClock, tick: Tick, day: str, night: str, hours: int
 ) -> None:
-    """A time of day comes once, and each hour of real time comes. Contract: S3, S5."""
+    """Daily schedules fire once, and hourly ones follow real time. Contract: S3, S5."""
     midnight = datetime.fromisoformat(day).replace(tzinfo=PRAGUE)
     clock.set(midnight - timedelta(minutes=1))
     store.schedules.put("daily", "30 2 * * *", MAIL, tz="Europe/Prague")
@@ -134,13 +130,13 @@ def test_nights_in_which_clocks_change(
     end = (midnight + timedelta(days=1)).timestamp()
     while clock.now() + 1200 < end:
         clock.advance(1200)
-        work()
+        tick()
 
-    assert slots_of(queue) == [night]
-    assert len(slots_of(store.queue("hours"))) == hours
+    assert fire_times_of(queue) == [night]
+    assert len(fire_times_of(store.queue("hours"))) == hours
 
 
-def test_numbers_of_seconds_count_from_the_first_put(store: Any, clock: ManualClock) -> None:
+def test_intervals_are_anchored_to_the_first_put(store: Any, clock: ManualClock) -> None:
     """Contract: S3."""
     store.schedules.put("poll", 90, MAIL)
     clock.advance(100)
@@ -149,7 +145,7 @@ def test_numbers_of_seconds_count_from_the_first_put(store: Any, clock: ManualCl
     assert store.schedules.get("poll").next_at == 1120
 
 
-def test_slots_end_with_the_calendar(store: Any, clock: ManualClock) -> None:
+def test_fire_times_stop_after_year_9999(store: Any, clock: ManualClock) -> None:
     """Contract: S3."""
     clock.set(datetime(9997, 7, 1, tzinfo=UTC))
     store.schedules.put("report", "@yearly", MAIL)
@@ -158,31 +154,31 @@ def test_slots_end_with_the_calendar(store: Any, clock: ManualClock) -> None:
     ]
 
 
-def test_a_retried_job_keeps_its_slot(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_retried_job_keeps_its_fire_time(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S3."""
     store.schedules.put("digest", 60, JobSpec("x", queue="mail", headers={"lang": "cs"}))
     clock.set(1065)
-    work()
+    tick()
     queue.claim_one().retry(delay=0)
     assert queue.claim_one().headers == {"lang": "cs", "rota-slot": "1970-01-01T00:17:40Z"}
 
 
-def test_a_clock_goes_through_years(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_manual_clock_drives_schedules_across_years(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S5."""
     clock.set(datetime(2026, 1, 1, tzinfo=UTC))
     store.schedules.put("bill", "0 6 1 * *", MAIL, missed="all")
     store.schedules.put("yearly", "@yearly", JobSpec("x", queue="years"))
     for year in (2027, 2028, 2029, 2030):
         clock.set(datetime(year, 1, 2, tzinfo=UTC))
-        work()
-    assert len(slots_of(queue)) == 49
-    assert slots_of(store.queue("years")) == [f"{year}-01-01T00:00:00Z" for year in (2027, 2028, 2029, 2030)]
+        tick()
+    assert len(fire_times_of(queue)) == 49
+    assert fire_times_of(store.queue("years")) == [f"{year}-01-01T00:00:00Z" for year in (2027, 2028, 2029, 2030)]
 
 
 # -- Definitions -------------------------------------------------------------------------------------------------------
 
 
-def test_a_scheduled_job_has_the_options_of_its_item(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_scheduled_job_uses_the_options_of_its_spec(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S3, Q1."""
     options: dict[str, Any] = {
         "group": "g",
@@ -194,13 +190,13 @@ def test_a_scheduled_job_has_the_options_of_its_item(store: Any, queue: Any, clo
     }
     store.schedules.put("full", 60, JobSpec({"a": [1]}, queue="mail", delay=5, **options))
     clock.set(1060)
-    work()
+    tick()
     (record,) = queue.jobs()
     assert (record.payload, record.run_at) == ({"a": [1]}, 1065)
     assert {name: getattr(record, name) for name in options} == options
 
 
-def test_the_same_definition_again_changes_nothing(store: Any, clock: ManualClock) -> None:
+def test_put_is_idempotent(store: Any, clock: ManualClock) -> None:
     """It does not undo a pause. Contract: S4."""
     store.schedules.put("digest", "0 7 * * *", MAIL)
     assert store.schedules.pause("digest", reason="holidays")
@@ -212,41 +208,41 @@ def test_the_same_definition_again_changes_nothing(store: Any, clock: ManualCloc
     assert (before.paused, before.reason) == (True, "holidays")
 
 
-def test_another_definition_applies_from_now_on(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
-    """If only the job changes, a slot that is due stays, and gets the new one. Contract: S4."""
+def test_updated_definition_applies_immediately(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
+    """If only the job changes, an overdue run still fires. Contract: S4."""
     store.schedules.put("digest", 60, JobSpec("old", queue="mail"))
     clock.set(1070)
     store.schedules.put("digest", 60, JobSpec("new", queue="mail"))
-    work()
+    tick()
     assert claimed(queue) == ["new"]
 
     clock.set(1130)
     store.schedules.put("digest", "0 * * * *", MAIL)
-    work()
+    tick()
     assert claimed(queue) == []
     assert store.schedules.get("digest").next_at == 3600
 
 
-def test_a_declared_schedule_needs_a_worker_that_declares_it(
-    queue: Any, clock: ManualClock, rota_url: str, work: Work
+def test_declared_schedule_needs_a_worker_that_declares_it(
+    queue: Any, clock: ManualClock, rota_url: str, tick: Tick
 ) -> None:
-    """It goes on while old and new workers run side by side, and ends with the last old one. Contract: S4."""
+    """It keeps firing during a rolling deployment, until the last old worker stops. Contract: S4."""
     with rota.open(rota_url, clock=clock) as store:
         old = rota.App(store)
         old.schedule(60, MAIL, name="digest")
         old.drain()
-        for now, worker, jobs in ((1060, work, 0), (1061, old.drain, 1), (1120, old.drain, 1), (1240, work, 0)):
+        for now, worker, jobs in ((1060, tick, 0), (1061, old.drain, 1), (1120, old.drain, 1), (1240, tick, 0)):
             clock.set(now)
             worker()
-            assert len(worked_off(queue)) == jobs
+            assert len(drain(queue)) == jobs
         schedule = store.schedules.get("digest")
         assert schedule is not None
         assert schedule.declared
 
-        # One that was put stays until it is deleted.
+        # A schedule created with put() stays until it is deleted.
         store.schedules.put("digest", 60, MAIL)
-        work()
-        assert len(worked_off(queue)) == 1
+        tick()
+        assert len(drain(queue)) == 1
 
 
 def test_schedules_are_listed_by_name(store: Any) -> None:
@@ -262,9 +258,9 @@ def test_schedules_are_listed_by_name(store: Any) -> None:
     assert store.schedules.get("d") is None
 
 
-def test_a_schedule_that_cannot_work_is_refused(store: Any) -> None:
+def test_invalid_schedule_is_rejected(store: Any) -> None:
     """Contract: S6, C6."""
-    wrong: list[tuple[Any, dict[str, Any], type[Exception]]] = [
+    invalid: list[tuple[Any, dict[str, Any], type[Exception]]] = [
         ("0 0 31 2 *", {}, ValueError),
         ("0 0 7 * * *", {}, ValueError),
         ("0 7 * * *", {"tz": "Europe/Praha"}, ValueError),
@@ -277,47 +273,47 @@ def test_a_schedule_that_cannot_work_is_refused(store: Any) -> None:
         (True, {}, TypeError),
         (None, {}, TypeError),
     ]
-    for when, options, error in wrong:
+    for when, options, error in invalid:
         with pytest.raises(error):
-            store.schedules.put("wrong", when, MAIL, **options)
+            store.schedules.put("invalid", when, MAIL, **options)
     assert store.schedules.list() == []
 
 
 @pytest.mark.parametrize("item", ["x", JobSpec("x", run_at=5)])
-def test_only_an_item_without_a_time_can_be_scheduled(store: Any, item: Any) -> None:
+def test_schedule_requires_a_spec_without_run_at(store: Any, item: Any) -> None:
     """Contract: S6."""
     with pytest.raises((TypeError, ValueError), match="item"):
-        store.schedules.put("wrong", 60, item)
+        store.schedules.put("invalid", 60, item)
 
 
-# -- Control -----------------------------------------------------------------------------------------------------------
+# -- Administration ----------------------------------------------------------------------------------------------------
 
 
-def test_slots_of_a_pause_are_left_out(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_runs_missed_while_paused_are_skipped(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S6."""
     schedules = store.schedules
     schedules.put("digest", 60, MAIL, missed="all")
     assert schedules.pause("digest")
     assert not schedules.pause("digest")
     clock.set(1190)
-    work()
+    tick()
     assert schedules.resume("digest")
     assert not schedules.resume("digest")
-    work()
+    tick()
     assert claimed(queue) == []
 
     clock.set(1240)
-    work()
-    assert slots_of(queue) == ["1970-01-01T00:20:40Z"]
+    tick()
+    assert fire_times_of(queue) == ["1970-01-01T00:20:40Z"]
 
 
 @pytest.mark.parametrize(
-    ("missed", "slots"), [("all", ["17:40", "18:40", "21:40", "23:40", "24:40"]), ("latest", ["24:40"])]
+    ("missed", "fire_times"), [("all", ["17:40", "18:40", "21:40", "23:40", "24:40"]), ("latest", ["24:40"])]
 )
-def test_slots_that_were_due_before_a_pause_get_their_jobs_after_it(
-    store: Any, queue: Any, clock: ManualClock, work: Work, missed: Any, slots: list[str]
+def test_runs_due_before_a_pause_fire_after_resume(
+    store: Any, queue: Any, clock: ManualClock, tick: Tick, missed: Any, fire_times: list[str]
 ) -> None:
-    """Also after several pauses without a worker, and after a change of the job. Contract: S1, S6."""
+    """Contract: S1, S6."""
     schedules = store.schedules
     schedules.put("digest", 60, JobSpec("old", queue="mail"), missed=missed)
     for paused_at, resumed_at in ((1120, 1299), (1300, 1419), (1420, 1430)):
@@ -330,62 +326,60 @@ def test_slots_that_were_due_before_a_pause_get_their_jobs_after_it(
     schedules.put("digest", 60, MAIL, missed=missed)
     assert schedules.get("digest") == before
     clock.set(1480)
-    work()
+    tick()
     jobs = queue.claim_batch("worker", 10)
-    assert [job.headers["rota-slot"] for job in jobs] == [f"1970-01-01T00:{slot}Z" for slot in slots]
+    assert [job.headers["rota-slot"] for job in jobs] == [f"1970-01-01T00:{fire_time}Z" for fire_time in fire_times]
     assert {job.payload for job in jobs} == {"digest"}
     assert schedules.get("digest").next_at == 1540
 
 
-def test_run_now_enqueues_a_job_and_moves_no_slot(store: Any, queue: Any, clock: ManualClock) -> None:
-    """Also during a pause. Contract: S6."""
+def test_run_now_does_not_advance_the_schedule(store: Any, queue: Any, clock: ManualClock) -> None:
+    """It works while paused. Contract: S6."""
     store.schedules.put("digest", 60, MAIL)
     store.schedules.pause("digest")
     clock.set(1030)
     assert store.schedules.run_now("digest") == queue.jobs()[0].id == store.schedules.get("digest").last_job
-    assert slots_of(queue) == ["1970-01-01T00:17:10Z"]
+    assert fire_times_of(queue) == ["1970-01-01T00:17:10Z"]
     assert store.schedules.get("digest").next_at == 1060
 
 
-def test_a_scheduled_job_with_a_taken_key_is_the_one_that_has_it(
-    store: Any, queue: Any, clock: ManualClock, work: Work
+def test_scheduled_job_is_deduplicated_by_its_unique_key(
+    store: Any, queue: Any, clock: ManualClock, tick: Tick
 ) -> None:
     """Contract: S6, Q15."""
     job = queue.enqueue("by hand", unique_key="sync")
     store.schedules.put("sync", 60, JobSpec("x", queue="mail", unique_key="sync"))
     assert store.schedules.run_now("sync") == job
     clock.set(1060)
-    work()
+    tick()
     assert store.schedules.get("sync").last_job == job
     assert claimed(queue) == ["by hand"]
 
 
-def test_overlap_skip_leaves_out_slots_while_the_last_job_is_there(
-    store: Any, queue: Any, clock: ManualClock, work: Work
-) -> None:
+def test_overlap_skip_waits_for_the_previous_job(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S6."""
     store.schedules.put("sync", 60, MAIL, overlap="skip", missed="all")
     for now in (1060, 1120):
         clock.set(now)
-        work()
+        tick()
     job = queue.claim_one()
     clock.set(1180)
-    work()
+    tick()
     assert queue.claim_one() is None
 
     assert job.ack()
-    work()
+    tick()
     assert queue.claim_one() is None
     clock.set(1240)
-    work()
-    assert slots_of(queue) == ["1970-01-01T00:20:40Z"]
+    tick()
+    assert fire_times_of(queue) == ["1970-01-01T00:20:40Z"]
 
 
-def test_jitter_delays_the_job_but_not_its_slot(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_jitter_delays_the_job_but_not_its_fire_time(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S6."""
     store.schedules.put("poll", 60, MAIL, jitter=30, missed="all")
     clock.set(1000 + 60 * 50)
-    work()
+    tick()
     records = queue.jobs(limit=100)
     delays = {record.run_at - clock.now() for record in records}
     assert len(records) == 50
@@ -394,16 +388,16 @@ def test_jitter_delays_the_job_but_not_its_slot(store: Any, queue: Any, clock: M
     assert records[0].headers == {"rota-slot": "1970-01-01T00:17:40Z"}
 
 
-def test_a_deleted_schedule_enqueues_nothing_more(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_deleted_schedule_enqueues_nothing_more(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Its jobs stay. Contract: S4."""
     store.schedules.put("digest", 60, MAIL)
     clock.set(1060)
-    work()
+    tick()
     assert store.schedules.delete("digest")
     assert not store.schedules.delete("digest")
     clock.set(1120)
-    work()
-    assert worked_off(queue) == ["digest"]
+    tick()
+    assert drain(queue) == ["digest"]
 
 
 def test_calls_for_an_unknown_schedule_change_nothing(store: Any) -> None:
@@ -418,7 +412,7 @@ def test_calls_for_an_unknown_schedule_change_nothing(store: Any) -> None:
 # -- Transactions ------------------------------------------------------------------------------------------------------
 
 
-def test_a_schedule_changes_with_its_transaction(store: Any, queue: Any, clock: ManualClock, work: Work) -> None:
+def test_schedule_changes_are_transactional(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S4, X1."""
     with store.transaction() as tx:
         store.schedules.put("bill", 60, MAIL, tx=tx)
@@ -431,7 +425,7 @@ def test_a_schedule_changes_with_its_transaction(store: Any, queue: Any, clock: 
         store.schedules.run_now("bill", tx=tx)
     assert claimed(queue) == ["digest"]
     clock.set(1060)
-    work()
+    tick()
     assert claimed(queue) == ["digest"]
 
     with store.transaction() as tx:
@@ -441,7 +435,7 @@ def test_a_schedule_changes_with_its_transaction(store: Any, queue: Any, clock: 
     assert store.schedules.get("bill").when == 90
 
 
-def test_undoing_a_part_of_a_transaction_restores_its_schedules(store: Any) -> None:
+def test_savepoint_rollback_restores_schedules(store: Any) -> None:
     """Contract: S4, X1."""
     store.schedules.put("bill", 60, MAIL)
     with store.transaction() as tx:
@@ -452,13 +446,13 @@ def test_undoing_a_part_of_a_transaction_restores_its_schedules(store: Any) -> N
     assert store.schedules.get("bill").reason == "outer"
 
 
-def test_a_schedule_cannot_bypass_the_open_transaction(store: Any) -> None:
+def test_schedule_cannot_bypass_the_open_transaction(store: Any) -> None:
     """Contract: X1."""
     with store.transaction(), pytest.raises(rota.TransactionError):
         store.schedules.put("bill", 60, MAIL)
 
 
-def test_a_schedule_in_a_transport_needs_a_group(store: Any) -> None:
+def test_schedule_in_a_transport_needs_a_group(store: Any) -> None:
     """Contract: S1."""
     store.transport("events").publish("a", "first")
 

@@ -1,4 +1,4 @@
-"""How the work on a job ends."""
+"""Ack, retry, release, fail, heartbeat and cancel."""
 
 from __future__ import annotations
 
@@ -13,32 +13,32 @@ from rota import JobSpec
 from rota.testing.clock import ManualClock
 
 
-def test_an_acked_job_is_gone(queue: Any) -> None:
+def test_ack_deletes_the_job(queue: Any) -> None:
     """Contract: Q7."""
-    id = queue.enqueue("x")
+    job_id = queue.enqueue("x")
 
     assert queue.claim_one().ack({"not": "kept"})
 
-    assert queue.get_job(id) is None
+    assert queue.get_job(job_id) is None
 
 
-def test_a_done_job_is_kept_with_its_result_as_long_as_it_says(queue: Any, clock: ManualClock) -> None:
+def test_keep_done_retains_the_job_and_its_result(queue: Any, clock: ManualClock) -> None:
     """Contract: Q7, Q12."""
-    id = queue.enqueue("x", keep_done=60)
+    job_id = queue.enqueue("x", keep_done=60)
 
     assert queue.claim_one().ack({"pages": 3})
 
-    job = queue.get_job(id)
+    job = queue.get_job(job_id)
     assert (job.state, job.result, job.done_at, job.died_at) == ("done", {"pages": 3}, 1000, None)
     clock.advance(59.999999)
     queue.sweep_expired()
-    assert queue.get_job(id) == job
+    assert queue.get_job(job_id) == job
     clock.advance(0.000001)
     assert queue.sweep_expired() == 0
-    assert queue.get_job(id) is None
+    assert queue.get_job(job_id) is None
 
 
-def test_a_retried_job_runs_again_after_its_delay(queue: Any, clock: ManualClock) -> None:
+def test_retried_job_runs_again_after_its_delay(queue: Any, clock: ManualClock) -> None:
     """Contract: Q7."""
     queue.enqueue("x")
 
@@ -54,7 +54,7 @@ def test_a_retried_job_runs_again_after_its_delay(queue: Any, clock: ManualClock
     assert again.last_error == "no answer"
 
 
-def test_a_retry_without_attempts_left_kills_the_job_at_once(queue: Any) -> None:
+def test_retry_on_the_last_attempt_dead_letters_the_job(queue: Any) -> None:
     """Contract: Q7."""
     queue.enqueue("x", max_attempts=1)
 
@@ -64,7 +64,7 @@ def test_a_retry_without_attempts_left_kills_the_job_at_once(queue: Any) -> None
     assert (dead.reason, dead.last_error, dead.died_at) == ("max attempts exceeded", "no answer", 1000)
 
 
-def test_a_failed_job_is_a_dead_letter_at_once(queue: Any) -> None:
+def test_fail_dead_letters_the_job(queue: Any) -> None:
     """Contract: Q7."""
     queue.enqueue("x")
 
@@ -74,7 +74,7 @@ def test_a_failed_job_is_a_dead_letter_at_once(queue: Any) -> None:
     assert (dead.reason, dead.last_error, dead.attempts) == ("failed", "ValueError: no such customer", 1)
 
 
-def test_a_released_job_gets_its_attempt_back(queue: Any, clock: ManualClock) -> None:
+def test_release_refunds_the_attempt(queue: Any, clock: ManualClock) -> None:
     """Contract: Q7."""
     queue.enqueue("x", max_attempts=1)
 
@@ -90,8 +90,8 @@ def test_a_released_job_gets_its_attempt_back(queue: Any, clock: ManualClock) ->
     assert queue.claim_one().attempts == 1
 
 
-def test_a_heartbeat_sets_the_deadline_anew(queue: Any, clock: ManualClock) -> None:
-    """It counts from now and may shorten the claim. Contract: Q7."""
+def test_heartbeat_resets_the_deadline(queue: Any, clock: ManualClock) -> None:
+    """This can also shorten the lease. Contract: Q7."""
     queue.enqueue("x", visibility=20)
     job = queue.claim_one(visibility=30)
 
@@ -108,7 +108,7 @@ def test_a_heartbeat_sets_the_deadline_anew(queue: Any, clock: ManualClock) -> N
     assert queue.claim_one().attempts == 2
 
 
-def test_a_batch_of_heartbeats_renews_all_it_can_and_returns_the_lost_ones(queue: Any, clock: ManualClock) -> None:
+def test_heartbeat_batch_returns_lost_leases(queue: Any, clock: ManualClock) -> None:
     """Contract: Q7."""
     queue.enqueue_many(range(4))
     jobs = queue.claim_batch("worker", 4, visibility=10)
@@ -124,10 +124,10 @@ def test_a_batch_of_heartbeats_renews_all_it_can_and_returns_the_lost_ones(queue
 
 
 @pytest.mark.parametrize(("attempt", "shortest", "longest"), [(1, 1, 2), (2, 2, 4), (3, 4, 8), (12, 1800, 3600)])
-def test_the_backoff_doubles_with_each_attempt_up_to_an_hour(
+def test_backoff_doubles_with_each_attempt_up_to_an_hour(
     open_store: Callable[..., Any], attempt: int, shortest: float, longest: float
 ) -> None:
-    """Half of it is random. Contract: Q8."""
+    """With equal jitter. Contract: Q8."""
 
     class Chosen:
         value = 0.0
@@ -146,7 +146,7 @@ def test_the_backoff_doubles_with_each_attempt_up_to_an_hour(
         assert queue.get_job(job.id).run_at == pytest.approx(1000 + delay, abs=0.00001)
 
 
-def test_the_random_numbers_of_the_backoff_can_be_seeded(open_store: Callable[..., Any]) -> None:
+def test_backoff_jitter_can_be_seeded(open_store: Callable[..., Any]) -> None:
     """Contract: Q8."""
 
     def delays(name: str) -> list[float]:
@@ -154,13 +154,13 @@ def test_the_random_numbers_of_the_backoff_can_be_seeded(open_store: Callable[..
         ids = queue.enqueue_many(range(5))
         for job in queue.claim_batch("worker", 5):
             assert job.retry()
-        return [queue.get_job(id).run_at for id in ids]
+        return [queue.get_job(job_id).run_at for job_id in ids]
 
     assert delays("one") == delays("two")
     assert len(set(delays("three"))) == 5
 
 
-def test_a_backoff_of_zero_means_no_delay(store: Any) -> None:
+def test_backoff_of_zero_means_no_delay(store: Any) -> None:
     """For any number of attempts. Contract: Q8."""
     queue = store.queue("mail", backoff=0, max_attempts=None)
     queue.enqueue("x")
@@ -174,8 +174,8 @@ def test_a_backoff_of_zero_means_no_delay(store: Any) -> None:
 # -- Batches -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_batch_of_acks_counts_each_valid_claim_once(queue: Any, clock: ManualClock) -> None:
-    """Bare ids are checked by the worker id. Contract: Q9."""
+def test_ack_batch_counts_each_valid_lease_once(queue: Any, clock: ManualClock) -> None:
+    """Bare job IDs are fenced by worker ID. Contract: Q9."""
     queue.enqueue_many([JobSpec(n, keep_done=60) for n in range(6)])
     first, second, third, lost, *_ = jobs = queue.claim_batch("worker", 6)
     assert lost.release()
@@ -188,11 +188,11 @@ def test_a_batch_of_acks_counts_each_valid_claim_once(queue: Any, clock: ManualC
     assert [job.payload for job in queue.jobs("done")] == [0, 1]
 
 
-# -- Control -----------------------------------------------------------------------------------------------------------
+# -- Administration ----------------------------------------------------------------------------------------------------
 
 
-def test_a_cancelled_job_is_gone_even_while_it_runs(queue: Any) -> None:
-    """The next heartbeat tells its handler. Contract: Q10."""
+def test_cancel_deletes_pending_and_running_jobs(queue: Any) -> None:
+    """The handler finds out at its next heartbeat. Contract: Q10."""
     pending, running = (
         queue.enqueue("pending", delay=60, unique_key="a"),
         queue.enqueue("running", unique_key="b", unique_for=0),
@@ -209,19 +209,19 @@ def test_a_cancelled_job_is_gone_even_while_it_runs(queue: Any) -> None:
     assert queue.enqueue("new", unique_key="b") not in (pending, running)
 
 
-def test_a_job_that_has_ended_cannot_be_cancelled(queue: Any) -> None:
+def test_finished_job_cannot_be_cancelled(queue: Any) -> None:
     """Contract: Q10."""
     done, dead = queue.enqueue("done", keep_done=60), queue.enqueue("dead")
     assert queue.claim_one().ack()
     assert queue.claim_one().fail()
 
-    for id in (done, dead, 12345, -1, 2**70):
-        assert not queue.cancel(id)
+    for job_id in (done, dead, 12345, -1, 2**70):
+        assert not queue.cancel(job_id)
 
     assert [job.state for job in queue.jobs()] == ["done", "dead"]
 
 
-def test_a_waiting_job_can_run_now(queue: Any) -> None:
+def test_waiting_job_can_run_now(queue: Any) -> None:
     """Contract: Q10."""
     delayed, failed = queue.enqueue("delayed", delay=60), queue.enqueue("backing off")
     assert queue.claim_one().retry()
@@ -231,5 +231,5 @@ def test_a_waiting_job_can_run_now(queue: Any) -> None:
     assert not queue.run_now(delayed)
 
     assert sorted(claimed(queue)) == ["backing off", "delayed"]
-    for id in (delayed, 12345):
-        assert not queue.run_now(id)
+    for job_id in (delayed, 12345):
+        assert not queue.run_now(job_id)

@@ -1,4 +1,4 @@
-"""Transactions: everything in them happens together, or not at all."""
+"""Transaction atomicity, isolation and savepoints."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 import rota
-from conformance.suite.fixtures import PATIENCE, claimed, worked_off
+from conformance.suite.fixtures import TIMEOUT, claimed, drain
 from rota.errors import EngineBusy, LeaseLost, TransactionError
 from rota.testing.clock import ManualClock
 
 
 def rolled_back(store: Any, act: Callable[[Any], object]) -> None:
-    """Do something in a transaction that an exception ends."""
+    """Call `act` in a transaction, then roll back by raising."""
 
     def fail() -> None:
         with store.transaction() as tx:
@@ -27,7 +27,7 @@ def rolled_back(store: Any, act: Callable[[Any], object]) -> None:
         fail()
 
 
-def test_everything_in_a_transaction_becomes_visible_at_its_commit(store: Any, queue: Any) -> None:
+def test_writes_become_visible_at_commit(store: Any, queue: Any) -> None:
     """Contract: X1."""
     queue.enqueue_many(range(6))
     acked, retried, failed, released, *batch = queue.claim_batch("worker", 6)
@@ -55,9 +55,7 @@ def test_everything_in_a_transaction_becomes_visible_at_its_commit(store: Any, q
     assert transport.claim().event == "event"
 
 
-def test_jobs_that_a_transaction_gives_back_or_replaces_can_expire_before_its_commit(
-    store: Any, queue: Any, clock: ManualClock
-) -> None:
+def test_released_and_replaced_jobs_can_expire_before_commit(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: X1, Q3, Q12."""
     queue.enqueue("released", expires=10)
     job = queue.claim_one()
@@ -72,7 +70,7 @@ def test_jobs_that_a_transaction_gives_back_or_replaces_can_expire_before_its_co
     assert queue.sweep_expired() == 2
 
 
-def test_a_transaction_acks_ids_whose_claims_it_has_renewed(store: Any, queue: Any, clock: ManualClock) -> None:
+def test_ack_by_id_sees_an_uncommitted_heartbeat(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: X1, Q9."""
     queue.enqueue("x", visibility=10)
     job = queue.claim_one("worker")
@@ -85,19 +83,17 @@ def test_a_transaction_acks_ids_whose_claims_it_has_renewed(store: Any, queue: A
     assert queue.jobs() == []
 
 
-def test_the_jobs_of_a_group_that_were_enqueued_together_are_handed_out_one_after_another(
-    store: Any, queue: Any
-) -> None:
+def test_transactional_enqueue_preserves_group_order(store: Any, queue: Any) -> None:
     """Contract: L11, X1."""
     with store.transaction() as tx:
         queue.enqueue_many([rota.JobSpec(number, group="ada") for number in range(3)], tx=tx)
 
-    assert worked_off(queue) == [0, 1, 2]
+    assert drain(queue) == [0, 1, 2]
 
 
 @pytest.mark.parametrize("outcome", ["ack", "retry", "release"])
-def test_a_key_stays_taken_by_a_job_that_the_same_transaction_has_settled(store: Any, queue: Any, outcome: str) -> None:
-    """Until its time is over, and by a job that runs again in any case. Contract: Q15, X1."""
+def test_unique_key_survives_an_uncommitted_settlement(store: Any, queue: Any, outcome: str) -> None:
+    """While `unique_for` lasts, or if the job is requeued. Contract: Q15, X1."""
     first = queue.enqueue("first", unique_key="k", unique_for=60 if outcome == "ack" else 0)
     job = queue.claim_one()
 
@@ -108,7 +104,7 @@ def test_a_key_stays_taken_by_a_job_that_the_same_transaction_has_settled(store:
     assert [job.payload for job in queue.jobs()] == ["first"] * (outcome != "ack")
 
 
-def test_a_waiting_job_that_was_found_by_its_key_is_as_before_after_a_rollback(store: Any, queue: Any) -> None:
+def test_rollback_unlocks_a_deduplicated_job(store: Any, queue: Any) -> None:
     """Contract: Q15, X1."""
     first = queue.enqueue("first", unique_key="k", unique_for=0, expires=60)
     rolled_back(store, lambda tx: queue.enqueue("second", unique_key="k", tx=tx))
@@ -124,8 +120,8 @@ def test_a_waiting_job_that_was_found_by_its_key_is_as_before_after_a_rollback(s
     assert claimed(queue) == ["first"]
 
 
-def test_a_rollback_undoes_everything(store: Any, queue: Any, clock: ManualClock) -> None:
-    """A claim has its old deadline again, which may have passed. Contract: X1, X2."""
+def test_rollback_undoes_everything(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Leases revert to their previous deadlines. Contract: X1, X2."""
     queue.enqueue_many([1, 2, 3])
     jobs = queue.claim_batch("worker", 3, visibility=10)
     before = queue.jobs()
@@ -145,7 +141,7 @@ def test_a_rollback_undoes_everything(store: Any, queue: Any, clock: ManualClock
     assert claimed(queue) == [2, 3]
 
 
-def test_a_transaction_can_be_rolled_back_inside_its_block(store: Any, queue: Any) -> None:
+def test_transaction_can_be_rolled_back_inside_its_block(store: Any, queue: Any) -> None:
     """Contract: X1."""
     with store.transaction() as tx:
         queue.enqueue("undone", tx=tx)
@@ -158,7 +154,7 @@ def test_a_transaction_can_be_rolled_back_inside_its_block(store: Any, queue: An
     assert claimed(queue) == ["after the transaction"]
 
 
-def test_a_savepoint_is_undone_alone(store: Any, queue: Any) -> None:
+def test_savepoint_rolls_back_independently(store: Any, queue: Any) -> None:
     """Contract: X1."""
     queue.enqueue("running")
     job = queue.claim_one()
@@ -177,23 +173,23 @@ def test_a_savepoint_is_undone_alone(store: Any, queue: Any) -> None:
             queue.enqueue("after", unique_key="a", tx=tx)
         assert job.ack(tx=tx)
 
-    assert worked_off(queue) == ["before", "after"]
+    assert drain(queue) == ["before", "after"]
     assert queue.dead_letters() == []
 
 
-def test_times_count_from_the_call_and_not_from_the_transaction(store: Any, queue: Any, clock: ManualClock) -> None:
+def test_timestamps_are_taken_at_the_call(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: C7, X1."""
     with store.transaction() as tx:
         clock.advance(5)
-        id = queue.enqueue("x", delay=10, tx=tx)
+        job_id = queue.enqueue("x", delay=10, tx=tx)
         clock.advance(7)
 
-    job = queue.get_job(id)
+    job = queue.get_job(job_id)
     assert (job.enqueued_at, job.run_at) == (1005, 1015)
 
 
-def test_calls_that_would_bypass_the_transaction_are_refused(store: Any, queue: Any) -> None:
-    """Reads are free. Contract: X1."""
+def test_calls_that_would_bypass_the_transaction_are_rejected(store: Any, queue: Any) -> None:
+    """Reads are allowed. Contract: X1."""
     queue.enqueue("x")
     job = queue.claim_one()
 
@@ -231,11 +227,11 @@ def test_tasks_and_threads_started_in_a_transaction_cannot_bypass_it(rota_url: s
     asyncio.run(main())
 
 
-def test_a_wrong_tx_is_refused(open_store: Callable[..., Any], store: Any, queue: Any) -> None:
+def test_invalid_tx_is_rejected(open_store: Callable[..., Any], store: Any, queue: Any) -> None:
     """Contract: X4."""
-    for wrong in ("connection", 1, object()):
+    for invalid in ("connection", 1, object()):
         with pytest.raises(TypeError):
-            queue.enqueue("x", tx=wrong)
+            queue.enqueue("x", tx=invalid)
     with pytest.raises(TransactionError, match="has not begun"):
         queue.enqueue("x", tx=store.transaction())
     other = open_store()
@@ -248,11 +244,11 @@ def test_a_wrong_tx_is_refused(open_store: Callable[..., Any], store: Any, queue
 # -- Settlements -------------------------------------------------------------------------------------------------------
 
 
-def test_a_job_that_a_transaction_has_settled_belongs_to_it_until_its_end(
+def test_settled_job_is_locked_until_the_transaction_ends(
     store: Any, clock: ManualClock, in_thread: Callable[..., Any]
 ) -> None:
-    """Also after its deadline and its expiry. Contract: X2."""
-    queue = store.queue("line", max_running_per_group=1)
+    """Even after both the lease and the job expire. Contract: X2."""
+    queue = store.queue("jobs", max_running_per_group=1)
     queue.enqueue("first", group="a", visibility=10, expires=50)
     queue.enqueue("second", group="a")
     job = queue.claim_one()
@@ -263,17 +259,15 @@ def test_a_job_that_a_transaction_has_settled_belongs_to_it_until_its_end(
         calls = [in_thread(queue.claim_one), in_thread(queue.sweep_expired), in_thread(queue.cancel, job.id)]
         wait(calls, timeout=0.05)
 
-    outcomes = [call.exception(PATIENCE) or call.result() for call in calls]
-    # Engines with one writer let other writes wait for the transaction.
+    outcomes = [call.exception(TIMEOUT) or call.result() for call in calls]
+    # Single-writer engines make other writes wait for the transaction.
     assert outcomes[0] is None or isinstance(outcomes[0], EngineBusy) or outcomes[0].payload == "second"
     assert outcomes[1] == 0 or isinstance(outcomes[1], EngineBusy)
     assert outcomes[2] is False or isinstance(outcomes[2], EngineBusy)
     assert [job.payload for job in queue.jobs()] == ["second"]
 
 
-def test_heartbeats_pass_over_a_job_that_a_transaction_has_locked(
-    store: Any, queue: Any, in_thread: Callable[..., Any]
-) -> None:
+def test_heartbeat_skips_locked_jobs(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
     """It is neither renewed nor lost. Contract: Q7, X2."""
     queue.enqueue_many([1, 2])
     locked, free = queue.claim_batch("worker", 2)
@@ -286,13 +280,13 @@ def test_heartbeats_pass_over_a_job_that_a_transaction_has_locked(
         tx.rollback()
 
     assert lost_before_the_end == []
-    assert beats.exception(PATIENCE) or beats.result() == []
+    assert beats.exception(TIMEOUT) or beats.result() == []
     assert locked.ack()
     assert free.ack()
 
 
-def test_a_settlement_that_is_not_valid_raises_in_a_transaction(store: Any, queue: Any) -> None:
-    """So no effect is committed without its ack. Contract: X3."""
+def test_lost_lease_raises_in_a_transaction(store: Any, queue: Any) -> None:
+    """This prevents committing a side effect without its ack. Contract: X3."""
     queue.enqueue("x")
     lost = queue.claim_one()
     assert lost.release()
@@ -312,8 +306,8 @@ def test_a_settlement_that_is_not_valid_raises_in_a_transaction(store: Any, queu
     assert claimed(queue) == ["x"]
 
 
-def test_one_lost_claim_makes_a_whole_batch_fail_in_a_transaction(store: Any, queue: Any) -> None:
-    """Nothing changes. Contract: X3."""
+def test_one_lost_lease_fails_a_transactional_ack_batch(store: Any, queue: Any) -> None:
+    """Contract: X3."""
     queue.enqueue_many([1, 2, 3])
     first, second, lost = queue.claim_batch("worker", 3)
     assert lost.release()
@@ -326,9 +320,7 @@ def test_one_lost_claim_makes_a_whole_batch_fail_in_a_transaction(store: Any, qu
     assert queue.ack_batch([first, second, lost], "worker") == 2
 
 
-def test_a_renewal_counts_although_the_old_deadline_passes_before_the_commit(
-    store: Any, queue: Any, clock: ManualClock
-) -> None:
+def test_heartbeat_commits_after_the_old_deadline(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: Q7, X2."""
     queue.enqueue("x", group="a")
     job = queue.claim_one(visibility=1)
@@ -341,9 +333,7 @@ def test_a_renewal_counts_although_the_old_deadline_passes_before_the_commit(
     assert job.ack()
 
 
-def test_a_claim_that_its_transaction_has_renewed_ends_at_the_new_deadline(
-    store: Any, queue: Any, clock: ManualClock
-) -> None:
+def test_transaction_sees_its_own_lease_deadline(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: X2, Q6."""
     queue.enqueue_many([1, 2])
     one, other = queue.claim_batch("worker", 2, visibility=60)
@@ -357,7 +347,7 @@ def test_a_claim_that_its_transaction_has_renewed_ends_at_the_new_deadline(
             other.ack(tx=tx)
 
 
-def test_a_claim_is_spent_in_its_own_transaction(store: Any, queue: Any) -> None:
+def test_lease_can_be_settled_only_once_per_transaction(store: Any, queue: Any) -> None:
     """Contract: Q7, X3."""
     queue.enqueue("x")
     job = queue.claim_one()

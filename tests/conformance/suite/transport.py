@@ -1,4 +1,4 @@
-"""Transports: queues of events, with the calls and rules of an event transport."""
+"""The event transport API."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from rota.testing.clock import ManualClock
 
 
 def publish(transport: Any, *groups: str) -> None:
-    """Publish one event for each name of a group, numbered from 0."""
+    """Publish one event per group name, numbered from 0."""
     for number, group in enumerate(groups):
         transport.publish(group, number)
 
 
-def turns(transport: Any, n: int = 1000) -> list[str]:
-    """Claim and ack up to ``n`` events and return their groups."""
+def consume(transport: Any, n: int = 1000) -> list[str]:
+    """Claim and ack up to `n` events and return their groups."""
     groups: list[str] = []
     while len(groups) < n and (lease := transport.claim()) is not None:
         groups.append(lease.group_id)
@@ -26,19 +26,19 @@ def turns(transport: Any, n: int = 1000) -> list[str]:
     return groups
 
 
-# -- Turns -------------------------------------------------------------------------------------------------------------
+# -- Round robin -------------------------------------------------------------------------------------------------------
 
 
-def test_the_group_that_was_not_claimed_for_the_longest_time_is_next(transport: Any) -> None:
-    """Groups that were never claimed go before all others, lowest seq first. Contract: T1."""
+def test_least_recently_claimed_group_is_next(transport: Any) -> None:
+    """Groups that were never claimed go first, by `seq`. Contract: T1."""
     publish(transport, *"aabbcc")
-    assert turns(transport, 2) == ["a", "b"]
+    assert consume(transport, 2) == ["a", "b"]
     publish(transport, "z", "y")
 
-    assert turns(transport) == ["c", "z", "y", "a", "b", "c"]
+    assert consume(transport) == ["c", "z", "y", "a", "b", "c"]
 
 
-def test_only_a_claim_changes_the_turn_of_a_group(transport: Any, clock: ManualClock) -> None:
+def test_only_a_claim_moves_a_group_back(transport: Any, clock: ManualClock) -> None:
     """Contract: T1."""
     publish(transport, *"aabbccdd")
     a, b, c, d = (transport.claim("worker", 60) for _ in range(4))
@@ -52,7 +52,7 @@ def test_only_a_claim_changes_the_turn_of_a_group(transport: Any, clock: ManualC
     assert [transport.claim().group_id for _ in range(4)] == ["a", "b", "c", "d"]
 
 
-def test_the_events_of_a_group_come_one_at_a_time_in_their_order(transport: Any) -> None:
+def test_events_of_a_group_are_delivered_serially(transport: Any) -> None:
     """Contract: T1, L5."""
     publish(transport, *"aab")
 
@@ -68,7 +68,7 @@ def test_the_events_of_a_group_come_one_at_a_time_in_their_order(transport: Any)
 # -- Priority ----------------------------------------------------------------------------------------------------------
 
 
-def test_priority_hides_groups_and_does_not_order_them(transport: Any) -> None:
+def test_transport_priority_filters_without_ordering(transport: Any) -> None:
     """Contract: T2."""
     for number, priority in enumerate([0, 5, 9, 5]):
         transport.publish(f"group {priority} {number}", number, priority)
@@ -79,13 +79,13 @@ def test_priority_hides_groups_and_does_not_order_them(transport: Any) -> None:
     assert transport.claim().event == 0
 
 
-def test_the_first_event_decides_the_priority_of_its_group(transport: Any) -> None:
-    """A group is forgotten with its last event. Contract: T2."""
+def test_first_event_decides_the_priority_of_its_group(transport: Any) -> None:
+    """The priority resets once the group is empty. Contract: T2."""
     transport.publish("a", 1, priority=1)
     transport.publish("a", 2, priority=9)
 
     assert transport.claim(min_priority=2) is None
-    assert turns(transport) == ["a", "a"]
+    assert consume(transport) == ["a", "a"]
     transport.publish("a", 3, priority=9)
     assert transport.claim(min_priority=2).event == 3
 
@@ -94,7 +94,7 @@ def test_the_first_event_decides_the_priority_of_its_group(transport: Any) -> No
 
 
 @pytest.mark.parametrize("end", ["ack", "nack"])
-def test_a_lapsed_lease_can_be_settled_until_the_next_claim_in_its_group(
+def test_expired_lease_can_be_settled_until_the_next_claim_in_its_group(
     transport: Any, store: Any, clock: ManualClock, end: str
 ) -> None:
     """It can never be extended. Contract: T3."""
@@ -112,7 +112,7 @@ def test_a_lapsed_lease_can_be_settled_until_the_next_claim_in_its_group(
     assert transport.claim().event == (1 if end == "ack" else 0)
 
 
-def test_the_next_claim_in_its_group_ends_a_lapsed_lease(transport: Any, clock: ManualClock) -> None:
+def test_next_claim_in_its_group_ends_an_expired_lease(transport: Any, clock: ManualClock) -> None:
     """Contract: T3."""
     publish(transport, "a")
     old = transport.claim("worker", 10)
@@ -123,7 +123,7 @@ def test_the_next_claim_in_its_group_ends_a_lapsed_lease(transport: Any, clock: 
     assert transport.ack(new)
 
 
-def test_a_lapsed_lease_ends_when_its_event_dies(transport: Any, store: Any, clock: ManualClock) -> None:
+def test_expired_lease_ends_when_its_event_dies(transport: Any, store: Any, clock: ManualClock) -> None:
     """Contract: T3."""
     queue = store.queue("events")
     publish(transport, "a")
@@ -136,12 +136,12 @@ def test_a_lapsed_lease_ends_when_its_event_dies(transport: Any, store: Any, clo
     assert not transport.ack(lease)
 
 
-def test_a_nack_with_a_delay_parks_the_group(transport: Any, store: Any, clock: ManualClock) -> None:
-    """Until strictly after its end, and also for a lower seq that appears. Contract: T4."""
+def test_nack_with_a_delay_parks_the_group(transport: Any, store: Any, clock: ManualClock) -> None:
+    """Through the end of the delay, even for a redriven earlier event. Contract: T4."""
     publish(transport, *"aaab")
     dead = transport.claim()
     assert dead.job.fail()
-    assert turns(transport, 1) == ["b"]
+    assert consume(transport, 1) == ["b"]
     lease = transport.claim()
     assert lease.event == 1
 
@@ -166,7 +166,7 @@ def test_explain_names_the_event_for_which_a_parked_group_waits(transport: Any, 
     assert (explanation.reason, explanation.until) == (f"job {lease.seq} of its group comes first", 1010)
 
 
-def test_a_nack_without_a_delay_hands_the_event_out_again(transport: Any) -> None:
+def test_nack_without_a_delay_redelivers(transport: Any) -> None:
     """Contract: T4, T5."""
     publish(transport, *"aa")
 
@@ -176,8 +176,8 @@ def test_a_nack_without_a_delay_hands_the_event_out_again(transport: Any) -> Non
         assert transport.nack(lease)
 
 
-def test_a_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> None:
-    """A nack counts like a retry, and a lapsed lease like a lapsed claim. Contract: T5."""
+def test_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> None:
+    """Both a nack and lease expiry consume an attempt. Contract: T5."""
     transport = store.transport("events", max_attempts=2)
     publish(transport, *"aab")
 
@@ -195,8 +195,8 @@ def test_a_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> N
     assert len(store.queue("events").dead_letters()) == 2
 
 
-def test_an_event_is_encoded_like_a_payload(transport: Any) -> None:
-    """Engines that keep events in memory do so, too, if a codec is set. Contract: T6, P1."""
+def test_event_is_encoded_like_a_payload(transport: Any) -> None:
+    """The memory engine encodes only if a codec is set. Contract: T6, P1."""
     event = {"lines": [1]}
     transport.publish("a", event)
     event["lines"].append(2)
@@ -211,7 +211,7 @@ def test_an_event_is_encoded_like_a_payload(transport: Any) -> None:
         transport.publish("a", object())
 
 
-def test_the_rules_of_a_transport_hold_for_every_handle(open_store: Callable[..., Any], transport: Any) -> None:
+def test_rules_of_a_transport_apply_to_every_handle(open_store: Callable[..., Any], transport: Any) -> None:
     """Contract: T1, L9."""
     publish(transport, *"aab")
     queue = open_store().queue("events")

@@ -1,4 +1,4 @@
-"""Jobs with a key: how long it is taken, and what happens to a second job."""
+"""Deduplication with unique keys."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import PATIENCE, claimed
+from conformance.suite.fixtures import TIMEOUT, claimed
 from rota import JobSpec
 from rota.errors import DuplicateJob, EngineBusy
 from rota.testing.clock import ManualClock
 
 
-def test_a_key_is_taken_until_the_first_claim_of_its_job(queue: Any) -> None:
-    """Many changes become one run, and none is lost. Contract: Q15."""
+def test_unique_key_is_held_until_the_first_claim(queue: Any) -> None:
+    """Contract: Q15."""
     first = queue.enqueue("page 42", unique_key="page-42")
     assert queue.enqueue("page 42 again", unique_key="page-42") == first
     assert queue.find_key("page-42") == first
@@ -28,7 +28,7 @@ def test_a_key_is_taken_until_the_first_claim_of_its_job(queue: Any) -> None:
     assert queue.enqueue("changed during the run", unique_key="page-42") > first
 
 
-def test_a_key_with_ttl_0_is_taken_until_its_job_has_ended(queue: Any) -> None:
+def test_unique_for_zero_holds_the_key_until_the_job_finishes(queue: Any) -> None:
     """Contract: Q15."""
     first = queue.enqueue("sync", unique_key="sync-ada", unique_for=0)
     job = queue.claim_one()
@@ -42,8 +42,8 @@ def test_a_key_with_ttl_0_is_taken_until_its_job_has_ended(queue: Any) -> None:
     assert queue.enqueue("sync", unique_key="sync-ada", unique_for=0) > first
 
 
-def test_a_key_with_a_ttl_is_taken_for_at_least_that_long(queue: Any, clock: ManualClock) -> None:
-    """It counts from the enqueue. Contract: Q15."""
+def test_unique_for_holds_the_key_for_a_minimum_time(queue: Any, clock: ManualClock) -> None:
+    """Measured from the enqueue. Contract: Q15."""
     first = queue.enqueue("event", unique_key="evt-9", unique_for=86_400)
     assert queue.claim_one().ack()
 
@@ -58,7 +58,7 @@ def test_a_key_with_a_ttl_is_taken_for_at_least_that_long(queue: Any, clock: Man
     assert queue.enqueue("event", unique_key="evt-9") == second, "the job has not ended"
 
 
-def test_a_queue_can_have_a_ttl_for_all_its_keys(store: Any) -> None:
+def test_queue_can_set_a_default_unique_for(store: Any) -> None:
     """Contract: Q1, Q15."""
     queue = store.queue("events", unique_for=60)
     first = queue.enqueue("event", unique_key="evt-9")
@@ -67,7 +67,7 @@ def test_a_queue_can_have_a_ttl_for_all_its_keys(store: Any) -> None:
     assert queue.enqueue("event", unique_key="evt-9") == first
 
 
-def test_a_batch_stores_one_job_for_each_key(queue: Any) -> None:
+def test_enqueue_many_deduplicates(queue: Any) -> None:
     """Contract: Q15."""
     old = queue.enqueue("old", unique_key="a")
 
@@ -79,27 +79,27 @@ def test_a_batch_stores_one_job_for_each_key(queue: Any) -> None:
     assert claimed(queue) == ["old", 2, 3]
 
 
-def test_a_second_job_can_replace_the_waiting_one(queue: Any) -> None:
+def test_on_conflict_replace_updates_the_pending_job(queue: Any) -> None:
     """It gets the new payload and ready time. Contract: Q15."""
-    id = queue.enqueue("old", unique_key="a", priority=3, delay=60)
+    job_id = queue.enqueue("old", unique_key="a", priority=3, delay=60)
 
-    assert queue.enqueue("new", unique_key="a", delay=5, on_conflict="replace") == id
+    assert queue.enqueue("new", unique_key="a", delay=5, on_conflict="replace") == job_id
 
-    job = queue.get_job(id)
+    job = queue.get_job(job_id)
     assert (job.payload, job.run_at, job.priority) == ("new", 1005, 3)
     assert queue.stats().pending == 1
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])
-def test_a_job_for_another_task_cannot_replace_the_waiting_one(store: Any, queue: Any, in_transaction: bool) -> None:
+def test_replace_rejects_a_different_task(store: Any, queue: Any, in_transaction: bool) -> None:
     """Otherwise a task would run with the payload of another one. Contract: Q15."""
-    id = queue.enqueue("to ada", unique_key="a", name="send", delay=60)
+    job_id = queue.enqueue("to ada", unique_key="a", name="send", delay=60)
     with store.transaction() if in_transaction else nullcontext() as tx, pytest.raises(DuplicateJob):
         queue.enqueue("ada", unique_key="a", name="delete", on_conflict="replace", tx=tx)
-    assert (queue.get_job(id).name, queue.get_job(id).payload) == ("send", "to ada")
+    assert (queue.get_job(job_id).name, queue.get_job(job_id).payload) == ("send", "to ada")
 
 
-def test_a_second_job_can_be_refused(queue: Any) -> None:
+def test_on_conflict_raise_rejects_a_duplicate(queue: Any) -> None:
     """Contract: Q15."""
     queue.enqueue("old", unique_key="a")
 
@@ -109,7 +109,7 @@ def test_a_second_job_can_be_refused(queue: Any) -> None:
     assert claimed(queue) == ["old"]
 
 
-def test_a_job_that_no_longer_waits_cannot_be_replaced(queue: Any) -> None:
+def test_only_a_pending_job_can_be_replaced(queue: Any) -> None:
     """Contract: Q15."""
     queue.enqueue("old", unique_key="a", unique_for=60)
     job = queue.claim_one()
@@ -121,8 +121,8 @@ def test_a_job_that_no_longer_waits_cannot_be_replaced(queue: Any) -> None:
         queue.enqueue("new", unique_key="a", on_conflict="replace")
 
 
-def test_an_expired_job_has_no_key(queue: Any, clock: ManualClock) -> None:
-    """Swept or not. Contract: Q15."""
+def test_expired_job_releases_its_key(queue: Any, clock: ManualClock) -> None:
+    """Even before it is swept. Contract: Q15."""
     first = queue.enqueue("too late", unique_key="a", expires=10)
     clock.advance(9.999999)
     assert queue.enqueue("new", unique_key="a") == first
@@ -136,8 +136,8 @@ def test_an_expired_job_has_no_key(queue: Any, clock: ManualClock) -> None:
     assert queue.enqueue("newer", unique_key="a") == second
 
 
-def test_a_job_that_crashed_in_its_last_attempt_has_no_key(queue: Any, clock: ManualClock) -> None:
-    """Whether a claim has made it a dead letter or not. Contract: Q5, Q15."""
+def test_exhausted_job_releases_its_key(queue: Any, clock: ManualClock) -> None:
+    """Even before it is dead-lettered. Contract: Q5, Q15."""
     first = queue.enqueue("crashes", unique_key="a", unique_for=0, max_attempts=1)
     assert queue.claim_one("w", visibility=10)
     clock.advance(10)
@@ -153,8 +153,8 @@ def test_a_job_that_crashed_in_its_last_attempt_has_no_key(queue: Any, clock: Ma
     assert queue.enqueue("newer", unique_key="a", unique_for=0) == second
 
 
-def test_a_job_goes_on_without_the_key_that_its_first_claim_freed(queue: Any) -> None:
-    """Also after a retry or a redrive. Contract: Q15, D3."""
+def test_key_released_by_a_claim_is_not_reacquired(queue: Any) -> None:
+    """Neither by a retry nor by a redrive. Contract: Q15, D3."""
     first = queue.enqueue("first", unique_key="a")
     assert queue.claim_one().retry(delay=0)
     assert queue.get_job(first).unique_key is None
@@ -177,11 +177,11 @@ def test_racing_calls_with_one_key_store_one_job(queue: Any, in_thread: Callable
     """Contract: Q15."""
     calls = [in_thread(queue.enqueue, n, unique_key="a") for n in range(8)]
 
-    assert len({call.result(PATIENCE) for call in calls}) == 1
+    assert len({call.result(TIMEOUT) for call in calls}) == 1
     assert queue.stats().pending == 1
 
 
-def test_a_transaction_sees_its_own_keys(store: Any, queue: Any) -> None:
+def test_transaction_sees_its_own_keys(store: Any, queue: Any) -> None:
     """A rollback frees them. Contract: Q15, X1."""
     with store.transaction() as tx:
         queue.enqueue("undone", unique_key="a", tx=tx)
@@ -194,21 +194,19 @@ def test_a_transaction_sees_its_own_keys(store: Any, queue: Any) -> None:
     assert claimed(queue) == ["third"]
 
 
-def test_a_job_that_a_transaction_found_by_its_key_runs_after_the_commit(
-    store: Any, queue: Any, in_thread: Callable[..., Any]
-) -> None:
-    """So its run sees what the transaction changed. Contract: Q15."""
-    id = queue.enqueue("page 42", unique_key="page-42")
+def test_deduplicated_job_is_locked_until_commit(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:
+    """This ensures that it sees the transaction's writes. Contract: Q15."""
+    job_id = queue.enqueue("page 42", unique_key="page-42")
 
     with store.transaction() as tx:
-        assert queue.enqueue("page 42 again", unique_key="page-42", tx=tx) == id
+        assert queue.enqueue("page 42 again", unique_key="page-42", tx=tx) == job_id
         claim = in_thread(queue.claim_one)
         wait([claim], timeout=0.05)
-        # Either the claim has passed the job over, or it waits for the transaction.
+        # Either the claim skipped the job, or it waits for the transaction.
         assert not claim.done() or claim.exception() or claim.result() is None
 
     try:
-        job = claim.result(PATIENCE)
+        job = claim.result(TIMEOUT)
     except EngineBusy:
         job = None
-    assert (job or queue.claim_one()).id == id
+    assert (job or queue.claim_one()).id == job_id

@@ -13,7 +13,7 @@ import psycopg
 import pytest
 
 import rota
-from conformance.suite.fixtures import worked_off
+from conformance.suite.fixtures import drain
 from rota.engines.postgres import connection as connecting
 from rota.engines.postgres import migrations as migrating
 from rota.engines.postgres.address import read_address
@@ -182,9 +182,9 @@ def test_renamed_schema(empty_postgres_url: str) -> None:
     assert "CREATE OR REPLACE FUNCTION" in refused.value.sql
 
     with rota.open(empty_postgres_url, schema="jobs", migrate=True) as store:
-        assert worked_off(store.queue("mail")) == ["job"]
+        assert drain(store.queue("mail")) == ["job"]
         store.queue("mail").enqueue("new job")
-        assert worked_off(store.queue("mail")) == ["new job"]
+        assert drain(store.queue("mail")) == ["new job"]
 
 
 def test_publication_of_all_tables_forbids_nothing(empty_postgres_url: str) -> None:
@@ -244,7 +244,7 @@ def test_row_level_security_that_hides_the_jobs(postgres_url: str) -> None:
         with psycopg.connect(postgres_url) as connection:
             connection.execute("CREATE POLICY all_jobs ON rota.jobs USING (true)")
         with rota.open(url) as store:
-            assert worked_off(store.queue("mail")) == ["job"]
+            assert drain(store.queue("mail")) == ["job"]
     finally:
         with psycopg.connect(postgres_url) as connection:
             connection.execute("DROP OWNED BY shop")

@@ -1,4 +1,4 @@
-"""Counts what each engine passed of the conformance suite, for the table at the end of a run."""
+"""The per-engine results table printed at the end of a run."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ _PROPERTY = "rota conformance"
 Count = Counter[tuple[str, str, str]]
 
 
-def mark(item: pytest.JobSpec) -> None:
-    """Note the engine and the form of a test of the suite. Its reports carry the note, also from other processes."""
+def mark(item: pytest.Item) -> None:
+    """Tag a conformance test with its engine and API style. The tag survives pytest-xdist."""
     if isinstance(item, pytest.Function) and item.function.__module__.startswith("conformance.suite."):
         engine = item.module.__name__.rpartition("test_")[2]
         form = item.callspec.params.get("open_store", "both") if hasattr(item, "callspec") else "both"
         item.user_properties.append((_PROPERTY, (engine, form)))
 
 
-def is_marked(item: pytest.JobSpec) -> bool:
+def is_marked(item: pytest.Item) -> bool:
     """Return whether the test belongs to the suite."""
     return any(name == _PROPERTY for name, _ in item.user_properties)
 

@@ -9,15 +9,14 @@ from pathlib import Path
 import pytest
 
 from conformance import suite
-
-from .tally import count, table
+from conformance.summary import count, table
 
 HERE = Path(__file__).parent
 ENGINES = ["memory", "postgresql", "sqlite", "valkey"]
 
 
 def run(*arguments: str, folder: Path = HERE.parent.parent) -> subprocess.CompletedProcess[str]:
-    """Run pytest in a process of its own, in this project with its settings."""
+    """Run pytest in a subprocess."""
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *arguments]
     return subprocess.run(command, capture_output=True, text=True, cwd=folder, timeout=300)
 
@@ -44,12 +43,12 @@ def test_every_engine_runs_all_tests_in_both_forms(options: tuple[str, ...], eng
 
 
 @pytest.mark.long
-def test_a_run_ends_with_the_numbers_side_by_side() -> None:
-    """Also if the tests run in several processes."""
+def test_run_ends_with_a_summary_table() -> None:
+    """Including under pytest-xdist."""
     files = [f"{HERE}/test_{engine}.py" for engine in ENGINES]
     lines = [
         line.split()
-        for line in run("-n", "2", "-k", "test_groups_take_turns and not limit", *files).stdout.splitlines()
+        for line in run("-n", "2", "-k", "test_groups_are_served_round_robin and not limit", *files).stdout.splitlines()
     ]
 
     head = lines.index(["passed", "sync", "async", "both", "failed"])
@@ -73,13 +72,13 @@ def test_different_numbers_are_reported() -> None:
 
 
 @pytest.mark.long
-def test_a_skipped_test_has_failed(tmp_path: Path) -> None:
+def test_skip_counts_as_a_failure(tmp_path: Path) -> None:
     (tmp_path / "conftest.py").write_text(
         f"import sys\nsys.path.insert(0, {str(HERE.parent)!r})\n"
-        "from contract.conftest import pytest_itemcollected, pytest_runtest_makereport\n"
+        "from conformance.conftest import pytest_itemcollected, pytest_runtest_makereport\n"
     )
     (tmp_path / "test_skipping.py").write_text(
-        "import pytest\nfrom conformance.suite import test_groups_take_turns\n"
+        "import pytest\nfrom conformance.suite import test_groups_are_served_round_robin\n"
         "@pytest.fixture(params=['skip', 'xfail'])\n"
         "def queue(request):\n    getattr(pytest, request.param)('not today')\n"
     )
