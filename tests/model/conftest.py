@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from model.engines import ENGINES, opened
-from model.side import Clock
+from model.adapter import Clock
+from model.engines import ENGINES, temporary_engine
 from rota.engines.protocol import Engine
 
 
@@ -17,8 +17,8 @@ def clock() -> Clock:
 
 
 @pytest.fixture(scope="session", params=ENGINES)
-def judged(request: pytest.FixtureRequest, clock: Clock) -> Iterator[Engine]:
-    """The engine that is compared with the model."""
+def engine(request: pytest.FixtureRequest, clock: Clock) -> Iterator[Engine]:
+    """The engine under test."""
     url = ""
     if request.param == "postgresql":
         server = request.getfixturevalue("postgres_server")
@@ -26,5 +26,5 @@ def judged(request: pytest.FixtureRequest, clock: Clock) -> Iterator[Engine]:
     elif request.param == "valkey":
         # The other databases are for single tests.
         url = request.getfixturevalue("valkey_server").url(1000)
-    with opened(request.param, clock, url) as engine:
+    with temporary_engine(request.param, clock, url) as engine:
         yield engine

@@ -1,4 +1,4 @@
-"""Opens the engines that are judged: fast, because thousands of traces run on one store."""
+"""Open engines with settings tuned for running thousands of traces."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ _MEMORY_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
 @contextmanager
-def opened(name: str, clock: Callable[[], int], server_url: str = "") -> Iterator[Engine]:
-    """Open an engine with this clock and close it in the end."""
+def temporary_engine(name: str, clock: Callable[[], int], server_url: str = "") -> Iterator[Engine]:
+    """Open an engine with the given clock."""
     folder = tempfile.mkdtemp(prefix="rota-model-", dir=_MEMORY_DISK)
     urls = {"memory": "memory://?codec=json", "sqlite": f"sqlite:///{folder}/model.db"}
     options = {

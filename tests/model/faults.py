@@ -1,70 +1,70 @@
-"""Models that break one rule each. Random traces must find every one of them on every engine."""
+"""Faulty models that each violate one clause. Random traces must detect all of them."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any, Self
 
-from model.inspecting import Model
-from model.line import Job
-from rota.core.models import Claim, Position, RedriveRow, Settlement
+from model.queries import Model
+from model.state import Job
+from rota.core.models import Claim, ClaimResult, JobRow, Position, RedriveRow, Settlement
 
-Place = tuple[int, int, int, int]
+SortKey = tuple[int, int, int, int]
 
 
-class PriorityDecidesNothing(Model):
+class PriorityIsIgnored(Model):
     """L1"""
 
-    def place(self, job: Job) -> Place:
-        return (0, *super().place(job)[1:])
+    def sort_key(self, job: Job) -> SortKey:
+        return (0, *super().sort_key(job)[1:])
 
 
 class NewestJobFirst(Model):
     """L1"""
 
-    def place(self, job: Job) -> Place:
-        first, second, third, fourth = super().place(job)
+    def sort_key(self, job: Job) -> SortKey:
+        first, second, third, fourth = super().sort_key(job)
         return first, second, third, -fourth
 
 
-class GroupsTakeNoTurns(Model):
+class NoRoundRobin(Model):
     """L2"""
 
-    def place(self, job: Job) -> Place:
+    def sort_key(self, job: Job) -> SortKey:
         self.last_claims = {}
-        return super().place(job)
+        return super().sort_key(job)
 
 
-class TurnsCountForAllPriorities(Model):
+class RoundRobinSpansPriorities(Model):
     """L2"""
 
-    def hand_out(self, job: Job, worker_id: str, visibility: int | None) -> Claim:
-        claim = super().hand_out(job, worker_id, visibility)
+    def lease(self, job: Job, worker_id: str, visibility: int | None) -> Claim:
+        claim = super().lease(job, worker_id, visibility)
         if job.group is not None:
             for priority in range(10):
                 self.last_claims[job.group, priority] = self.clock(), job.token
         return claim
 
 
-class GroupRunsOneJobMore(Model):
+class GroupLimitOffByOne(Model):
     """L3"""
 
     def limit_per_group(self) -> int:
         return super().limit_per_group() + 1
 
 
-class QueueRunsOneJobMore(Model):
+class QueueLimitOffByOne(Model):
     """R1"""
 
-    def room(self) -> int:
-        return super().room() + 1
+    def capacity(self) -> int:
+        return super().capacity() + 1
 
 
-class LapsedClaimCounts(Model):
+class ExpiredLeaseOccupiesSlot(Model):
     """L3"""
 
-    def holds_place(self, job: Job) -> bool:
-        return job.state == "processing" or super().holds_place(job)
+    def occupies_slot(self, job: Job) -> bool:
+        return job.state == "processing" or super().occupies_slot(job)
 
 
 class OldestJobIsNext(Model):
@@ -77,36 +77,36 @@ class OldestJobIsNext(Model):
 class ReleasedJobGoesBehind(Model):
     """L4"""
 
-    def give_back(self, job: Job, delay: int | None) -> None:
-        super().give_back(job, delay or 0)
+    def requeue(self, job: Job, delay: int | None) -> None:
+        super().requeue(job, delay or 0)
 
 
 class WaitingJobLetsOthersPass(Model):
     """L5"""
 
-    def next_of_group(self, group: str) -> Job | None:
+    def group_head(self, group: str) -> Job | None:
         waiting = [job for job in self.live(group) if job.run_at > self.clock()]
         for job in waiting:
             del self.table[job.id]
-        found = super().next_of_group(group)
+        head = super().group_head(group)
         self.table.update({job.id: job for job in waiting})
-        return found
+        return head
 
 
-class ExpiredJobHoldsUpGroup(Model):
+class ExpiredJobBlocksGroup(Model):
     """L6"""
 
-    def is_held_back(self, group: str) -> bool:
-        return super().is_held_back(group) or any(self.is_expired(job) for job in self.live(group))
+    def is_blocked(self, group: str) -> bool:
+        return super().is_blocked(group) or any(self.is_expired(job) for job in self.live(group))
 
 
 class DeadJobPausesNothing(Model):
     """L6"""
 
-    def bury(self, job: Job, reason: str) -> None:
-        before = dict(self.suspensions)
-        super().bury(job, reason)
-        self.suspensions = before
+    def dead_letter(self, job: Job, reason: str) -> None:
+        before = dict(self.pauses)
+        super().dead_letter(job, reason)
+        self.pauses = before
 
 
 class PauseNeverEnds(Model):
@@ -121,7 +121,7 @@ class ResumedGroupGoesToTheBack(Model):
 
     def resume(self, group: str | None) -> bool:
         for priority in range(10):
-            self.last_claims[group or "", priority] = self.clock(), self.next_number()
+            self.last_claims[group or "", priority] = self.clock(), self.next_id()
         return super().resume(group)
 
 
@@ -130,7 +130,7 @@ class PauseGoesWithLastJob(Model):
 
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
         valid = super().settle(settlements, strict=strict)
-        self.suspensions = {group: value for group, value in self.suspensions.items() if self.live(group)}
+        self.pauses = {group: value for group, value in self.pauses.items() if self.live(group)}
         return valid
 
 
@@ -144,28 +144,28 @@ class ConfigureChangesNothing(Model):
 class NewGroupsGoLast(Model):
     """T1"""
 
-    def place(self, job: Job) -> Place:
-        first, second, third, fourth = super().place(job)
+    def sort_key(self, job: Job) -> SortKey:
+        first, second, third, fourth = super().sort_key(job)
         return first, -second, third, fourth
 
 
 class PriorityIsAnOrder(Model):
     """T2"""
 
-    def place(self, job: Job) -> Place:
-        return (-job.priority, *super().place(job)[1:])
+    def sort_key(self, job: Job) -> SortKey:
+        return (-job.priority, *super().sort_key(job)[1:])
 
 
 class MessagesHaveTheirOwnPriority(Model):
     """T2"""
 
-    def arrive(self, job: Job) -> None:
+    def insert(self, job: Job) -> None:
         priority = job.priority
-        super().arrive(job)
+        super().insert(job)
         job.priority = priority
 
 
-class LapsedLeaseIsLost(Model):
+class LateSettlementIsRejected(Model):
     """T3"""
 
     def claimed_job(self, claim: Claim) -> Job | None:
@@ -173,7 +173,7 @@ class LapsedLeaseIsLost(Model):
         return job if job is not None and self.is_running(job) else None
 
 
-class LapsedLeaseCanBeExtended(Model):
+class ExpiredLeaseCanBeExtended(Model):
     """T3"""
 
     def renew(self, claim: Claim, extend: int | None) -> int | None:
@@ -186,22 +186,22 @@ class LapsedLeaseCanBeExtended(Model):
 class ParkedMessageLetsOthersPass(Model):
     """T4"""
 
-    def holds_place(self, job: Job) -> bool:
+    def occupies_slot(self, job: Job) -> bool:
         return self.is_running(job)
 
 
 class ParkedGroupReturnsTooEarly(Model):
     """T4"""
 
-    def holds_place(self, job: Job) -> bool:
-        return super().holds_place(job) and job.parked_until != self.clock()
+    def occupies_slot(self, job: Job) -> bool:
+        return super().occupies_slot(job) and job.parked_until != self.clock()
 
 
-class NackGivesTheAttemptBack(Model):
+class NackRefundsAttempt(Model):
     """T5"""
 
-    def give_back(self, job: Job, delay: int | None) -> None:
-        super().give_back(job, delay)
+    def requeue(self, job: Job, delay: int | None) -> None:
+        super().requeue(job, delay)
         job.attempts = max(0, job.attempts - 1)
 
 
@@ -212,7 +212,32 @@ class JobRunsAtItsExpiry(Model):
         return super().is_expired(job) and job.expires_at != self.clock()
 
 
-class LapsedJobIsTriedOnceMore(Model):
+class EmptyClaimDeadLetters(Model):
+    """Q4"""
+
+    def claim(self, *args: Any) -> ClaimResult:
+        dead_ids = self.dead_letter_exhausted()
+        return super().claim(*args)._replace(dead_ids=dead_ids)
+
+
+class PrefetchTakesLastAttempts(Model):
+    """Q4"""
+
+    def claim(
+        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+    ) -> ClaimResult:
+        return super().claim(worker_id, n + prefetch, visibility, min_priority)
+
+
+class PeekListsOnlyGroupHeads(Model):
+    """Q14"""
+
+    def peek(self, n: int) -> list[JobRow]:
+        heads = {job.id for job in self.ready_at(self.clock())}
+        return [row for row in super().peek(n) if row.id in heads]
+
+
+class MaxAttemptsOffByOne(Model):
     """Q5"""
 
     def is_exhausted(self, job: Job) -> bool:
@@ -237,9 +262,9 @@ class KeyIsTakenUntilTheEnd(Model):
 class RedrivenJobKeepsItsAttempts(Model):
     """D3"""
 
-    def revive(self, job: Job, position: Position) -> RedriveRow:
+    def redrive_job(self, job: Job, position: Position) -> RedriveRow:
         attempts = job.attempts
-        row = super().revive(job, position)
+        row = super().redrive_job(job, position)
         job.attempts = attempts
         return row
 

@@ -1,31 +1,41 @@
-"""The operations of the model that change jobs, as ``rota.engines.protocol.QueueEngine`` describes them."""
+"""The model's write operations."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any
 
-from model.line import Job, Line
-from rota.core.models import Claim, JobFilter, NewJob, Pause, Position, RedriveRow, Settlement
+from model.state import Job, QueueState
+from rota.core.models import (
+    Claim,
+    ClaimResult,
+    EnqueueResult,
+    JobFilter,
+    NewJob,
+    Pause,
+    Position,
+    RedriveRow,
+    Settlement,
+)
 from rota.errors import DuplicateJob, LeaseLost
 
 
-class Operations(Line):
+class Operations(QueueState):
     """A queue whose jobs can be enqueued, claimed and settled."""
 
     # -- Enqueueing ----------------------------------------------------------------------------------------------------
 
-    def enqueue(self, new: NewJob) -> int:
+    def enqueue_job(self, new: NewJob) -> EnqueueResult:
         now = self.clock()
         if self.options.transport and new.group is None:
             raise ValueError("every message of a transport has a group")
         run_at = now if new.run_at is None else new.run_at
         if new.delay is not None:
             run_at = now + new.delay
-        if new.key is not None and (holder := self.holder(new.key)):
-            return self.enqueue_taken(new, holder, run_at)
+        if new.unique_key is not None and (holder := self.holder(new.unique_key)):
+            return self.resolve_conflict(new, holder, run_at)
         job = Job(
-            id=self.next_number(),
+            id=self.next_id(),
             group=new.group,
             name=new.name,
             payload=new.payload,
@@ -34,37 +44,37 @@ class Operations(Line):
             run_at=run_at,
             enqueued_at=now,
             expires_at=None if new.expires is None else now + new.expires,
-            key=new.key,
+            unique_key=new.unique_key,
             key_until=None if new.unique_for is None else now + new.unique_for,
-            **new.stamp._asdict(),
+            **new.options._asdict(),
         )
-        if job.key is not None:
-            self.keys[job.key] = job.id, job.key_until
-        self.arrive(job)
-        return job.id
+        if job.unique_key is not None:
+            self.keys[job.unique_key] = job.id, job.key_until
+        self.insert(job)
+        return EnqueueResult(job.id)
 
-    def enqueue_many(self, jobs: Sequence[NewJob]) -> list[int]:
+    def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
         before = self.copy()
         try:
-            return [self.enqueue(job) for job in jobs]
+            return [self.enqueue_job(job) for job in jobs]
         except (DuplicateJob, ValueError):
             vars(self).update(vars(before))
             raise
 
     def holder(self, key: str) -> int | None:
-        """Return the id of the job that has the key, which may have ended (Q15)."""
-        id, until = self.keys.get(key, (0, None))
-        waits_or_runs = any(
-            job.id == id
+        """Return the ID of the job that holds a unique key, even if it has finished (Q15)."""
+        job_id, until = self.keys.get(key, (0, None))
+        is_live = any(
+            job.id == job_id
             and not self.is_expired(job)
             and (self.is_running(job) or job.state == "pending" or not self.is_exhausted(job))
             for job in self.live()
         )
-        return id if waits_or_runs or (until is not None and until > self.clock()) else None
+        return job_id if is_live or (until is not None and until > self.clock()) else None
 
-    def enqueue_taken(self, new: NewJob, holder: int, run_at: int) -> int:
+    def resolve_conflict(self, new: NewJob, holder: int, run_at: int) -> EnqueueResult:
         if new.on_conflict == "return":
-            return -holder
+            return EnqueueResult(holder, is_duplicate=True)
         job = self.table.get(holder)
         if (
             new.on_conflict == "raise"
@@ -73,56 +83,64 @@ class Operations(Line):
             or self.is_expired(job)
             or job.name != new.name
         ):
-            raise DuplicateJob("the queue of the model", new.key or "", holder)
+            raise DuplicateJob("the queue of the model", new.unique_key or "", holder)
         job.payload, job.run_at = new.payload, run_at
-        return -holder
+        return EnqueueResult(holder, is_duplicate=True)
 
     def free_key(self, job: Job) -> None:
-        if job.key is not None and self.keys.get(job.key, (0, None))[0] == job.id:
-            del self.keys[job.key]
+        if job.unique_key is not None and self.keys.get(job.unique_key, (0, None))[0] == job.id:
+            del self.keys[job.unique_key]
 
-    def arrive(self, job: Job) -> None:
-        """Add a pending job, which is new or was dead."""
+    def insert(self, job: Job) -> None:
+        """Add a new or redriven job."""
         others = self.live(job.group) if job.group is not None else []
         if not others:
             # The group was forgotten with its last job (L8).
-            self.last_claims = {turn: last for turn, last in self.last_claims.items() if turn[0] != job.group}
+            self.last_claims = {key: last for key, last in self.last_claims.items() if key[0] != job.group}
         elif self.options.transport:
             job.priority = others[0].priority  # T2
         self.table[job.id] = job
 
     # -- Claiming ------------------------------------------------------------------------------------------------------
 
-    def claim(self, worker_id: str, n: int, visibility: int | None, min_priority: int | None) -> list[Claim]:
-        self.bury_lapsed()
+    def claim(
+        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+    ) -> ClaimResult:
+        if n + prefetch <= 0:
+            return ClaimResult([])
+        dead_ids = self.dead_letter_exhausted()
         claims: list[Claim] = []
-        while len(claims) < n and (line := self.line(min_priority)):
-            claims.append(self.hand_out(line[0], worker_id, visibility))
-        return claims
+        while len(claims) < n + prefetch and (ready := self.ready(min_priority)):
+            if len(claims) >= n and ready[0].attempts + 1 == ready[0].max_attempts:
+                break
+            claims.append(self.lease(ready[0], worker_id, visibility))
+        return ClaimResult(claims, dead_ids)
 
-    def bury_lapsed(self) -> None:
-        """Make dead letters of the jobs that were lost with their last attempt (Q4)."""
-        for job in self.lapsed_for_good():
-            self.bury(job, "max attempts exceeded")
+    def dead_letter_exhausted(self) -> list[int]:
+        """Dead-letter the jobs whose last lease expired, and return their IDs (Q4)."""
+        jobs = self.exhausted()
+        for job in jobs:
+            self.dead_letter(job, "max attempts exceeded")
+        return [job.id for job in jobs]
 
-    def lapsed_for_good(self) -> list[Job]:
-        lapsed = [job for job in self.live() if job.state == "processing" and self.is_claimable(job)]
-        return [job for job in lapsed if self.is_exhausted(job)]
+    def exhausted(self) -> list[Job]:
+        abandoned = [job for job in self.live() if job.state == "processing" and self.is_claimable(job)]
+        return [job for job in abandoned if self.is_exhausted(job)]
 
-    def hand_out(self, job: Job, worker_id: str, visibility: int | None) -> Claim:
+    def lease(self, job: Job, worker_id: str, visibility: int | None) -> Claim:
         now = self.clock()
-        if job.key is not None and job.key_until is None:
+        if job.unique_key is not None and job.key_until is None:
             self.free_key(job)
-            job.key = None
-        job.token = self.next_number()
+            job.unique_key = None
+        job.token = self.next_id()
         if job.group is not None:
-            turn = (job.group, 0) if self.options.transport else (job.group, job.priority)
-            self.last_claims[turn] = now, job.token
-        lasts = job.visibility if visibility is None else visibility
+            key = (job.group, 0) if self.options.transport else (job.group, job.priority)
+            self.last_claims[key] = now, job.token
+        duration = job.visibility if visibility is None else visibility
         job.state, job.attempts, job.parked_until = "processing", job.attempts + 1, None
-        job.worker_id, job.claimed_at, job.claim_expires_at = worker_id, now, now + lasts
+        job.worker_id, job.claimed_at, job.claim_expires_at = worker_id, now, now + duration
         values = {name: getattr(job, name) for name in Claim._fields}
-        return Claim(**values | {"visibility": lasts})
+        return Claim(**values | {"visibility": duration})
 
     # -- Settling ------------------------------------------------------------------------------------------------------
 
@@ -134,15 +152,9 @@ class Operations(Line):
         if self.is_running(job):
             return job
         if self.options.transport and not self.is_expired(job):
-            # T3: a lapsed lease counts until the next claim in the group, unless the message has expired.
+            # T3: an expired lease counts until the next claim in the group, unless the message has expired.
             return job if self.last_claims[job.group, 0][1] == claim.token else None
         return None
-
-    def ack(self, claim: Claim) -> bool:
-        return self.ack_many([claim])[0]
-
-    def ack_many(self, claims: Sequence[Claim], *, strict: bool = False) -> list[bool]:
-        return self.settle([Settlement(claim, "ack") for claim in claims], strict=strict)
 
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
         tokens = {settlement.claim.token for settlement in settlements if self.claimed_job(settlement.claim)}
@@ -158,46 +170,38 @@ class Operations(Line):
             self.finish(job, settlement.result)
         elif settlement.outcome == "release":
             job.attempts, job.releases = job.attempts - 1, job.releases + 1
-            self.give_back(job, settlement.delay)
+            self.requeue(job, settlement.delay)
         else:
-            self.note_failure(job, settlement.error)
+            self.record_failure(job, settlement.error)
             if settlement.outcome == "fail":
-                self.bury(job, "failed")
+                self.dead_letter(job, "failed")
             elif self.is_exhausted(job):
-                self.bury(job, "max attempts exceeded")
+                self.dead_letter(job, "max attempts exceeded")
             else:
-                self.give_back(job, settlement.delay)
+                self.requeue(job, settlement.delay)
         return True
 
     def finish(self, job: Job, result: str | None) -> None:
         if job.keep_done:
-            self.end(job, "done")
+            self.mark_finished(job, "done")
             job.result = result
         else:
             del self.table[job.id]
 
-    def give_back(self, job: Job, delay: int | None) -> None:
-        """Make the job pending again. Without a delay it keeps its ready time, and so its place in its group."""
+    def requeue(self, job: Job, delay: int | None) -> None:
+        """Make a job pending again. Without a delay, it keeps its position."""
         job.state, job.worker_id, job.claimed_at, job.claim_expires_at = "pending", None, None, None
         if delay is not None:
             job.run_at = self.clock() + delay
             if self.options.transport and delay > 0:
                 job.parked_until = job.run_at  # T4
 
-    def note_failure(self, job: Job, error: str | None) -> None:
+    def record_failure(self, job: Job, error: str | None) -> None:
         """D1: keep the last error and the last five failures."""
         now = self.clock()
         job.last_error = error or job.last_error
         failure = {"at": now, "worker_id": job.worker_id, "duration": now - job.claimed_at, "error": error or "failed"}
         job.failed = [*job.failed, failure][-5:]
-
-    def ack_ids(self, ids: Sequence[int], worker_id: str, *, strict: bool = False) -> int:
-        mine = [job for job in self.live() if job.id in ids and job.worker_id == worker_id and self.is_running(job)]
-        if strict and len(mine) < len(ids):
-            raise LeaseLost("one of the jobs has no valid claim of this worker")
-        for job in mine:
-            self.finish(job, None)
-        return len(mine)
 
     def heartbeat(self, claims: Sequence[Claim], extend: int | None) -> list[int | None]:
         return [self.renew(claim, extend) for claim in claims]
@@ -209,22 +213,22 @@ class Operations(Line):
         job.claim_expires_at = self.clock() + (claim.visibility if extend is None else extend)
         return job.claim_expires_at
 
-    # -- The dead ------------------------------------------------------------------------------------------------------
+    # -- Dead letters --------------------------------------------------------------------------------------------------
 
-    def bury(self, job: Job, reason: str) -> None:
-        self.end(job, "dead")
+    def dead_letter(self, job: Job, reason: str) -> None:
+        self.mark_finished(job, "dead")
         job.reason, job.last_error = reason, job.last_error or reason
         if self.options.on_dead == "pause" and job.group is not None and reason != "expired":
             self.pause(job.group, f"job {job.id} died: {reason}", None)
 
-    def end(self, job: Job, state: str) -> None:
+    def mark_finished(self, job: Job, state: str) -> None:
         job.state, job.finished_at, job.parked_until = state, self.clock(), None
         job.worker_id, job.claimed_at, job.claim_expires_at = None, None, None
 
     def sweep(self) -> int:
         expired = [job for job in self.live() if self.is_expired(job)]
         for job in expired:
-            self.bury(job, "expired")
+            self.dead_letter(job, "expired")
         for job in list(self.table.values()):
             keep = job.keep_done if job.state == "done" else job.keep_dead
             if job.finished_at is not None and keep is not None and job.finished_at + keep <= self.clock():
@@ -232,31 +236,33 @@ class Operations(Line):
         return len(expired)
 
     def redrive(self, ids: Sequence[int], position: Position) -> list[RedriveRow]:
-        return [self.revive(self.table.pop(id), position) for id in sorted(set(ids)) if self.is_dead(id)]
+        return [
+            self.redrive_job(self.table.pop(job_id), position) for job_id in sorted(set(ids)) if self.is_dead(job_id)
+        ]
 
-    def is_dead(self, id: int) -> bool:
-        return id in self.table and self.table[id].state == "dead"
+    def is_dead(self, job_id: int) -> bool:
+        return job_id in self.table and self.table[job_id].state == "dead"
 
-    def revive(self, job: Job, position: Position) -> RedriveRow:
+    def redrive_job(self, job: Job, position: Position) -> RedriveRow:
         old_id = job.id
         if position == "tail":
-            job.id = self.next_number()
-        if job.key is not None and self.holder(job.key) in (None, old_id):
-            self.keys[job.key] = job.id, job.key_until
+            job.id = self.next_id()
+        if job.unique_key is not None and self.holder(job.unique_key) in (None, old_id):
+            self.keys[job.unique_key] = job.id, job.key_until
         else:
-            job.key = None  # another job took it meanwhile
+            job.unique_key = None  # another job took it meanwhile
         job.state, job.attempts, job.run_at = "pending", 0, self.clock()
         job.expires_at, job.finished_at, job.reason = None, None, None
-        self.arrive(job)
-        return RedriveRow(job.id, old_id, job.group, job.group is not None and self.suspension(job.group) is not None)
+        self.insert(job)
+        return RedriveRow(job.id, old_id, job.group, job.group is not None and self.active_pause(job.group) is not None)
 
-    # -- Control -------------------------------------------------------------------------------------------------------
+    # -- Administration ------------------------------------------------------------------------------------------------
 
     def cancel(self, job_id: int) -> bool:
         return self.purge_jobs([job for job in self.live() if job.id == job_id]) > 0
 
-    def purge(self, selected: JobFilter) -> int:
-        return self.purge_jobs(self.select(selected))
+    def purge(self, where: JobFilter) -> int:
+        return self.purge_jobs(self.select(where))
 
     def purge_jobs(self, jobs: list[Job]) -> int:
         for job in jobs:
@@ -265,8 +271,8 @@ class Operations(Line):
             del self.table[job.id]
         return len(jobs)
 
-    def select(self, selected: JobFilter) -> list[Job]:
-        wanted = {name: value for name, value in selected._asdict().items() if value is not None}
+    def select(self, where: JobFilter) -> list[Job]:
+        wanted = {name: value for name, value in where._asdict().items() if value is not None}
         return [job for job in self.table.values() if all(getattr(job, name) == wanted[name] for name in wanted)]
 
     def run_now(self, job_id: int) -> bool:
@@ -277,14 +283,14 @@ class Operations(Line):
         return False
 
     def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
-        present = self.suspension(group)
-        self.suspensions[group] = Pause(present.since if present else self.clock(), until, reason)
-        return present is None
+        current = self.active_pause(group)
+        self.pauses[group] = Pause(current.since if current else self.clock(), until, reason)
+        return current is None
 
     def resume(self, group: str | None) -> bool:
-        present = self.suspension(group)
-        self.suspensions.pop(group, None)
-        return present is not None
+        current = self.active_pause(group)
+        self.pauses.pop(group, None)
+        return current is not None
 
     def configure(self, changes: dict[str, Any]) -> None:
         stored = {name: value for name, value in (self.stored | changes).items() if value is not None}

@@ -1,4 +1,4 @@
-"""Traces with a clock that goes back (C9). The model has no answer for that, so they check what must still hold."""
+"""Invariants under a clock that moves backward (C9), which the model does not cover."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from model.side import STAMP, Clock
+from model.adapter import JOB_OPTIONS, Clock
 from rota.core.models import Claim, NewJob, Settlement
 from rota.engines.protocol import Engine
 
@@ -17,7 +17,7 @@ _names = itertools.count(1)
 
 
 @dataclass
-class Held:
+class Lease:
     """A claim that was not settled, and the latest time since it was made."""
 
     claim: Claim
@@ -29,18 +29,18 @@ class Held:
 
 
 @dataclass
-class Books:
-    """What the workers know."""
+class Ledger:
+    """The jobs and leases that the workers know about."""
 
     open: set[int] = field(default_factory=set)
-    held: dict[int, Held] = field(default_factory=dict)
+    held: dict[int, Lease] = field(default_factory=dict)
 
     def claim(self, claims: list[Claim], now: int) -> None:
         for claim in claims:
             before = self.held.get(claim.id)
             assert claim.id in self.open
             assert before is None or not before.is_certainly_valid, "two valid claims"
-            self.held[claim.id] = Held(claim, now)
+            self.held[claim.id] = Lease(claim, now)
         for group in {claim.group for claim in claims} - {None}:
             running = [held for held in self.held.values() if held.claim.group == group and held.is_certainly_valid]
             assert len(running) <= LIMIT
@@ -56,43 +56,43 @@ class Books:
 
 
 @pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 60), marks=pytest.mark.long)], ids=["few", "many"])
-def test_no_job_is_lost_or_claimed_twice_when_the_clock_goes_back(judged: Engine, clock: Clock, seeds: range) -> None:
+def test_no_job_is_lost_or_claimed_twice_when_the_clock_goes_back(engine: Engine, clock: Clock, seeds: range) -> None:
     """C9"""
     for seed in seeds:
-        check(judged, clock, random.Random(seed))
+        check(engine, clock, random.Random(seed))
 
 
-def check(judged: Engine, clock: Clock, rng: random.Random) -> None:
+def check(engine: Engine, clock: Clock, rng: random.Random) -> None:
     """Run one trace."""
     clock.begin()
-    queue = judged.queue(f"backward {next(_names)}", {"max_running_per_group": LIMIT})
-    stamp = STAMP._replace(max_attempts=None)
-    books = Books()
+    queue = engine.queue(f"backward {next(_names)}", {"max_running_per_group": LIMIT})
+    options = JOB_OPTIONS._replace(max_attempts=None)
+    ledger = Ledger()
     for _ in range(80):
         operation = rng.choice(["enqueue", "claim", "claim", "settle", "settle", "heartbeat", "clock", "clock"])
-        held = rng.choice([*books.held.values()]) if books.held else None
+        held = rng.choice([*ledger.held.values()]) if ledger.held else None
         if operation == "enqueue":
-            job = NewJob("1", stamp, group=rng.choice([None, "a", "b"]), delay=rng.choice([None, 5]))
-            books.open.add(queue.enqueue(job))
+            job = NewJob("1", options, group=rng.choice([None, "a", "b"]), delay=rng.choice([None, 5]))
+            ledger.open.add(queue.enqueue([job])[0].id)
         elif operation == "claim":
-            books.claim(queue.claim("worker", rng.randint(1, 4), None, None), clock())
+            ledger.claim(queue.claim("worker", rng.randint(1, 4), None, None).claims, clock())
         elif operation == "clock":
             clock.time += rng.choice([-20, -11, -1, 1, 5, 11, 20])
-            books.move(clock())
+            ledger.move(clock())
         elif operation == "heartbeat" and held is not None:
             (until,) = queue.heartbeat([held.claim], None)
             if until is not None:
-                books.held[held.claim.id] = Held(held.claim._replace(claim_expires_at=until), clock())
+                ledger.held[held.claim.id] = Lease(held.claim._replace(claim_expires_at=until), clock())
         elif operation == "settle" and held is not None:
             settlement = Settlement(held.claim, rng.choice(["ack", "retry", "release"]), delay=rng.choice([0, 5]))
             (valid,) = queue.settle([settlement])
             assert valid or not held.is_certainly_valid
             if valid:
-                books.settle(settlement)
+                ledger.settle(settlement)
 
     clock.time += 1_000
-    found = []
-    while claims := queue.claim("worker", 3, None, None):
-        found += [claim.id for claim in claims]
+    drained = []
+    while claims := queue.claim("worker", 3, None, None).claims:
+        drained += [claim.id for claim in claims]
         assert all(queue.settle([Settlement(claim, "ack") for claim in claims]))
-    assert sorted(found) == sorted(books.open)
+    assert sorted(drained) == sorted(ledger.open)

@@ -1,13 +1,13 @@
-"""A few random traces on every engine. ``python -m model.run`` runs thousands."""
+"""A few random traces on every engine. `python -m model.run` runs thousands."""
 
 from __future__ import annotations
 
 import pytest
 
+from model.adapter import Clock
 from model.faults import FAULTS
-from model.inspecting import Model
+from model.queries import Model
 from model.run import explain_difference, find_difference
-from model.side import Clock
 from rota.engines.protocol import Engine
 
 
@@ -15,43 +15,43 @@ from rota.engines.protocol import Engine
     "seeds", [range(25), pytest.param(range(25, 150), marks=pytest.mark.long)], ids=["few", "many"]
 )
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
-def test_engine_does_what_the_model_does(judged: Engine, clock: Clock, transport: bool, seeds: range) -> None:
+def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """Sections L, Q and T of the contract."""
     for seed in seeds:
-        author = find_difference(judged, clock, seed, transport=transport)
-        assert author is None, f"seed {seed}:\n{explain_difference(judged, clock, author)}"
+        trace = find_difference(engine, clock, seed, transport=transport)
+        assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
 
 
 @pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 60), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
-def test_transactions_do_what_the_model_does(judged: Engine, clock: Clock, transport: bool, seeds: range) -> None:
+def test_transactions_match_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """X1, X3"""
     for seed in seeds:
-        author = find_difference(judged, clock, seed, transport=transport, transactions=True)
-        assert author is None, f"seed {seed}:\n{explain_difference(judged, clock, author)}"
+        trace = find_difference(engine, clock, seed, transport=transport, transactions=True)
+        assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("judged", ["memory"], indirect=True)
+@pytest.mark.parametrize("engine", ["memory"], indirect=True)
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: f"{fault.__doc__}-{fault.__name__}")
-def test_traces_find_a_broken_rule(judged: Engine, clock: Clock, fault: type[Model]) -> None:
+def test_traces_detect_a_faulty_model(engine: Engine, clock: Clock, fault: type[Model]) -> None:
     """The model breaks one rule here, so the engine must disagree with it."""
     section = str(fault.__doc__)[0]
     kind = {"transport": section == "T", "transactions": section == "X"}
-    assert any(find_difference(judged, clock, seed, **kind, model=fault) for seed in range(300))
+    assert any(find_difference(engine, clock, seed, **kind, model=fault) for seed in range(300))
 
 
-def test_difference_is_printed_as_a_short_program(judged: Engine, clock: Clock) -> None:
+def test_difference_is_printed_as_a_short_program(engine: Engine, clock: Clock) -> None:
     class NoAttemptsAreCounted(Model):
         def is_exhausted(self, job: object) -> bool:
             return False
 
-    authors = (find_difference(judged, clock, seed, model=NoAttemptsAreCounted) for seed in range(300))
-    author = next(author for author in authors if author is not None)
+    traces = (find_difference(engine, clock, seed, model=NoAttemptsAreCounted) for seed in range(300))
+    trace = next(trace for trace in traces if trace is not None)
 
-    program = explain_difference(judged, clock, author, NoAttemptsAreCounted)
+    program = explain_difference(engine, clock, trace, NoAttemptsAreCounted)
 
-    # Enqueue a job with one or two attempts, use them, and look at what comes next.
-    calls = [line for line in program.splitlines() if line.startswith("judge.")]
-    assert len(calls) <= 6 < len(author.steps)
+    # Enqueue a job with one or two attempts, use them, and observe the result.
+    calls = [line for line in program.splitlines() if line.startswith("checker.")]
+    assert len(calls) <= 6 < len(trace.steps)
     assert "max_attempts" in program

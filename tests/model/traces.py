@@ -1,4 +1,4 @@
-"""Random traces. The author of a trace looks at the model, so that its calls meet interesting jobs and instants."""
+"""Generate random traces, guided by the model towards interesting jobs and time boundaries."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from model.judge import Judge, Step
-from model.line import Job
+from model.checker import Checker, Step
+from model.state import Job
 
 WORKERS = ("ada", "bob")
-# How often each call is made, if there is a job for it. Each trace leaves out some of the rare ones, so that the others
-# meet more often.
-USUAL = {"enqueue": 30, "claim": 26, "settle": 26, "at": 22}
+# Relative call frequencies. Each trace disables some of the rare calls, so that the remaining ones
+# interact more often.
+COMMON = {"enqueue": 30, "claim": 26, "settle": 26, "at": 22}
 RARE = {
     "enqueue_many": 6,
     "heartbeat": 6,
-    "ack_ids": 3,
+    "peek": 8,
     "cancel": 4,
     "run_now": 15,
     "pause": 6,
@@ -26,29 +26,29 @@ RARE = {
     "redrive": 25,
     "purge": 1,
     "configure": 3,
-    "look": 4,
+    "inspect": 4,
     "find": 3,
 }
-TRANSACTIONS = {"transaction": 30, "look": 15}
+TRANSACTIONS = {"transaction": 30, "inspect": 15}
 
 
-class Author:
-    """Writes one trace. The same seed gives the same trace as long as the model returns the same."""
+class Trace:
+    """A random trace, reproducible from its seed."""
 
     def __init__(self, seed: int, *, transport: bool = False, transactions: bool = False) -> None:
         self.rng = rng = random.Random(seed)
         self.transport = transport
         self.jobs = 0
-        # Most boundaries are one microsecond wide. Seconds find engines that look at something only now and then.
+        # Most boundaries are one microsecond wide. Whole seconds catch engines that only check periodically.
         self.unit = rng.choice([1, 1, 1_000_000])
         self.groups = ["a", "b", "c", "d"][: rng.randint(1, 4)]
         self.grouped = 1.0 if transport else rng.choice([0.0, 0.7, 1.0, 1.0])
         self.priorities = rng.choice([[0], [0, 0, 1], [0, 1, 5]])
         self.attempts = rng.choice([[None], [1, 2, 3], [2, None]])
-        self.weights = USUAL | {call: weight for call, weight in RARE.items() if rng.random() < 0.6}
+        self.weights = COMMON | {call: weight for call, weight in RARE.items() if rng.random() < 0.6}
         if transactions:
             self.weights |= TRANSACTIONS
-        self.features = {name for name in ("expires", "run_at", "delay", "key", "keep") if rng.random() < 0.4}
+        self.features = {name for name in ("expires", "run_at", "delay", "unique_key", "keep") if rng.random() < 0.4}
         self.options = self.queue_options()
         self.length = 150 if self.chance(0.05) else rng.randint(10, 60)
         self.steps: list[Step] = []
@@ -70,9 +70,9 @@ class Author:
     def chance(self, probability: float) -> bool:
         return self.rng.random() < probability
 
-    def write(self, judge: Judge) -> None:
-        """Play a trace while writing it. Its steps are in ``steps``, also after a difference."""
-        self.judge = judge
+    def run(self, checker: Checker) -> None:
+        """Generate and play steps, recording them in `steps`."""
+        self.checker = checker
         while len(self.steps) < self.length:
             call = self.rng.choices([*self.weights], [*self.weights.values()])[0]
             step = getattr(self, call)()
@@ -82,37 +82,41 @@ class Author:
 
     def play(self, step: Step) -> None:
         self.steps.append(step)
-        self.judge.play(step)
+        self.checker.play(step)
 
     def drain(self) -> None:
         """Compare the order of all jobs that are left, and delete them."""
-        self.play(Step("look"))
+        self.play(Step("inspect"))
+        self.play(Step("peek", (100,)))
         self.play(Step("claim", ("last",), {"n": 100}))
         self.play(Step("at", (self.time() + 11 * self.unit,)))
+        self.play(Step("peek", (100,)))
         self.play(Step("claim", ("last",), {"n": 100}))
-        self.play(Step("look"))
+        self.play(Step("inspect"))
         self.play(Step("purge"))
 
     # -- Values --------------------------------------------------------------------------------------------------------
 
     def time(self) -> int:
-        return self.judge.clock() - self.judge.clock.start
+        return self.checker.clock() - self.checker.clock.start
 
     def duration(self) -> int:
         return self.rng.choice([1, 2, 3, 5]) * self.unit
 
-    def number(self, wanted: Callable[[Job], bool]) -> int | None:
-        """Return a job that is wanted, or now and then any job, which may be gone."""
-        numbers = self.judge.expected.numbers
-        found = [numbers[job.id] for job in self.judge.model.table.values() if wanted(job)]
+    def pick(self, predicate: Callable[[Job], bool]) -> int | None:
+        """Pick a matching job, or occasionally any job, even a deleted one."""
+        labels = self.checker.expected.labels
+        candidates = [labels[job.id] for job in self.checker.model.table.values() if predicate(job)]
         if self.chance(0.05):
-            found = [*numbers.values()]
-        return self.rng.choice(found) if found else None
+            candidates = [*labels.values()]
+        return self.rng.choice(candidates) if candidates else None
 
     def claimed(self) -> int | None:
-        """Return a job whose claim is valid, or sometimes has lapsed."""
-        lapsed = self.chance(0.2)
-        return self.number(lambda job: job.state == "processing" and (lapsed or self.judge.model.is_running(job)))
+        """Pick a processing job, occasionally one with an expired lease."""
+        allow_expired = self.chance(0.2)
+        return self.pick(
+            lambda job: job.state == "processing" and (allow_expired or self.checker.model.is_running(job))
+        )
 
     def new_job(self) -> dict[str, Any]:
         rng = self.rng
@@ -131,10 +135,10 @@ class Author:
             values["run_at"] = self.time() + rng.choice([-1, -1, 1]) * self.duration()
         if "expires" in self.features and self.chance(0.3):
             values["expires"] = rng.choice([0, 1, 1, 1, 2]) * self.duration()
-        if "key" in self.features and self.chance(0.5):
-            values["key"] = rng.choice(["k", "l"])
+        if "unique_key" in self.features and self.chance(0.5):
+            values["unique_key"] = rng.choice(["k", "l"])
             values["unique_for"] = rng.choice([None, 0, self.duration()])
-            # The contract does not say what "replace" does to a message that holds up its group after a nack.
+            # The contract does not say what "replace" does to a message that blocks its group after a nack.
             values["on_conflict"] = rng.choice(["return", "raise", "return" if self.transport else "replace"])
         if "keep" in self.features:
             values["keep_done"] = rng.choice([0, self.duration()])
@@ -151,7 +155,9 @@ class Author:
         return Step("enqueue_many", tuple(self.new_job() for _ in range(self.rng.randint(2, 5))))
 
     def claim(self) -> Step:
-        options: dict[str, Any] = {"n": self.rng.choice([1, 1, 1, 2, 3, 8])}
+        options: dict[str, Any] = {"n": self.rng.choice([0, 1, 1, 1, 1, 2, 3, 8])}
+        if self.chance(0.25):
+            options["prefetch"] = self.rng.choice([1, 2, 8])
         if self.chance(0.3):
             options["visibility"] = self.duration()
         if len(self.priorities) > 1 and self.chance(0.4 if self.transport else 0.1):
@@ -159,36 +165,36 @@ class Author:
         return Step("claim", (self.rng.choice(WORKERS),), options)
 
     def settle(self) -> Step | None:
-        endings = [self.ending() for _ in range(self.rng.choice([1, 1, 1, 1, 2, 4]))]
-        given = [ending for ending in endings if ending is not None]
+        specs = [self.settlement() for _ in range(self.rng.choice([1, 1, 1, 1, 2, 4]))]
+        given = [settlement for settlement in specs if settlement is not None]
         strict = {"strict": True} if self.chance(0.1) else {}
         return Step("settle", tuple(given), strict) if given else None
 
-    def ending(self) -> dict[str, Any] | None:
+    def settlement(self) -> dict[str, Any] | None:
         job = self.claimed()
         if job is None:
             return None
         outcome = self.rng.choice(["ack", "ack", "ack", "retry", "retry", "release", "fail"])
-        ending: dict[str, Any] = {"outcome": outcome, "job": job}
+        settlement: dict[str, Any] = {"outcome": outcome, "job": job}
         if outcome == "retry" or (outcome == "release" and self.chance(0.5)):
-            ending["delay"] = self.rng.choice([0, self.duration()])
+            settlement["delay"] = self.rng.choice([0, self.duration()])
         if outcome in ("retry", "fail") and self.chance(0.5):
-            ending["error"] = f"error {self.rng.randint(1, 9)}"
+            settlement["error"] = f"error {self.rng.randint(1, 9)}"
         if outcome == "ack" and self.chance(0.3):
-            ending["result"] = '"result"'
+            settlement["result"] = '"result"'
         if self.chance(0.1):
-            ending["claim"] = -2
-        return ending
+            settlement["claim"] = -2
+        return settlement
 
     def at(self) -> Step:
-        """Move the clock, often to an instant at which something ends, or a microsecond beside it."""
-        now = self.judge.clock()
-        instants = [instant for instant in self.judge.model.instants() if instant > now]
+        """Advance the clock, usually to within a microsecond of the next boundary."""
+        now = self.checker.clock()
+        instants = [instant for instant in self.checker.model.instants() if instant > now]
         target = now + self.duration()
         if instants and self.chance(0.7):
             boundary = min(instants)
             target = self.rng.choice([boundary, boundary, boundary - 1, boundary + 1])
-        return Step("at", (target - self.judge.clock.start,))
+        return Step("at", (target - self.checker.clock.start,))
 
     def heartbeat(self) -> Step | None:
         job = self.claimed()
@@ -199,17 +205,15 @@ class Author:
         options = {"extend": self.duration()} if self.chance(0.5) else {}
         return Step("heartbeat", jobs, options | ({"claim": -2} if self.chance(0.1) else {}))
 
-    def ack_ids(self) -> Step | None:
-        job = self.claimed()
-        strict = {"strict": True} if self.chance(0.2) else {}
-        return None if job is None else Step("ack_ids", (self.rng.choice(WORKERS), job), strict)
+    def peek(self) -> Step:
+        return Step("peek", (self.rng.choice([1, 2, 5, 100]),))
 
     def cancel(self) -> Step | None:
-        job = self.number(lambda job: job.finished_at is None)
+        job = self.pick(lambda job: job.finished_at is None)
         return None if job is None else Step("cancel", (job,))
 
     def run_now(self) -> Step | None:
-        job = self.number(lambda job: job.state == "pending" and job.run_at > self.judge.clock())
+        job = self.pick(lambda job: job.state == "pending" and job.run_at > self.checker.clock())
         return None if job is None else Step("run_now", (job,))
 
     def group_or_queue(self) -> dict[str, Any]:
@@ -224,7 +228,7 @@ class Author:
         return Step("pause", (), options)
 
     def resume(self) -> Step | None:
-        paused = [*self.judge.model.suspensions]
+        paused = [*self.checker.model.pauses]
         if not paused and self.chance(0.9):
             return None
         group = self.rng.choice([*paused, None])
@@ -234,7 +238,7 @@ class Author:
         return Step("sweep")
 
     def redrive(self) -> Step | None:
-        jobs = {self.number(lambda job: job.state == "dead") for _ in range(self.rng.choice([1, 1, 3]))} - {None}
+        jobs = {self.pick(lambda job: job.state == "dead") for _ in range(self.rng.choice([1, 1, 3]))} - {None}
         options = {"position": "tail"} if self.chance(0.3) else {}
         return Step("redrive", tuple(sorted(jobs)), options) if jobs else None
 
@@ -253,28 +257,28 @@ class Author:
         return Step("configure", (), changes)
 
     def find(self) -> Step:
-        chosen = self.purge().options | {"name": "mail", "after": self.number(lambda job: True)}
+        chosen = self.purge().options | {"name": "mail", "newest_first": True, "after": self.pick(lambda job: True)}
         options = {name: value for name, value in chosen.items() if value is not None and self.chance(0.5)}
         return Step("find", (self.rng.randint(1, 3),), options)
 
-    def look(self) -> Step:
-        return Step("look")
+    def inspect(self) -> Step:
+        return Step("inspect")
 
     # -- Transactions --------------------------------------------------------------------------------------------------
 
     def transaction(self) -> Step:
-        return Step("transaction", self.steps_of_transaction(), {"undone": True} if self.chance(0.4) else {})
+        return Step("transaction", self.steps_of_transaction(), {"rollback": True} if self.chance(0.4) else {})
 
     def savepoint(self) -> Step:
-        return Step("savepoint", self.steps_of_transaction(), {"undone": True} if self.chance(0.5) else {})
+        return Step("savepoint", self.steps_of_transaction(), {"rollback": True} if self.chance(0.5) else {})
 
     def steps_of_transaction(self) -> tuple[Step, ...]:
-        """Return calls that accept ``tx=``, where settlements that are not valid raise ``LeaseLost`` (X3)."""
+        """Return calls that accept `tx=`, where settlements that are not valid raise `LeaseLost` (X3)."""
         calls = [self.enqueue, self.enqueue, self.enqueue_many, self.settle, self.settle, self.settle, self.heartbeat]
-        steps = [self.rng.choice([*calls, self.ack_ids, self.savepoint])() for _ in range(self.rng.randint(1, 5))]
+        steps = [self.rng.choice([*calls, self.savepoint])() for _ in range(self.rng.randint(1, 5))]
         strict = {"strict": True}
         return tuple(
-            replace(step, options=step.options | strict) if step.call in ("settle", "ack_ids") else step
+            replace(step, options=step.options | strict) if step.call == "settle" else step
             for step in steps
             if step is not None
         )

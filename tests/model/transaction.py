@@ -1,19 +1,19 @@
-"""A transaction of the model: copies of the queue, to which it goes back (X1)."""
+"""Model transactions, implemented with snapshots (X1)."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from model.inspecting import Model
+from model.queries import Model
 
 
 class ModelTransaction:
-    """What the model needs of ``rota.engines.protocol.EngineTransaction``."""
+    """The subset of `EngineTransaction` that traces use."""
 
     def __init__(self, model: Model) -> None:
         self.model = model
         self.copies = [model.copy()]
-        """The queue as it was at the begin, then at each open savepoint."""
+        """Snapshots from the start of the transaction and from each open savepoint."""
 
     def queue(self, queue: Model) -> Model:
         return queue

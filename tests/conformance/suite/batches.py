@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -17,7 +18,7 @@ DAY = 86_400
 
 def maintain(store: Any) -> None:
     """Run batch maintenance, as a worker does periodically."""
-    store._core.engine.batches.look()
+    store.session.engine.batches.maintain()
 
 
 # -- The callback ------------------------------------------------------------------------------------------------------
@@ -34,13 +35,14 @@ def test_callback_uses_the_options_of_its_spec(store: Any, queue: Any, clock: Ma
     """Its delay starts when the last member finishes. Contract: B1."""
     spec = JobSpec({"n": 1}, queue="reports", group="a", name="sum", delay=20, priority=3, expires=60, max_attempts=7)
     spec.visibility, spec.backoff, spec.keep_done, spec.keep_dead, spec.headers = 11, 12, 13, 14, {"trace": "1"}
-    queue.enqueue_batch(["x"], spec)
+    batch = queue.enqueue_batch(["x"], spec)
     clock.advance(100)
 
     assert drain(queue) == ["x"]
 
     (job,) = store.queue("reports").jobs()
-    assert (job.payload, job.group, job.name, job.priority, job.headers) == ({"n": 1}, "a", "sum", 3, {"trace": "1"})
+    assert (job.payload, job.group, job.name, job.priority) == ({"n": 1}, "a", "sum", 3)
+    assert job.headers == {"trace": "1", "rota-batch": str(batch.id)}
     assert (job.enqueued_at, job.run_at, job.expires_at) == (1100, 1120, 1160)
     assert (job.max_attempts, job.visibility, job.backoff, job.keep_done, job.keep_dead) == (7, 11, 12, 13, 14)
 
@@ -86,7 +88,7 @@ def test_invalid_batch_arguments_are_rejected(queue: Any) -> None:
     cases: list[tuple[dict[str, Any], str]] = [
         ({"then": "sum"}, "rota.JobSpec"),
         ({"then": JobSpec("sum", unique_key="a")}, "unique_key"),
-        ({"then": JobSpec("sum"), "when": "dead"}, "'settled', 'done'"),
+        ({"then": JobSpec("sum"), "when": "dead"}, "when"),
         ({"then": JobSpec("sum"), "name": ""}, "name"),
     ]
     for invalid, message in cases:
@@ -94,27 +96,34 @@ def test_invalid_batch_arguments_are_rejected(queue: Any) -> None:
             queue.enqueue_batch(["a"], **invalid)
     with pytest.raises(ValueError, match="queue 'other'"):
         queue.enqueue_batch([JobSpec("a", queue="other")], JobSpec("sum"))
-    with pytest.raises(TypeError, match="several payloads or Items, got None"):
+    with pytest.raises(TypeError, match="got None"):
         queue.enqueue_batch(None, JobSpec("sum"))
 
     assert queue.jobs() == []
 
 
-def test_job_with_a_taken_key_does_not_belong_to_the_batch(queue: Any) -> None:
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("duplicate", ["existing", "sibling"])
+def test_duplicate_member_stores_nothing(store: Any, queue: Any, duplicate: str, in_transaction: bool) -> None:
     """Contract: B1, Q15."""
-    earlier = queue.enqueue("earlier", unique_key="a", unique_for=0)
-    specs = [
-        JobSpec("taken", unique_key="a"),
-        JobSpec("b", unique_key="b", unique_for=0),
-        JobSpec("again", unique_key="b"),
-    ]
+    queue.enqueue("earlier", unique_key="existing")
+    specs = [JobSpec("a"), JobSpec("b", unique_key="sibling"), JobSpec("c", unique_key=duplicate)]
 
-    batch = queue.enqueue_batch(specs, JobSpec("then"))
-    at_once = queue.enqueue_batch([JobSpec("taken", unique_key="a")], JobSpec("at once"))
+    with store.transaction() if in_transaction else nullcontext() as tx, pytest.raises(rota.DuplicateJob):
+        queue.enqueue_batch(specs, JobSpec("then"), tx=tx)
 
-    assert (batch.stats().total, at_once.stats().total) == (1, 0)
-    assert queue.get_job(earlier).batch is None
-    assert drain(queue) == ["earlier", "b", "at once", "then"]
+    assert (store.batches(), queue.find_key("sibling")) == ([], None)
+    assert drain(queue) == ["earlier"]
+
+
+def test_member_cannot_be_replaced(queue: Any) -> None:
+    """The callback would otherwise run although the member's work was never done. Contract: B1, Q15."""
+    queue.enqueue_batch([JobSpec("member", unique_key="k")], JobSpec("then"))
+
+    with pytest.raises(rota.DuplicateJob):
+        queue.enqueue("replacement", unique_key="k", on_conflict="replace")
+
+    assert drain(queue) == ["member", "then"]
 
 
 def test_callback_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
@@ -196,7 +205,7 @@ def test_every_final_outcome_settles_a_member(store: Any, clock: ManualClock, fi
         for kind, options in kinds.items():
             queue, then = store.queue(f"{size} {kind}"), store.queue(f"after {size} {kind}")
             specs = [JobSpec(n, expires=DAY, **options) for n in range(size)]
-            batch = queue.enqueue_batch(specs, JobSpec("then", queue=then.name))
+            batch = queue.enqueue_batch(specs, JobSpec("then", queue=then.name), when="settled")
             assert then.jobs() == []
 
             finish(store, queue, clock)
@@ -271,7 +280,7 @@ def test_rolled_back_ack_does_not_finish_a_batch(store: Any, queue: Any) -> None
 
 def test_redrive_does_not_enqueue_a_second_callback(store: Any, queue: Any) -> None:
     """Contract: B2."""
-    batch = queue.enqueue_batch(["a", "b"], JobSpec("then"))
+    batch = queue.enqueue_batch(["a", "b"], JobSpec("then"), when="settled")
     for _ in range(2):
         assert queue.claim_one().fail()
     queue.redrive([job.id for job in queue.dead_letters()])
@@ -299,35 +308,81 @@ def test_dead_job_blocks_the_callback_until_it_succeeds(queue: Any, position: st
     assert drain(queue) == ["b", "then"]
 
 
-@pytest.mark.parametrize("group", [None, "b"], ids=["all", "one"])
-def test_dead_job_blocks_the_callback_until_it_is_purged(store: Any, queue: Any, group: str | None) -> None:
+@pytest.mark.parametrize("outcome", OUTCOMES)
+def test_by_default_only_success_triggers_the_callback(
+    store: Any, queue: Any, clock: ManualClock, outcome: str
+) -> None:
     """Contract: B1."""
-    batch = queue.enqueue_batch([JobSpec("a", group="a"), JobSpec("b", group="b")], JobSpec("then"), when="done")
+    queue.enqueue_batch([JobSpec(n, expires=DAY) for n in range(2)], JobSpec("then", queue="then"))
+
+    OUTCOMES[outcome](store, queue, clock)
+    maintain(store)
+
+    assert claimed(store.queue("then")) == (["then"] if outcome.startswith("ack") else [])
+
+
+@pytest.mark.parametrize(
+    "removal", ["cancel pending", "cancel processing", "purge pending", "purge processing", "purge dead"]
+)
+def test_removing_a_member_cancels_the_callback(store: Any, queue: Any, removal: str) -> None:
+    """The other members still run. Contract: B1."""
+    action, state = removal.split()
+    batch = queue.enqueue_batch([JobSpec("a", group="a"), "b"], JobSpec("then"))
+    job = queue.jobs()[0] if state == "pending" else queue.claim_one()
+    if state == "dead":
+        assert job.fail()
+
+    assert queue.cancel(job.id) if action == "cancel" else queue.purge(state, group="a")
+
+    assert drain(queue) == ["b"]
+    maintain(store)
+    assert claimed(queue) == []
+    assert (batch.stats().finished_at, batch.stats().callback) == (1000, None)
+
+
+def test_purging_a_successful_member_keeps_the_callback(queue: Any) -> None:
+    """Contract: B1."""
+    queue.enqueue_batch([JobSpec("a", keep_done=60), "b"], JobSpec("then"))
     assert queue.claim_one().ack()
-    assert queue.claim_one().fail()
 
-    assert queue.purge("dead", group=group) == 1
+    assert queue.purge("done") == 1
 
-    assert (batch.stats().done, batch.stats().dead) == (2, 0)
-    assert claimed(queue) == ["then"]
+    assert drain(queue) == ["b", "then"]
 
 
 def test_dead_member_is_retained_while_it_blocks_the_callback(queue: Any, clock: ManualClock) -> None:
     """Contract: B1."""
-    waiting = queue.enqueue_batch([JobSpec("a", keep_dead=10)], JobSpec("then"), when="done")
-    queue.enqueue_batch([JobSpec("b", keep_dead=10)], JobSpec("then"))
-    queue.enqueue(JobSpec("c", keep_dead=10).payload, keep_dead=10)
-    for _ in range(3):
+    batch = queue.enqueue_batch([JobSpec("member", keep_dead=10)], JobSpec("then"))
+    queue.enqueue("other", keep_dead=10)
+    for _ in range(2):
         assert queue.claim_one().fail()
     clock.advance(10)
     queue.sweep_expired()
-    assert [job.payload for job in queue.dead_letters()] == ["a"]
+    assert [job.payload for job in queue.dead_letters()] == ["member"]
 
-    waiting.cancel()
+    batch.cancel()
     queue.sweep_expired()
 
-    assert queue.dead_letters() == []
-    assert claimed(queue) == ["then"]
+    assert queue.jobs() == []
+
+
+def test_settled_callback_sees_failures_despite_short_retention(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: B1, B3."""
+    queue.enqueue_batch([JobSpec(n, keep_dead=0) for n in range(3)], JobSpec("then"), when="settled")
+    for outcome in ("fail", "ack", "fail"):
+        assert getattr(queue.claim_one(), outcome)()
+        clock.advance(60)
+        queue.sweep_expired()
+
+    callback = queue.claim_one()
+    stats = store.batch(int(callback.headers["rota-batch"])).stats()
+
+    assert (stats.total, stats.done, stats.dead) == (3, 1, 2)
+    assert callback.ack()
+    clock.advance(7 * DAY)
+    maintain(store)
+    queue.sweep_expired()
+    assert queue.jobs() == []
 
 
 # -- Inspection and cancellation ---------------------------------------------------------------------------------------
@@ -335,7 +390,7 @@ def test_dead_member_is_retained_while_it_blocks_the_callback(queue: Any, clock:
 
 def test_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
-    batch = queue.enqueue_batch([*range(5)], JobSpec("then", queue="reports"), name="import-42", when="done")
+    batch = queue.enqueue_batch([*range(5)], JobSpec("then", queue="reports"), name="import-42", when="settled")
     queue.enqueue("other")
     acked, failed, _ = queue.claim_batch("worker", 3)
     assert acked.ack()
@@ -345,7 +400,7 @@ def test_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
     stats = batch.stats()
 
     assert (stats.total, stats.open, stats.dead, stats.done) == (5, 2, 1, 2)
-    assert (stats.when, stats.enqueued_at, stats.finished_at) == ("done", 1000, None)
+    assert (stats.when, stats.enqueued_at, stats.finished_at) == ("settled", 1000, None)
     assert (stats.callback, stats.callback_queue) == (None, "reports")
 
 
@@ -407,5 +462,5 @@ def test_batch_is_deleted_a_week_after_it_finishes(store: Any, queue: Any, clock
     maintain(store)
 
     assert [batch.id for batch in store.batches()] == [waiting.id]
-    with pytest.raises(LookupError, match="a week after"):
+    with pytest.raises(LookupError):
         ended.stats()

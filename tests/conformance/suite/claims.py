@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from conformance.suite.fixtures import claimed
+from conformance.suite.fixtures import TIMEOUT, claimed
 from rota import JobSpec
+from rota.engines.protocol import Engine
 from rota.testing.clock import ManualClock
 
 SETTLEMENTS = ["ack", "retry", "fail", "release", "heartbeat"]
@@ -188,3 +189,58 @@ def test_expired_job_is_never_claimed(queue: Any, clock: ManualClock) -> None:
     assert queue.claim_one() is None
     clock.advance(1000)
     assert queue.claim_one() is None
+
+
+@pytest.mark.parametrize("n", [0, -1])
+def test_claiming_no_jobs_has_no_effect(store: Any, engine: Engine, queue: Any, clock: ManualClock, n: int) -> None:
+    """It neither dead-letters exhausted jobs nor stores queue options. Contract: C6, Q4."""
+    queue.enqueue("x", max_attempts=1)
+    queue.claim_one(visibility=1)
+    clock.advance(2)
+    before = queue.jobs()
+
+    assert queue.claim_batch("worker", n) == []
+    assert engine.queue("mail", {}).claim("worker", n, None, None).claims == []
+    assert store.queue("other", ordered=True).claim_batch("worker", n) == []
+
+    assert (queue.jobs(), store.queues()) == (before, ["mail"])
+
+
+@pytest.mark.parametrize("group", [None, "a"])
+def test_prefetch_stops_before_a_last_attempt(engine: Engine, queue: Any, group: str | None) -> None:
+    """Contract: Q4."""
+    ids = queue.enqueue_many(JobSpec("x", group=group, max_attempts=attempts) for attempts in (1, 2, 1, 2, 2, 2))
+
+    def claim(n: int, prefetch: int) -> list[int]:
+        return [lease.id for lease in engine.queue("mail", {}).claim("worker", n, None, None, prefetch).claims]
+
+    assert claim(1, prefetch=9) == ids[:2]
+    assert claim(0, prefetch=9) == []
+    assert (queue.get_job(ids[2]).attempts, queue.get_job(ids[2]).releases) == (0, 0)
+    assert claim(1, prefetch=1) == ids[2:4]
+    assert claim(0, prefetch=9) == ids[4:]
+
+
+def test_prefetch_consumes_rate_only_for_claimed_jobs(store: Any, engine: Engine) -> None:
+    """Contract: Q4, R2."""
+    queue = store.queue("mail", rate="1/h burst 3", rate_per_group="1/h burst 3", max_attempts=1)
+    queue.enqueue_many(JobSpec(n, group="a") for n in range(5))
+
+    assert len(engine.queue("mail", {}).claim("worker", 1, None, None, 9).claims) == 1
+
+    assert claimed(queue) == [1, 2]
+
+
+def test_each_exhausted_job_is_reported_to_one_claim(
+    engine: Engine, queue: Any, clock: ManualClock, in_thread: Any
+) -> None:
+    """Contract: Q4."""
+    failed, *abandoned = queue.enqueue_many([JobSpec("x", max_attempts=1)] * 20)
+    assert queue.claim_batch("crashed", 20, visibility=1)[0].retry()
+    clock.advance(2)
+    assert queue.peek() == []
+
+    calls = [in_thread(engine.queue("mail", {}).claim, "worker", 1, None, None) for _ in range(4)]
+
+    assert sorted(job_id for call in calls for job_id in call.result(TIMEOUT).dead_ids) == abandoned
+    assert [job.id for job in queue.dead_letters() if not job.worker_lost] == [failed]

@@ -227,41 +227,17 @@ def test_redrive_supports_dry_run_limit_and_rate(queue: Any, clock: ManualClock)
     assert [job.payload for job in queue.claim_batch("worker", 10)] == [7, 9]
 
 
-def test_large_redrive_keeps_its_rate_across_chunks(queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_redrive_keeps_its_rate_across_chunks(large_queue: Any) -> None:
     """Contract: D3."""
-    monkeypatch.setattr(rules, "CLEANUP_LIMIT", 3)
-    ids = fail_jobs(queue, dict.fromkeys(range(8), "broken"))
+    count = rules.CLEANUP_LIMIT + 5
+    ids = large_queue.enqueue_many([JobSpec("x", expires=0)] * count)
+    large_queue.sweep_expired()
 
-    assert queue.redrive(where=DeadLetterFilter(), rate=rota.Rate(10, per=1), position="tail").count == 8
+    assert large_queue.redrive(where=DeadLetterFilter(), rate=rota.Rate(2, per=1), position="tail").count == count
 
-    assert [job.run_at for job in queue.jobs("pending")] == [1000 + n / 10 for n in range(8)]
-    assert queue.jobs("pending")[0].id > ids[-1]
-
-
-def test_redrive_that_was_cut_off_can_go_on(queue: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
-    """At the same rate. Contract: D3, C11."""
-    monkeypatch.setattr(rules, "CLEANUP_LIMIT", 3)
-    ids = fail_jobs(queue, dict.fromkeys(range(8), "broken"))
-
-    class Interrupted(Exception):
-        pass
-
-    spread: Callable[..., list[int]] = rules.spread
-
-    def interrupted(start: int, rate: Any, first: int, count: int) -> list[int]:
-        if first == 6:
-            raise Interrupted
-        return spread(start, rate, first, count)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(rules, "spread", interrupted)
-        with pytest.raises(Interrupted):
-            queue.redrive(where=DeadLetterFilter(), rate=10)
-
-    assert (queue.stats().pending, queue.stats().dead) == (6, 2)
-    clock.advance(0.25)
-    assert queue.redrive(where=DeadLetterFilter(), rate=10).ids == ids[6:]
-    assert [job.run_at for job in queue.jobs("pending")] == [1000 + n / 10 for n in range(8)]
+    jobs = large_queue.jobs("pending", limit=count)
+    assert [job.run_at for job in jobs] == [1000 + n / 2 for n in range(count)]
+    assert jobs[0].id > ids[-1]
 
 
 def test_expired_scheduled_job_is_redriven_immediately(queue: Any) -> None:

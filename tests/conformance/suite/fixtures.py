@@ -12,10 +12,11 @@ import pytest
 
 import rota
 from rota.core.models import NewMetric, WorkerReport
+from rota.engines.protocol import Engine
 from rota.testing.clock import ManualClock
 from support.blocking import Stores
 
-__all__ = ["clock", "in_thread", "large_queue", "open_store", "queue", "report", "store", "tick", "transport"]
+__all__ = ["clock", "engine", "in_thread", "large_queue", "open_store", "queue", "report", "store", "tick", "transport"]
 
 # Seconds before a call is considered hung.
 TIMEOUT = 60
@@ -42,6 +43,12 @@ def open_store(request: pytest.FixtureRequest, rota_url: str, clock: ManualClock
 def store(open_store: Callable[..., Any]) -> Any:
     """An empty store with `clock`."""
     return open_store()
+
+
+@pytest.fixture
+def engine(store: Any) -> Engine:
+    """The store's engine, for the operations that only workers use."""
+    return store.session.engine
 
 
 @pytest.fixture
@@ -72,13 +79,13 @@ def tick(rota_url: str, clock: ManualClock) -> Iterator[Callable[[], int]]:
 
 @pytest.fixture
 def report(rota_url: str, clock: ManualClock) -> Iterator[Callable[..., None]]:
-    """Stores what a worker reports: `metrics` of its queue "mail", and its sign of life, unless it has stopped."""
+    """A function that sends a worker report for the queue "mail"."""
     with rota.open(rota_url, clock=clock) as store:
 
         def report(*metrics: NewMetric, worker: str = "worker", stopped: bool = False, **about: Any) -> None:
             defaults = {"host": "h", "version": "1", "process": 7, "queues": ["mail"], "concurrency": 5, "busy": 0}
             text = None if stopped else json.dumps(defaults | {"running": []} | about)
-            store._core.engine.monitoring.report(WorkerReport(worker, text, ["mail"], metrics))
+            store.session.engine.monitoring.report(WorkerReport(worker, text, ["mail"], metrics))
 
         yield report
 

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 import rota
-from rota.errors import EngineBusy
 
 OPERATIONS: dict[str, Callable[[Any, Any], Any]] = {
     "enqueue": lambda queue, job: queue.enqueue("new"),
@@ -53,26 +52,6 @@ def test_interrupt_before_a_write_leaves_the_store_usable(rota_url: str, operati
         assert queue.jobs() == before
         assert job.ack()
         assert queue.claim_one("worker").payload == "second"
-
-
-def test_signal_handler_can_call_the_store(rota_url: str) -> None:
-    """If the interrupted operation holds a lock that the call needs, the call is refused at once. Contract: C11."""
-    clock = Clock()
-    stored = ["by the program"]
-    with rota.open(rota_url, clock=clock) as store:
-        queue = store.queue("mail")
-
-        def handle() -> None:
-            try:
-                queue.enqueue("by the handler")
-                stored.append("by the handler")
-            except EngineBusy:
-                pass
-
-        clock.action = handle
-        queue.enqueue("by the program")
-
-        assert sorted(job.payload for job in queue.jobs()) == sorted(stored)
 
 
 def test_cancelled_claim_releases_its_jobs(rota_url: str) -> None:

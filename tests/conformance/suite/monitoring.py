@@ -11,6 +11,7 @@ import rota
 from conformance.suite.fixtures import TIMEOUT
 from rota.core.models import NewMetric, WorkerReport
 from rota.core.units import MICROSECONDS
+from rota.engines.protocol import Engine
 from rota.testing.clock import ManualClock
 
 Report = Callable[..., None]
@@ -89,37 +90,49 @@ def test_metrics_are_summed_across_workers(store: Any, clock: ManualClock, repor
     clock.set(1080)
     report(metric("digest", done=1), worker="a")
 
-    assert rows(store.tallies()) == [
+    assert rows(store.metrics()) == [
         (1020, "images", None, 9, 0, 0, 4.5),
         (1020, "mail", None, 6, 1, 1, 4),
         (1080, "mail", None, 1, 0, 0, 0.5),
     ]
-    assert rows(store.tallies("mail", by_task=True)) == [
+    assert rows(store.metrics("mail", by_task=True)) == [
         (1020, "mail", None, 1, 0, 0, 0.5),
         (1020, "mail", "digest", 5, 0, 1, 3),
         (1020, "mail", "invoice", 0, 1, 0, 0.5),
         (1080, "mail", "digest", 1, 0, 0, 0.5),
     ]
-    assert [point.at for point in store.tallies(minutes=1)] == [1080]
-    assert store.tallies("unknown") == []
+    assert [point.at for point in store.metrics(minutes=1)] == [1080]
+    assert store.metrics("unknown") == []
 
 
-def test_metrics_are_kept_for_two_hours(store: Any, clock: ManualClock, report: Report) -> None:
+@pytest.mark.parametrize(
+    ("resolution", "interval", "retention"), [("minute", 60, 2 * HOURS), ("hour", HOURS, 168 * HOURS)]
+)
+def test_metrics_are_deleted_after_their_retention(
+    engine: Engine, clock: ManualClock, report: Report, resolution: Any, interval: int, retention: int
+) -> None:
     """Contract: W2, W3."""
-    clock.set(1020)
-    report(metric(done=1))
-    clock.set(1020 + 2 * HOURS - 60)
-    report(metric(done=2))
+    for elapsed, done, expected in ((0, 1, [1]), (retention - interval, 2, [1, 2]), (retention + interval, 3, [2, 3])):
+        clock.set(HOURS + elapsed)
+        report(metric(done=done))
 
-    assert [point.done for point in store.tallies(minutes=120)] == [1, 2]
-    assert [point.at for point in store.backlogs(minutes=120)] == [1020, 1020 + 2 * HOURS - 60]
-    assert [point.done for point in store.tallies(minutes=119)] == [2]
-    clock.set(1020 + 2 * HOURS + 1)
-    report()
-    clock.set(1020)
-    assert [point.done for point in store.tallies()] == [2]
-    with pytest.raises(ValueError, match="minutes"):
-        store.tallies(minutes=121)
+        for by_task in (False, True):
+            assert [row.done for row in engine.monitoring.metrics(None, 0, resolution, by_task)] == expected
+
+
+def test_histograms_are_summed_per_minute_and_hour(engine: Engine, clock: ManualClock, report: Report) -> None:
+    """Contract: W2."""
+    for now, histogram in ((3500, {0: 1, 9: 2}), (3510, {9: 3}), (3599, {72: 1}), (3600, {5: 1})):
+        clock.set(now)
+        report(metric("digest", done=sum(histogram.values()))._replace(histogram=histogram))
+
+    def read(resolution: Any, since: int = 0) -> list[Any]:
+        points = engine.monitoring.metrics("mail", since * MICROSECONDS, resolution, True)
+        return [(point.at // MICROSECONDS, point.done, point.histogram) for point in points]
+
+    assert read("minute") == [(3480, 6, {0: 1, 9: 5}), (3540, 1, {72: 1}), (3600, 1, {5: 1})]
+    assert read("hour") == [(0, 7, {0: 1, 9: 5, 72: 1}), (3600, 1, {5: 1})]
+    assert read("hour", since=3600) == [(3600, 1, {5: 1})]
 
 
 def test_concurrent_reports_lose_no_counts(
@@ -134,32 +147,38 @@ def test_concurrent_reports_lose_no_counts(
             # Vary the lock order to provoke deadlocks.
             metrics = [metric(name, queue=f"q{len(name)}", done=1) for name in names[number:] + names[:number]]
             queues = ["a", "b", "c"][:: 1 if number % 2 else -1]
-            stores[number]._core.engine.monitoring.report(WorkerReport(f"w{number}", None, queues, metrics))
+            stores[number].session.engine.monitoring.report(WorkerReport(f"w{number}", None, queues, metrics))
 
     for future in [in_thread(work, number) for number in range(4)]:
         future.result(TIMEOUT)
     for other in stores:
         other.close()
 
-    assert [point.done for point in store.tallies(by_task=True)] == [40] * 20
-    assert [point.queue for point in store.backlogs()] == ["a", "b", "c"]
+    assert [point.done for point in store.metrics(by_task=True)] == [40] * 20
+    assert [point.queue for point in store.metrics() if point.ready is not None] == ["a", "b", "c"]
 
 
-# -- Backlogs ----------------------------------------------------------------------------------------------------------
-
-
-def test_ready_jobs_are_counted_once_a_minute(store: Any, queue: Any, clock: ManualClock, report: Report) -> None:
-    """Contract: W3."""
+def test_ready_count_is_sampled_once_a_minute(store: Any, engine: Engine, queue: Any, clock: ManualClock) -> None:
+    """An hour keeps its highest sample. Contract: W3."""
+    report = WorkerReport("worker", None, ["mail"], [])
     queue.enqueue_many(["a", "b", rota.JobSpec("later", delay=1)])
-    report(worker="a")
-    clock.set(1019)
-    report(worker="b")
-    clock.set(1020)
-    report(worker="b")
+    for now, sampled in ((1000, {"mail": 2}), (1019, {}), (1020, {"mail": 3})):
+        clock.set(now)
+        assert engine.monitoring.report(report) == sampled
+    queue.purge()
+    clock.set(1080)
+    assert engine.monitoring.report(report) == {"mail": 0}
 
-    assert store.backlogs() == [rota.Backlog(960, "mail", 2), rota.Backlog(1020, "mail", 3)]
-    assert store.backlogs("mail", minutes=1) == [rota.Backlog(1020, "mail", 3)]
-    assert store.backlogs("other") == []
+    assert [(point.at, point.ready) for point in store.metrics()] == [(960, 2), (1020, 3), (1080, 0)]
+    assert [row.ready for row in engine.monitoring.metrics("mail", 0, "hour", False)] == [3]
+    assert store.metrics(by_task=True) == []
+
+
+def test_empty_queues_with_recent_activity_are_listed(store: Any, report: Report) -> None:
+    """Contract: W5."""
+    report(metric(queue="images", done=1))
+
+    assert store.queues() == [queue.name for queue in store.overview()] == ["images", "mail"]
 
 
 def test_overview_summarizes_each_queue(store: Any, clock: ManualClock) -> None:

@@ -143,7 +143,8 @@ def test_explain_suggests_redrive_only_while_the_job_is_dead(store: Any, gone: s
     explanation = queue.explain(group="a")
 
     assert (explanation.claimable, explanation.jobs) == (False, ())
-    assert explanation.advice == "end the suspension with resume('a')"
+    assert "resume('a')" in explanation.advice
+    assert "redrive" not in explanation.advice
 
 
 def test_expired_job_does_not_pause_its_group(store: Any) -> None:

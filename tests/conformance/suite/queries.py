@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 
 from rota import DeadLetterFilter, JobSpec
+from rota.core.models import JobFilter
+from rota.engines.protocol import Engine
 from rota.testing.clock import ManualClock
 
 
@@ -85,6 +87,109 @@ def test_peek_shows_what_the_next_claim_gets(store: Any) -> None:
     assert peeked == ["x", "a1", "b1"]
     assert [job.payload for job in queue.peek(2)] == peeked[:2]
     assert [job.payload for job in queue.claim_batch("worker", 10)] == peeked
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"max_running_per_group": 2},
+        {"max_running": 4},
+        {"rate": "1/h burst 6"},
+        {"rate_per_group": "1/h burst 3"},
+        {"ordered": True},
+        {"on_dead": "pause"},
+    ],
+    ids=str,
+)
+def test_peek_matches_claim_with_groups_and_expired_leases(store: Any, clock: ManualClock, options: Any) -> None:
+    """Contract: Q14."""
+    queue = store.queue("jobs", **options)
+    queue.enqueue_many([JobSpec("exhausted", group="a", max_attempts=1), JobSpec("abandoned", group="b")])
+    assert len(queue.claim_batch("crashed", 2, visibility=1)) == 2
+    queue.enqueue_many(JobSpec(n, group=group, priority=n // 2) for group in ("a", "b", "c", None) for n in range(4))
+    clock.advance(2)
+
+    peeked = [job.id for job in queue.peek(100)]
+
+    assert [job.id for job in queue.peek(3)] == peeked[:3]
+    assert queue.dead_letters() == []
+    assert [job.id for job in queue.claim_batch("worker", 100)] == peeked
+
+
+def list_ids(engine: Engine, newest_first: bool = False, **where: Any) -> list[int]:
+    """Page through the matching jobs of the queue "mail"."""
+    ids: list[int] = []
+    cursor = None
+    while True:
+        rows, cursor = engine.queue("mail", {}).list_jobs(JobFilter(**where), 2, cursor, newest_first)
+        assert len(rows) <= 2
+        ids += [row.id for row in rows]
+        if cursor is None:
+            return ids
+
+
+def test_job_filters_work_in_both_directions(store: Any, engine: Engine, queue: Any) -> None:
+    """Contract: Q14."""
+    batch = queue.enqueue_batch([JobSpec(n, group="a", keep_done=60) for n in range(4)], JobSpec("then"))
+    jobs = queue.claim_batch("worker", 4)
+    assert all([jobs[0].ack(), jobs[1].fail(), jobs[2].retry(delay=60)])
+    done, dead, retrying, running = members = [job.id for job in jobs]
+    scheduled, ready = queue.enqueue_many([JobSpec("x", delay=60), "y"])
+    foreign = store.queue("other").enqueue("z")
+    cases: list[tuple[dict[str, Any], list[int]]] = [
+        ({}, [*members, scheduled, ready]),
+        ({"batch": batch.id, "state": "dead"}, [dead]),
+        ({"batch": batch.id}, members),
+        ({"group": "a"}, members),
+        ({"ids": sorted([done, running, ready, foreign])}, [done, running, ready]),
+        ({"state": "pending"}, [retrying, scheduled, ready]),
+        ({"state": "pending", "waiting": "scheduled"}, [scheduled]),
+        ({"state": "pending", "waiting": "retrying"}, [retrying]),
+    ]
+
+    for where, expected in cases:
+        assert list_ids(engine, **where) == expected, where
+        assert list_ids(engine, newest_first=True, **where) == expected[::-1], where
+
+
+def test_purge_can_select_dead_jobs_by_id(engine: Engine, queue: Any) -> None:
+    """Contract: Q14."""
+    kept, purged, pending = queue.enqueue_many(range(3))
+    for job in queue.claim_batch("worker", 2):
+        assert job.fail()
+
+    assert engine.queue("mail", {}).purge(JobFilter("dead", ids=[purged, pending])) == 1
+
+    assert list_ids(engine) == [kept, pending]
+
+
+@pytest.mark.parametrize("options", [{}, {"ordered": True}], ids=str)
+def test_retrying_jobs_are_counted(store: Any, options: Any) -> None:
+    """Scheduled and released jobs have not failed, so they do not count. Contract: Q14, W5."""
+    queue = store.queue("mail", **options)
+    queue.enqueue_many([JobSpec(1, group="a"), 2, 3, JobSpec(4, delay=60)])
+    first, second, released = queue.claim_batch("worker", 3)
+    assert all([first.retry(delay=60), second.retry(delay=60), released.release(delay=60)])
+    assert queue.stats().retrying == store.overview()[0].retrying == 2
+
+    assert queue.cancel(first.id)
+    assert queue.run_now(second.id)
+    assert queue.claim_one().id == second.id
+
+    assert queue.stats().retrying == store.overview()[0].retrying == 0
+
+
+def test_retrying_job_is_on_the_first_page_behind_a_backlog(large_queue: Any) -> None:
+    """Contract: Q14, C8."""
+    large_queue.enqueue_many([JobSpec("scheduled", delay=60)] * 21_000)
+    job_id = large_queue.enqueue("x")
+    assert large_queue.claim_one().retry(delay=600)
+
+    rows, _ = large_queue.context.engine.list_jobs(JobFilter("pending", waiting="retrying"), 10, None)
+
+    assert [row.id for row in rows] == [job_id]
+    assert large_queue.stats().retrying == 1
 
 
 def test_jobs_are_paginated(queue: Any) -> None:
@@ -293,7 +398,7 @@ def test_purge_deletes_jobs_of_one_state_or_group(queue: Any) -> None:
 
 def test_purge_spares_jobs_enqueued_while_it_runs(large_queue: Any) -> None:
     """Such as the callback of a batch that it settles. Contract: Q14, B1."""
-    large_queue.enqueue_batch(["a", "b"], then=JobSpec("then"))
+    large_queue.enqueue_batch(["a", "b"], then=JobSpec("then"), when="settled")
     large_queue.enqueue_many(["x"] * 2000)
 
     assert large_queue.purge() == 2002

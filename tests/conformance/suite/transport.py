@@ -232,3 +232,16 @@ def test_every_event_has_a_group(transport: Any) -> None:
     """Contract: T1."""
     with pytest.raises(TypeError, match="group_id must be a str"):
         transport.publish(None, 1)
+
+
+def test_closing_a_transport_is_a_no_op(transport: Any) -> None:
+    """The store owns the resources. Contract: X8."""
+    publish(transport, "a")
+    lease = transport.claim()
+
+    transport.close()
+    transport.close()
+
+    assert transport.ack(lease)
+    publish(transport, "b")
+    assert consume(transport) == ["b"]

@@ -1,13 +1,13 @@
-"""Runs the same calls on an engine and on the model, and compares what they return.
+"""Run the same calls on an engine and on the model, and compare the results.
 
-A trace calls jobs by numbers of its own, because each side draws its own ids:
+A trace refers to jobs by integer labels, because the engine and the model assign different IDs:
 
-    judge = Judge(engine, clock, {"ordered": True})
-    judge.enqueue(1, group="ada")
-    judge.at(5)
-    judge.claim("worker", n=2)
-    judge.settle({"outcome": "retry", "job": 1, "delay": 3})
-    judge.look()
+    checker = Checker(engine, clock, {"ordered": True})
+    checker.enqueue(1, group="ada")
+    checker.at(5)
+    checker.claim("worker", n=2)
+    checker.settle({"outcome": "retry", "job": 1, "delay": 3})
+    checker.inspect()
 
 Random traces are made of these calls, and a failing one is printed as them, so it can be pasted into a test.
 """
@@ -19,8 +19,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from model.inspecting import Model
-from model.side import Clock, Difference, Side
+from model.adapter import Adapter, Clock, Difference
+from model.queries import Model
 from model.transaction import ModelTransaction
 from rota.core.explain import explain
 from rota.engines.protocol import Engine
@@ -42,8 +42,8 @@ class Step:
         return f"{self.call}({', '.join([*map(repr, self.arguments), *options])})"
 
 
-class Judge:
-    """An engine and the model side by side."""
+class Checker:
+    """Runs an engine and the model in lockstep."""
 
     def __init__(self, engine: Engine, clock: Clock, options: dict[str, Any], model: type[Model] = Model) -> None:
         clock.begin()
@@ -51,14 +51,14 @@ class Judge:
         self.clock = clock
         self.engine = engine
         self.model = model(options, clock)
-        self.expected = Side(clock, self.model)
-        self.actual = Side(clock, engine.queue(name, options), engine.queue(name, {}))
+        self.expected = Adapter(clock, self.model)
+        self.actual = Adapter(clock, engine.queue(name, options), engine.queue(name, {}))
 
     def __getattr__(self, call: str) -> Callable[..., Any]:
         return lambda *arguments, **options: self.play(Step(call, arguments, options))
 
     def play(self, step: Step) -> Any:
-        """Make a call on both sides. Raises ``Difference`` unless both return the same."""
+        """Make a call on both adapters. Raises `Difference` unless both return the same."""
         if step.call == "at":
             self.clock.time = self.clock.start + step.arguments[0]
             return None
@@ -69,33 +69,37 @@ class Judge:
         actual = outcome(self.actual, step)
         if expected != actual:
             raise Difference(f"{step}: the model and the engine return\n{changes(expected, actual)}")
-        # Engines find lapsed jobs without attempts left when they claim, so only then is the line exact.
-        if step.call == "look" and not self.model.lapsed_for_good():
-            self.compare_line()
-            self.compare_next_due()
+        if step.call == "inspect":
+            self.play(Step("peek", (3,)))
+            self.check_poll()
+            self.check_retrying()
+            # Exhausted jobs may distort these two until a claim dead-letters them.
+            if not self.model.exhausted():
+                self.check_explain()
+                self.check_next_due()
         return expected
 
-    def play_transaction(self, *steps: Step, undone: bool = False) -> None:
+    def play_transaction(self, *steps: Step, rollback: bool = False) -> None:
         """Play steps that are committed or rolled back together (X1)."""
         if self.model.options.transport:
-            self.play(Step("sweep"))  # as in ``avoid_forgotten_groups``
-        sides = self.expected, self.actual
+            self.play(Step("sweep"))  # as in `avoid_forgotten_groups`
+        adapters = self.expected, self.actual
         self.expected.transaction, self.actual.transaction = ModelTransaction(self.model), self.engine.begin()
         try:
             for step in steps:
                 self.play(step)
-            if not undone:
-                for side in sides:
-                    side.transaction.commit(lambda: None)
+            if not rollback:
+                for adapter in adapters:
+                    adapter.transaction.commit(lambda: None)
         except RotaError as error:
             raise Difference(f"a transaction raised {error!r}") from error
         finally:
-            for side in sides:
-                side.transaction.rollback()
-                side.transaction = None
+            for adapter in adapters:
+                adapter.transaction.rollback()
+                adapter.transaction = None
 
-    def play_savepoint(self, *steps: Step, undone: bool = False) -> None:
-        """Play steps of a transaction that can be undone alone."""
+    def play_savepoint(self, *steps: Step, rollback: bool = False) -> None:
+        """Play steps inside a savepoint."""
         transactions = self.expected.transaction, self.actual.transaction
         name = f"savepoint_{next(_numbers)}"
         for transaction in transactions:
@@ -103,14 +107,14 @@ class Judge:
         for step in steps:
             self.play(step)
         for transaction in transactions:
-            (transaction.rollback_to if undone else transaction.release)(name)
+            (transaction.rollback_to if rollback else transaction.release)(name)
 
     def avoid_forgotten_groups(self, step: Step) -> None:
-        """Let time pass before calls whose result depends on when an engine forgets a group (L8).
+        """Advance the clock before calls that depend on when an engine drops a group's state (L8).
 
         An engine may forget the last claims of a group as soon as all of its jobs are expired or delayed, or when a
         later claim finds that it has no jobs. This shows only if a transport's group gets a message then, or if an old
-        job comes back to the line in the microsecond of the last claim.
+        job becomes ready again in the microsecond of the last claim.
         """
         old_jobs_return = step.call in ("redrive", "run_now")
         groups = []
@@ -119,36 +123,51 @@ class Judge:
             groups = [values.get("group") for values in jobs]
             old_jobs_return = any(values.get("on_conflict") == "replace" for values in jobs)
         elif step.call == "redrive":
-            dead = [self.model.table.get(self.expected.found(number)) for number in step.arguments]
+            dead = [self.model.table.get(self.expected.id_of(label)) for label in step.arguments]
             groups = [job.group for job in dead if job is not None]
         if old_jobs_return or any(self.model.is_idle(group) for group in groups):
             self.clock.time += 1
         if self.expected.transaction is None and any(self.model.is_idle(group) for group in groups):
             self.play(Step("sweep"))
 
-    def compare_line(self) -> None:
-        """Check which jobs the engine would hand out now, and whether it can explain it (Q14)."""
-        expected, actual = self.expected.peek(3), self.actual.peek(3)
-        if expected != actual:
-            raise Difference(f"peek(3): the model and the engine return\n{changes(expected, actual)}")
+    def check_poll(self) -> None:
+        """Check that a poll never misses work. False positives are allowed (X7)."""
+        # A paused or saturated queue may leave its exhausted jobs for later.
+        has_exhausted = self.model.exhausted() and not self.model.active_pause(None) and self.model.capacity() > 0
+        latest = self.clock() if has_exhausted or self.model.peek(1) else self.model.next_due()
+        name = self.actual.queue.name
+        due = self.engine.poll([name]).get(name)
+        if latest is not None and (due is None or due.due_at is None or due.due_at > latest):
+            raise Difference(f"poll() returned {due}, but there is work at {latest}")
+
+    def check_retrying(self) -> None:
+        """Check the retrying count, which may omit jobs that are due or expired (Q14)."""
+        retrying = [job for job in self.model.live() if job.state == "pending" and job.attempts]
+        required = [job for job in retrying if job.run_at > self.clock() and not self.model.is_expired(job)]
+        count = self.actual.queue.stats().retrying
+        if not len(required) <= count <= len(retrying):
+            raise Difference(f"stats().retrying is {count}, expected {len(required)} to {len(retrying)}")
+
+    def check_explain(self) -> None:
+        """Check that `explain` agrees with the model on whether a job is claimable (Q14)."""
         if jobs := self.model.live():
             job = jobs[self.expected.calls % len(jobs)]
-            number = self.expected.numbers[job.id]
-            explanation = explain(self.actual.queue.explain_input(self.actual.ids[number], None))
-            if explanation.claimable != (job in self.model.line()) and job.parked_until != self.clock():
-                raise Difference(f"explain({number}): {explanation}")
+            label = self.expected.labels[job.id]
+            explanation = explain(self.actual.queue.explain_input(self.actual.ids[label], None))
+            if explanation.claimable != (job in self.model.ready()) and job.parked_until != self.clock():
+                raise Difference(f"explain({label}): {explanation}")
 
-    def compare_next_due(self) -> None:
+    def check_next_due(self) -> None:
         """Check that an engine does not let workers sleep too long. It may wake them too early."""
         now, latest, due = self.clock(), self.model.next_due(), self.actual.queue.next_due().due_at
         if (due is not None and due <= now) or (latest is not None and (due is None or due > latest)):
             raise Difference(f"next_due().due_at\n  now: {now}\n  at the latest: {latest}\n  returned: {due}")
 
 
-def outcome(side: Side, step: Step) -> Any:
+def outcome(adapter: Adapter, step: Step) -> Any:
     """Return the result of a call, or the type of its error."""
     try:
-        return getattr(side, step.call)(*step.arguments, **step.options)
+        return getattr(adapter, step.call)(*step.arguments, **step.options)
     except (DuplicateJob, LeaseLost, ValueError) as error:
         return type(error).__name__
     except Difference:
@@ -158,7 +177,7 @@ def outcome(side: Side, step: Step) -> Any:
 
 
 def changes(expected: Any, actual: Any) -> str:
-    """Return a line for each value that differs, however deep it is: that of the model, then that of the engine."""
+    """Format a recursive diff, as `model | engine`."""
     if hasattr(expected, "_asdict") and hasattr(actual, "_asdict"):
         expected, actual = expected._asdict(), actual._asdict()
     if isinstance(expected, dict) and isinstance(actual, dict):
@@ -173,5 +192,5 @@ def changes(expected: Any, actual: Any) -> str:
 
 
 def jobs_of(rows: list[Any]) -> list[Any]:
-    """Return only the number of each job, so that an order is easy to compare."""
+    """Reduce rows to their labels, to make ordering differences readable."""
     return [getattr(row, "id", row) for row in rows]

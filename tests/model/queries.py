@@ -1,27 +1,32 @@
-"""The operations of the model that only read."""
+"""The model's read-only operations."""
 
 from __future__ import annotations
 
-from model.line import Job
 from model.operations import Operations
+from model.state import Job
 from rota.core.models import GroupRow, JobFilter, JobRow, StatsRow
 
 
 class Model(Operations):
-    """A queue with all operations of ``QueueEngine``, except ``explain_input``, which ``Judge`` compares with the line."""
+    """The reference implementation of `QueueEngine`."""
 
     def get(self, job_id: int) -> JobRow | None:
         return row(self.table[job_id]) if job_id in self.table else None
 
     def peek(self, n: int) -> list[JobRow]:
-        return [row(job) for job in self.line()[: min(n, self.room())]]
+        """Return the jobs that a claim gets from a copy of the queue (Q14)."""
+        return [row(self.table[claim.id]) for claim in self.copy().claim("peek", n, None, None).claims]
 
-    def jobs(self, selected: JobFilter, limit: int, after: int | None) -> list[JobRow]:
-        found = [job for job in self.select(selected) if after is None or job.id > after]
-        return [row(job) for job in sorted(found, key=lambda job: job.id)[:limit]]
+    def list_jobs(
+        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+    ) -> tuple[list[JobRow], None]:
+        jobs = sorted(self.select(where), key=lambda job: job.id, reverse=newest_first)
+        if after is not None:
+            jobs = [job for job in jobs if (job.id < after if newest_first else job.id > after)]
+        return [row(job) for job in jobs[:limit]], None
 
     def groups(self, limit: int, after: str | None) -> list[GroupRow]:
-        paused = {group for group in self.suspensions if group is not None and self.suspension(group)}
+        paused = {group for group in self.pauses if group is not None and self.active_pause(group)}
         names = paused | {job.group for job in self.live() if job.group is not None}
         return [self.group(name) for name in sorted(names) if after is None or name > after][:limit]
 
@@ -34,7 +39,7 @@ class Model(Operations):
             priority=max((job.priority for job in jobs), default=0),
             oldest_at=min((job.enqueued_at for job in jobs), default=None),
             last_claimed_at=None,
-            suspension=self.suspension(name),
+            pause=self.active_pause(name),
         )
 
     def stats(self) -> StatsRow:
@@ -50,32 +55,32 @@ class Model(Operations):
             capped=(),
             oldest_ready_at=min(ready, default=None),
             next_due_at=None,
-            suspension=self.suspension(None),
+            pause=self.active_pause(None),
             now=self.clock(),
         )
 
     def next_due(self) -> int | None:
-        """Return the next instant at which the line contains a job that does not stand there now."""
+        """Return when the next job becomes ready."""
         now = self.clock()
-        present = {job.id for job in self.line_at(now)}
+        current = {job.id for job in self.ready_at(now)}
         for instant in sorted(instant for instant in self.instants() if instant > now):
-            if {job.id for job in self.line_at(instant)} - present:
+            if {job.id for job in self.ready_at(instant)} - current:
                 return instant
         return None
 
     def instants(self) -> set[int]:
-        """Return all instants at which the line can change without a call."""
-        instants = {suspension.until for suspension in self.suspensions.values() if suspension.until is not None}
+        """Return the times at which the ready jobs can change on their own."""
+        instants = {pause.until for pause in self.pauses.values() if pause.until is not None}
         for job in self.live():
             instants |= {job.run_at, (job.claim_expires_at or 0) + 1, (job.parked_until or 0) + 1, job.expires_at or 0}
         return instants
 
-    def line_at(self, instant: int) -> list[Job]:
-        """Return the line that a claim at this instant would find."""
+    def ready_at(self, instant: int) -> list[Job]:
+        """Return the jobs that would be ready at a given time."""
         future = self.copy()
         future.clock = lambda: instant
-        future.bury_lapsed()
-        return future.line()
+        future.dead_letter_exhausted()
+        return future.ready()
 
 
 def row(job: Job) -> JobRow:

@@ -1,31 +1,30 @@
-"""Traces that once showed a fault of an engine. Random traces meet them seldom."""
+"""Regression traces for bugs that random traces rarely hit."""
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from model.judge import Judge
-from model.side import Clock
+from model.adapter import Clock
+from model.checker import Checker
+from rota.core.models import ClaimResult
 from rota.engines.protocol import Engine
 
 
 @pytest.fixture
-def queue(judged: Engine, clock: Clock) -> Judge:
-    return Judge(judged, clock, {})
+def queue(engine: Engine, clock: Clock) -> Checker:
+    return Checker(engine, clock, {})
 
 
 @pytest.fixture
-def transport(judged: Engine, clock: Clock) -> Judge:
-    return Judge(judged, clock, {"transport": True})
+def transport(engine: Engine, clock: Clock) -> Checker:
+    return Checker(engine, clock, {"transport": True})
 
 
-def jobs(rows: list[Any]) -> list[int]:
-    return [row.id for row in rows]
+def jobs(result: ClaimResult) -> list[int]:
+    return [claim.id for claim in result.claims]
 
 
-def test_redriven_message_is_next_although_a_later_one_has_the_place(transport: Judge) -> None:
+def test_redriven_message_displaces_the_group_head(transport: Checker) -> None:
     """L5, D3"""
     transport.enqueue_many({"job": 1, "group": "a", "max_attempts": 1, "visibility": 2}, {"job": 2, "group": "a"})
     transport.claim("worker")
@@ -41,8 +40,8 @@ def test_redriven_message_is_next_although_a_later_one_has_the_place(transport: 
     assert jobs(transport.claim("worker")) == [1]
 
 
-def test_message_that_joins_a_waiting_group_does_not_bring_it_to_the_front(transport: Judge) -> None:
-    """T1: also if the first message of the group has expired."""
+def test_publishing_does_not_move_a_group_forward(transport: Checker) -> None:
+    """T1: even if the first message of the group has expired."""
     transport.enqueue_many({"job": 1, "group": "a"}, {"job": 2, "group": "a", "expires": 3}, {"job": 3, "group": "a"})
     transport.enqueue(4, group="b")
     transport.claim("worker")
@@ -53,7 +52,7 @@ def test_message_that_joins_a_waiting_group_does_not_bring_it_to_the_front(trans
     assert jobs(transport.claim("worker", n=2)) == [4, 3]
 
 
-def test_only_the_newest_claim_of_a_job_is_valid_in_a_batch(queue: Judge) -> None:
+def test_only_the_newest_lease_is_valid_in_a_bulk_settle(queue: Checker) -> None:
     """Q6, Q9"""
     queue.enqueue(1)
     queue.claim("worker")
@@ -64,9 +63,9 @@ def test_only_the_newest_claim_of_a_job_is_valid_in_a_batch(queue: Judge) -> Non
     assert queue.settle(old, new) == [False, True]
 
 
-def test_limit_that_is_configured_later_holds_for_handles_with_another_one(judged: Engine, clock: Clock) -> None:
+def test_configured_limit_overrides_existing_handles(engine: Engine, clock: Clock) -> None:
     """L9"""
-    queue = Judge(judged, clock, {"max_running_per_group": 3})
+    queue = Checker(engine, clock, {"max_running_per_group": 3})
     queue.enqueue_many({"job": 1, "group": "a"}, {"job": 2, "group": "a"})
     queue.configure(max_running_per_group=1)
 
@@ -74,28 +73,28 @@ def test_limit_that_is_configured_later_holds_for_handles_with_another_one(judge
     assert jobs(queue.claim("worker", n=2)) == []
 
 
-def test_delayed_job_that_became_ready_is_next(queue: Judge) -> None:
-    """L4: also before a claim has noticed that it is ready."""
+def test_due_job_precedes_a_newer_job_of_its_group(queue: Checker) -> None:
+    """L4: even before a claim has noticed that it is ready."""
     queue.enqueue(1, group="a", delay=1)
     queue.at(24)
     queue.enqueue(2, group="a")
 
-    queue.look()
+    queue.inspect()
     assert jobs(queue.claim("worker")) == [1]
 
 
-def test_nacked_message_holds_up_its_group(transport: Judge) -> None:
-    """T4: and ``explain`` says so, which each look compares for another job."""
+def test_nack_blocks_the_group(transport: Checker) -> None:
+    """T4: and `explain` says so, which each inspect compares for another job."""
     transport.enqueue_many({"job": 1, "group": "a"}, {"job": 2, "group": "a"})
     transport.claim("worker")
     transport.settle({"outcome": "retry", "job": 1, "delay": 5})
 
-    transport.look()
-    transport.look()
+    transport.inspect()
+    transport.inspect()
     assert jobs(transport.claim("worker")) == []
 
 
-def test_group_keeps_its_turn_if_a_message_is_redriven_while_another_one_runs(transport: Judge) -> None:
+def test_redrive_into_a_running_group_keeps_its_position(transport: Checker) -> None:
     """T1, D3"""
     transport.enqueue_many({"job": 1, "group": "a"}, {"job": 2, "group": "b"}, {"job": 3, "group": "a"})
     transport.claim("worker", n=2)
@@ -107,7 +106,7 @@ def test_group_keeps_its_turn_if_a_message_is_redriven_while_another_one_runs(tr
     assert jobs(transport.claim("worker", n=2)) == [2, 1]
 
 
-def test_late_nack_parks_the_group_although_another_message_is_next(transport: Judge) -> None:
+def test_late_nack_parks_a_group_with_a_new_head(transport: Checker) -> None:
     """T3, T4"""
     transport.enqueue_many({"job": 1, "group": "a"}, {"job": 2, "group": "a"}, {"job": 3, "group": "b"})
     transport.claim("worker")
@@ -118,13 +117,13 @@ def test_late_nack_parks_the_group_although_another_message_is_next(transport: J
     transport.claim("worker")
     transport.settle({"outcome": "retry", "job": 2, "delay": 5})
 
-    transport.look()
+    transport.inspect()
     assert jobs(transport.claim("worker")) == []
     transport.at(44)
     assert jobs(transport.claim("worker", n=3)) == [1]
 
 
-def test_group_keeps_its_turn_when_a_redriven_job_comes_before_a_waiting_one(queue: Judge) -> None:
+def test_redrive_ahead_of_a_pending_job_keeps_the_group_position(queue: Checker) -> None:
     """L2, D3"""
     queue.enqueue(1, group="b")
     queue.enqueue(3, group="b", priority=1, max_attempts=2)
@@ -140,45 +139,43 @@ def test_group_keeps_its_turn_when_a_redriven_job_comes_before_a_waiting_one(que
     assert jobs(queue.claim("ada", n=8)) == [3, 8, 1]
 
 
-def test_a_death_pauses_its_group_anew_although_nothing_has_noted_the_end_of_the_last_suspension(
-    judged: Engine, clock: Clock
-) -> None:
+def test_dead_letter_starts_a_new_pause_after_an_expired_one(engine: Engine, clock: Clock) -> None:
     """L6, L7"""
-    queue = Judge(judged, clock, {"on_dead": "pause"})
+    queue = Checker(engine, clock, {"on_dead": "pause"})
     queue.enqueue(1, group="a")
     queue.claim("worker")
     queue.pause(group="a", until=2)
     queue.at(5)
     queue.settle({"outcome": "fail", "job": 1})
 
-    queue.look()
+    queue.inspect()
 
 
-def test_an_expired_message_is_not_ready_at_the_end_of_its_delay(transport: Judge) -> None:
+def test_expired_message_is_not_ready_after_its_delay(transport: Checker) -> None:
     """T4, W3"""
     transport.enqueue(1, group="a", expires=1)
     transport.claim("worker")
     transport.at(3)
-    transport.look()
+    transport.inspect()
     transport.settle({"outcome": "release", "job": 1, "delay": 5})
     transport.at(8)
 
-    transport.look()
+    transport.inspect()
 
 
-def test_group_that_is_paused_hides_no_other_one_from_peek(judged: Engine, clock: Clock) -> None:
+def test_paused_group_does_not_hide_others_from_peek(engine: Engine, clock: Clock) -> None:
     """Q14, L7"""
-    queue = Judge(judged, clock, {"ordered": True})
+    queue = Checker(engine, clock, {"ordered": True})
     queue.enqueue(1, group="a")
     queue.enqueue(2, group="b")
     queue.claim("worker", n=2)
     queue.pause(group="a")
     queue.at(24)
 
-    assert jobs(queue.peek(1)) == [2]
+    assert [row.id for row in queue.peek(1)] == [2]
 
 
-def test_message_that_is_parked_after_its_claim_has_lapsed_holds_up_its_group(transport: Judge) -> None:
+def test_nack_after_lease_expiry_blocks_the_group(transport: Checker) -> None:
     """T3, T4"""
     transport.enqueue_many(
         {"job": 1, "group": "a"}, {"job": 2, "group": "a", "max_attempts": 1}, {"job": 3, "group": "a", "visibility": 6}
@@ -198,7 +195,7 @@ def test_message_that_is_parked_after_its_claim_has_lapsed_holds_up_its_group(tr
     assert jobs(transport.claim("ada")) == []
 
 
-def test_message_whose_claim_has_lapsed_is_not_ready(transport: Judge) -> None:
+def test_message_with_an_expired_lease_does_not_count_as_ready(transport: Checker) -> None:
     """T3, W3"""
     transport.enqueue_many({"job": 1, "group": "a", "max_attempts": 1}, {"job": 2, "group": "a", "visibility": 6})
     transport.claim("worker")
@@ -209,10 +206,10 @@ def test_message_whose_claim_has_lapsed_is_not_ready(transport: Judge) -> None:
     transport.claim("worker")
     transport.settle({"outcome": "fail", "job": 1})
 
-    transport.look()
+    transport.inspect()
 
 
-def test_group_keeps_its_turn_if_the_next_message_is_cancelled_after_an_earlier_one_came_back(transport: Judge) -> None:
+def test_cancelling_a_displaced_head_keeps_the_group_position(transport: Checker) -> None:
     """T1, D3"""
     transport.enqueue(1, group="a")
     transport.claim("worker")

@@ -1,4 +1,4 @@
-"""Makes a failing trace short, so that a person can read it."""
+"""Shrink a failing trace to a minimal example."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from model.judge import Step
+from model.checker import Step
 
 Fails = Callable[[dict[str, Any], Sequence[Step]], bool]
 
 
 def shrink(options: dict[str, Any], steps: list[Step], fails: Fails) -> tuple[dict[str, Any], list[Step]]:
-    """Return the shortest options and steps that were found to fail still."""
+    """Return the smallest options and steps that still fail."""
     shorter = True
     while shorter:
         shorter = False
@@ -46,7 +46,7 @@ def remove_steps(options: dict[str, Any], steps: list[Step], fails: Fails) -> li
 
 
 def simpler_steps(step: Step) -> Iterator[Step]:
-    """Yield the same step with one option or argument less."""
+    """Yield variants of a step with one option or argument removed."""
     for fewer in without_one(step.options):
         yield replace(step, options=fewer)
     for index, argument in enumerate(step.arguments):

@@ -1,7 +1,7 @@
-"""The line of one queue as an executable model: lists and sorts, slow and obviously right (L, Q3, Q6, R1 and T).
+"""The model's state and claim order, written to be obviously correct rather than fast.
 
-The model uses the records of the product, but none of its rules. Times are whole microseconds. Start with ``line()``:
-everything else here decides which jobs stand there. ``operations.py`` has the calls that change them.
+The model shares Rota's row types, but none of its logic. Times are whole microseconds. Start with `ready()`:
+everything else here decides which jobs it returns. `operations.py` has the calls that change them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NO_LIMIT = 2**62
 
 @dataclass
 class Job:
-    """A job in any state: the fields of ``JobRow``, and what only the engine knows."""
+    """A job in any state: the fields of `JobRow`, plus engine-internal state."""
 
     id: int
     group: str | None
@@ -37,9 +37,9 @@ class Job:
     backoff: int
     keep_done: int
     keep_dead: int | None
-    key: str | None
+    unique_key: str | None
     key_until: int | None
-    """``None``: the key is free from the first claim on (Q15)."""
+    """`None` if the first claim releases the unique key (Q15)."""
     state: str = "pending"
     attempts: int = 0
     releases: int = 0
@@ -48,7 +48,7 @@ class Job:
     claim_expires_at: int | None = None
     token: int = 0
     parked_until: int | None = None
-    """T4: until this instant, inclusive, the job holds up its group."""
+    """T4: until this instant, inclusive, the job blocks its group."""
     last_error: str | None = None
     failed: list[dict[str, Any]] = field(default_factory=list)
     progress: None = None
@@ -64,12 +64,12 @@ class Job:
 
     @property
     def cause(self) -> str | None:
-        """Without its number, which is the only value in the errors of traces (D2)."""
+        """The last error with its digits masked; traces use no other values (D2)."""
         return re.sub(r"\d+", "…", self.last_error or "") if self.state == "dead" else None
 
 
-class Line:
-    """One queue. ``options`` are the line options that were named; ``clock`` returns the time."""
+class QueueState:
+    """One queue, with its explicit options and a clock."""
 
     name = "model"
 
@@ -79,13 +79,13 @@ class Line:
         self.table: dict[int, Job] = {}
         """All jobs by id, in any state."""
         self.keys: dict[str, tuple[int, int | None]] = {}
-        """The job that has a key, and until when it has the key even if it ends earlier (Q15)."""
-        self.suspensions: dict[str | None, Pause] = {}
-        """By group. ``None`` is the whole queue."""
+        """The holder of each unique key, and the end of its `unique_for` period (Q15)."""
+        self.pauses: dict[str | None, Pause] = {}
+        """By group. `None` is the whole queue."""
         self.last_claims: dict[tuple[str, int], tuple[int, int]] = {}
         """Time and token of the last claim in each group, for each priority (L2)."""
-        # Ids and tokens come from one counter (C10).
-        self.next_number = itertools.count(1).__next__
+        # IDs and tokens come from one counter (C10).
+        self.next_id = itertools.count(1).__next__
 
     @property
     def options(self) -> QueueOptions:
@@ -95,55 +95,55 @@ class Line:
         return options
 
     def copy(self) -> Self:
-        """Return the same queue, to change it without changing this one."""
+        """Return an independent copy."""
         other = copy.copy(self)
-        other.table = {id: copy.copy(job) for id, job in self.table.items()}
-        other.keys, other.suspensions, other.last_claims = {**self.keys}, {**self.suspensions}, {**self.last_claims}
+        other.table = {job_id: copy.copy(job) for job_id, job in self.table.items()}
+        other.keys, other.pauses, other.last_claims = {**self.keys}, {**self.pauses}, {**self.last_claims}
         return other
 
-    # -- The line ------------------------------------------------------------------------------------------------------
+    # -- Claim order ---------------------------------------------------------------------------------------------------
 
-    def line(self, min_priority: int | None = None) -> list[Job]:
-        """Return the jobs that stand in the line now, the first one first (L1)."""
-        if self.suspension(None) or self.room() <= 0:
+    def ready(self, min_priority: int | None = None) -> list[Job]:
+        """Return the ungrouped jobs and group heads that are claimable, in claim order (L1)."""
+        if self.active_pause(None) or self.capacity() <= 0:
             return []
-        standing = [job for job in self.live() if job.group is None and self.is_claimable(job)]
+        heads = [job for job in self.live() if job.group is None and self.is_claimable(job)]
         for group in {job.group for job in self.live() if job.group is not None}:
-            next_job = self.next_of_group(group)
-            if next_job is not None and self.is_claimable(next_job) and not self.is_held_back(group):
-                standing.append(next_job)
-        visible = [job for job in standing if min_priority is None or job.priority >= min_priority]
-        return sorted(visible, key=self.place)
+            next_job = self.group_head(group)
+            if next_job is not None and self.is_claimable(next_job) and not self.is_blocked(group):
+                heads.append(next_job)
+        visible = [job for job in heads if min_priority is None or job.priority >= min_priority]
+        return sorted(visible, key=self.sort_key)
 
-    def room(self) -> int:
+    def capacity(self) -> int:
         """Return how many more jobs may run at the same time (R1)."""
         return (self.options.max_running or NO_LIMIT) - sum(self.is_running(job) for job in self.live())
 
-    def next_of_group(self, group: str) -> Job | None:
-        """Return the one job of a group that may stand in the line (L4, L5)."""
+    def group_head(self, group: str) -> Job | None:
+        """Return a group's next job (L4, L5)."""
         if self.options.ordered:
-            # A job that is not ready yet holds up its group.
-            waiting = [job for job in self.live(group) if not self.holds_place(job) and not self.is_expired(job)]
+            # A job that is not ready yet blocks its group.
+            waiting = [job for job in self.live(group) if not self.occupies_slot(job) and not self.is_expired(job)]
             return min(waiting, key=lambda job: job.id, default=None)
         return min([job for job in self.live(group) if self.is_claimable(job)], key=self.rank, default=None)
 
-    def is_held_back(self, group: str) -> bool:
-        """Return whether the group is paused or runs as many jobs as it may (L3, L7)."""
-        running = sum(self.holds_place(job) for job in self.live(group))
-        return self.suspension(group) is not None or running >= self.limit_per_group()
+    def is_blocked(self, group: str) -> bool:
+        """Return whether a group is paused or at its concurrency limit (L3, L7)."""
+        running = sum(self.occupies_slot(job) for job in self.live(group))
+        return self.active_pause(group) is not None or running >= self.limit_per_group()
 
     def is_idle(self, group: str | None) -> bool:
         """Return whether the group has jobs, but all of them have expired or are delayed."""
         jobs = [] if group is None else self.live(group)
         waits = [self.is_claimable(job) or (self.options.ordered and not self.is_expired(job)) for job in jobs]
-        return bool(jobs) and not any(waits) and not any(self.holds_place(job) for job in jobs)
+        return bool(jobs) and not any(waits) and not any(self.occupies_slot(job) for job in jobs)
 
     def rank(self, job: Job) -> tuple[int, ...]:
         """Return the sort key that decides which job of a group is next, unless the queue is ordered (L4)."""
         return -job.priority, job.run_at, job.id
 
-    def place(self, job: Job) -> tuple[int, int, int, int]:
-        """Return the sort key of a job that stands in the line: rank, whether its group had a turn, and since when."""
+    def sort_key(self, job: Job) -> tuple[int, int, int, int]:
+        """Return a ready job's position: priority, whether its group was served, time and sequence."""
         if job.group is None:
             return -job.priority, 0, job.run_at, job.id
         if self.options.transport:
@@ -155,7 +155,7 @@ class Line:
 
     def is_claimable(self, job: Job) -> bool:
         """Q3, apart from the group."""
-        if self.is_expired(job) or self.holds_place(job):
+        if self.is_expired(job) or self.occupies_slot(job):
             return False
         return job.state == "processing" or job.run_at <= self.clock()
 
@@ -163,7 +163,7 @@ class Line:
         """Return whether the job has a valid claim. At exactly the deadline it is still valid (Q6)."""
         return job.state == "processing" and job.claim_expires_at >= self.clock()
 
-    def holds_place(self, job: Job) -> bool:
+    def occupies_slot(self, job: Job) -> bool:
         """Return whether the job counts for the limit of its group (L3, T4)."""
         return self.is_running(job) or (job.parked_until is not None and job.parked_until >= self.clock())
 
@@ -181,9 +181,9 @@ class Line:
         live = [job for job in self.table.values() if job.finished_at is None]
         return [job for job in live if group is None or job.group == group]
 
-    def suspension(self, group: str | None) -> Pause | None:
-        """Return the suspension of a group, or of the queue for ``None``, unless its time is over (L7)."""
-        suspension = self.suspensions.get(group)
-        if suspension is None or (suspension.until is not None and suspension.until <= self.clock()):
+    def active_pause(self, group: str | None) -> Pause | None:
+        """Return the active pause of a group, or of the queue for `None` (L7)."""
+        pause = self.pauses.get(group)
+        if pause is None or (pause.until is not None and pause.until <= self.clock()):
             return None
-        return suspension
+        return pause

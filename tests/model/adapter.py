@@ -1,0 +1,201 @@
+"""Adapt a queue to traces, which refer to jobs by label instead of by ID."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+from rota.core.models import (
+    Claim,
+    ClaimResult,
+    EnqueueResult,
+    GroupRow,
+    JobFilter,
+    JobOptions,
+    JobRow,
+    NewJob,
+    Pause,
+    Position,
+    Settlement,
+)
+from rota.engines.protocol import EngineTransaction, QueueEngine
+
+JOB_OPTIONS = JobOptions(visibility=10, max_attempts=3, backoff=1, keep_done=0, keep_dead=None)
+UNKNOWN_ID = 0
+ALL = JobFilter()
+
+
+class Difference(AssertionError):
+    """The engine and the model disagree."""
+
+
+class Clock:
+    """A shared microsecond clock. Each trace uses offsets from its own start."""
+
+    def __init__(self) -> None:
+        self.start = self.time = 1_000_000_000_000_000
+
+    def __call__(self) -> int:
+        return self.time
+
+    def begin(self) -> None:
+        self.start = self.time = self.time + 1_000_000_000
+
+
+class Adapter:
+    """Wraps the engine or the model, translating between labels and job IDs."""
+
+    def __init__(self, clock: Clock, *handles: QueueEngine) -> None:
+        self.clock = clock
+        self.handles = handles
+        self.transaction: EngineTransaction | None = None
+        self.calls = 0
+        self.ids: dict[int, int] = {}
+        self.labels: dict[int, int] = {}
+        self.claims: dict[int, list[Claim]] = {}
+        self.newest = 0
+        # The first write stores the options of the first handle, and the others inherit them (L9).
+        handles[0].cancel(handles[0].enqueue([self.new_job(0, group="first")])[0].id)
+
+    @property
+    def queue(self) -> QueueEngine:
+        """Alternate between the handles, bound to the open transaction if there is one."""
+        self.calls += 1
+        handle = self.handles[self.calls % len(self.handles)]
+        return handle if self.transaction is None else self.transaction.queue(handle)
+
+    # -- Labels and IDs ------------------------------------------------------------------------------------------------
+
+    def register(self, job: int, job_id: int) -> int:
+        """Record a job's ID, and return the label of the first job that had this ID."""
+        if job_id not in self.labels:
+            self.check_new([job_id])
+            self.labels[job_id] = job
+        self.ids[job] = job_id
+        return self.labels[job_id]
+
+    def check_new(self, issued: list[int]) -> None:
+        """Ids and tokens come from one counter that never goes back (C10)."""
+        if min(issued, default=self.newest + 1) <= self.newest or len(set(issued)) < len(issued):
+            raise Difference(f"the ids or tokens {issued} are not new: {self.newest} was issued before")
+        self.newest = max(issued, default=self.newest)
+
+    def id_of(self, job: int) -> int:
+        return self.ids.get(job, UNKNOWN_ID)
+
+    def new_job(self, job: int, **values: Any) -> NewJob:
+        options = {name: values.pop(name) for name in JobOptions._fields if name in values}
+        if "run_at" in values:
+            values["run_at"] += self.clock.start
+        return NewJob(payload=f'"payload {job}"', options=JOB_OPTIONS._replace(**options), **values)
+
+    def row(self, row: JobRow) -> JobRow:
+        return row._replace(id=self.labels[row.id], token=None, failures=json.loads(row.failures or "[]"))
+
+    def normalize_pause(self, pause: Pause | None) -> Pause | None:
+        """Mask the ID in "job 17 died: failed", which is ambiguous when two jobs die in one call."""
+        if pause is None or pause.reason is None:
+            return pause
+        return pause._replace(reason=re.sub(r"^job \d+ died", "a job died", pause.reason))
+
+    def group(self, row: GroupRow) -> GroupRow:
+        return row._replace(pause=self.normalize_pause(row.pause), last_claimed_at=None, held_back=None)
+
+    # -- The calls of a trace ------------------------------------------------------------------------------------------
+
+    def enqueue(self, job: int, **values: Any) -> EnqueueResult:
+        return self.enqueue_many({"job": job, **values})[0]
+
+    def enqueue_many(self, *jobs: dict[str, Any]) -> list[EnqueueResult]:
+        results = self.queue.enqueue([self.new_job(**values) for values in jobs])
+        return [
+            result._replace(id=self.register(values["job"], result.id))
+            for values, result in zip(jobs, results, strict=True)
+        ]
+
+    def claim(
+        self,
+        worker_id: str,
+        n: int = 1,
+        visibility: int | None = None,
+        min_priority: int | None = None,
+        prefetch: int = 0,
+    ) -> ClaimResult:
+        claims, dead_ids = self.queue.claim(worker_id, n, visibility, min_priority, prefetch)
+        self.check_new([claim.token for claim in claims])
+        for claim in claims:
+            self.claims.setdefault(self.labels[claim.id], []).append(claim)
+        return ClaimResult(
+            [claim._replace(id=self.labels[claim.id], token=0) for claim in claims],
+            sorted(self.labels[job_id] for job_id in dead_ids),
+        )
+
+    def claim_of(self, job: int, claim: int = -1) -> Claim | None:
+        """Return the newest claim of a job, or an earlier one."""
+        claims = self.claims.get(job, [])
+        return claims[claim] if len(claims) >= -claim else None
+
+    def settle(self, *specs: dict[str, Any], strict: bool = False) -> list[bool]:
+        settlements = []
+        for settlement in specs:
+            values = dict(settlement)
+            claim = self.claim_of(values.pop("job"), values.pop("claim", -1))
+            if claim is not None:
+                settlements.append(Settlement(claim, **values))
+        return self.queue.settle(settlements, strict=strict) if settlements else []
+
+    def heartbeat(self, *jobs: int, claim: int = -1, extend: int | None = None) -> list[int | None]:
+        claims = [lease for job in jobs if (lease := self.claim_of(job, claim))]
+        return self.queue.heartbeat(claims, extend) if claims else []
+
+    def cancel(self, job: int) -> bool:
+        return self.queue.cancel(self.id_of(job))
+
+    def run_now(self, job: int) -> bool:
+        return self.queue.run_now(self.id_of(job))
+
+    def pause(self, group: str | None = None, reason: str | None = None, until: int | None = None) -> bool:
+        return self.queue.pause(group, reason, None if until is None else self.clock.start + until)
+
+    def resume(self, group: str | None = None) -> bool:
+        return self.queue.resume(group)
+
+    def sweep(self) -> int:
+        return self.queue.sweep()
+
+    def redrive(self, *jobs: int, position: Position = "original") -> list[Any]:
+        rows = self.queue.redrive(sorted(self.id_of(job) for job in jobs), position)
+        labels = [self.register(self.labels[row.old_id], row.id) for row in rows]
+        return [(label, row.group, row.group_paused) for label, row in zip(labels, rows, strict=True)]
+
+    def purge(self, **where: Any) -> int:
+        return self.queue.purge(JobFilter(**where))
+
+    def configure(self, **changes: Any) -> None:
+        self.handles[-1].configure(changes)
+
+    def inspect(self) -> dict[str, Any]:
+        """Return the state of the whole queue."""
+        newest_id = max(self.labels, default=UNKNOWN_ID)
+        row = self.queue.get(newest_id)
+        stats = self.queue.stats()
+        return {
+            "jobs": [self.row(row) for row in self.queue.list_jobs(ALL, 1000, None)[0]],
+            "get": None if row is None else self.row(row),
+            "groups": [self.group(group) for group in self.queue.groups(1000, None)],
+            "pause": self.normalize_pause(stats.pause),
+            "stats": stats[: stats._fields.index("next_due_at")],
+            "now": stats.now,
+        }
+
+    def find(
+        self, limit: int, after: int | None = None, newest_first: bool = False, **where: Any
+    ) -> tuple[list[JobRow], list[GroupRow]]:
+        """Return a page of jobs and a page of groups."""
+        jobs, _ = self.queue.list_jobs(JobFilter(**where), limit, self.ids.get(after), newest_first)
+        groups = self.queue.groups(limit, where.get("group"))
+        return [self.row(row) for row in jobs], [self.group(row) for row in groups]
+
+    def peek(self, n: int) -> list[JobRow]:
+        return [self.row(row) for row in self.queue.peek(n)]
