@@ -165,7 +165,7 @@ def postgres_url(postgres_server: Server, postgres_databases: Databases) -> Iter
 def warm_postgres_url(postgres_server: Server, postgres_databases: Databases) -> Iterator[str]:
     """The same for tests that are not about connections: stores use the sessions that other tests have left."""
     name = postgres_databases.take(warm=True)
-    with postgres_databases.kept.used():
+    with postgres_databases.warm_sessions.enabled():
         yield postgres_server.dsn(name)
     postgres_databases.give(name)
 

@@ -7,8 +7,8 @@ from typing import Any
 import psycopg
 
 import rota
-from engines.postgres.sessions import KeptSessions
 from support.postgres import Server
+from support.warm_sessions import WarmSessions
 
 # Everything a test could have left behind but rows: definitions, rights, settings, the schema's version. Each change of
 # a function changes its ``xmin``.
@@ -55,16 +55,16 @@ class Databases:
         rota.open(server.dsn(self.template), schema=schema, migrate=True).close()
         self._shape = server.execute(self._text(_SHAPE), self.template)
         self._spare: list[str] = []
-        self.kept = KeptSessions()
+        self.warm_sessions = WarmSessions()
         # Starting a session costs the server much more than all it does here, so each database keeps one.
         self._sessions: dict[str, psycopg.Connection[Any]] = {}
 
     def take(self, *, warm: bool = False) -> str:
         """The name of a database with the schema and nothing in it. Only a ``warm`` one may have kept sessions."""
-        fitting = [name for name in self._spare if warm or not self.kept.processes(name)]
+        fitting = [name for name in self._spare if warm or not self.warm_sessions.backend_pids(name)]
         if not fitting:
             return self._server.create_database(self.template)
-        name = max(fitting, key=lambda name: len(self.kept.processes(name)))
+        name = max(fitting, key=lambda name: len(self.warm_sessions.backend_pids(name)))
         self._spare.remove(name)
         return name
 
@@ -84,7 +84,7 @@ class Databases:
     def _drop(self, name: str) -> None:
         if name in self._sessions:
             self._sessions.pop(name).close()
-        self.kept.close(name)
+        self.warm_sessions.close(name)
         self._server.drop_database(name)
 
     def _empty(self, name: str) -> None:
@@ -93,7 +93,7 @@ class Databases:
                 self._server.dsn(name), autocommit=True, application_name=Server.KEEPER
             )
         session = self._sessions[name]
-        session.execute(_END_SESSIONS, [self.kept.processes(name)])
+        session.execute(_END_SESSIONS, [self.warm_sessions.backend_pids(name)])
         if session.execute(self._text(_SHAPE)).fetchall() != self._shape:
             raise psycopg.DataError("not what it was")
         tables = session.execute(self._text(_TABLES)).fetchall()

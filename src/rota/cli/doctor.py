@@ -152,7 +152,7 @@ def _find_dangers_of_postgresql(facts: dict[str, Any]) -> Iterator[str]:
             "can notify when it is full: end the session that listens and keeps a transaction open (see "
             "pg_stat_activity)"
         )
-    if facts["notifications"] == "notifications do not arrive":
+    if facts["notifications"] == "refused":
         yield (
             f"{'a pooler' if facts['pooler'] else 'the server'} does not pass on notifications, so workers need up to "
             "half a second to find a new job: name the server's own address with listen_url="

@@ -37,9 +37,12 @@ class ProcessLocal(Generic[T]):
     def get(self) -> T:
         """Return this process's value. Racing threads may each call the factory, but they all get the same value."""
         pid = os.getpid()
-        if pid in self._values:
-            return self._values[pid]
-        return self._values.setdefault(pid, self._factory())
+        value = self._values.get(pid)
+        return self._values.setdefault(pid, self._factory()) if value is None else value
+
+    def pop(self) -> T | None:
+        """Remove and return this process's value, if it has one. The next `get` creates another."""
+        return self._values.pop(os.getpid(), None)
 
 
 class ForkAware(Protocol):

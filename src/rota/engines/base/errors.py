@@ -1,44 +1,83 @@
-"""The errors of a server as errors of Rota (E). No driver's exception leaves an engine, and no message has a secret."""
+"""Translation of driver exceptions. None of them leaves an engine, and no message contains a password."""
 
 from __future__ import annotations
 
-from rota.errors import EngineUnavailable, OutcomeUnknown, RotaError
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Iterable
+
+from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, StoreClosed
+
+MAX_REDACTED_TOKENS = 16
 
 
-class ServerFailures:
-    """Makes the errors for one address. No message contains one of the ``secrets``."""
+class ErrorTranslator(ABC):
+    """Builds the Rota exceptions for one store."""
 
-    def __init__(self, shown: str, secrets: tuple[str, ...]) -> None:
-        self.has_opened = False
-        """Whether the store was opened. After that, a password is refused because it is being replaced."""
-        self.shown = shown
-        self._secrets = secrets
+    def __init__(self, url: str, secrets: Iterable[object]) -> None:
+        self.url = url
+        self.has_logged_in = False
+        """After the first login, a rejected password is treated as temporary: it is probably being rotated."""
+        self._secrets = [secret for secret in secrets if secret and isinstance(secret, str)]
+        self._tokens: deque[str] = deque(maxlen=MAX_REDACTED_TOKENS)
 
-    def read_message(self, error: BaseException) -> str:
-        """Return what the driver's error says, in one line."""
-        return str(error).partition("\n")[0]
+    @abstractmethod
+    def message(self, error: BaseException) -> str:
+        """Return the driver's message, with the server's error code."""
 
-    def is_lasting(self, error: BaseException) -> bool:
-        """Return whether another try would certainly fail, too."""
-        return False
+    @abstractmethod
+    def is_login_failure(self, error: BaseException) -> bool:
+        """Return whether the password was missing or wrong."""
 
-    def refuses_password(self, error: BaseException) -> bool:
-        """Return whether the server has refused the password, or needs one."""
-        raise NotImplementedError
+    def fetch_password(self, provider: Callable[[], str]) -> str:
+        """Call the application's password function, and redact its result from later messages."""
+        try:
+            password = provider()
+        except Exception as error:
+            raise EngineUnavailable(
+                f"{self.url}: the password function raised {type(error).__name__}: nothing was changed"
+            ) from error
+        if not isinstance(password, str):
+            raise EngineUnavailable(
+                f"{self.url}: the password function must return a str, got {type(password).__name__}", lasting=True
+            )
+        if password:
+            self._tokens.append(password)
+        return password
 
     def describe(self, error: BaseException) -> str:
-        """Return the URL and what the error says."""
-        text = " ".join(self.read_message(error).split()) or type(error).__name__
-        for secret in self._secrets:
-            text = text.replace(secret, "***")
-        return f"{self.shown}: {text}"
+        """Return the URL and the driver's message on one line."""
+        message = " ".join(self._redact(self.message(error)).split())
+        return f"{self.url}: {message.removesuffix('.') or type(error).__name__}"
 
-    def unavailable(self, error: BaseException) -> RotaError:
-        """No connection could be made, or it was lost before anything changed."""
-        lasting = self.is_lasting(error) or (not self.has_opened and self.refuses_password(error))
+    def cause(self, error: BaseException) -> BaseException | None:
+        """Return the exception for `raise ... from`, or None if its traceback would reveal a password."""
+        text = f"{error} {error.__cause__} {error.__context__}"
+        return error if self._redact(text) == text else None
+
+    def unavailable(self, error: BaseException) -> EngineUnavailable:
+        """Report a statement that certainly had no effect."""
+        lasting = not self.has_logged_in and self.is_login_failure(error)
         return EngineUnavailable(f"{self.describe(error)}: nothing was changed", lasting=lasting)
 
-    def unknown(self, error: BaseException) -> RotaError:
-        """The connection was lost while the server may have been changing something."""
-        advice = "the change may or may not have happened; repeat it with a key to be safe"
-        return OutcomeUnknown(f"{self.describe(error)}: {advice}")
+    def unknown(self, error: BaseException) -> OutcomeUnknown:
+        """Report a write that may have taken effect."""
+        return OutcomeUnknown(
+            f"{self.describe(error)}: the change may or may not have happened; a unique_key makes a retry safe"
+        )
+
+    def pool_exhausted(self, timeout: float) -> EngineBusy:
+        """Report that no connection became available."""
+        return EngineBusy(
+            f"{self.url}: all connections were in use for {timeout:g} seconds, so nothing was changed; "
+            "open the store with a larger pool_size"
+        )
+
+    def closed(self) -> StoreClosed:
+        """Report a call on a closed store."""
+        return StoreClosed(f"the store {self.url} is closed: open it again")
+
+    def _redact(self, text: str) -> str:
+        for secret in (*self._secrets, *self._tokens):
+            text = text.replace(secret, "***")
+        return text

@@ -1,69 +1,163 @@
-"""Runs the operations of an engine on connections of its pool."""
+"""Runs operations on pooled connections.
+
+The drivers are used in blocking mode, and async calls run in threads. A store therefore belongs to no event loop.
+"""
 
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
-from rota.engines.base import driving
-from rota.engines.base.driving import Interrupt, Pause, Waits
-from rota.engines.base.pool import Place, Pool
-from rota.engines.base.statements import Statement, Steps
+from rota.core import forks
+from rota.engines.base.errors import ErrorTranslator
+from rota.engines.base.options import Options
+from rota.engines.base.statements import Statement, Steps, run_steps
+from rota.engines.base.threads import ThreadPool
 from rota.errors import RotaError
 
 T = TypeVar("T")
 
-# Seconds between two tries of a statement. They double.
-_FIRST_PAUSE, _LONGEST_PAUSE = 0.001, 0.1
+MIN_BACKOFF = 0.001
+MAX_BACKOFF = 0.1
+CLOSE_TIMEOUT = 5.0
+
+# A store is idle if it stays within both of these limits.
+IDLE_OPERATIONS_PER_SECOND = 20
+IDLE_CONCURRENCY = 5
+IDLE_LOCK_TIMEOUT = 0.1
 
 
-class PoolRunner:
-    """Runs operations. Each statement is atomic by itself."""
+@dataclass(frozen=True)
+class PoolConfig:
+    """The connection options that both server engines accept. Timeouts are in seconds."""
 
-    pool: Pool
+    size: int
+    busy_timeout: float
+    connect_timeout: float
+    socket_timeout: float
 
-    def run(self, steps: Steps[T], *, reads: bool) -> T:
-        """Run an operation in this thread."""
-        result, interrupt = driving.run(self._perform(steps, reads))
-        interrupt.end()
-        return result
+    @classmethod
+    def from_options(cls, options: Options) -> PoolConfig:
+        """Validate the options and apply the defaults."""
+        return cls(
+            size=options.integer("pool_size", 10, minimum=1),
+            busy_timeout=options.seconds("busy_timeout", 30),
+            connect_timeout=options.timeout("connect_timeout", 5),
+            socket_timeout=options.timeout("socket_timeout", 30),
+        )
 
-    async def run_async(self, steps: Steps[T], *, reads: bool) -> tuple[T, Interrupt]:
-        """Run an operation on the running event loop."""
-        return await driving.run_async(self._perform(steps, reads))
 
-    def _perform(self, steps: Steps[T], reads: bool) -> Waits[T]:
-        pool = self.pool
-        place = yield from pool.take()
-        if place.session is None:
-            place = yield from self.connect_or_wait(pool, place, reads=reads)
+class Activity:
+    """Tracks running operations, and serializes them while the store is idle.
+
+    The threads of an idle worker occasionally overlap. Without this, each overlap would keep another connection open.
+    """
+
+    def __init__(self) -> None:
+        self.running: set[object] = set()
+        self.is_idle = False
+        self._start_times: deque[float] = deque(maxlen=IDLE_OPERATIONS_PER_SECOND)
+        self._idle_lock = threading.Lock()
+
+    def run(self, call: Callable[[], T]) -> T:
+        """Run an operation."""
+        now = time.monotonic()
+        self._start_times.append(now)
+        self.is_idle = now - self._start_times[0] > 1 and len(self.running) < IDLE_CONCURRENCY
         try:
-            statement, values = next(steps)
-            while True:
-                try:
-                    reply = yield from self.execute(place, statement, values, reads)
-                except RotaError as error:
-                    # Some operations go on without an answer.
-                    statement, values = steps.throw(error)
-                else:
-                    statement, values = steps.send(reply)
-        except StopIteration as end:
-            result: T = end.value
-            return result
+            self.running.add(call)
+            return self._run_serialized(call) if self.is_idle else call()
         finally:
-            pool.give(place)
+            self.running.discard(call)
 
-    def connect_or_wait(self, pool: Pool, place: Place, *, reads: bool) -> Waits[Place]:
-        """Return this place, or another one if the server accepts no more connections."""
-        yield from ()
-        return place
+    def _run_serialized(self, call: Callable[[], T]) -> T:
+        lock = self._idle_lock
+        if not lock.acquire(timeout=IDLE_LOCK_TIMEOUT):
+            # Do not make later operations wait for the same slow one.
+            self._idle_lock = threading.Lock()
+            return call()
+        try:
+            return call()
+        finally:
+            lock.release()
 
-    def execute(self, place: Place, statement: Statement, values: Sequence[Any], reads: bool) -> Waits[Any]:
-        """Run a statement, as often as it takes, and return the server's answer."""
-        raise NotImplementedError
+
+class PoolExecutor(ABC):
+    """Runs operations outside transactions. Each statement is atomic."""
+
+    def __init__(self, config: PoolConfig, errors: ErrorTranslator) -> None:
+        self._busy_timeout = config.busy_timeout
+        self._errors = errors
+        self._activity = forks.ProcessLocal(Activity)
+        self._is_closed = False
+        self._operation_threads = ThreadPool(config.size, "rota-operation")
+        self.threads = ThreadPool(config.size, "rota-transaction")
+        """Separate threads for transactions, because every operation thread may be waiting for a commit."""
+
+    @abstractmethod
+    def execute(self, statement: Statement, values: Sequence[Any], *, read_only: bool) -> Any:
+        """Run a statement, retrying it where that is safe, and return the reply."""
+
+    @abstractmethod
+    def reset(self) -> None:
+        """Replace the connection pool. Running statements are not affected."""
+
+    def run(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation in this thread."""
+        self.check_open()
+        forks.check()
+        return self._activity.get().run(lambda: run_steps(steps, partial(self._execute_or_reset, read_only)))
+
+    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation without blocking the event loop."""
+        return await self.call_async(partial(self.run, steps, read_only=read_only))
+
+    async def call_async(self, function: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:
+        """Call a function in a thread. If the task is cancelled, `undo` receives the result."""
+        queued_at = time.monotonic()
+
+        def call() -> T:
+            # Waiting for a thread is waiting for a connection. The minimum allows for scheduling delays.
+            if time.monotonic() - queued_at > max(self._busy_timeout, 1):
+                raise self._errors.pool_exhausted(self._busy_timeout)
+            return function()
+
+        if undo is None:
+            return await self._operation_threads.run(call)
+        return await self._operation_threads.run_shielded(call, undo)
+
+    def check_open(self) -> None:
+        """Raise `StoreClosed` after `close`."""
+        if self._is_closed:
+            raise self._errors.closed()
+
+    def close(self) -> None:
+        """Refuse new operations, and give running ones time to finish."""
+        self._is_closed = True
+        deadline = time.monotonic() + CLOSE_TIMEOUT
+        while self._activity.get().running and time.monotonic() < deadline:
+            time.sleep(0.005)
+        self._operation_threads.close()
+        self.threads.close()
+
+    def _execute_or_reset(self, read_only: bool, statement: Statement, values: Sequence[Any]) -> Any:
+        try:
+            return self.execute(statement, values, read_only=read_only)
+        except RotaError:
+            raise
+        except BaseException:
+            # An exception from a signal handler can make the driver's pool lose a connection for good.
+            self.reset()
+            raise
 
 
-def pause_after(tries: int) -> Pause:
-    """Return the pause before a statement is tried again."""
-    return Pause(min(_FIRST_PAUSE * 2**tries, _LONGEST_PAUSE) * random.uniform(0.5, 1))
+def back_off(attempt: int) -> None:
+    """Sleep before retrying a statement, using exponential backoff with jitter."""
+    time.sleep(min(MIN_BACKOFF * 2**attempt, MAX_BACKOFF) * random.uniform(0.5, 1))

@@ -1,138 +1,142 @@
-"""The thread that receives what a server sends to an engine, on a connection of its own."""
+"""The thread that receives a server's notifications on a dedicated connection."""
 
 from __future__ import annotations
 
-import secrets
+import logging
+import os
+import random
 import time
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Callable
+from contextlib import closing
+from typing import Protocol
 
-from rota.core.clock import monotonic
-from rota.engines.base.background import Background
-from rota.errors import EngineUnavailable, RotaError, StoreClosed
+from rota.engines.base.errors import ErrorTranslator
+from rota.engines.base.threads import BackgroundThread
+from rota.errors import EngineUnavailable
 
-if TYPE_CHECKING:
-    from rota.engines.base.notifier import ServerWakeups
+logger = logging.getLogger("rota.listener")
 
-# The listener tests its connection this often, in seconds. A silent connection is given up after the patience.
-TEST_EVERY, PATIENCE = 8.0, 5.0
-# Seconds between two tries to connect. They double. The last is for a server that refuses to send notifications.
-_FIRST_PAUSE, _LONGEST_PAUSE, _REFUSED_PAUSE = 0.2, 15.0, 300.0
-# A listener that no call has needed for so long ends, in seconds.
-_LINGERING = 30.0
+PING_INTERVAL = 8.0
+PING_TIMEOUT = 5.0
+IDLE_TIMEOUT = 30.0
+MIN_RECONNECT_DELAY = 0.2
+MAX_RECONNECT_DELAY = 15.0
+RECONNECT_DELAY_IF_REFUSED = 300.0
 
 
-class Session(Protocol):
-    """A connection to the server."""
+class Subscriber(Protocol):
+    """A connection that passes the notifications it receives to a callback."""
 
-    def shut_down(self) -> None:
-        """End the connection from another thread. The thread that waits for the server wakes up with an error."""
+    def subscribe(self, timeout: float) -> None:
+        """Subscribe. Raises a lasting `EngineUnavailable` if the server will not deliver notifications."""
+
+    def receive(self, timeout: float) -> object:
+        """Wait for a notification."""
+
+    def ping(self, timeout: float) -> None:
+        """Raise an exception unless the server replies in time."""
+
+    def interrupt(self) -> None:
+        """Make `receive` return or raise. Called from another thread."""
 
     def close(self) -> None:
         """Close the connection."""
 
 
 class Listener:
-    """Receives the notifications for one engine, while a call waits for them."""
+    """Keeps a subscriber connected for as long as something waits for notifications."""
 
-    name: str
-    driver_error: type[Exception]
+    def __init__(
+        self,
+        connect: Callable[[], Subscriber],
+        is_needed: Callable[[], bool],
+        on_subscribed: Callable[[], None],
+        errors: ErrorTranslator,
+        socket_timeout: float,
+    ) -> None:
+        self.state = "idle"
+        """One of "idle", "connecting", "listening", "disconnected" and "refused"."""
+        self._connect = connect
+        self._is_needed = is_needed
+        self._on_subscribed = on_subscribed
+        self._errors = errors
+        self._ping_interval = min(PING_INTERVAL, socket_timeout)
+        self._ping_timeout = min(PING_TIMEOUT, socket_timeout)
+        self._subscriber: Subscriber | None = None
+        self._failure: EngineUnavailable | None = None
+        self._has_warned = False
+        self._pid = os.getpid()
+        self._thread = BackgroundThread("rota-listener", self._run, lambda: self._is_active() and is_needed())
 
-    def __init__(self, notifier: ServerWakeups) -> None:
-        self.state = "no call waits"
-        self.notifier = notifier
-        self._is_ready = False
-        self._failure: RotaError | None = None
-        self._session: Session | None = None
-        self._thread = Background(self.name, self._run, notifier.is_needed)
-        self.start = self._thread.start
+    def start(self) -> None:
+        """Start listening in the background."""
+        self._thread.start()
 
-    def wait_until_ready(self) -> None:
-        """Return when the server sends notifications to this process. Raises ``EngineUnavailable`` if it does not."""
-        while not self._is_ready:
-            if self._failure is not None:
-                raise self._failure
-            if self._thread.is_ending:
-                raise StoreClosed("the store is closed: open it again")
+    def wait_until_listening(self) -> None:
+        """Block until notifications are being received. Raises `EngineUnavailable` if connecting fails."""
+        while self.state != "listening":
+            if self._thread.is_stopping:
+                raise self._errors.closed()
+            if (failure := self._failure) is not None:
+                raise EngineUnavailable(str(failure), lasting=failure.lasting)
             time.sleep(0.005)
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Stop listening for good."""
-        self._thread.end()
-        session = self._session
-        if session is not None:
-            session.shut_down()
+        self._thread.stop()
+        if (subscriber := self._subscriber) is not None:
+            subscriber.interrupt()
         self._thread.join(1)
 
-    # -- What each server does in its own way --------------------------------------------------------------------------
-
-    def subscribe(self, session: Any) -> None:
-        """Return when the server sends notifications on this connection."""
-        raise NotImplementedError
-
-    def receive(self, session: Any, seconds: float) -> list[Any]:
-        """Wait for notifications, at most for ``seconds``, and pass them on. Returns what ``receives`` looks for."""
-        raise NotImplementedError
-
-    def test(self, session: Any) -> None:
-        """Raise an error if the server does not answer on this connection."""
-        raise NotImplementedError
-
-    def receives(self, session: Any, expected: Any, seconds: float) -> bool:
-        """Return whether something arrives within so many seconds. Notifications are passed on meanwhile."""
-        give_up_at = monotonic() + seconds
-        while (remaining := give_up_at - monotonic()) > 0:
-            if expected in self.receive(session, remaining):
-                return True
-        return False
-
-    # -- The thread ----------------------------------------------------------------------------------------------------
+    def _is_active(self) -> bool:
+        # Under gevent, threads are greenlets, which survive a fork.
+        return not self._thread.is_stopping and self._pid == os.getpid()
 
     def _run(self) -> None:
-        pause = _FIRST_PAUSE
+        delay = MIN_RECONNECT_DELAY
         self.state = "connecting"
-        while self.notifier.is_needed() and not self._thread.is_ending:
-            is_refused = False
+        while self._is_active() and self._is_needed():
             try:
-                self._session = self._connect()
-                self._listen(self._session)
-            except (RotaError, OSError, self.driver_error) as error:
-                is_refused = self._note(error)
-            if self._session is not None:
-                self._session.close()
-            if self._is_ready:
-                pause, self._is_ready = _FIRST_PAUSE, False
-            self._thread.pause(_REFUSED_PAUSE if is_refused else pause * (0.75 + secrets.randbelow(500) / 1000))
-            pause = min(pause * 2, _LONGEST_PAUSE)
-        self._failure, self.state = None, "no call waits"
+                self._listen()
+                break
+            except Exception as error:
+                if self.state == "listening":
+                    self.state, delay = "disconnected", MIN_RECONNECT_DELAY
+                else:
+                    self._record_failure(error)
+            is_refused = self.state == "refused"
+            self._thread.sleep(RECONNECT_DELAY_IF_REFUSED if is_refused else delay * random.uniform(0.75, 1.25))
+            delay = min(delay * 2, MAX_RECONNECT_DELAY)
+        self.state, self._failure = "idle", None
 
-    def _note(self, error: Exception) -> bool:
-        """Show why this process does not listen, and return whether the next try would fail, too."""
-        failure = error if isinstance(error, RotaError) else self.notifier.failures.unavailable(error)
-        is_refused = isinstance(failure, EngineUnavailable) and failure.lasting
-        self.state = "notifications do not arrive" if is_refused else "not connected"
-        # After a connection was lost, calls wait for the next one.
-        self._failure = None if self._is_ready else failure
-        return is_refused
+    def _record_failure(self, error: Exception) -> None:
+        failure = error if isinstance(error, EngineUnavailable) else self._errors.unavailable(error)
+        if failure.lasting and not self._has_warned:
+            self._has_warned = True
+            logger.warning("Falling back to polling: %s", failure)
+        self.state = "refused" if failure.lasting else "disconnected"
+        self._failure = failure
 
-    def _connect(self) -> Session:
-        engine = self.notifier.engine()
-        if engine is None:
-            raise StoreClosed("the store was not closed, but the program has forgotten it")
-        return engine.connect_listener()
+    def _listen(self) -> None:
+        with closing(self._connect()) as subscriber:
+            subscriber.subscribe(self._ping_timeout)
+            self._subscriber, self._failure, self.state = subscriber, None, "listening"
+            try:
+                self._on_subscribed()
+                self._receive_until_idle(subscriber)
+            finally:
+                self._subscriber = None
 
-    def _listen(self, session: Session) -> None:
-        """Listen until the connection is lost, which raises an error, or until no call has waited for a while."""
-        self.subscribe(session)
-        self._failure, self.state = None, "listening"
-        self._is_ready = True
-        # The wake-ups that were sent before are lost.
-        self.notifier.wake_all()
-        needed_at = tested_at = monotonic()
-        while not self._thread.is_ending and monotonic() < needed_at + _LINGERING:
-            self.receive(session, max(tested_at + TEST_EVERY - monotonic(), 0))
-            now = monotonic()
-            if self.notifier.is_needed():
+    def _receive_until_idle(self, subscriber: Subscriber) -> None:
+        needed_at = pinged_at = time.monotonic()
+        while self._is_active():
+            now = time.monotonic()
+            if self._is_needed():
                 needed_at = now
-            if now >= tested_at + TEST_EVERY:
-                tested_at = now
-                self.test(session)
+            elif now > needed_at + IDLE_TIMEOUT:
+                return
+            if now < pinged_at + self._ping_interval:
+                subscriber.receive(pinged_at + self._ping_interval - now)
+            else:
+                subscriber.ping(self._ping_timeout)
+                pinged_at = now

@@ -41,7 +41,7 @@ class Mutex:
             finally:
                 self._is_running = False
         finally:
-            try:  # noqa: SIM105 - a signal handler could raise inside `suppress`, before the release
+            try:
                 self._lock.release()
             except RuntimeError:
                 pass  # This thread never acquired the lock.

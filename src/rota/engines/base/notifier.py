@@ -1,88 +1,91 @@
-"""Wake-ups and channels across processes (X6, X7), for engines whose server sends notifications."""
+"""Wake-ups and channels across processes, for engines whose server delivers notifications."""
 
 from __future__ import annotations
 
-import weakref
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from abc import ABC, abstractmethod
+from functools import lru_cache
+from hashlib import blake2b
 
+from rota.core import forks
 from rota.core.notifier import ChannelQueue, Notifier, Waiter, channel_address
-from rota.engines.base.listener import Listener
-
-if TYPE_CHECKING:
-    from rota.engines.base.server import ServerEngine
+from rota.engines.base.errors import ErrorTranslator
+from rota.engines.base.listener import Listener, Subscriber
 
 
-def write_payload(payload: str | None) -> str:
-    """Return a payload as notifications contain it."""
-    return "-" if payload is None else f"+{payload}"
+@lru_cache(maxsize=4096)
+def digest(name: str) -> str:
+    """Shorten a name to 16 characters, because PostgreSQL limits a notification to 8,000 bytes."""
+    return blake2b(name.encode(), digest_size=8).hexdigest()
 
 
-class ServerWakeups(Notifier):
-    """The waiters of one engine. This process and others wake them."""
+class ServerNotifier(Notifier, ABC):
+    """A notifier that also receives the wake-ups of other processes."""
 
-    def __init__(self, engine: ServerEngine, listener: Callable[[Any], Listener], *, notifies: bool = True) -> None:
-        """``notifies``: other processes wake the waiters. If not, only channels need a listener."""
+    def __init__(self, errors: ErrorTranslator, socket_timeout: float, *, enabled: bool = True) -> None:
         super().__init__()
-        # The threads must not keep an engine alive that the program has forgotten.
-        self.engine = weakref.ref(engine)
-        self.failures = engine.failures
-        self.notifies = notifies
-        self._make_listener = listener
-        self._start()
+        self.enabled = enabled
+        """Whether wake-ups cross processes. Channels always do."""
+        self._subscriptions: dict[ChannelQueue, None] = {}
+        # Wake-ups sent while the listener was disconnected are lost, so it wakes everyone after subscribing.
+        self._listener = forks.ProcessLocal(
+            lambda: Listener(self.connect, self._is_needed, self.wake_all, errors, socket_timeout)
+        )
+        forks.watch(self)
 
-    def _start(self) -> None:
-        """Set what belongs to this process alone."""
-        self._subscribed: dict[ChannelQueue, None] = {}
-        self._listener = self._make_listener(self)
+    @abstractmethod
+    def connect(self) -> Subscriber:
+        """Open a connection for the listener."""
 
     @property
     def state(self) -> str:
-        """How wake-ups of other processes arrive, for people."""
-        return self._listener.state if self.notifies else "off"
-
-    def is_needed(self) -> bool:
-        """Return whether a call waits for a wake-up or a channel."""
-        return bool(self._waiters or self._subscribed)
+        """The listener's state, for diagnostics."""
+        return self._listener.get().state if self.enabled else "off"
 
     def add(self, waiter: Waiter) -> None:
-        """Register a waiter, and listen for wake-ups of other processes."""
+        """Register a waiter and start the listener."""
+        forks.check()
         super().add(waiter)
-        if self.notifies:
-            self._listener.start()
-
-    # -- Channels ------------------------------------------------------------------------------------------------------
-
-    def name_channel(self, channel: str) -> str:
-        """Return what notifications call a channel."""
-        raise NotImplementedError
+        if self.enabled:
+            self._listener.get().start()
 
     def subscribe(self, channel: str) -> ChannelQueue:
-        """Begin to receive the payloads of a channel. Returns when this process listens."""
-        queue = ChannelQueue(channel, self._subscribed)
+        """Subscribe to a channel. Blocks until the listener is connected."""
+        forks.check()
+        listener = self._listener.get()
+        subscription = ChannelQueue(channel, self._subscriptions)
         try:
-            self._listener.start()
-            self._listener.wait_until_ready()
+            listener.start()
+            listener.wait_until_listening()
         except BaseException:
-            queue.close()
+            subscription.close()
             raise
-        return queue
+        return subscription
 
-    def receive_payload(self, name: str, text: str) -> None:
-        """Hand a payload to the calls that listen to a channel."""
-        for queue in list(self._subscribed):
-            if self.name_channel(queue.channel) == name:
-                queue.put(text[1:] if text[:1] == "+" else None)
-                self.wake_here(channel_address(queue.channel))
+    def encode_payload(self, channel: str, payload: str | None) -> str:
+        """Encode a channel's payload for `deliver_payload`."""
+        return digest(channel) if payload is None else f"{digest(channel)}+{payload}"
 
-    # -- End -----------------------------------------------------------------------------------------------------------
+    def deliver_payload(self, message: str) -> None:
+        """Pass a received payload to the channel's subscriptions."""
+        channel_digest, has_payload, payload = message.partition("+")
+        for subscription in list(self._subscriptions):
+            if digest(subscription.channel) == channel_digest:
+                subscription.put(payload if has_payload else None)
+                self.wake_here(channel_address(subscription.channel))
 
     def close(self) -> None:
-        """Wake all calls and end the thread."""
+        """Wake all waiters and stop the listener."""
         self.wake_all()
-        self._listener.end()
+        self._listener.get().stop()
 
-    def forked(self) -> None:
-        """Forget the threads and waiters in a forked child, because they exist only in its parent."""
-        super().forked()
-        self._start()
+    def before_fork(self, deadline: float) -> None:
+        """Do nothing: a child shares no locks with its parent."""
+
+    def after_fork(self, *, child: bool) -> None:
+        """Drop the parent's waiters and subscriptions in a child."""
+        if child:
+            self.forked()
+            self._subscriptions.clear()
+
+    def _is_needed(self) -> bool:
+        return bool(self._subscriptions or (self.enabled and self._waiters))

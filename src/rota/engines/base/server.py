@@ -1,97 +1,80 @@
-"""What engines have in common whose jobs are on a server."""
+"""The base class of the PostgreSQL and Valkey engines."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from functools import partial
+from typing import Any, ParamSpec, Protocol, TypeVar
 
-from rota.core import forks
-from rota.core.clock import monotonic, wall_clock
+from rota.core.clock import wall_clock
 from rota.core.units import MICROSECONDS
-from rota.engines.base.errors import ServerFailures
-from rota.engines.base.listener import Session
-from rota.engines.base.notifier import ServerWakeups
-from rota.engines.base.operations import AsyncCalls, Owner
-from rota.engines.base.pool import Pool
+from rota.engines.base.executor import PoolExecutor
+from rota.engines.base.notifier import ServerNotifier
 from rota.engines.protocol import Subscription
 
-# Closing waits so long for operations and transactions, in seconds. Later they close their connections themselves.
-_CLOSING_LIMIT = 5.0
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
-class PartOwner(Owner, Protocol):
-    """What each part of a store needs of the engine, or of a transaction."""
+class ServerClock:
+    """An estimate of the server's time, for sleeping and display. Lease decisions use the server's own clock."""
+
+    def __init__(self) -> None:
+        self._offset = 0
 
     @property
-    def injected_now(self) -> Callable[[], int | None]:
-        """Returns the time of an injected clock, or ``None`` if the server's clock counts (C3)."""
+    def offset_seconds(self) -> float:
+        """How far the server's clock is ahead of this host's."""
+        return round(self._offset / MICROSECONDS, 1) or 0.0
+
+    def now(self) -> int:
+        """Return microseconds since the Unix epoch."""
+        return wall_clock() + self._offset
+
+    def synchronize(self, read_server_time: Callable[[], int]) -> None:
+        """Measure the offset, assuming that the server reads its clock halfway through the round trip."""
+        sent_at = wall_clock()
+        server_time = read_server_time()
+        self._offset = server_time - (sent_at + wall_clock()) // 2
 
 
-class ServerPart:
-    """A part of a store on a server, such as a queue or the batches."""
-
-    def __init__(self, owner: PartOwner) -> None:
-        self.runner = owner.runner
-        self._now = owner.injected_now
-
-
-class ServerEngine(AsyncCalls):
-    """An opened engine. Threads and event loops share it."""
+class ServerEngine:
+    """An engine that stores jobs on a server. Threads and event loops may share it."""
 
     durable = True
-    clock_ahead = 0
-    """How many microseconds the server's clock is ahead of this host's."""
-    failures: ServerFailures
-    pools: tuple[Pool, ...]
-    notifier: ServerWakeups
+    executor: PoolExecutor
+    notifier: ServerNotifier
 
     def __init__(self, now: Callable[[], int] | None) -> None:
-        """``now`` replaces the server's clock."""
-        self.injected_now: Callable[[], int | None] = now or _no_time
-        self.now = now or self._estimate_now
+        self.clock = ServerClock()
+        self.now = now or self.clock.now
+        self.injected_now: Callable[[], int | None] = now or (lambda: None)
+        """Returns the time to send with a statement. None makes the server use its own clock."""
 
-    def start(self) -> None:
-        """Make the pools of this process."""
-        raise NotImplementedError
+    async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call an engine method without blocking the event loop."""
+        return await self.executor.call_async(partial(operation, *args, **kwargs))
 
-    def connect_listener(self) -> Session:
-        """Return a new connection for notifications. Raises ``EngineUnavailable``."""
-        raise NotImplementedError
-
-    def _estimate_now(self) -> int:
-        """Return roughly the server's time, for pauses and people. Decisions use the server's own clock."""
-        return wall_clock() + self.clock_ahead
-
-    @property
-    def clock_ahead_seconds(self) -> float:
-        """How far the server's clock is ahead, for people."""
-        return round(self.clock_ahead / MICROSECONDS, 1) or 0.0
-
-    def set_clock(self, asked_at: int, server_now: int) -> None:
-        """Store how far the server's clock is ahead, after the server was asked at ``asked_at``."""
-        self.clock_ahead = server_now - (asked_at + wall_clock()) // 2
+    async def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> T:
+        """Claim jobs without blocking the event loop. If the task is cancelled, `release` receives them."""
+        return await self.executor.call_async(partial(claim, *args), undo=release)
 
     def subscribe(self, channel: str) -> Subscription:
-        """Begin to receive the payloads of a channel."""
+        """Subscribe to a channel."""
         return self.notifier.subscribe(channel)
 
     def close(self) -> None:
         """Wait for running operations, then close all connections."""
-        forks.forget(self)
         self.notifier.close()
-        give_up_at = monotonic() + _CLOSING_LIMIT
-        for pool in self.pools:
-            pool.close(give_up_at)
-
-    def before_fork(self, deadline: float) -> None:
-        """Do nothing: there are no locks that a child could find taken."""
-
-    def after_fork(self, *, child: bool) -> None:
-        """Let a child make its own connections."""
-        if child:
-            self.start()
-            self.notifier.forked()
+        self.executor.close()
 
 
-def _no_time() -> None:
-    """Stand in for an injected clock. The server's clock counts."""
+class PartOwner(Protocol):
+    executor: Any
+    injected_now: Callable[[], int | None]
+
+
+class ServerPart:
+    def __init__(self, owner: Any, now: Any = None) -> None:
+        self.executor = owner.executor
+        self._now = now or owner.injected_now

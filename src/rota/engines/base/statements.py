@@ -1,8 +1,7 @@
-"""Operations of SQL engines, written once for every kind of connection.
+"""Database operations without I/O.
 
-An operation is a generator that yields statements and gets back their rows, or the number of rows that a statement
-changed. So the same operation runs on a connection of the engine, in a transaction, on an event loop, and on the
-caller's own connection, whatever its library is.
+An operation is a generator that yields statements and receives their replies. The same code therefore runs on a pooled
+connection, in a transaction, and on the application's own connection, whatever its driver.
 """
 
 from __future__ import annotations
@@ -10,38 +9,49 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
+from rota.errors import RotaError
+
 T = TypeVar("T")
 
 
 class Statement(NamedTuple):
-    """One SQL statement, and whether it returns rows."""
+    """An SQL statement, or the name of a Redis command (upper case) or Lua function (lower case)."""
 
     text: str
     returns_rows: bool = True
+    """If False, the reply to an SQL statement is the number of affected rows."""
+    slow: bool = False
+    """Whether an SQL statement may legitimately run for longer than `socket_timeout`."""
 
 
 Steps = Generator[tuple[Statement, Sequence[Any]], Any, T]
 
 
-def rewrite(steps: Steps[T], write: Callable[[Statement, Sequence[Any]], tuple[Statement, Sequence[Any]]]) -> Steps[T]:
-    """Return the same operation with other statements: those that ``write`` returns."""
-    reply: Any = None
-    while True:
-        try:
-            statement, values = steps.send(reply)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        reply = yield write(statement, values)
-
-
 def run_steps(steps: Steps[T], execute: Callable[[Statement, Sequence[Any]], Any]) -> T:
-    """Run an operation. ``execute`` returns a list of rows, or the number of changed rows."""
+    """Run an operation. A `RotaError` from `execute` is raised inside the operation, which may handle it."""
+    try:
+        request = next(steps)
+        while True:
+            try:
+                reply = execute(*request)
+            except RotaError as error:
+                request = steps.throw(error)
+            else:
+                request = steps.send(reply)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+
+
+def rewrite(
+    steps: Steps[T], transform: Callable[[Statement, Sequence[Any]], tuple[Statement, Sequence[Any]]]
+) -> Steps[T]:
+    """Pass each statement of an operation through `transform`."""
     reply: Any = None
     while True:
         try:
             statement, values = steps.send(reply)
-        except StopIteration as end:
-            result: T = end.value
+        except StopIteration as stop:
+            result: T = stop.value
             return result
-        reply = execute(statement, values)
+        reply = yield transform(statement, values)

@@ -43,21 +43,24 @@ class ThreadPool:
 
         Args:
             function: The blocking call.
-            undo: Receives the result if the awaiting task was cancelled. Its errors are ignored.
+            undo: Receives the result if the awaiting task was cancelled. Its errors are ignored. With `undo`, a
+                cancelled call that has not started yet is skipped.
             undo_in: Another pool for `undo`, if all threads of this one may be waiting for it.
         """
         import asyncio
 
         future = self._submit(function)
+        outcome = asyncio.wrap_future(future)
         try:
-            return await asyncio.wrap_future(future)
+            await asyncio.wait([outcome])
         except asyncio.CancelledError:
-            if not future.cancel():
-                await wait_despite_cancellation(asyncio.wrap_future(future))
+            if undo is None or not future.cancel():
+                await _wait_despite_cancellation(outcome)
                 if undo is not None and future.exception() is None:
                     undone = ThreadPool._submit(undo_in or self, partial(undo, future.result()))
-                    await wait_despite_cancellation(asyncio.wrap_future(undone))
+                    await _wait_despite_cancellation(asyncio.wrap_future(undone))
             raise
+        return outcome.result()
 
     def close(self) -> None:
         """Let the threads exit. This does not wait, because it may run in one of them."""
@@ -83,7 +86,7 @@ class ThreadPool:
         return future
 
 
-async def wait_despite_cancellation(future: asyncio.Future[Any]) -> None:
+async def _wait_despite_cancellation(future: asyncio.Future[Any]) -> None:
     """Wait until a future is done, ignoring its outcome and further cancellations of the current task."""
     import asyncio
 

@@ -1,5 +1,5 @@
-"""The PostgreSQL engine: any number of threads, processes and machines share one database."""
+"""The PostgreSQL engine, built on psycopg 3 and psycopg_pool."""
 
-from rota.engines.postgres.opening import open_postgres
+from rota.engines.postgres.engine import PostgresEngine
 
-__all__ = ["open_postgres"]
+__all__ = ["PostgresEngine"]

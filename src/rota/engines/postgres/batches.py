@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from rota.core import rules
 from rota.core.models import BatchRow, NewBatch, NewJob
 from rota.engines.base import deferred
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.arrays import texts
@@ -35,12 +35,12 @@ def enqueue(now: int | None, queue: str, jobs: Sequence[NewJob], batch: NewBatch
 class PostgresBatches(ServerPart):
     """``rota.engines.protocol.BatchEngine`` of one schema."""
 
-    @reading
+    @read_operation
     def get(self, batch_id: int) -> Steps[BatchRow | None]:
         rows = yield GET, (batch_id,)
         return BatchRow._make(rows[0]) if rows else None
 
-    @reading
+    @read_operation
     def find(self, name: str | None, limit: int, before: int | None) -> Steps[list[BatchRow]]:
         wanted = {"name =": name, "id <": before}
         given = {condition: value for condition, value in wanted.items() if value is not None}

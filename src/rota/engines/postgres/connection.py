@@ -1,125 +1,184 @@
-"""Makes connections, and refuses servers that cannot keep the contract."""
+"""psycopg connections with client-side timeouts and fork safety."""
 
 from __future__ import annotations
 
-import re
+import os
+import selectors
+import socket
+import time
+import weakref
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import lru_cache
 from typing import Any
 
 import psycopg
+from psycopg.adapt import AdaptersMap
+from psycopg.rows import tuple_row
+from psycopg.types.array import ListDumper
+from psycopg.types.bool import BoolDumper, BoolLoader
+from psycopg.types.numeric import Int8Dumper, IntLoader
+from psycopg.types.string import StrDumperUnknown, TextLoader
 
-from rota.engines.base.driving import Waits
-from rota.engines.postgres.address import Address
-from rota.engines.postgres.errors import Failures
-from rota.engines.postgres.sessions import Session
-from rota.errors import EngineUnavailable, RotaError
+from rota.core import forks
+from rota.engines.base.statements import Statement
+from rota.engines.base.threads import BackgroundThread
+from rota.engines.postgres.errors import PostgresErrors
 
-OLDEST = 140000
-# Other databases use the protocol and the words of PostgreSQL, but their locks, sequences or notifications differ.
-_VERSION = re.compile(
-    r"PostgreSQL \d+(\.\d+|devel|beta\d+|rc\d+)*( \((?!Greenplum|openGauss)[^)]*\))? on (?!.*(Redshift|materialized))"
+SERVER_TIME = Statement("SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint")
+# SQL_ASCII stores bytes unconverted.
+ENCODINGS = ("UTF8", "SQL_ASCII")
+
+SLOW_STATEMENT_TIMEOUT = 3600.0
+WATCHDOG_INTERVAL = 0.5
+# Firewalls drop idle connections without telling either side.
+MAX_IDLE_TIME = 600.0
+
+# Windows has no poll(), and select() fails on high file descriptors elsewhere.
+Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
+
+def _build_adapters() -> AdaptersMap:
+    adapters = AdaptersMap(psycopg.adapters)
+    # Integers are always bigint and strings are untyped, so function resolution does not depend on the values.
+    for python_type, dumper in (int, Int8Dumper), (str, StrDumperUnknown), (bool, BoolDumper), (list, ListDumper):
+        adapters.register_dumper(python_type, dumper)
+    for sql_type, loader in ("int8", IntLoader), ("int4", IntLoader), ("text", TextLoader), ("bool", BoolLoader):
+        adapters.register_loader(sql_type, loader)
+    return adapters
+
+
+class Cursor(psycopg.Cursor[Any]):
+    """A cursor that ignores the application's type adapters."""
+
+    adapters = _build_adapters()
+
+
+class AsyncCursor(psycopg.AsyncCursor[Any]):
+    """The async counterpart of `Cursor`."""
+
+    adapters = Cursor.adapters
+
+
+@lru_cache(maxsize=1024)
+def with_schema(sql: str, schema: str) -> str:
+    """Replace the `{schema}` placeholder."""
+    return sql.replace("{schema}", f'"{schema}"')
+
+
+class Connection(psycopg.Connection[Any]):
+    """A connection in autocommit mode, owned by the process that opened it."""
+
+    schema: str
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.owner_pid = os.getpid()
+        self.deadline: float | None = None
+        """When the running statement times out, by `time.monotonic()`."""
+        self.session_checked_until = 0.0
+        self.is_read_committed = True
+        self._used_at = time.monotonic()
+        self._was_aborted = False
+
+    def __del__(self, *_: object) -> None:
+        """Emit no `ResourceWarning`: closing a store is optional."""
+
+    def run(self, statement: Statement, values: Sequence[Any] = (), *, timeout: float, prepare: bool = False) -> Any:
+        """Run a statement and return its rows or row count. A timeout closes the connection."""
+        if statement.slow:
+            timeout = max(timeout, SLOW_STATEMENT_TIMEOUT)
+        cursor = Cursor(self, row_factory=tuple_row)
+        with self.time_limit(timeout):
+            cursor.execute(with_schema(statement.text, self.schema), values, prepare=None if prepare else False)
+        return cursor.fetchall() if statement.returns_rows else cursor.rowcount
+
+    @contextmanager
+    def time_limit(self, timeout: float) -> Iterator[None]:
+        """Abort the connection if the block takes longer than `timeout` seconds."""
+        self._used_at = time.monotonic()
+        self.deadline = self._used_at + timeout
+        try:
+            yield
+        except psycopg.Error as error:
+            if error.sqlstate is None and isinstance(error, psycopg.OperationalError):
+                self.close()
+            if self._was_aborted:
+                raise psycopg.OperationalError(f"no reply within socket_timeout ({timeout:g} seconds)") from None
+            raise
+        finally:
+            self.deadline = None
+
+    def is_stale(self) -> bool:
+        """Detect a dead idle connection without a round trip. Sending a write on it would have an unknown outcome."""
+        if self.closed or time.monotonic() - self._used_at > MAX_IDLE_TIME:
+            return True
+        with Selector() as selector:
+            # The server only writes to an idle session to terminate it.
+            selector.register(self.fileno(), selectors.EVENT_READ)
+            return bool(selector.select(0))
+
+    def abort(self) -> None:
+        """Make a call that is blocked in another thread fail."""
+        self._was_aborted = True
+        with suppress(OSError, psycopg.Error), socket.fromfd(self.fileno(), socket.AF_INET, socket.SOCK_STREAM) as copy:
+            copy.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Close the connection, unless that would terminate the session of a parent process."""
+        if self.owner_pid == os.getpid():
+            super().close()
+
+
+class ConnectionSet:
+    """A thread-safe set of weak references to connections."""
+
+    def __init__(self) -> None:
+        self._references: set[weakref.ref[Connection]] = set()
+
+    def add(self, connection: Connection) -> None:
+        """Track a connection until it is garbage collected."""
+        self._references.add(weakref.ref(connection, self._references.discard))
+
+    def opened_by(self, pid: int) -> list[Connection]:
+        """Return the open connections of a process."""
+        connections = filter(None, [reference() for reference in self._references.copy()])
+        return [connection for connection in connections if connection.owner_pid == pid and not connection.closed]
+
+
+def connect(parameters: dict[str, Any], schema: str, errors: PostgresErrors) -> Connection:
+    """Open a connection. Raises `EngineUnavailable` on failure."""
+    if callable(password := parameters.get("password")):
+        parameters = parameters | {"password": errors.fetch_password(password)}
+    try:
+        connection = Connection.connect(**parameters, autocommit=True, prepare_threshold=None)
+    except (psycopg.Error, OSError, UnicodeError) as error:
+        raise errors.unavailable(error) from errors.cause(error)
+    errors.has_logged_in = True
+    connection.schema = schema
+    _connections.add(connection)
+    _watchdog.start()
+    return connection
+
+
+def _abort_overdue_statements() -> None:
+    """Enforce deadlines, which psycopg lacks. TCP keepalives miss a frozen server whose kernel still responds."""
+    time.sleep(WATCHDOG_INTERVAL)
+    for connection in _connections.opened_by(os.getpid()):
+        if (deadline := connection.deadline) is not None and time.monotonic() > deadline:
+            connection.abort()
+
+
+def _detach_inherited_sockets() -> None:
+    """Keep a forked child from holding its parent's sessions, and their locks, after the parent has died."""
+    for connection in _connections.opened_by(os.getppid()):
+        # libpq still knows the descriptor's number, so it must not become free for reuse.
+        with open(os.devnull, "rb") as null:
+            os.dup2(null.fileno(), connection.fileno(), inheritable=False)
+
+
+_connections = ConnectionSet()
+_watchdog = BackgroundThread(
+    "rota-postgres-watchdog", _abort_overdue_statements, lambda: bool(_connections.opened_by(os.getpid()))
 )
-# SQL_ASCII stores bytes as they come.
-_ENCODINGS = (b"UTF8", b"SQL_ASCII")
-
-
-class QuietConnection(psycopg.Connection[Any]):
-    """A connection that an interrupted operation can lose. psycopg closes it then, and would also warn."""
-
-    def __del__(self, *_: object) -> None: ...
-
-
-class QuietAsyncConnection(psycopg.AsyncConnection[Any]):
-    """The same for asyncio."""
-
-    def __del__(self, *_: object) -> None: ...
-
-
-class Connector:
-    """Makes the connections of one engine. They commit each statement by itself."""
-
-    def __init__(self, address: Address, failures: Failures, connect_timeout: float) -> None:
-        self._failures = failures
-        self._options: dict[str, Any] = {
-            "connect_timeout": max(1, round(connect_timeout)),
-            **address.options,
-            "client_encoding": "UTF8",
-            "autocommit": True,
-            # A prepared statement belongs to a session of the server, and a pooler may change that.
-            "prepare_threshold": None,
-        }
-
-    def connect(self) -> Any:
-        """Return a ``psycopg.Connection``."""
-        try:
-            return self._checked(QuietConnection.connect(**self._options))
-        except (psycopg.Error, OSError, UnicodeError) as error:
-            raise self._failures.unavailable(error) from self._failures.cause(error)
-
-    async def connect_async(self) -> Any:
-        """Return a ``psycopg.AsyncConnection``, without blocking the event loop."""
-        try:
-            return self._checked(await QuietAsyncConnection.connect(**self._options))
-        except (psycopg.Error, OSError, UnicodeError) as error:
-            raise self._failures.unavailable(error) from self._failures.cause(error)
-
-    def _checked(self, connection: Any) -> Any:
-        version = connection.pgconn.server_version
-        encoding = connection.pgconn.parameter_status(b"server_encoding")
-        reason = None
-        if version < OLDEST:
-            reason = (
-                f"PostgreSQL {version // 10_000}.{version % 10_000} is too old, Rota needs {OLDEST // 10_000} or newer"
-            )
-        elif encoding is not None and encoding not in _ENCODINGS:
-            reason = (
-                f"the database stores text in {encoding.decode()}, which cannot hold all characters; create it with "
-                "ENCODING 'UTF8'"
-            )
-        if reason is not None:
-            connection.pgconn.finish()
-            raise EngineUnavailable(f"{self._failures.shown}: {reason}", lasting=True)
-        return connection
-
-    def session(self) -> Waits[Session]:
-        """Return a new session."""
-        connecting = _Connecting(self)
-        yield connecting
-        if connecting.failure is not None:
-            raise connecting.failure
-        assert connecting.connection is not None
-        return Session(connecting.connection)
-
-
-class _Connecting:
-    """Wait until a connection was made, or could not be made."""
-
-    critical = False
-
-    def __init__(self, connector: Connector) -> None:
-        self._connector = connector
-        self.connection: Any = None
-        self.failure: RotaError | None = None
-
-    def wait(self, limit: float | None) -> None:
-        try:
-            self.connection = self._connector.connect()
-        except RotaError as error:
-            self.failure = error
-
-    async def wait_async(self, limit: float | None) -> None:
-        try:
-            self.connection = await self._connector.connect_async()
-        except RotaError as error:
-            self.failure = error
-
-    def abandon(self) -> None: ...
-
-
-def check_product(version: str, shown: str) -> None:
-    """Refuse a database that only resembles PostgreSQL. ``version`` is what its function ``version()`` returns."""
-    if not _VERSION.match(version):
-        raise EngineUnavailable(
-            f"{shown} is {version.partition(',')[0]!r}, which only resembles PostgreSQL: Rota needs PostgreSQL itself, "
-            "because it depends on how its locks, sequences and notifications work",
-            lasting=True,
-        )
+forks.in_child(_detach_inherited_sockets)

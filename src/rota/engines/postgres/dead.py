@@ -16,7 +16,8 @@ _COLUMNS = ", ".join(f'"{name}"' for name in RedriveRow._fields)
 REDRIVE = Statement(f"SELECT {_COLUMNS} FROM {{schema}}.redrive(%s, %s, %s, %s, %s)")
 PLAN = Statement(
     """UPDATE {schema}.ended_jobs SET run_at = %s
-    WHERE queue_hash = hashtext(%s) AND id = %s AND queue = %s AND state = 'dead'"""
+    WHERE queue_hash = hashtext(%s) AND id = %s AND queue = %s AND state = 'dead'""",
+    returns_rows=False,
 )
 FORESEE = Statement(f"SELECT {_COLUMNS} FROM {{schema}}.foresee(%s, %s, %s)")
 

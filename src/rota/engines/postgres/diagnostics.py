@@ -1,15 +1,27 @@
-"""What ``rota doctor`` shows of a server and its database."""
+"""Server checks and the data for `rota doctor`."""
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import psycopg
 
 from rota.engines.base.statements import Statement, Steps
+from rota.engines.postgres.config import Config
+from rota.engines.postgres.connection import ENCODINGS, Connection
 from rota.engines.postgres.migrations import newest
+from rota.errors import EngineUnavailable
 
-_SETTINGS = (
+MIN_MAJOR_VERSION = 14
+# Other databases speak PostgreSQL's protocol, but their locks, sequences or notifications behave differently.
+GENUINE_VERSION = re.compile(
+    r"PostgreSQL (\d+)(\.\d+|devel|beta\d+|rc\d+)*( \((?!Greenplum|openGauss)[^)]*\))?"
+    r"( on |, compiled by )(?!.*(Redshift|materialized))"
+)
+SERVER = Statement("SELECT version(), current_setting('server_encoding'), current_setting('array_nulls', true)")
+
+SETTINGS = (
     "server_version",
     "synchronous_commit",
     "synchronous_standby_names",
@@ -21,17 +33,17 @@ _SETTINGS = (
     "server_encoding",
     "max_connections",
 )
-# Standbys that stream. Subscribers of logical replication are none.
-_STANDBYS = """FROM pg_stat_replication AS standby WHERE state = 'streaming' AND NOT EXISTS (
+# Streaming standbys, excluding logical replication subscribers.
+STANDBYS = """FROM pg_stat_replication AS standby WHERE state = 'streaming' AND NOT EXISTS (
     SELECT FROM pg_replication_slots AS slot WHERE slot.active_pid = standby.pid AND slot.slot_type = 'logical')"""
-_FACTS = {
+FIELDS = {
     "role": "current_user::text",
-    # Others see only the number of the sessions and standbys.
+    # Without this role, the details of other sessions and of standbys are hidden.
     "role_sees_all_sessions": "pg_has_role('pg_read_all_stats', 'USAGE')",
     "encrypted": "coalesce((SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()), false)",
     "standby": "pg_is_in_recovery()",
-    "standbys": f"(SELECT count(*) {_STANDBYS})",
-    "synchronous_standbys": f"(SELECT count(*) {_STANDBYS} AND sync_state <> 'async')",
+    "standbys": f"(SELECT count(*) {STANDBYS})",
+    "synchronous_standbys": f"(SELECT count(*) {STANDBYS} AND sync_state <> 'async')",
     "unused_replication_slots": "(SELECT coalesce(string_agg(slot_name, ', '), '') FROM pg_replication_slots"
     " WHERE NOT active AND restart_lsn IS NOT NULL)",
     "schema_version": "(SELECT schema_version FROM {schema}.meta)",
@@ -41,12 +53,12 @@ _FACTS = {
     "tables_without_autovacuum": "(SELECT coalesce(string_agg(relname, ', '), '') FROM pg_class"
     " WHERE relnamespace = '{schema}'::regnamespace AND EXISTS (SELECT FROM pg_options_to_table(reloptions)"
     " WHERE option_name = 'autovacuum_enabled' AND NOT option_value::boolean))",
-    **{name: f"current_setting('{name}')" for name in _SETTINGS},
+    **{name: f"current_setting('{name}')" for name in SETTINGS},
 }
-FACTS = Statement(f"SELECT {', '.join(_FACTS.values())}")
+DIAGNOSTICS = Statement(f"SELECT {', '.join(FIELDS.values())}")
 
-# What keeps vacuum from removing the rows that were deleted since then. A slot and a standby have no time.
-_VACUUM_BLOCKERS = Statement("""
+# Everything that holds back the xmin horizon, and so keeps vacuum from removing dead rows.
+VACUUM_BLOCKERS = Statement("""
 SELECT kind, name, seconds, transactions FROM (
     SELECT 'transaction' AS kind, pid::text AS name,
         extract(epoch FROM clock_timestamp() - xact_start)::bigint AS seconds,
@@ -64,13 +76,39 @@ SELECT kind, name, seconds, transactions FROM (
 WHERE transactions IS NOT NULL ORDER BY transactions DESC, kind, name LIMIT 20""")
 
 
+def check_server(connection: Connection, config: Config) -> None:
+    """Raise `EngineUnavailable` if Rota cannot use this server."""
+    (row,) = connection.run(SERVER, timeout=config.pool.socket_timeout)
+    if problem := find_problem(*row):
+        raise EngineUnavailable(f"{config.url}: {problem}", lasting=True)
+
+
+def find_problem(version: str, encoding: str, array_nulls: str | None) -> str | None:
+    """Return why Rota cannot use a server, if there is a reason."""
+    match = GENUINE_VERSION.match(version)
+    if match is None:
+        return (
+            f"{version.partition(',')[0]!r} is only PostgreSQL-compatible: Rota depends on the locks, sequences and "
+            "notifications of PostgreSQL itself"
+        )
+    if int(match[1]) < MIN_MAJOR_VERSION:
+        return f"PostgreSQL {match[1]} is too old: Rota needs {MIN_MAJOR_VERSION} or newer"
+    if encoding not in ENCODINGS:
+        return f"the database's encoding {encoding} cannot store all characters: create it with ENCODING 'UTF8'"
+    if array_nulls == "off":
+        return (
+            "array_nulls is off, which corrupts NULL values: run ALTER DATABASE or ALTER ROLE ... SET array_nulls = on"
+        )
+    return None
+
+
 def gather() -> Steps[dict[str, Any]]:
-    """Return the facts that the server knows, and the versions of the driver."""
-    (row,) = yield FACTS, ()
-    blockers = yield _VACUUM_BLOCKERS, ()
+    """Return the server's diagnostics and the driver's versions."""
+    (row,) = yield DIAGNOSTICS, ()
+    blockers = yield VACUUM_BLOCKERS, ()
     return {
         "engine": "postgresql",
-        **dict(zip(_FACTS, row, strict=True)),
+        **dict(zip(FIELDS, row, strict=True)),
         "vacuum_blockers": [
             dict(zip(("kind", "name", "seconds", "transactions"), blocker, strict=True)) for blocker in blockers
         ],

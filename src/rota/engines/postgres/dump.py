@@ -10,7 +10,7 @@ from typing import Any
 
 from rota.core import rules
 from rota.core.models import AuditRow, JobRow
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.pagination import Page, read_page
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
@@ -150,7 +150,7 @@ START_ABOVE = Statement(
 class PostgresMoving(ServerPart):
     """``rota.engines.protocol.DumpEngine`` of one schema."""
 
-    @reading
+    @read_operation
     def note(self) -> Steps[str | None]:
         rows = yield READ_NOTE, ()
         return rows[0][0] if rows else None
@@ -159,12 +159,12 @@ class PostgresMoving(ServerPart):
     def set_note(self, text: str | None) -> Steps[None]:
         yield SET_NOTE, (text,)
 
-    @reading
+    @read_operation
     def last_number(self) -> Steps[tuple[int, str]]:
         ((number, mark),) = yield LAST_NUMBER, ()
         return number, mark
 
-    @reading
+    @read_operation
     def has_settled(self, mark: str) -> Steps[bool]:
         ((settled,),) = yield HAS_SETTLED, (mark,)
         return bool(settled)
@@ -183,11 +183,11 @@ class PostgresMoving(ServerPart):
     def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
         """Accept all ids, because each queue is one line."""
 
-    @reading
+    @read_operation
     def held_jobs(self, limit: int) -> Steps[list[HeldJob]]:
         return [HeldJob._make(row) for row in (yield HELD, (self._now(), limit))]
 
-    @reading
+    @read_operation
     def read(
         self, kind: str, after: Sequence[Any] | None, above: int, last: int, limit: int
     ) -> Steps[tuple[list[Any], Sequence[Any] | None]]:

@@ -2,30 +2,29 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
-from functools import partial
 from typing import Any, cast
 
-from rota.core import forks, rules
-from rota.core.clock import wall_clock
+import psycopg
+
+from rota.core import rules
 from rota.core.models import LimitRow
-from rota.engines.base import driving
-from rota.engines.base.operations import operation, reading
-from rota.engines.base.pool import Pool
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerEngine
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres import diagnostics, external, limits, migrations
-from rota.engines.postgres import transaction as transactions
-from rota.engines.postgres.address import Address
+from rota.engines.postgres import diagnostics, limits, migrations
 from rota.engines.postgres.batches import PostgresBatches
-from rota.engines.postgres.connection import Connector, check_product
-from rota.engines.postgres.errors import Failures
-from rota.engines.postgres.executor import Runner, Texts
+from rota.engines.postgres.config import Config
+from rota.engines.postgres.connection import SERVER_TIME, SLOW_STATEMENT_TIMEOUT
+from rota.engines.postgres.errors import PostgresErrors
+from rota.engines.postgres.executor import PostgresExecutor
+from rota.engines.postgres.external import ExternalTransaction, StoreIdentity
 from rota.engines.postgres.monitoring import PostgresWatching
-from rota.engines.postgres.notifier import NOTIFY, PostgresWakeups
+from rota.engines.postgres.notifier import NOTIFY, PostgresNotifier
 from rota.engines.postgres.queue import PostgresQueue
 from rota.engines.postgres.schedules import PostgresSchedules
-from rota.engines.postgres.sessions import Session
+from rota.engines.postgres.transaction import TransactionContext, TransactionManager
 from rota.engines.protocol import (
     BatchEngine,
     DumpEngine,
@@ -34,85 +33,50 @@ from rota.engines.protocol import (
     QueueEngine,
     ScheduleEngine,
 )
-from rota.errors import EngineUnavailable
 
 _QUEUES = Statement('SELECT name FROM {schema}.queue_names() AS n (name) ORDER BY name COLLATE "C"')
 
 
 class PostgresEngine(ServerEngine):
-    """An opened engine. Threads and event loops share it."""
+    """A store in one schema of a PostgreSQL database."""
 
-    failures: Failures
-    notifier: PostgresWakeups
+    executor: PostgresExecutor
+    notifier: PostgresNotifier
 
-    def __init__(
-        self,
-        address: Address,
-        listen_address: Address,
-        *,
-        now: Callable[[], int] | None,
-        migrate: bool,
-        create: bool,
-        notify: bool,
-        pool_size: int,
-        connect_timeout: float,
-        busy_timeout: float,
-    ) -> None:
+    def __init__(self, config: Config, now: Callable[[], int] | None) -> None:
+        """Connect, check the server, and create or migrate the schema if the settings allow it."""
         super().__init__(now)
-        self.url, self.place, self.schema = address.shown, address.place, address.schema
-        self.busy_timeout = busy_timeout
-        self.location: tuple[Any, ...] = ()
-        self.texts = Texts(self.schema)
-        self.failures = Failures(address.shown, self.schema, address.secrets)
-        self._connector = Connector(address, self.failures, connect_timeout)
-        listen_failures = Failures(listen_address.shown, self.schema, listen_address.secrets + address.secrets)
-        self._listen_connector = Connector(listen_address, listen_failures, connect_timeout)
-        self._make_pool = partial(Pool, pool_size, busy_timeout, self.url)
-        self.runner = Runner(self._connector, self.failures, self.texts)
-        self.start()
-        self._prepare(migrate, create)
-        self.failures.has_opened = listen_failures.has_opened = True
-        self.notifier = PostgresWakeups(self, self.schema, notify=notify)
-        forks.watch(self)
-
-    def start(self) -> None:
-        """Make the pools of this process. Transactions have their own, so that operations never wait for them."""
-        # Queues that were opened before a fork keep the runner.
-        self.runner.pool = self._make_pool()
-        self._transactions = self._make_pool()
-        # ``tx.connection`` is a connection of psycopg for asyncio.
-        self._async_transactions = self._make_pool()
-        self.pools = self.runner.pool, self._transactions, self._async_transactions
-
-    def _prepare(self, migrate: bool, create: bool) -> None:
-        """Check the server, and create or migrate the schema."""
-        connection = self._connector.connect()
+        self.url = config.url
+        self.place = config.store_id
+        self.schema = config.schema
+        self._errors = PostgresErrors(config.url, config.schema, config.secrets)
+        self.executor = PostgresExecutor(config, self._errors)
+        self.notifier = PostgresNotifier(config, self._errors, self.executor, self.clock)
+        self._context = TransactionContext(config, self._errors, self.executor, self.notifier, self.injected_now)
+        self._transactions = TransactionManager(self._context)
+        self._identity = StoreIdentity(self.executor)
         try:
-            asked_at = wall_clock()
-            version, server_now, array_nulls = connection.execute(
-                "SELECT version(), (extract(epoch FROM clock_timestamp()) * 1000000)::bigint,"
-                " current_setting('array_nulls', true)"
-            ).fetchone() or ("", 0, "")
-            self.set_clock(asked_at, server_now)
-            check_product(version, self.url)
-            if array_nulls == "off":
-                raise EngineUnavailable(
-                    f"{self.url}: array_nulls is off, so the server would read missing values as the text NULL: run "
-                    "ALTER DATABASE … SET array_nulls = on, and the same for the role if it has a value of its own",
-                    lasting=True,
-                )
-            if migrate or create:
-                migrations.migrate(connection, self.schema, self.failures, only_create=not migrate)
-            found = migrations.read_version(connection, self.schema, self.failures)
-            migrations.check_version(found, self.schema, self.url)
+            self._open(config)
         except BaseException:
-            connection.close()
+            self.close()
             raise
-        self.runner.pool.begin_with(Session(connection))
 
-    def connect_listener(self) -> Session:
-        """Return a new connection for notifications."""
-        return Session(self._listen_connector.connect())
+    def _open(self, config: Config) -> None:
+        checkout = self.executor.pool.acquire(time.monotonic())
+        connection, timeout = checkout.connection, config.pool.socket_timeout
+        try:
+            diagnostics.check_server(connection, config)
+            self.clock.synchronize(lambda: connection.run(SERVER_TIME, timeout=timeout)[0][0])
+            if config.migrate or config.create:
+                with connection.time_limit(SLOW_STATEMENT_TIMEOUT):
+                    migrations.migrate(connection, self.schema, self._errors, only_create=not config.migrate)
+            with connection.time_limit(timeout):
+                version = migrations.read_version(connection, self.schema, self._errors)
+            migrations.check_version(version, self.schema, self.url)
+        except psycopg.Error as error:
+            raise self._errors.refused(error) from self._errors.cause(error)
+        finally:
+            checkout.release()
 
     # -- Operations --------------------------------------------------------------------------------------------------
 
@@ -143,7 +107,7 @@ class PostgresEngine(ServerEngine):
 
         return cast(DumpEngine, PostgresMoving(self))
 
-    @reading
+    @read_operation
     def queues(self) -> Steps[list[str]]:
         """Return the names of the queues that have jobs, options or a suspension, in order."""
         return [name for (name,) in (yield _QUEUES, ())]
@@ -153,7 +117,7 @@ class PostgresEngine(ServerEngine):
         """Define a limit that queues share, or change it."""
         yield from limits.define(self.injected_now(), rules.shared_limit(name), max_running, rate)
 
-    @reading
+    @read_operation
     def limits(self) -> Steps[list[LimitRow]]:
         """Return the limits that queues can share, by name."""
         return (yield from limits.list_shared(self.injected_now()))
@@ -161,45 +125,34 @@ class PostgresEngine(ServerEngine):
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:
         """Notify the listeners of a channel."""
-        yield NOTIFY, self.notifier.notification(channel, payload, 0)
+        yield NOTIFY, self.notifier.notification(channel, payload)
 
     # -- Transactions ------------------------------------------------------------------------------------------------
 
     def begin(self) -> EngineTransaction:
         """Begin a transaction."""
-        transaction, interrupt = driving.run(transactions.begin(self, self._transactions))
-        if interrupt:
-            transaction.abandon()
-        interrupt.end()
-        return transaction
+        return self._transactions.begin()
 
     async def begin_async(self) -> EngineTransaction:
         """Begin a transaction without blocking the event loop."""
-        transaction, interrupt = await driving.run_async(transactions.begin(self, self._async_transactions))
-        if interrupt:
-            transaction.abandon()
-        interrupt.end()
-        return transaction
+        return await self._transactions.begin_async()
 
     def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
-        """Return operations on the caller's own connection (X4)."""
-        return external.adopt(self, connection, asynchronous=asynchronous)
+        """Join the transaction on the application's own connection."""
+        return ExternalTransaction(self._context, self._identity, connection, asynchronous=asynchronous)
 
-    @reading
-    def locate(self) -> Steps[tuple[Any, ...]]:
-        """Return which database of which running server the connections of this engine lead to."""
-        (location,) = yield external.LOCATION, ()
-        self.location = tuple(location)
-        return self.location
-
-    @reading
+    @read_operation
     def diagnostics(self) -> Steps[dict[str, Any]]:
-        """Return what ``rota doctor`` shows of this engine."""
-        found = yield from diagnostics.gather()
-        return found | {
+        """Return the data for `rota doctor`."""
+        return (yield from diagnostics.gather()) | {
             "place": self.place,
             "schema": self.schema,
-            "clock_ahead_seconds": self.clock_ahead_seconds,
-            "pooler": self.runner.is_behind_pooler,
+            "clock_ahead_seconds": self.clock.offset_seconds,
+            "pooler": self.executor.pool.is_behind_pooler,
             "notifications": self.notifier.state,
         }
+
+    def close(self) -> None:
+        """Wait for running operations, then close all connections."""
+        super().close()
+        self._transactions.close()

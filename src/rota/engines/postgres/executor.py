@@ -1,152 +1,93 @@
-"""Runs the operations of an engine on connections of its pool.
-
-A statement that failed because of a conflict changed nothing, so it is repeated. If the connection was lost, the
-statement is repeated only if it reads or if it certainly did not commit. Otherwise the caller gets ``OutcomeUnknown``.
-"""
+"""Runs statements in autocommit mode, and decides which failures are safe to retry."""
 
 from __future__ import annotations
 
+import itertools
+import time
 from collections.abc import Sequence
 from typing import Any
 
 import psycopg
 
-from rota.core.clock import monotonic
-from rota.engines.base.driving import Waits
-from rota.engines.base.executor import PoolRunner, pause_after
-from rota.engines.base.pool import Place, Pool
+from rota.engines.base.executor import PoolExecutor, back_off
 from rota.engines.base.statements import Statement
-from rota.engines.postgres.connection import Connector
-from rota.engines.postgres.errors import CONFLICTS, NOT_PREPARED, Failures, changed_nothing, is_lost
-from rota.engines.postgres.sessions import Session, number_parameters
-from rota.errors import EngineUnavailable
-
-# How often a statement is tried that meets conflicts.
-_TRIES = 30
-
-BEGIN = b"BEGIN ISOLATION LEVEL READ COMMITTED"
-_ROLLBACK, _COMMIT = b"ROLLBACK", b"COMMIT"
-# The first statement of each connection makes sure that ids and claim tokens do not repeat after the server came back
-# without its newest commits (C10).
-_START_SESSION = Statement(
-    "SELECT {schema}.protect_counter(), current_setting('default_transaction_isolation') = 'read committed',"
-    " pg_backend_pid()"
+from rota.engines.postgres.config import Config
+from rota.engines.postgres.connection import Connection
+from rota.engines.postgres.errors import (
+    CONFLICTS,
+    INVALID_PREPARED_STATEMENT,
+    PostgresErrors,
+    may_have_committed,
+    needs_reconnect,
 )
-# A pooler keeps connections open while the server is replaced. So they are used only for so long, in seconds, which is
-# less than it takes to start a server.
-_LIFETIME_BEHIND_POOLER = 1.0
+from rota.engines.postgres.pool import Pool
+
+MAX_ATTEMPTS = 30
+
+BEGIN = Statement("BEGIN ISOLATION LEVEL READ COMMITTED", returns_rows=False)
+COMMIT = Statement("COMMIT", returns_rows=False)
+ROLLBACK = Statement("ROLLBACK", returns_rows=False)
 
 
-class Texts:
-    """The texts of statements for one schema."""
+class PostgresExecutor(PoolExecutor):
+    """Runs operations outside transactions. A write that may have committed is never repeated."""
 
-    def __init__(self, schema: str) -> None:
-        self._schema = schema
-        self._known: dict[str, bytes] = {}
+    _errors: PostgresErrors
 
-    def __call__(self, statement: Statement) -> bytes:
-        """Return a statement as libpq takes it."""
-        text = self._known.get(statement.text)
-        if text is None:
-            text = self._known[statement.text] = number_parameters(self.fill(statement.text)).encode()
-        return text
+    def __init__(self, config: Config, errors: PostgresErrors) -> None:
+        super().__init__(config.pool, errors)
+        self.pool = Pool(config, errors, min_size=1)
+        self._timeout = config.pool.socket_timeout
+        self._can_prepare = True
 
-    def fill(self, text: str) -> str:
-        """Return a statement with the name of the schema, and ``%s`` for its parameters."""
-        return text.replace("{schema}", f'"{self._schema}"')
-
-
-class Runner(PoolRunner):
-    """Runs operations. Each statement is a transaction of its own."""
-
-    def __init__(self, connector: Connector, failures: Failures, texts: Texts) -> None:
-        self._connector = connector
-        self._failures = failures
-        self._texts = texts
-        self._prepares = True
-        self.is_behind_pooler = False
-        """Whether the newest connection leads to a pooler."""
-
-    def execute(self, place: Place, statement: Statement, values: Sequence[Any], reads: bool) -> Waits[Any]:
-        text = self._texts(statement)
-        tries = 0
-        was_lost = False
-        while True:
-            session = yield from self.connect(place, reads=reads)
+    def execute(self, statement: Statement, values: Sequence[Any], *, read_only: bool) -> Any:
+        """Run a statement. It is retried after conflicts, and once on a new connection."""
+        errors = self._errors
+        has_reconnected = False
+        for attempt in itertools.count(1):
+            checkout = self.pool.acquire(time.monotonic())
+            connection, is_writing = checkout.connection, False
             try:
-                if session.reads_committed:
-                    return (yield from session.execute(statement, text, values, prepare=self._prepares and not reads))
-                return (yield from _execute_read_committed(session, statement, text, values))
+                self.pool.check_session(connection)
+                is_writing = not read_only
+                # Reads have optional filters, for which a generic plan would be slow.
+                return self._send(connection, statement, values, prepare=is_writing and self._can_prepare)
             except psycopg.Error as error:
-                if is_lost(error, session.is_closed()):
-                    place.disconnect()
-                    if not reads and not changed_nothing(error, session.answered):
-                        raise self._failures.unknown(error) from self._failures.cause(error)
-                    if was_lost:
-                        raise self._failures.unavailable(error) from self._failures.cause(error)
-                    was_lost = True
-                    continue
-                if self._prepares and error.sqlstate in NOT_PREPARED:
-                    self._prepares = False
-                    continue
-                tries += 1
-                if error.sqlstate not in CONFLICTS or tries == _TRIES:
-                    raise self._failures.refused(error) from self._failures.cause(error)
-            yield pause_after(tries)
+                if needs_reconnect(error, connection):
+                    # The other connections have probably failed in the same way.
+                    self.reset()
+                    if is_writing and may_have_committed(error, connection):
+                        raise errors.unknown(error) from errors.cause(error)
+                    if has_reconnected:
+                        raise errors.unavailable(error) from errors.cause(error)
+                    has_reconnected = True
+                elif error.sqlstate in INVALID_PREPARED_STATEMENT and attempt == 1:
+                    self._can_prepare = False
+                elif error.sqlstate not in CONFLICTS or attempt >= MAX_ATTEMPTS:
+                    raise errors.refused(error) from errors.cause(error)
+            finally:
+                checkout.release()
+            back_off(attempt)
 
-    def connect_or_wait(self, pool: Pool, place: Place, *, reads: bool) -> Waits[Place]:
-        """Connect a place and return it. If the server refuses that, wait for a connection that another one has."""
-        tried: list[Place] = []
+    def reset(self) -> None:
+        """Replace the connection pool."""
+        self.pool.reset()
+
+    def close(self) -> None:
+        """Wait for running operations, then close the pool."""
+        super().close()
+        self.pool.close()
+
+    def _send(self, connection: Connection, statement: Statement, values: Sequence[Any], *, prepare: bool) -> Any:
+        if connection.is_read_committed:
+            return connection.run(statement, values, timeout=self._timeout, prepare=prepare)
+        # The SQL functions need a new snapshot for each query, so override the server's stricter default.
+        connection.run(BEGIN, timeout=self._timeout)
         try:
-            while place.session is None:
-                # It is kept here, so that the next one is another one.
-                tried.append(place)
-                if not pool.is_full():
-                    try:
-                        yield from self.connect(place, reads=reads)
-                        return tried.pop()
-                    except EngineUnavailable as error:
-                        if error.lasting or not pool.note_refusal():
-                            raise
-                place = yield from pool.take()
-            return place
-        finally:
-            for one in tried:
-                pool.give(one)
-
-    def connect(self, place: Place, *, reads: bool) -> Waits[Session]:
-        """Return the connection of a place, or a new one if it cannot be used."""
-        session: Session | None = place.session
-        if session is None or not session.is_alive() or (session.is_protected is False and not reads):
-            place.disconnect()
-            session = yield from self._connector.session()
-        elif session.is_protected is not None:
-            return session
-        try:
-            ((session.is_protected, session.reads_committed, process),) = yield from session.execute(
-                _START_SESSION, self._texts(_START_SESSION), ()
-            )
-            self.is_behind_pooler = process != session.pgconn.backend_pid
-            if self.is_behind_pooler:
-                session.use_until = monotonic() + _LIFETIME_BEHIND_POOLER
-        except psycopg.Error as error:
-            session.close()
-            if session is place.session:
-                # It was lost after the store had been opened on it.
-                return (yield from self.connect(place, reads=reads))
-            raise self._failures.refused(error) from self._failures.cause(error)
-        place.session = session
-        return session
-
-
-def _execute_read_committed(session: Session, statement: Statement, text: bytes, values: Sequence[Any]) -> Waits[Any]:
-    """Run a statement where the default is a stricter isolation, in which functions cannot look again."""
-    yield from session.send(BEGIN)
-    try:
-        reply = yield from session.execute(statement, text, values)
-    except psycopg.Error:
-        if not session.is_closed():
-            yield from session.send(_ROLLBACK)
-        raise
-    yield from session.send(_COMMIT)
-    return reply
+            reply = connection.run(statement, values, timeout=self._timeout)
+        except psycopg.Error:
+            if not connection.closed:
+                connection.run(ROLLBACK, timeout=self._timeout)
+            raise
+        connection.run(COMMIT, timeout=self._timeout)
+        return reply

@@ -1,192 +1,197 @@
-"""Operations on the caller's own connection to the store's database (X4)."""
+"""Transactions that the application owns: `tx=` with a psycopg, asyncpg, SQLAlchemy or Django connection."""
 
 from __future__ import annotations
 
+import itertools
+import re
 import weakref
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import lru_cache
+from typing import Any, ParamSpec, TypeVar, cast
 
-import psycopg
 from psycopg.pq import TransactionStatus
+from psycopg.rows import tuple_row
 
 from rota.engines.base.adapters import CallerConnection, CallersTransaction, recognise, wrong_engine
-from rota.engines.base.driving import Interrupt
+from rota.engines.base.operations import BoundOperation, Executor, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
 from rota.engines.postgres.arrays import Array
-from rota.engines.postgres.sessions import PlainTypes, number_parameters
-from rota.engines.postgres.transaction import TransactionOperations
-from rota.errors import RotaError, TransactionError
+from rota.engines.postgres.connection import ENCODINGS, AsyncCursor, Cursor, with_schema
+from rota.engines.postgres.errors import sqlstate
+from rota.engines.postgres.transaction import BaseTransaction, TransactionContext
+from rota.errors import TransactionError
 
-if TYPE_CHECKING:
-    from rota.engines.postgres.engine import PostgresEngine
-
+P = ParamSpec("P")
 T = TypeVar("T")
+Identity = tuple[Any, ...]
 
-_DRIVERS = ("psycopg", "psycopg2", "asyncpg")
-# These say that the connection cannot do this now, for example because another statement is running on it.
-_MISUSES = {"InterfaceError", "ProgrammingError"}
-_ENCODINGS = (b"UTF8", b"SQL_ASCII")
+DRIVERS = {"psycopg", "psycopg2", "asyncpg"}
+# Without an SQLSTATE, these mean that the connection is closed or running another statement.
+USAGE_ERRORS = {"InterfaceError", "ProgrammingError"}
 
-# The database, the running server and the schema that a connection leads to. A copy of the database differs in the
-# start of its server.
-LOCATION = Statement(
+# The server's start time distinguishes a database from its copies.
+IDENTIFY = Statement(
     "SELECT current_database()::text, extract(epoch FROM pg_postmaster_start_time())::text,"
     " to_regclass('{schema}.jobs')::oid::bigint"
 )
-# Where connections lead, by the driver's own object and the schema, because asking takes a round trip.
-_locations: weakref.WeakKeyDictionary[Any, dict[str, tuple[Any, ...]]] = weakref.WeakKeyDictionary()
+# Cached by driver connection and schema, to save a round trip.
+_identities: weakref.WeakKeyDictionary[Any, dict[str, Identity]] = weakref.WeakKeyDictionary()
 
 
-class PlainCursor(psycopg.Cursor[Any]):
-    """A cursor that ignores the types that the program has registered."""
-
-    adapters = PlainTypes.adapters
-
-
-class PlainAsyncCursor(psycopg.AsyncCursor[Any]):
-    """The same for asyncio."""
-
-    adapters = PlainTypes.adapters
-
-
-class PsycopgConnection(CallerConnection):
-    """A ``psycopg.Connection`` or ``AsyncConnection``."""
+class PsycopgAdapter(CallerConnection):
+    """Adapts a `psycopg.Connection` or `psycopg.AsyncConnection`."""
 
     advice = "write with connection.transaction()"
 
     def check(self) -> None:
         if self.given.closed and not self.given.broken:
             raise TransactionError("tx= cannot be used here: the connection is closed")
-        parameter = self.given.pgconn.parameter_status
-        if parameter(b"server_encoding") == b"SQL_ASCII" and parameter(b"client_encoding") not in _ENCODINGS:
+        setting = self.given.info.parameter_status
+        if setting("server_encoding") == "SQL_ASCII" and setting("client_encoding") not in ENCODINGS:
             raise TransactionError(
-                f"tx= is a connection with the client_encoding {self.given.info.encoding}, but the database stores "
-                "bytes as they come: use UTF8"
+                f"tx= is a connection with the client_encoding {self.given.info.encoding}, but an SQL_ASCII database "
+                "does not convert text: use UTF8"
             )
 
     def execute(self, statement: Statement, values: Sequence[Any]) -> Any:
-        cursor = PlainCursor(self.given, row_factory=psycopg.rows.tuple_row)
-        cursor.execute(statement.text.encode(), values)
+        cursor = Cursor(self.given, row_factory=tuple_row)
+        cursor.execute(statement.text, values)
         return cursor.fetchall() if statement.returns_rows else cursor.rowcount
 
     async def execute_async(self, statement: Statement, values: Sequence[Any]) -> Any:
-        cursor = PlainAsyncCursor(self.given, row_factory=psycopg.rows.tuple_row)
-        await cursor.execute(statement.text.encode(), values)
+        cursor = AsyncCursor(self.given, row_factory=tuple_row)
+        await cursor.execute(statement.text, values)
         return await cursor.fetchall() if statement.returns_rows else cursor.rowcount
 
 
-class AsyncpgConnection(CallerConnection):
-    """An ``asyncpg.Connection``, or one of a pool."""
+class AsyncpgAdapter(CallerConnection):
+    """Adapts an `asyncpg.Connection`."""
 
     advice = "write async with connection.transaction()"
     numbers_parameters = True
 
     @property
     def driver(self) -> Any:
-        # A pool lends an object that stands for the connection.
+        # asyncpg's pool lends a new proxy each time, and has no public way to unwrap it.
         return getattr(self.given, "_con", self.given)
 
     async def execute_async(self, statement: Statement, values: Sequence[Any]) -> Any:
         return await self.given.fetch(statement.text, *values)
 
 
-class AdoptedConnection(CallersTransaction, TransactionOperations):
-    """The caller's connection. Rota never commits, rolls back or retries on it."""
+ADAPTERS: dict[str, type[CallerConnection]] = {"psycopg": PsycopgAdapter, "asyncpg": AsyncpgAdapter}
 
-    def __init__(self, engine: PostgresEngine, caller: CallerConnection) -> None:
-        super().__init__(engine)
-        self._caller = caller
-        self.connection = caller.given
-        self.on_commit = caller.on_commit
 
-    def run(self, steps: Steps[T], *, reads: bool) -> T:
-        """Run an operation."""
-        try:
-            here = self._caller.run(self._locate())
-            if here != self.engine.location:
-                # The schema may have been created anew since then.
-                here = self._caller.run(self._locate(again=True))
-                if here != self.engine.location and here != self.engine.locate():
-                    raise self._elsewhere(here)
-            return self._caller.run(rewrite(steps, self._write))
-        except Exception as error:
-            raise self._translate(error) from self.engine.failures.cause(error)
+class StoreIdentity:
+    """The database that the store's own connections lead to."""
 
-    async def run_async(self, steps: Steps[T], *, reads: bool) -> tuple[T, Interrupt]:
-        """Run an operation on a connection for asyncio."""
-        try:
-            here = await self._caller.run_async(self._locate())
-            if here != self.engine.location:
-                here = await self._caller.run_async(self._locate(again=True))
-                if here != self.engine.location and here != await self.engine.call_async(self.engine.locate):
-                    raise self._elsewhere(here)
-            return await self._caller.run_async(rewrite(steps, self._write)), Interrupt()
-        except Exception as error:
-            raise self._translate(error) from self.engine.failures.cause(error)
+    def __init__(self, executor: Executor) -> None:
+        self.executor = executor
+        self.value: Identity = ()
 
-    def _locate(self, *, again: bool = False) -> Steps[tuple[Any, ...]]:
-        """Return where the connection leads, and make sure that a transaction is open. ``again``: ask in any case."""
-        caller = self._caller
-        caller.check()
-        driver = caller.driver
-        # Programs have subclasses of their own.
-        if not any(kind.__module__.partition(".")[0] in _DRIVERS for kind in type(driver).__mro__):
-            raise wrong_engine(caller.given, self.engine.url)
-        locations = _locations.setdefault(driver, {})
-        known = None if again else locations.get(self.engine.schema)
-        if known is not None and _is_in_transaction(driver):
-            return known
+    @read_operation
+    def verify(self, identity: Identity, url: str) -> Steps[None]:
+        """Refresh the value, and raise `TransactionError` if the application's connection leads elsewhere."""
+        (self.value,) = yield IDENTIFY, ()
+        if identity != self.value:
+            raise TransactionError(
+                f"tx= is a connection to the database {identity[0]!r} of another server, or without the store's "
+                f"schema, but the store is {url}: a commit is atomic only in one database"
+            )
+
+
+class ExternalTransaction(CallersTransaction, BaseTransaction):
+    """Runs operations on the application's connection. Rota never commits, rolls back, retries or times out on it."""
+
+    def __init__(
+        self, context: TransactionContext, store: StoreIdentity, connection: Any, *, asynchronous: bool
+    ) -> None:
+        super().__init__(context)
+        self._store = store
+        self._schema = context.config.schema
+        self._adapter = recognise(connection, ADAPTERS, context.config.url, asynchronous=asynchronous)
+        self.connection = self._adapter.given
+        self.on_commit = self._adapter.on_commit
+
+    def run(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation on a sync connection."""
+        with self._translate_errors():
+            if (identity := self._adapter.run(self._identify())) != self._store.value:
+                self._store.verify(identity, self._errors.url)
+            return self._adapter.run(rewrite(steps, self._render))
+
+    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation on an async connection."""
+        with self._translate_errors():
+            if (identity := await self._adapter.run_async(self._identify())) != self._store.value:
+                await self._store.verify.run_async(identity, self._errors.url)
+            return await self._adapter.run_async(rewrite(steps, self._render))
+
+    async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run an operation on the event loop that the connection belongs to."""
+        return await cast("BoundOperation[P, T]", operation).run_async(*args, **kwargs)
+
+    def _identify(self) -> Steps[Identity]:
+        """Return the database that the connection leads to, and check that a transaction is open."""
+        self._adapter.check()
+        driver = self._adapter.driver
+        if not DRIVERS & _packages(driver):
+            raise wrong_engine(self.connection, self._errors.url)
+        cache = _identities.setdefault(driver, {})
+        if cache.get(self._schema) == self._store.value and _is_in_transaction(driver):
+            return cache[self._schema]
         # Most drivers begin a transaction with the first statement.
-        (row,) = yield Statement(self.engine.texts.fill(LOCATION.text)), ()
+        (row,) = yield self._render(IDENTIFY, ())
         if not _is_in_transaction(driver):
             raise TransactionError(
                 "tx= is a connection in autocommit mode and in no transaction, so each statement would be committed "
-                f"by itself: {caller.advice}"
+                f"by itself: {self._adapter.advice}"
             )
-        found = tuple(value.decode() if isinstance(value, bytes) else value for value in row)
-        locations[self.engine.schema] = found
-        return found
+        cache[self._schema] = tuple(value.decode() if isinstance(value, bytes) else value for value in row)
+        return cache[self._schema]
 
-    def _write(self, statement: Statement, values: Sequence[Any]) -> tuple[Statement, Sequence[Any]]:
-        """Return a statement as the driver takes it."""
-        text = self.engine.texts.fill(statement.text)
-        if self._caller.numbers_parameters:
-            arrays = tuple(value.type if isinstance(value, Array) else None for value in values)
-            text = number_parameters(text, arrays)
-        return statement._replace(text=text), values
+    def _render(self, statement: Statement, values: Sequence[Any]) -> tuple[Statement, Sequence[Any]]:
+        sql = with_schema(statement.text, self._schema)
+        if self._adapter.numbers_parameters:
+            sql = _number_placeholders(sql, tuple(value.type if isinstance(value, Array) else None for value in values))
+        return statement._replace(text=sql), values
 
-    def _elsewhere(self, here: tuple[Any, ...]) -> RotaError:
-        return TransactionError(
-            f"tx= is a connection to the database {here[0]!r} of another server, or without the store's schema, but "
-            f"the store is {self.engine.url}: only in one database can both be committed together"
-        )
-
-    def _translate(self, error: Exception) -> Exception:
-        original = getattr(error, "orig", None) or error
-        failures = self.engine.failures
-        if isinstance(original, UnicodeError):
-            return failures.misused(original)
-        if type(original).__module__.partition(".")[0] not in (*_DRIVERS, "sqlalchemy") and not isinstance(
-            original, OSError
-        ):
-            return error
-        if getattr(original, "sqlstate", None) is None and _MISUSES & {
-            kind.__name__ for kind in type(original).__mro__
-        }:
-            return failures.misused(original)
-        return failures.in_transaction(original, lost=False)
+    @contextmanager
+    def _translate_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as wrapper:
+            error = getattr(wrapper, "orig", None) or wrapper  # SQLAlchemy wraps the driver's error.
+            if not isinstance(error, OSError | UnicodeError) and not _packages(error) & {*DRIVERS, "sqlalchemy"}:
+                raise
+            class_names = {cls.__name__ for cls in type(error).__mro__}
+            if isinstance(error, UnicodeError) or (not sqlstate(error) and USAGE_ERRORS & class_names):
+                raise self._errors.unusable(error) from self._errors.cause(wrapper)
+            raise self._errors.in_transaction(error) from self._errors.cause(wrapper)
 
 
-def adopt(engine: PostgresEngine, given: Any, *, asynchronous: bool) -> AdoptedConnection:
-    """Return operations on a connection. Raises ``TypeError`` if it cannot lead to PostgreSQL."""
-    drivers: dict[str, type[CallerConnection]] = {"psycopg": PsycopgConnection, "asyncpg": AsyncpgConnection}
-    return AdoptedConnection(engine, recognise(given, drivers, engine.url, asynchronous=asynchronous))
+@lru_cache(maxsize=1024)
+def _number_placeholders(sql: str, array_types: tuple[str | None, ...]) -> str:
+    """Replace `%s` by `$1`, `$2` and so on. Array literals are cast from text, or asyncpg would expect lists."""
+    numbers = itertools.count(1)
+
+    def replace(match: re.Match[str]) -> str:
+        if match[0] == "%%":
+            return "%"
+        number = next(numbers)
+        array_type = array_types[number - 1]
+        return f"${number}" if array_type is None else f"${number}::text::{array_type}"
+
+    return re.sub("%[s%]", replace, sql)
+
+
+def _packages(instance: object) -> set[str]:
+    """Return the packages that define an object's class and its bases."""
+    return {cls.__module__.partition(".")[0] for cls in type(instance).__mro__}
 
 
 def _is_in_transaction(driver: Any) -> bool:
-    """Return whether a connection of psycopg, psycopg2 or asyncpg has an open transaction, also one that failed."""
-    if hasattr(driver, "is_in_transaction"):
+    if hasattr(driver, "is_in_transaction"):  # asyncpg
         return bool(driver.is_in_transaction())
-    pgconn = getattr(driver, "pgconn", None)
-    status = driver.info.transaction_status if pgconn is None else pgconn.transaction_status
-    return bool(status != TransactionStatus.IDLE)
+    return bool(driver.info.transaction_status != TransactionStatus.IDLE)

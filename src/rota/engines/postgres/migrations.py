@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 import psycopg
 
 from rota.core import rules
-from rota.engines.postgres.errors import Failures
+from rota.engines.postgres.errors import PostgresErrors
 from rota.errors import EngineUnavailable, SchemaMismatch
 
 # The oldest version of the schema whose processes can work with the newest one.
@@ -97,7 +97,7 @@ def script(schema: str, found: Version) -> str:
     return f"BEGIN ISOLATION LEVEL READ COMMITTED;\n{_LOCK}{_migration(schema, found)}COMMIT;\n"
 
 
-def read_version(connection: psycopg.Connection[Any], schema: str, failures: Failures) -> Version:
+def read_version(connection: psycopg.Connection[Any], schema: str, failures: PostgresErrors) -> Version:
     """Return the version of the schema in a database."""
     try:
         return _read_version(connection, schema)
@@ -106,7 +106,7 @@ def read_version(connection: psycopg.Connection[Any], schema: str, failures: Fai
 
 
 def migrate(
-    connection: psycopg.Connection[Any], schema: str, failures: Failures, *, only_create: bool = False
+    connection: psycopg.Connection[Any], schema: str, failures: PostgresErrors, *, only_create: bool = False
 ) -> Version:
     """Bring the schema up to date, and return the version that was there before.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from rota.core import rules
 from rota.core.models import AuditRow, BacklogRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.arrays import numbers, texts
@@ -57,17 +57,17 @@ class PostgresWatching(ServerPart):
         )
         return [BacklogRow._make(row) for row in rows]
 
-    @reading
+    @read_operation
     def workers(self) -> Steps[tuple[int, list[WorkerRow]]]:
         rows = yield WORKERS, (self._now(),)
         return rows[0][0], [WorkerRow._make(row) for _, *row in rows if row[0] is not None]
 
-    @reading
+    @read_operation
     def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
         rows = yield TALLIES if by_task else TALLIES_OF_QUEUES, self._recent(queue, minutes)
         return [MetricRow._make(row) for row in rows]
 
-    @reading
+    @read_operation
     def backlogs(self, queue: str | None, minutes: int) -> Steps[list[BacklogRow]]:
         return [BacklogRow._make(row) for row in (yield BACKLOGS, self._recent(queue, minutes))]
 
@@ -75,7 +75,7 @@ class PostgresWatching(ServerPart):
         """Return the values for the condition ``_RECENT``."""
         return self._now(), (minutes - 1) * rules.MINUTE, queue
 
-    @reading
+    @read_operation
     def overview(self) -> Steps[tuple[int, list[OverviewRow]]]:
         rows = yield OVERVIEW, (self._now(), rules.COUNT_LIMIT)
         found = [OverviewRow._make([*row[1:7], read_suspension(row[7:])]) for row in rows if row[1] is not None]
@@ -84,7 +84,7 @@ class PostgresWatching(ServerPart):
     def memory(self) -> None:
         """Return nothing, because no server has a limit for the jobs."""
 
-    @reading
+    @read_operation
     def search(self, text: str, job_id: int) -> Steps[list[SearchRow]]:
         return [SearchRow._make(row) for row in (yield SEARCH, (self._now(), text, job_id))]
 
@@ -92,7 +92,7 @@ class PostgresWatching(ServerPart):
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:
         yield LOG_ACTION, (self._now(), who, command, queue, outcome, ids)
 
-    @reading
+    @read_operation
     def audit_log(self, limit: int, before: int | None) -> Steps[list[AuditRow]]:
         rows = yield ACTIONS, (_NEWEST if before is None else before, limit)
         return [AuditRow._make(row) for row in rows]

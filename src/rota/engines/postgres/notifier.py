@@ -1,157 +1,209 @@
-"""Wake-ups and channels across processes (X6, X7), by NOTIFY.
+"""Wake-ups and channels across processes, using LISTEN and NOTIFY.
 
-A transaction that notifies commits under one lock of the whole server. Eight producers whose inserts notify reach a
-third of their rate. So no operation notifies. A thread does it on another connection, at most 20 times a second for
-each queue, and only while a process listens. A wake-up that a crash prevents is replaced by polling.
+A transaction that notifies holds a server-wide lock while it commits, which cuts the throughput of eight producers to a
+third. So enqueueing does not notify. A background thread sends the wake-ups in batches, and only while some process
+listens. Polling makes up for any that are lost.
 
-The end of a job that a call waits for is an exception: the transaction that ends it notifies; see ``05_ending.sql``.
+The first character of a message is its type:
 
-A notification is ``w``, the sender's mark and the hash of an address, or ``n``, the hash of a channel, a number and the
-payload, or ``j`` and the ids of jobs that calls wait for.
+- `w<sender>:<address digest>` wakes the waiters of a queue.
+- `j<job IDs>` wakes the calls that wait for those jobs. The SQL functions send it when they finish such a job.
+- `n<sequence>:<encoded payload>` carries a channel's payload.
+- `p<random text>` is a listener's probe to itself.
 """
 
 from __future__ import annotations
 
-import logging
+import itertools
 import secrets
-from functools import lru_cache
-from hashlib import blake2b
-from typing import TYPE_CHECKING
+import time
+from collections.abc import Callable
+from functools import partial
 from zlib import crc32
 
+from rota.core import forks
 from rota.core.notifier import Address, ThreadEvent, channel_address
-from rota.engines.base.background import Background
-from rota.engines.base.notifier import ServerWakeups, write_payload
-from rota.engines.base.operations import operation
+from rota.engines.base.notifier import ServerNotifier, digest
+from rota.engines.base.operations import Executor, operation
+from rota.engines.base.server import ServerClock
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.listener import LISTENER_LOCK, Listener
-from rota.errors import RotaError
+from rota.engines.base.threads import BackgroundThread
+from rota.engines.postgres.config import Config
+from rota.engines.postgres.connection import SERVER_TIME, Connection, connect
+from rota.engines.postgres.errors import PostgresErrors
+from rota.errors import EngineUnavailable, RotaError
 
-if TYPE_CHECKING:
-    from rota.engines.postgres.engine import PostgresEngine
+# The interval between batches doubles while wake-ups keep coming.
+MIN_SEND_INTERVAL = 0.002
+MAX_SEND_INTERVAL = 0.05
+SEND_INTERVAL_WITHOUT_LISTENERS = 0.2
+SENDER_IDLE_TIMEOUT = 5.0
+PROBE_TIMEOUT = 2.0
+MAX_IDENTIFIER_LENGTH = 63
 
-_log = logging.getLogger("rota.postgres")
+# Listeners share this advisory lock, so a sender that can take it knows that nobody listens.
+LISTENER_LOCK = int.from_bytes(b"rotb", "big")
+# Notifications are not stored, so there is no need to wait for the disk or a standby.
+ASYNC_COMMIT = "set_config('synchronous_commit', 'off', true)"
 
-# Seconds between two notifications while a process listens. The pause doubles while there is always something to send.
-_SHORTEST, _LONGEST = 0.002, 0.05
-# The same while no process listens.
-_ALONE = 0.2
-# A sender that had nothing to send for so long ends, in seconds.
-_LINGERING = 5.0
-
-# For transactions that also write something.
 NOTIFY = Statement("SELECT pg_notify(%s, %s)")
-# Notifications are not stored. A transaction that has nothing else waits neither for the disk nor for a standby that is
-# missing.
-_AT_ONCE = "set_config('synchronous_commit', 'off', true)"
-_NOTIFY_ALONE = Statement(f"SELECT {_AT_ONCE}, pg_notify(%s, %s)")
-# Takes the lock of the listeners for a moment. If that succeeds, no process listens.
-_SEND = Statement(
-    f"SELECT {_AT_ONCE}, CASE WHEN pg_try_advisory_xact_lock({LISTENER_LOCK}, %s::int) THEN 0"
-    " ELSE (SELECT count(pg_notify(%s, text)) FROM unnest(%s::text[]) AS text) END"
+SEND_PROBE = Statement(f"SELECT {ASYNC_COMMIT}, pg_notify(%s, %s)")
+SEND_WAKEUPS = Statement(
+    f"SELECT {ASYNC_COMMIT}, CASE WHEN pg_try_advisory_xact_lock({LISTENER_LOCK}, %s::int) THEN 0"
+    " ELSE (SELECT count(pg_notify(%s, message)) FROM unnest(%s::text[]) AS message) END"
 )
+REGISTER_LISTENER = Statement(f"SELECT pg_advisory_lock_shared({LISTENER_LOCK}, %s::int)")
 
 
-@lru_cache(maxsize=4096)
-def hashed(address: str) -> str:
-    """Return an address as sixteen characters, so that each notification is short enough."""
-    return blake2b(address.encode(), digest_size=8).hexdigest()
+class Sender:
+    """Sends the wake-ups of one process from a background thread."""
+
+    def __init__(self, executor: Executor, channel: str) -> None:
+        self.executor = executor
+        self.channel = channel
+        self.lock_key = crc32(channel.encode()) - 2**31
+        self.id = secrets.token_hex(4)
+        self._pending: set[str] = set()
+        self._has_work = ThreadEvent()
+        self._thread = BackgroundThread("rota-postgres-sender", self._run, lambda: bool(self._pending))
+
+    def post(self, address: str) -> None:
+        """Schedule a wake-up."""
+        self._pending.add(address)
+        self._has_work.set()
+        self._thread.start()
+
+    @operation
+    def send_probe(self, message: str) -> Steps[None]:
+        """Send a message immediately."""
+        yield SEND_PROBE, (self.channel, message)
+
+    def close(self) -> None:
+        """Send the pending wake-ups and stop."""
+        self._thread.stop()
+        self._has_work.set()
+        self._thread.join(1)
+
+    def _run(self) -> None:
+        interval = MIN_SEND_INTERVAL
+        while not self._thread.is_stopping and self._has_work.wait(SENDER_IDLE_TIMEOUT):
+            self._thread.sleep(interval if self._flush() else SEND_INTERVAL_WITHOUT_LISTENERS)
+            interval = min(interval * 2, MAX_SEND_INTERVAL) if self._pending else MIN_SEND_INTERVAL
+        self._flush()
+
+    def _flush(self) -> bool:
+        """Send the pending wake-ups. Return False if they reached no listener."""
+        addresses = self._pending.copy()
+        self._pending -= addresses
+        try:
+            return not addresses or self._send([f"w{self.id}:{digest(address)}" for address in addresses])
+        except RotaError:
+            return False
+
+    @operation
+    def _send(self, messages: list[str]) -> Steps[bool]:
+        ((_, count),) = yield SEND_WAKEUPS, (self.lock_key, self.channel, messages)
+        return bool(count)
 
 
-class PostgresWakeups(ServerWakeups):
-    """The waiters of one engine. This process and others wake them."""
+class PostgresSubscriber:
+    """The listener's connection."""
 
-    def __init__(self, engine: PostgresEngine, schema: str, *, notify: bool) -> None:
-        super().__init__(engine, Listener, notifies=notify)
-        self.runner = engine.runner
-        self.channel = f"rota_{schema}" if len(schema) <= 58 else f"rota_{hashed(schema)}"
-        self.lock_key = crc32(schema.encode()) - 2**31
-        self._warned = False
+    def __init__(
+        self, connection: Connection, sender: Sender, clock: ServerClock, dispatch: Callable[[str], None]
+    ) -> None:
+        self._connection = connection
+        self._sender = sender
+        self._clock = clock
+        self._dispatch = dispatch
 
-    def _start(self) -> None:
-        super()._start()
-        self._mark = secrets.token_hex(4)
-        self._pending: dict[str, None] = {}
-        self._posted = ThreadEvent()
-        self._sender = Background("rota-postgres-sender", self._send_all, lambda: bool(self._pending))
+    def subscribe(self, timeout: float) -> None:
+        """Listen, and verify that a notification from another connection arrives."""
+        self._connection.run(Statement(f'LISTEN "{self._sender.channel}"', returns_rows=False), timeout=timeout)
+        probe = f"p{secrets.token_hex(8)}"
+        self._sender.send_probe(probe)
+        if not self._wait_for(probe):
+            # A connection that has merely gone silent fails here, and is replaced soon.
+            self.ping(timeout)
+            if probe not in self.receive(0):
+                raise EngineUnavailable(
+                    "notifications do not arrive, probably because of a pooler in transaction mode: "
+                    "set listen_url= to the server's direct address, or open the store with notify=False",
+                    lasting=True,
+                )
+        self._connection.run(REGISTER_LISTENER, (self._sender.lock_key,), timeout=timeout)
 
-    # -- Receiving ---------------------------------------------------------------------------------------------------
+    def receive(self, timeout: float) -> list[str]:
+        """Wait for messages, dispatch them and return them."""
+        messages = [notify.payload for notify in self._connection.notifies(timeout=timeout, stop_after=1)]
+        for message in messages:
+            self._dispatch(message)
+        return messages
 
-    def receive(self, text: str) -> None:
-        """Handle a notification of the server."""
-        kind, rest = text[:1], text[1:]
-        if kind == "w" and not rest.startswith(self._mark):
+    def ping(self, timeout: float) -> None:
+        """Read the server's time, which also corrects clock drift."""
+        self._clock.synchronize(lambda: self._connection.run(SERVER_TIME, timeout=timeout)[0][0])
+
+    def interrupt(self) -> None:
+        """Make `receive` raise."""
+        self._connection.abort()
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
+
+    def _wait_for(self, message: str) -> bool:
+        deadline = time.monotonic() + PROBE_TIMEOUT
+        while (remaining := deadline - time.monotonic()) > 0:
+            if message in self.receive(remaining):
+                return True
+        return False
+
+
+class PostgresNotifier(ServerNotifier):
+    """Wakes the waiters of one schema in all processes."""
+
+    def __init__(self, config: Config, errors: PostgresErrors, executor: Executor, clock: ServerClock) -> None:
+        super().__init__(errors, config.pool.socket_timeout, enabled=config.notify)
+        self.channel = f"rota_{config.schema}"
+        if len(self.channel) > MAX_IDENTIFIER_LENGTH:
+            self.channel = f"rota_{digest(config.schema)}"
+        self._open_connection = partial(connect, config.listen_parameters, config.schema, errors)
+        self._clock = clock
+        self._sender = forks.ProcessLocal(partial(Sender, executor, self.channel))
+        self._sequence = itertools.count()
+
+    def connect(self) -> PostgresSubscriber:
+        """Open a connection for the listener."""
+        return PostgresSubscriber(self._open_connection(), self._sender.get(), self._clock, self.dispatch)
+
+    def dispatch(self, message: str) -> None:
+        """Handle a received message."""
+        kind = message[:1]
+        header, _, body = message[1:].partition(":")
+        if kind == "w" and header != self._sender.get().id:
             for address in list(self._waiters):
-                if isinstance(address, str) and hashed(address) == rest[8:]:
+                if isinstance(address, str) and digest(address) == body:
                     self.wake_here(address)
         elif kind == "j":
-            self.wake_jobs_here(rest)
+            self.wake_jobs_here(header)
         elif kind == "n":
-            self.receive_payload(rest[:16], rest[16:].lstrip("0123456789"))
+            self.deliver_payload(body)
 
-    def warn_once(self, text: str) -> None:
-        """Log why wake-ups do not arrive."""
-        if not self._warned:
-            self._warned = True
-            _log.warning(text)
-
-    # -- Sending -----------------------------------------------------------------------------------------------------
-
-    def name_channel(self, channel: str) -> str:
-        return hashed(channel_address(channel))
-
-    def notification(self, channel: str, payload: str | None, number: int) -> tuple[str, str]:
-        """Return the values of ``pg_notify`` for a channel: at most 7,037 of the 8,000 bytes that it takes."""
-        return self.channel, f"n{self.name_channel(channel)}{number or ''}{write_payload(payload)}"
+    def notification(self, channel: str, payload: str | None) -> tuple[str, str]:
+        """Return the arguments of `NOTIFY` for a channel's payload."""
+        # The server drops identical messages within a transaction, so number them.
+        return self.channel, f"n{next(self._sequence)}:{self.encode_payload(channel, payload)}"
 
     def wake(self, *addresses: Address) -> None:
         """Wake the waiters of these addresses in every process."""
         super().wake(*addresses)
         for address in addresses:
-            # The payload of a channel, or the id of a job, has reached the other processes already.
-            if self.notifies and isinstance(address, str) and not address.startswith("c:"):
-                self._pending[address] = None
-                self._posted.set()
-                self._sender.start()
-
-    def _send_all(self) -> None:
-        """Send notifications until there was nothing to send for a while. The sender's thread runs this."""
-        pause = _SHORTEST
-        while self._posted.wait(_LINGERING):
-            listens = self._send_pending()
-            self._sender.pause(pause if listens else _ALONE)
-            if self._sender.is_ending:
-                self._send_pending()
-                return
-            pause = min(pause * 2, _LONGEST) if self._pending else _SHORTEST
-
-    def _send_pending(self) -> bool:
-        addresses = list(self._pending)
-        for address in addresses:
-            self._pending.pop(address, None)
-        try:
-            return bool(addresses) and self._send(addresses)
-        except RotaError:
-            # The waiting calls of other processes find the jobs by polling.
-            return False
-
-    @operation
-    def _send(self, addresses: list[str]) -> Steps[bool]:
-        """Wake the waiters of other processes, and return whether a process listens."""
-        texts = [f"w{self._mark}{hashed(address)}" for address in addresses]
-        ((_, count),) = yield _SEND, (self.lock_key, self.channel, texts)
-        return bool(count)
-
-    @operation
-    def notify_listener(self, text: str) -> Steps[None]:
-        """Send a notification that only the listener of this process understands."""
-        yield _NOTIFY_ALONE, (self.channel, text)
-
-    # -- End ---------------------------------------------------------------------------------------------------------
+            # Jobs and channels have their own messages.
+            if self.enabled and isinstance(address, str) and not address.startswith(channel_address("")):
+                self._sender.get().post(address)
 
     def close(self) -> None:
-        """End the threads, after the last notifications were sent."""
+        """Send the pending wake-ups and stop the threads."""
         super().close()
-        self._sender.end()
-        self._posted.set()
-        self._sender.join(1)
+        self._sender.get().close()

@@ -13,8 +13,7 @@ from rota.core.models import (
     NewJob,
     Settlement,
 )
-from rota.engines.base.driving import Interrupt
-from rota.engines.base.operations import Runner, operation, reading
+from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.server import PartOwner, ServerPart
 from rota.engines.base.statements import Steps
 from rota.engines.postgres import admin, batches, causes, dead, limits, queries
@@ -23,7 +22,7 @@ from rota.engines.postgres import enqueue as enqueueing
 from rota.engines.postgres import settle as settling
 
 if TYPE_CHECKING:
-    from rota.engines.postgres.notifier import PostgresWakeups
+    from rota.engines.postgres.notifier import PostgresNotifier
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -35,7 +34,7 @@ _MANY = 500
 class QueueOwner(PartOwner, Protocol):
     """What a queue needs of the engine."""
 
-    notifier: PostgresWakeups
+    notifier: PostgresNotifier
 
 
 class OptionsFirst:
@@ -44,18 +43,17 @@ class OptionsFirst:
     This happens outside the transaction, which would lock the options until its end (L11).
     """
 
-    def __init__(self, queue: PostgresQueue, runner: Runner) -> None:
+    def __init__(self, queue: PostgresQueue, executor: Executor) -> None:
         self._queue = queue
-        self._runner = runner
+        self._runner = executor
 
-    def run(self, steps: Steps[T], *, reads: bool) -> T:
+    def run(self, steps: Steps[T], *, read_only: bool) -> T:
         self._queue.store_options()
-        return self._runner.run(steps, reads=reads)
+        return self._runner.run(steps, read_only=read_only)
 
-    async def run_async(self, steps: Steps[T], *, reads: bool) -> tuple[T, Interrupt]:
-        _, interrupt = await self._queue.store_options.run_async()
-        interrupt.end()
-        return await self._runner.run_async(steps, reads=reads)
+    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
+        await self._queue.store_options.run_async()
+        return await self._runner.run_async(steps, read_only=read_only)
 
 
 def of_queue(
@@ -80,7 +78,7 @@ class PostgresQueue(ServerPart):
     def __init__(self, owner: QueueOwner, name: str, options: dict[str, Any]) -> None:
         super().__init__(owner)
         self.name = name
-        self._own_runner = owner.runner
+        self._own_runner = owner.executor
         self._notifier = owner.notifier
         self._options = options
         self._has_stored_options = not options
@@ -90,10 +88,10 @@ class PostgresQueue(ServerPart):
             yield from admin.store_options(self._now(), self.name, self._options)
             self._has_stored_options = True
 
-    def bind(self, runner: Runner) -> PostgresQueue:
-        """Return this queue with operations that ``runner`` runs in a transaction."""
+    def bind(self, executor: Executor) -> PostgresQueue:
+        """Return this queue with operations that ``executor`` runs in a transaction."""
         bound = copy.copy(self)
-        bound.runner = runner if self._has_stored_options else OptionsFirst(self, runner)
+        bound.executor = executor if self._has_stored_options else OptionsFirst(self, executor)
         bound._has_stored_options = True
         return bound
 
@@ -116,24 +114,24 @@ class PostgresQueue(ServerPart):
     purge = operation(of_queue(admin.purge))
     sweep = operation(of_queue(dead.sweep))
     plan = operation(of_queue(dead.plan))
-    get = reading(of_queue(queries.get))
-    peek = reading(of_queue(queries.peek))
-    jobs = reading(of_queue(queries.jobs))
-    horizon = reading(of_queue(queries.horizon))
-    find = reading(of_queue(queries.find))
-    find_key = reading(of_queue(queries.find_key))
-    failures = reading(of_queue(causes.failures))
-    foresee = reading(of_queue(dead.foresee))
-    groups = reading(of_queue(queries.groups))
-    explain_input = reading(of_queue(queries.explain_input))
-    stats = reading(of_queue(queries.stats))
-    next_due = reading(of_queue(limits.next_due))
+    get = read_operation(of_queue(queries.get))
+    peek = read_operation(of_queue(queries.peek))
+    jobs = read_operation(of_queue(queries.jobs))
+    horizon = read_operation(of_queue(queries.horizon))
+    find = read_operation(of_queue(queries.find))
+    find_key = read_operation(of_queue(queries.find_key))
+    failures = read_operation(of_queue(causes.failures))
+    foresee = read_operation(of_queue(dead.foresee))
+    groups = read_operation(of_queue(queries.groups))
+    explain_input = read_operation(of_queue(queries.explain_input))
+    stats = read_operation(of_queue(queries.stats))
+    next_due = read_operation(of_queue(limits.next_due))
 
     @operation
     def enqueue_many(self, jobs: Sequence[NewJob]) -> Steps[list[int]]:
         yield from self._store_options()
         # Many jobs are put into the line afterwards.
-        is_short = self.runner is self._own_runner and len(jobs) <= _MANY
+        is_short = self.executor is self._own_runner and len(jobs) <= _MANY
         ids = yield from enqueueing.enqueue_many(self._now(), self.name, jobs, short=is_short)
         yield from self._fill_line(jobs)
         return ids
@@ -149,7 +147,7 @@ class PostgresQueue(ServerPart):
 
     def _fill_line(self, jobs: Sequence[NewJob]) -> Steps[None]:
         """Put many new jobs of groups into the line."""
-        if len(jobs) > _MANY and self.runner is self._own_runner and any(job.group is not None for job in jobs):
+        if len(jobs) > _MANY and self.executor is self._own_runner and any(job.group is not None for job in jobs):
             # Not in a transaction, because this takes a lock that claims try to take.
             yield from enqueueing.fill_line(self._now(), self.name)
 
@@ -163,8 +161,8 @@ class PostgresQueue(ServerPart):
         settlements = [Settlement(claim, "ack") for claim in claims]
         return (yield from settling.settle(self._now(), self.name, settlements, strict))
 
-    @reading
+    @read_operation
     def watch(self, job_id: int) -> Steps[JobRow | None]:
-        if not self._notifier.notifies:
+        if not self._notifier.enabled:
             return (yield from queries.get(self._now(), self.name, job_id))
         return (yield from queries.watch(self.name, job_id, self._notifier.channel))

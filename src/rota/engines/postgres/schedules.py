@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from rota.core import rules
 from rota.core.models import NewJob, ScheduleRow
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import enqueue
@@ -30,16 +30,16 @@ REPLACE = Statement(
 class PostgresSchedules(ServerPart):
     """The schedules of one schema."""
 
-    @reading
+    @read_operation
     def read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
         ((now, *row),) = yield READ, (self._now(), name)
         return now, None if row[0] is None else ScheduleRow._make(row)
 
-    @reading
+    @read_operation
     def page(self, limit: int, after: str | None) -> Steps[list[ScheduleRow]]:
         return [ScheduleRow._make(row) for row in (yield PAGE, (after or "", limit))]
 
-    @reading
+    @read_operation
     def upcoming(self, declared: Sequence[str], limit: int) -> Steps[tuple[int, list[ScheduleRow]]]:
         rows = yield UPCOMING, (self._now(), texts(declared), limit)
         return rows[0][0], [ScheduleRow._make(row) for _, *row in rows if row[0] is not None]

@@ -1,236 +1,251 @@
-"""Transactions of the store (X1): the operations of queues on a connection that stays in one transaction."""
+"""Transactions that Rota begins and commits: `store.transaction()`."""
 
 from __future__ import annotations
 
-import asyncio
 import os
 import threading
-from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+import time
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, ParamSpec, TypeVar, cast
 
 import psycopg
 from psycopg.pq import TransactionStatus
+from psycopg.rows import tuple_row
 
-from rota.engines.base import driving
-from rota.engines.base.driving import Interrupt, Waits
-from rota.engines.base.interrupts import wait_for
-from rota.engines.base.operations import operation
-from rota.engines.base.pool import Place, Pool
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.errors import READ_ONLY, changed_nothing, is_lost
-from rota.engines.postgres.executor import BEGIN
-from rota.engines.postgres.notifier import NOTIFY
+from rota.engines.base.operations import Executor, operation
+from rota.engines.base.statements import Statement, Steps, run_steps
+from rota.engines.base.threads import ThreadPool
+from rota.engines.postgres.config import Config
+from rota.engines.postgres.errors import READ_ONLY, PostgresErrors, may_have_committed, needs_reconnect
+from rota.engines.postgres.executor import BEGIN, COMMIT, ROLLBACK, PostgresExecutor
+from rota.engines.postgres.notifier import NOTIFY, PostgresNotifier
+from rota.engines.postgres.pool import Checkout, Pool
+from rota.engines.postgres.queue import PostgresQueue
 from rota.engines.postgres.schedules import PostgresSchedules
 from rota.engines.protocol import QueueEngine, ScheduleEngine
-from rota.errors import TransactionAborted, TransactionError
-
-if TYPE_CHECKING:
-    from rota.engines.postgres.engine import PostgresEngine
+from rota.errors import RotaError, TransactionAborted, TransactionError
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_COMMIT = Statement("COMMIT", returns_rows=False)
-_ROLLBACK = Statement("ROLLBACK", returns_rows=False)
-_ROLLBACK_TO = "ROLLBACK TO SAVEPOINT"
+
+@dataclass(frozen=True)
+class TransactionContext:
+    """The parts of the engine that transactions use."""
+
+    config: Config
+    errors: PostgresErrors
+    executor: PostgresExecutor
+    notifier: PostgresNotifier
+    now: Callable[[], int | None]
 
 
-class TransactionOperations:
-    """What the store's transactions and the caller's own connections have in common."""
+class BaseTransaction(ABC):
+    """The operations of a transaction, whether Rota or the application owns it."""
 
-    def __init__(self, engine: PostgresEngine) -> None:
-        self.engine = engine
-        self.injected_now = engine.injected_now
-        self.notifier = engine.notifier
-        self._notifications = 0
+    def __init__(self, context: TransactionContext) -> None:
+        self._context = context
+        self._errors = context.errors
+
+    @abstractmethod
+    def run(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation in this transaction."""
+
+    @abstractmethod
+    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation in this transaction without blocking the event loop."""
 
     @property
-    def runner(self) -> Any:
-        """What runs the operations of this object. An attribute would keep a forgotten transaction open."""
+    def executor(self) -> Executor:
+        """The transaction itself. An attribute would be a reference cycle that keeps a dropped transaction open."""
         return self
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
-        """Return the same queue with operations that belong to this transaction."""
-        bound: Any = queue
-        result: QueueEngine = bound.bind(self)
-        return result
+        """Bind a queue to this transaction."""
+        return cast(QueueEngine, cast(PostgresQueue, queue).bind(self))
 
     @property
     def schedules(self) -> ScheduleEngine:
-        """The schedules of the store, with operations that belong to this transaction."""
-        schedules: Any = PostgresSchedules(self)
-        result: ScheduleEngine = schedules
-        return result
-
-    def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
-        """Run an operation of this transaction without blocking the event loop."""
-        return self.engine.call_async(operation, *args, **kwargs)
+        """The store's schedules, bound to this transaction."""
+        return cast(ScheduleEngine, PostgresSchedules(self, self._context.now))
 
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:
-        """Notify the listeners of a channel when the transaction commits."""
-        # The server drops notifications that equal an earlier one of the same transaction, so each has a number.
-        self._notifications += 1
-        yield NOTIFY, self.notifier.notification(channel, payload, self._notifications)
+        """Publish to a channel when the transaction commits."""
+        yield NOTIFY, self._context.notifier.notification(channel, payload)
 
     @operation
     def savepoint(self, name: str) -> Steps[None]:
-        """Begin a part of the transaction that can be undone alone."""
+        """Create a savepoint."""
         yield Statement(f"SAVEPOINT {name}", returns_rows=False), ()
 
     @operation
     def release(self, name: str) -> Steps[None]:
-        """End a savepoint and keep its changes."""
+        """Release a savepoint, keeping its changes."""
         yield Statement(f"RELEASE SAVEPOINT {name}", returns_rows=False), ()
 
     @operation
     def rollback_to(self, name: str) -> Steps[None]:
-        """Undo what was done since the savepoint, and end it."""
-        yield Statement(f"{_ROLLBACK_TO} {name}", returns_rows=False), ()
+        """Roll back to a savepoint and release it."""
+        yield Statement(f"ROLLBACK TO SAVEPOINT {name}", returns_rows=False), ()
         yield Statement(f"RELEASE SAVEPOINT {name}", returns_rows=False), ()
 
 
-class PostgresTransaction(TransactionOperations):
-    """One transaction, on a connection that returns to its pool at the end."""
+class BorrowedAsyncConnection(psycopg.AsyncConnection[Any]):
+    """An async interface to a pooled connection. It serves one transaction, so it never outlives its event loop."""
 
-    def __init__(self, engine: PostgresEngine, pool: Pool, place: Place) -> None:
-        super().__init__(engine)
-        assert place.session is not None
-        self._session = place.session
+    def __del__(self, *_: object) -> None:
+        """Emit no `ResourceWarning`: the pool owns the underlying connection."""
+
+
+class PostgresTransaction(BaseTransaction):
+    """A transaction on a pooled connection."""
+
+    def __init__(self, context: TransactionContext, pool: Pool, checkout: Checkout) -> None:
+        super().__init__(context)
+        self.connection: Any = checkout.connection
+        """The connection for the application's own statements."""
+        self._connection = checkout.connection
         self._pool = pool
-        self._place: Place | None = place
-        self._process = os.getpid()
-        # Threads, or tasks, that share the transaction take turns.
-        self._lock = threading.Lock()
-        self._task_lock = asyncio.Lock()
-        self.connection = self._session.connection
+        self._lock = threading.RLock()
+        # This also rolls back a transaction that was dropped.
+        self._release = weakref.finalize(self, _release_connection, pool, checkout)
+        self._release.atexit = False
 
-    # -- Running operations ------------------------------------------------------------------------------------------
+    def run(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation in this transaction."""
+        with self._lock:
+            return run_steps(steps, self._execute)
 
-    def run(self, steps: Steps[T], *, reads: bool) -> T:
-        """Run an operation in this thread."""
-        lock = self._lock
-        if not lock.acquire(False):
-            wait_for(lock, self.engine.busy_timeout)
-        try:
-            result, interrupt = driving.run(self._perform(steps))
-        finally:
-            lock.release()
-        interrupt.end()
-        return result
+    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
+        """Run an operation in this transaction without blocking the event loop."""
+        return await self.call_async(self.run, steps, read_only=read_only)
 
-    async def run_async(self, steps: Steps[T], *, reads: bool) -> tuple[T, Interrupt]:
-        """Run an operation on the running event loop."""
-        async with self._task_lock:
-            return await driving.run_async(self._perform(steps))
+    async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call a method in a thread. A cancelled task waits for it, so that the rollback cannot overtake it."""
+        # The lock excludes statements that other tasks run on `tx.connection`.
+        async with self.connection.lock:
+            return await self._context.executor.threads.run_shielded(partial(operation, *args, **kwargs))
 
-    def _perform(self, steps: Steps[T]) -> Waits[T]:
-        reply: Any = None
-        try:
-            while True:
-                statement, values = steps.send(reply)
-                reply = yield from self._execute(statement, values)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        finally:
-            steps.close()
+    def commit(self, then: Callable[[], None]) -> None:
+        """Commit, then call `then`."""
+        with self._lock:
+            try:
+                self._execute(COMMIT, ())
+                then()
+            finally:
+                self._release()
 
-    def _execute(self, statement: Statement, values: Sequence[Any]) -> Waits[Any]:
-        session, failures = self._session, self.engine.failures
-        session.finish_statement()
-        if statement is not _ROLLBACK:
-            self._check_open(statement)
-        try:
-            return (yield from session.execute(statement, self.engine.texts(statement), values))
-        except psycopg.Error as error:
-            lost = is_lost(error, session.is_closed())
-            if lost and statement is _ROLLBACK:
-                # The server has rolled back. The caller has an exception of its own.
-                return 0
-            if error.sqlstate == READ_ONLY:
-                # After a failover, another server accepts writes, so the next transaction needs a new connection.
-                session.close()
-                raise failures.unavailable(error) from failures.cause(error)
-            if statement is not _COMMIT:
-                raise failures.in_transaction(error, lost=lost) from failures.cause(error)
-            if lost and not changed_nothing(error, session.answered):
-                raise failures.unknown(error) from failures.cause(error)
-            raise failures.aborted(error) from failures.cause(error)
-
-    def _check_open(self, statement: Statement) -> None:
-        """Raise an error if a statement cannot run, because the transaction has ended or can only be rolled back."""
-        status = self._session.pgconn.transaction_status
-        if self._process == os.getpid() and (
-            status == TransactionStatus.INTRANS
-            or (status == TransactionStatus.INERROR and statement.text.startswith(_ROLLBACK_TO))
-        ):
-            return
-        if status == TransactionStatus.IDLE:
-            raise TransactionError(
-                f"{self.engine.url}: a statement of yours on tx.connection has ended this transaction: use the end of "
-                "its block, or tx.rollback()"
-            )
-        reason = "a statement in it failed, or its connection was cut"
-        if self._process != os.getpid():
-            reason = "it belongs to the parent of this forked process"
-        raise TransactionAborted(f"{self.engine.url}: {reason}, so the transaction is rolled back: run it again")
-
-    # -- End ---------------------------------------------------------------------------------------------------------
-
-    @operation
-    def commit(self, then: Callable[[], None]) -> Steps[None]:
-        """Commit, then call ``then``."""
-        try:
-            yield _COMMIT, ()
-            then()
-        finally:
-            self._end()
-
-    @operation
-    def rollback(self) -> Steps[None]:
-        """Undo everything. Does nothing if the transaction has ended."""
-        try:
-            if self._place is not None and self._process == os.getpid() and not self._session.is_closed():
-                yield _ROLLBACK, ()
-        finally:
-            self._end()
-
-    def abandon(self) -> None:
-        """End a transaction that an interrupt keeps from its caller."""
-        if self._place is not None:
-            self._session.close()
-            self._end()
+    def rollback(self) -> None:
+        """Roll back, unless the transaction has already ended."""
+        with self._lock:
+            try:
+                # If this fails, the connection is closed, which also rolls back.
+                with suppress(RotaError):
+                    self._execute(ROLLBACK, ())
+            finally:
+                self._release()
 
     def on_commit(self, action: Callable[[], None]) -> None:
-        """Do nothing: the store knows when it commits."""
+        """Do nothing: the client commits this transaction itself."""
 
-    def _end(self) -> None:
-        place, self._place = self._place, None
-        if place is not None and self._process == os.getpid():
-            # The caller may have changed how the driver returns rows.
-            self.connection.row_factory = psycopg.rows.tuple_row
-            self._pool.give(place)
-
-
-def begin(engine: PostgresEngine, pool: Pool) -> Waits[PostgresTransaction]:
-    """Begin a transaction."""
-    place = yield from pool.take()
-    if place.session is None:
-        place = yield from engine.runner.connect_or_wait(pool, place, reads=False)
-    try:
-        session = yield from engine.runner.connect(place, reads=False)
+    def _execute(self, statement: Statement, values: Sequence[Any]) -> Any:
+        self._check_usable(statement)
         try:
-            yield from session.send(BEGIN)
+            return self._connection.run(statement, values, timeout=self._context.config.pool.socket_timeout)
         except psycopg.Error as error:
-            if not is_lost(error, session.is_closed()):
-                raise engine.failures.refused(error) from engine.failures.cause(error)
-            place.disconnect()
-            session = yield from engine.runner.connect(place, reads=False)
-            yield from session.send(BEGIN)
-        return PostgresTransaction(engine, pool, place)
-    except BaseException as error:
-        pool.give(place)
-        if isinstance(error, psycopg.Error):
-            raise engine.failures.unavailable(error) from engine.failures.cause(error)
+            if needs_reconnect(error, self._connection):
+                self._pool.reset()
+            raise self._translate(error, statement) from self._errors.cause(error)
+
+    def _translate(self, error: psycopg.Error, statement: Statement) -> RotaError:
+        if error.sqlstate == READ_ONLY:
+            return self._errors.unavailable(error)
+        if statement is not COMMIT:
+            return self._errors.in_transaction(error)
+        if may_have_committed(error, self._connection):
+            return self._errors.unknown(error)
+        return self._errors.aborted(error)
+
+    def _check_usable(self, statement: Statement) -> None:
+        url = self._errors.url
+        if self._connection.owner_pid != os.getpid():
+            raise TransactionAborted(f"{url}: the transaction belongs to the parent of this forked process")
+        if not self._release.alive:
+            raise TransactionError(f"{url}: the transaction has ended: begin a new one")
+        status = self._connection.pgconn.transaction_status
+        if status == TransactionStatus.IDLE:
+            raise TransactionError(
+                f"{url}: a statement on tx.connection has ended this transaction: leave the with block, or call "
+                "tx.rollback()"
+            )
+        is_recovering = status == TransactionStatus.INERROR and statement.text.startswith("ROLLBACK")
+        if status != TransactionStatus.INTRANS and not is_recovering:
+            raise TransactionAborted(
+                f"{url}: a statement failed or the connection was lost, so the transaction is rolled back: run it again"
+            )
+
+
+def _release_connection(pool: Pool, checkout: Checkout) -> None:
+    try:
+        checkout.connection.row_factory = tuple_row  # The application may have changed it.
+        checkout.release()
+    except BaseException:
+        pool.reset()
         raise
+
+
+class TransactionManager:
+    """Begins transactions. They have their own pool, so other operations never wait for their connections."""
+
+    def __init__(self, context: TransactionContext) -> None:
+        self._context = context
+        self._pool = Pool(context.config, context.errors, min_size=0)
+        # These threads wait for other transactions to end, so they cannot be the ones that end them.
+        self._threads = ThreadPool(context.config.pool.size, "rota-begin")
+
+    def begin(self, requested_at: float | None = None) -> PostgresTransaction:
+        """Begin a transaction. `busy_timeout` counts from `requested_at`, or else from now."""
+        try:
+            checkout = self._begin_on_live_connection(requested_at or time.monotonic())
+            return PostgresTransaction(self._context, self._pool, checkout)
+        except RotaError:
+            raise
+        except BaseException:
+            # An exception from a signal handler can make the pool lose a connection for good.
+            self._pool.reset()
+            raise
+
+    async def begin_async(self) -> PostgresTransaction:
+        """Begin a transaction whose `connection` is async. If the task is cancelled, the finalizer ends it."""
+        transaction = await self._threads.run(self.begin, time.monotonic())
+        transaction.connection = BorrowedAsyncConnection(transaction.connection.pgconn)
+        transaction.connection.prepare_threshold = None
+        return transaction
+
+    def close(self) -> None:
+        """Close the pool. Open transactions close their connections when they end."""
+        self._pool.close()
+        self._threads.close()
+
+    def _begin_on_live_connection(self, requested_at: float, *, retry: bool = True) -> Checkout:
+        errors = self._context.errors
+        checkout = self._pool.acquire(requested_at)
+        try:
+            self._pool.check_session(checkout.connection)
+            checkout.connection.prepare_threshold = None  # The application's statements may change its schema.
+            checkout.connection.run(BEGIN, timeout=self._context.config.pool.socket_timeout)
+        except psycopg.Error as error:
+            is_lost = needs_reconnect(error, checkout.connection)
+            if is_lost:
+                self._pool.reset()
+            checkout.release()
+            if is_lost and retry:
+                return self._begin_on_live_connection(time.monotonic(), retry=False)
+            raise errors.refused(error) from errors.cause(error)
+        return checkout

@@ -38,7 +38,7 @@ def run_on(cursor: sqlite3.Cursor, steps: Steps[T]) -> T:
     reply: Any = None
     while True:
         try:
-            (text, returns_rows), values = send(reply)
+            (text, returns_rows, _), values = send(reply)
         except StopIteration as end:
             result: T = end.value
             return result

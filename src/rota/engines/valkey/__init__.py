@@ -1,5 +1,5 @@
-"""The Valkey engine: any number of threads, processes and machines share one server of Valkey or Redis."""
+"""The Valkey and Redis engine, built on redis-py."""
 
-from rota.engines.valkey.opening import open_valkey
+from rota.engines.valkey.engine import ValkeyEngine
 
-__all__ = ["open_valkey"]
+__all__ = ["ValkeyEngine"]

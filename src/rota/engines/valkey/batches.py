@@ -7,7 +7,7 @@ from typing import Any
 
 from rota.core import rules
 from rota.core.models import BatchRow, NewBatch, NewJob
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.admin import store_options
@@ -48,12 +48,12 @@ def write_batch(batch: NewBatch, target: str) -> tuple[str | int | bytes, ...]:
 class ValkeyBatches(ServerPart):
     """``rota.engines.protocol.BatchEngine`` on a Valkey server."""
 
-    @reading
+    @read_operation
     def get(self, batch_id: int) -> Steps[BatchRow | None]:
         rows = yield from self._list(batch_id, 1)
         return rows[0] if rows and rows[0].id == batch_id else None
 
-    @reading
+    @read_operation
     def find(self, name: str | None, limit: int, before: int | None) -> Steps[list[BatchRow]]:
         found: list[BatchRow] = []
         last = _LAST if before is None else before - 1

@@ -1,34 +1,134 @@
-"""What a server says of itself."""
+"""Server checks and the data for `rota doctor`.
+
+ACLs and managed services often deny INFO and CONFIG, so everything here works without them.
+"""
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Callable, Sequence
 from typing import Any
 
+import redis
+
 from rota.core.units import MICROSECONDS
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey import durability
+from rota.engines.base.statements import Statement, Steps, run_steps
+from rota.engines.valkey.config import Config
+from rota.engines.valkey.errors import RECONNECT, TRANSIENT, error_code
+from rota.errors import EngineUnavailable
+
+logger = logging.getLogger("rota.valkey")
 
 TIME = Statement("TIME")
+INFO = Statement("INFO")
+CONFIG = Statement("CONFIG")
+
+MIN_MAJOR_VERSION = 7
+SNAPSHOTS_ONLY = "snapshots only"
+UNKNOWN_POLICY = "an unknown policy"
+
+_warned_urls: set[str] = set()
 
 
 def read_clock(now: int | None) -> Steps[int]:
-    """Return the time that counts: that of an injected clock, or else the server's."""
+    """Return the injected time, or else the server's, in microseconds."""
     if now is not None:
         return now
     seconds, microseconds = yield TIME, ()
     return int(seconds) * MICROSECONDS + int(microseconds)
 
 
+def read_info() -> Steps[dict[str, str]]:
+    """Return the fields of INFO, or none if the command is denied."""
+    reply = (yield from _if_allowed(INFO)) or b""
+    fields = [line.partition(":") for line in reply.decode(errors="replace").splitlines()]
+    return {name: value for name, colon, value in fields if colon}
+
+
 def gather() -> Steps[dict[str, Any]]:
-    """Return what ``rota doctor`` shows."""
-    info = yield from durability.read_info()
+    """Return the server's diagnostics."""
+    info = yield from read_info()
     return {
         "engine": "valkey",
-        "product": "valkey" if "valkey_version" in info else "redis",
-        "server_version": info.get("valkey_version") or info.get("redis_version"),
-        "append_only_file": (yield from durability.read_policy(info)),
-        "connected_replicas": int(info.get("connected_slaves", 0)),
-        "memory_bytes": int(info.get("used_memory", 0)),
+        "product": ("valkey" if "valkey_version" in info else "redis") if info else None,
+        "server_version": _version(info),
+        "redis_py_version": redis.__version__,
+        "append_only_file": (yield from _read_fsync_policy(info)),
+        "connected_replicas": int(info["connected_slaves"]) if "connected_slaves" in info else None,
+        "memory_bytes": int(info["used_memory"]) if "used_memory" in info else None,
         "memory_limit_bytes": int(info.get("maxmemory", 0)) or None,
         "memory_policy": info.get("maxmemory_policy"),
     }
+
+
+def check_server(send: Callable[..., Any], config: Config) -> None:
+    """Refuse a server that may evict jobs, and warn once about one that is not durable.
+
+    Raises:
+        EngineUnavailable: If the server is unsuitable, or less durable than the store requires.
+    """
+
+    def execute(statement: Statement, values: Sequence[Any]) -> Any:
+        try:
+            return send(statement.text, *values)
+        except redis.ResponseError as error:
+            if error_code(error) in TRANSIENT | RECONNECT:
+                raise
+            return None
+
+    info = run_steps(read_info(), execute)
+    if info.get("role") == "slave" and config.endpoint.topology in ("tcp", "unix"):
+        raise EngineUnavailable(f"{config.url}: the server is a read-only replica: connect to its primary")
+    if problem := find_problem(info):
+        raise EngineUnavailable(f"{config.url}: {problem}", lasting=True)
+    policy = run_steps(_read_fsync_policy(info), execute)
+    if config.durability == "full" and policy != "always":
+        raise EngineUnavailable(
+            f"{config.url}: durability=full needs an fsync after every write, but the server has {policy}: run "
+            "CONFIG SET appendonly yes, CONFIG SET appendfsync always, CONFIG REWRITE, and allow INFO and CONFIG GET",
+            lasting=True,
+        )
+    if policy == SNAPSHOTS_ONLY and config.durability is None and config.url not in _warned_urls:
+        _warned_urls.add(config.url)
+        logger.warning(
+            "%s has no append-only file, so a crash loses the newest jobs: run CONFIG SET appendonly yes, "
+            "CONFIG REWRITE; or accept the risk with ?durability=snapshot",
+            config.url,
+        )
+
+
+def find_problem(info: dict[str, str]) -> str | None:
+    """Return why Rota cannot use a server, if there is a reason."""
+    version = _version(info)
+    if version is not None and int(version.partition(".")[0]) < MIN_MAJOR_VERSION:
+        return f"version {version} is too old: Rota needs Valkey 7.2 or Redis 7.0"
+    # The volatile-* policies only evict keys with a TTL, which jobs do not have.
+    if (policy := info.get("maxmemory_policy", "")).startswith("allkeys"):
+        return (
+            f"the server may evict jobs (maxmemory-policy {policy}): use a separate server from your cache, "
+            "or run CONFIG SET maxmemory-policy noeviction, CONFIG REWRITE"
+        )
+    return None
+
+
+def _version(info: dict[str, str]) -> str | None:
+    return info.get("valkey_version") or info.get("redis_version")
+
+
+def _read_fsync_policy(info: dict[str, str]) -> Steps[str]:
+    if "aof_enabled" not in info:
+        return UNKNOWN_POLICY
+    if info["aof_enabled"] != "1":
+        return SNAPSHOTS_ONLY
+    reply = yield from _if_allowed(CONFIG, "GET", "appendfsync")
+    return reply[1].decode() if reply else UNKNOWN_POLICY
+
+
+def _if_allowed(command: Statement, *arguments: str) -> Steps[Any]:
+    """Run a command, and return None if the server rejects it."""
+    try:
+        return (yield command, arguments)
+    except EngineUnavailable as error:
+        if error.lasting or isinstance(error.__cause__, redis.ResponseError):
+            return None
+        raise

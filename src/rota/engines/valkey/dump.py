@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from rota.core import rules
 from rota.core.models import AuditRow
 from rota.engines.base import deferred
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.protocol.moving import DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedStart, HeldJob
@@ -168,7 +168,7 @@ class ValkeyMoving(ServerPart):
         self._estimate_now = owner.now
         self._is_cluster = owner.is_cluster
 
-    @reading
+    @read_operation
     def note(self) -> Steps[str | None]:
         text = yield GET, (NOTE,)
         return None if text is None else text.decode()
@@ -185,14 +185,14 @@ class ValkeyMoving(ServerPart):
             prefixes += partitions if len(partitions) > 1 else []
         return prefixes
 
-    @reading
+    @read_operation
     def last_number(self) -> Steps[tuple[int, str]]:
         last = 0
         for prefix in (yield from self._counting()):
             last = max(last, int((yield GET, (f"{prefix}counter",)) or 0))
         return last, ""
 
-    @reading
+    @read_operation
     def has_settled(self, mark: str) -> Steps[bool]:
         yield GET, (NOTE,)
         return True
@@ -217,7 +217,7 @@ class ValkeyMoving(ServerPart):
             for moved in page:
                 _find_place(moved, prefixes)
 
-    @reading
+    @read_operation
     def held_jobs(self, limit: int) -> Steps[list[HeldJob]]:
         found: list[HeldJob] = []
         for queue in (yield from list_queues(self._now())):
@@ -227,7 +227,7 @@ class ValkeyMoving(ServerPart):
                 found += [HeldJob(queue, job_id, worker.decode(), until) for job_id, until, worker in triples]
         return found[:limit]
 
-    @reading
+    @read_operation
     def read(
         self, kind: str, after: Sequence[Any] | None, above: int, last: int, limit: int
     ) -> Steps[tuple[list[Any], Sequence[Any] | None]]:

@@ -3,16 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, cast
 
-import hiredis
-
-from rota.core import forks
-from rota.core.clock import wall_clock
 from rota.core.models import LimitRow
-from rota.engines.base.operations import operation, reading
-from rota.engines.base.pool import Pool
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerEngine
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.protocol import (
@@ -23,96 +17,53 @@ from rota.engines.protocol import (
     QueueEngine,
     ScheduleEngine,
 )
-from rota.engines.valkey import diagnostics, durability, limits
-from rota.engines.valkey.address import Address
+from rota.engines.valkey import diagnostics, limits
 from rota.engines.valkey.admin import list_queues
 from rota.engines.valkey.batches import ValkeyBatches
+from rota.engines.valkey.config import Config
 from rota.engines.valkey.dump import ValkeyMoving
-from rota.engines.valkey.errors import Failures
-from rota.engines.valkey.executor import Runner
+from rota.engines.valkey.errors import ValkeyErrors
+from rota.engines.valkey.executor import ValkeyExecutor
 from rota.engines.valkey.functions import Functions
 from rota.engines.valkey.monitoring import ValkeyWatching
-from rota.engines.valkey.notifier import ValkeyWakeups
-from rota.engines.valkey.primaries import connect
+from rota.engines.valkey.notifier import ValkeyNotifier
 from rota.engines.valkey.queue import ValkeyQueue
 from rota.engines.valkey.schedules import ValkeySchedules
-from rota.engines.valkey.sessions import Session
 from rota.engines.valkey.transaction import Pins, ValkeyTransaction
 
 _PUBLISH = Statement("PUBLISH")
 
 
 class ValkeyEngine(ServerEngine):
-    """An opened engine. Threads and event loops share it."""
+    """A store under one key prefix on a Valkey or Redis server or cluster."""
 
-    failures: Failures
-    notifier: ValkeyWakeups
+    executor: ValkeyExecutor
+    notifier: ValkeyNotifier
 
-    def __init__(
-        self,
-        address: Address,
-        *,
-        now: Callable[[], int] | None,
-        functions: bool,
-        pool_size: int,
-        connect_timeout: float,
-        busy_timeout: float,
-        replicas: int,
-        wanted_durability: str | None,
-    ) -> None:
+    def __init__(self, config: Config, now: Callable[[], int] | None) -> None:
+        """Connect and check the server."""
         super().__init__(now)
-        self.url, self.place, self.database = address.shown, address.place, address.database
-        self.is_cluster = bool(address.cluster)
+        self.url = config.url
+        self.place = config.store_id
+        self.prefix = config.prefix
+        self.database = config.endpoint.database
+        self.is_cluster = config.is_cluster
         self.known_partitions: dict[str, list[str]] = {}
-        self.failures = Failures(address)
-        self._connect_session = partial(connect, address, connect_timeout)
-        self._make_pool = partial(Pool, patience=busy_timeout, shown=self.url)
-        self._pool_size = pool_size
-        self._make_runner = partial(
-            Runner,
-            address,
-            self.failures,
-            Functions(as_scripts=not functions, is_cluster=self.is_cluster),
-            connect_timeout,
-            replicas,
-            wanted_durability,
-        )
-        self.runner = self._make_runner()
-        self.start()
-        self.notifier = ValkeyWakeups(self)
+        errors = ValkeyErrors(config.url, config.secrets)
+        functions = Functions(as_scripts=not config.functions, is_cluster=config.is_cluster)
+        self.executor = ValkeyExecutor(config, errors, functions)
+        self.notifier = ValkeyNotifier(config, errors, self.executor)
+        self.pins = Pins(self.executor)
         try:
-            self._check(wanted_durability)
-            self.failures.has_opened = True
+            self._server_time()  # Connect first, so that the handshake does not skew the clock offset.
+            self.clock.synchronize(self._server_time)
         except BaseException:
             self.close()
             raise
-        forks.watch(self)
 
-    def start(self) -> None:
-        """Make the pools of this process."""
-        # Queues that were opened before a fork keep the runner.
-        self.runner.pool = self._make_pool(self._pool_size)
-        ending = self._make_runner()
-        # An interrupted commit may keep one of them while it is rolled back.
-        ending.pool = self._make_pool(self._pool_size + 1)
-        self.pins = Pins(ending)
-        self.pools = self.runner.pool, ending.pool
-
-    @reading
-    def _check(self, wanted_durability: str | None) -> Steps[None]:
-        """Refuse a server that cannot keep the contract, and read its clock."""
-        if not self.is_cluster:
-            # The servers of a cluster are checked when they are first used.
-            yield from durability.check(self.url, wanted_durability, is_cluster=False)
-        asked_at = wall_clock()
-        self.set_clock(asked_at, (yield from diagnostics.read_clock(None)))
-
-    def connect_listener(self) -> Session:
-        """Return a new connection for messages."""
-        try:
-            return self._connect_session()
-        except (OSError, hiredis.ReplyError) as error:
-            raise self.failures.unavailable(error) from error
+    @read_operation
+    def _server_time(self) -> Steps[int]:
+        return (yield from diagnostics.read_clock(None))
 
     # -- Operations --------------------------------------------------------------------------------------------------
 
@@ -140,7 +91,7 @@ class ValkeyEngine(ServerEngine):
         """The contents of the store, for another one."""
         return cast(DumpEngine, ValkeyMoving(self))
 
-    @reading
+    @read_operation
     def queues(self) -> Steps[list[str]]:
         """Return the names of the queues that have jobs, options or a suspension, in order."""
         return (yield from list_queues(self.injected_now()))
@@ -150,7 +101,7 @@ class ValkeyEngine(ServerEngine):
         """Define a limit that queues share, or change it."""
         yield from limits.define(self.injected_now(), name, max_running, rate)
 
-    @reading
+    @read_operation
     def limits(self) -> Steps[list[LimitRow]]:
         """Return the limits that queues can share, by name."""
         return (yield from limits.list_shared(self.injected_now()))
@@ -164,7 +115,7 @@ class ValkeyEngine(ServerEngine):
 
     def begin(self) -> EngineTransaction:
         """Begin a transaction. The server does not know it before it changes something."""
-        self.runner.pool.check_open()
+        self.executor.check_open()
         return cast(EngineTransaction, ValkeyTransaction(self))
 
     async def begin_async(self) -> EngineTransaction:
@@ -180,13 +131,13 @@ class ValkeyEngine(ServerEngine):
 
     # -- End ---------------------------------------------------------------------------------------------------------
 
-    @reading
+    @read_operation
     def diagnostics(self) -> Steps[dict[str, Any]]:
         """Return what ``rota doctor`` shows of this engine."""
         found = yield from diagnostics.gather()
         return found | {
             "place": self.place,
-            "clock_ahead_seconds": self.clock_ahead_seconds,
+            "clock_ahead_seconds": self.clock.offset_seconds,
             "notifications": self.notifier.state,
         }
 

@@ -1,75 +1,99 @@
-"""Valkey's errors as errors of Rota (E)."""
+"""Translates Valkey and Redis errors by their code, which is the first word of the reply."""
 
 from __future__ import annotations
 
-from rota.engines.base.errors import ServerFailures
-from rota.engines.valkey.address import Address
-from rota.errors import EngineBusy, EngineFull, RotaError, SchemaMismatch
+import re
 
-# The first word of an error says what it is. These come from the functions of this engine.
-LOCKED, OTHER_FORMAT = "LOCKED", "FORMAT"
-# Another program's function or script runs for too long, or a slot is just moving.
-_PASSING = ("BUSY", "TRYAGAIN", LOCKED)
-# The server that accepts writes is another one now, or this one is not ready yet.
-_ELSEWHERE = ("READONLY", "LOADING", "MASTERDOWN", "CLUSTERDOWN", "MOVED", "NOREPLICAS")
-_NO_RIGHT = ("NOPERM", "DENIED")
-_NO_PASSWORD = ("NOAUTH", "WRONGPASS")
+from redis import exceptions
+
+from rota.engines.base.errors import ErrorTranslator
+from rota.errors import EngineBusy, EngineFull, EngineUnavailable, RotaError, SchemaMismatch
+
+DRIVER_ERRORS = (exceptions.RedisError, exceptions.RedisClusterException, OSError)
+
+# Rota's functions raise these two, always before their first visible write.
+LOCKED = "LOCKED"
+FORMAT = "FORMAT"
+SLOT_MIGRATING = {"TRYAGAIN", "ASK"}
+TRANSIENT = {"BUSY", LOCKED, *SLOT_MIGRATING}
+# Another server may be the primary by now, or a new login may be needed.
+RECONNECT = {"READONLY", "LOADING", "MASTERDOWN", "CLUSTERDOWN", "MOVED", "NOREPLICAS", "NOAUTH"}
+FORBIDDEN = {"NOPERM", "DENIED"}
+REFUSALS = {"OOM", "MISCONF", "NOSCRIPT", "CROSSSLOT", *TRANSIENT, *RECONNECT, *FORBIDDEN}
+
+# redis-py strips the code from errors that have their own class.
+CODES: dict[type[BaseException], str] = {
+    exceptions.AskError: "ASK",
+    exceptions.AuthenticationError: "NOAUTH",
+    exceptions.BusyLoadingError: "LOADING",
+    exceptions.ClusterCrossSlotError: "CROSSSLOT",
+    exceptions.ClusterDownError: "CLUSTERDOWN",
+    exceptions.MasterDownError: "MASTERDOWN",
+    exceptions.MovedError: "MOVED",
+    exceptions.NoPermissionError: "NOPERM",
+    exceptions.NoScriptError: "NOSCRIPT",
+    exceptions.OutOfMemoryError: "OOM",
+    exceptions.ReadOnlyError: "READONLY",
+    exceptions.TryAgainError: "TRYAGAIN",
+}
+# The server adds the location to an error that a running function raised.
+RAISED_IN_FUNCTION = re.compile(r"script: |user_(function|script)")
 
 
-def code_of(error: BaseException) -> str:
-    """Return the first word of the server's error."""
-    return str(error).partition(" ")[0]
+def error_code(error: BaseException) -> str:
+    """Return the server's error code."""
+    return CODES.get(type(error)) or str(error).partition(" ")[0]
 
 
-def is_unknown_function(error: BaseException) -> bool:
-    """Return whether the server does not have the functions: it is new, or they were deleted."""
-    return code_of(error) == "NOSCRIPT" or "Function not found" in str(error)
+def is_missing_function(error: BaseException) -> bool:
+    """Return whether Rota's functions have to be loaded."""
+    return error_code(error) == "NOSCRIPT" or str(error).startswith("Function not found")
 
 
-def is_passing(error: BaseException) -> bool:
-    """Return whether the same command may succeed soon."""
-    return code_of(error) in _PASSING
+def is_unknown_command(error: BaseException) -> bool:
+    """Return whether the server is too old for a command, or has disabled it."""
+    return str(error).lower().startswith(("unknown command", "unknown subcommand"))
 
 
-def is_moving(error: BaseException) -> bool:
-    """Return whether a slot of a cluster is moving to another server."""
-    return code_of(error) == "TRYAGAIN"
+def had_no_effect(error: BaseException) -> bool:
+    """Return whether a command certainly changed nothing. The server keeps the writes of a function that fails."""
+    code = error_code(error)
+    if code in (LOCKED, FORMAT) or is_unknown_command(error) or is_missing_function(error):
+        return True
+    return code in REFUSALS and not RAISED_IN_FUNCTION.search(str(error))
 
 
-def is_elsewhere(error: BaseException) -> bool:
-    """Return whether a new connection may lead to a server that accepts the command."""
-    return code_of(error) in _ELSEWHERE
+class ValkeyErrors(ErrorTranslator):
+    """Builds the Rota exceptions for one store."""
 
+    def message(self, error: BaseException) -> str:
+        """Return the server's reply with its code, but without any arguments that it quotes."""
+        text = str(error).partition(", with args beginning")[0]
+        return f"{CODES.get(type(error), '')} {text}"
 
-class Failures(ServerFailures):
-    """Makes the errors for one address."""
-
-    def __init__(self, address: Address) -> None:
-        super().__init__(address.shown, (address.password,) if address.password else ())
-
-    def is_lasting(self, error: BaseException) -> bool:
-        """Return whether the user lacks a right."""
-        return code_of(error) in _NO_RIGHT
-
-    def refuses_password(self, error: BaseException) -> bool:
-        """Return whether the server has refused the password, or needs one."""
-        return code_of(error) in _NO_PASSWORD
+    def is_login_failure(self, error: BaseException) -> bool:
+        """Return whether the password was missing or wrong. The cluster client wraps that error."""
+        return any(isinstance(source, exceptions.AuthenticationError) for source in (error, error.__cause__))
 
     def refused(self, error: BaseException) -> RotaError:
-        """The server answered with an error, so the command changed nothing."""
-        code = code_of(error)
+        """Report a command that had no effect."""
+        code, text = error_code(error), self.describe(error)
         if code == "OOM":
             return EngineFull(
-                f"{self.shown}: the memory of the server is full, so nothing was stored; workers can go on and make "
-                "room, or raise maxmemory"
+                f"{self.url}: the server is out of memory, so nothing was stored; let the workers drain the queues, "
+                "or raise maxmemory"
             )
         if code == LOCKED:
-            what = str(error).removeprefix(f"{LOCKED} ")
-            return EngineBusy(f"{self.shown}: {what}, so nothing was changed", pinned=True)
-        if code == OTHER_FORMAT:
-            return SchemaMismatch(
-                f"{self.describe(error)}; use the release of Rota that has written it, or a newer one"
-            )
-        if code in _PASSING:
-            return EngineBusy(f"{self.describe(error)}: nothing was changed")
-        return self.unavailable(error)
+            reason = str(error).removeprefix(f"{LOCKED} ").partition(" script: ")[0]
+            return EngineBusy(f"{self.url}: {reason}, so nothing was changed", pinned=True)
+        if code == FORMAT:
+            return SchemaMismatch(f"{text}; use the version of Rota that wrote this store")
+        if code in TRANSIENT:
+            return EngineBusy(f"{text}: nothing was changed")
+        if code in FORBIDDEN:
+            advice = "check the user's ACL and the prefix option (see the Redis guide)"
+        elif is_unknown_command(error):
+            advice = "Rota needs Valkey 7.2 or Redis 7.0, and functions=false if the server only allows scripts"
+        else:
+            return self.unavailable(error)
+        return EngineUnavailable(f"{text}: nothing was changed; {advice}", lasting=True)

@@ -1,172 +1,244 @@
-"""Runs the operations of an engine on connections of its pool.
+"""Sends commands, and decides which failures are safe to retry.
 
-An operation yields what the server has to do: the name of one of our functions and its values, or a plain command in
-upper case. Each is atomic by itself.
+The command methods of redis-py are not used: they may repeat a write, and they raise the same exception whether or not
+the command was sent.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Sequence
-from typing import Any
+import itertools
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeVar
 
-import hiredis
+from redis import Connection, ConnectionPool, ResponseError
 
-from rota.engines.base.driving import Waits
-from rota.engines.base.executor import PoolRunner, pause_after
-from rota.engines.base.pool import Place
+from rota.core import forks
+from rota.engines.base.executor import PoolExecutor, back_off
 from rota.engines.base.statements import Statement
-from rota.engines.valkey import durability
-from rota.engines.valkey.address import Address
-from rota.engines.valkey.cluster import Cluster, Route, Sessions
-from rota.engines.valkey.errors import Failures, is_elsewhere, is_moving, is_passing, is_unknown_function
+from rota.engines.valkey import diagnostics
+from rota.engines.valkey.config import Config
+from rota.engines.valkey.connection import Router, send
+from rota.engines.valkey.errors import (
+    DRIVER_ERRORS,
+    RECONNECT,
+    SLOT_MIGRATING,
+    TRANSIENT,
+    ValkeyErrors,
+    error_code,
+    had_no_effect,
+    is_missing_function,
+)
 from rota.engines.valkey.functions import Functions
-from rota.engines.valkey.primaries import connect
-from rota.engines.valkey.sessions import Session
+from rota.errors import EngineUnavailable, RotaError
 
-# How often a command is tried while the server is busy.
-_TRIES = 15
-# The same while a slot of a cluster moves, which may take half a minute.
-_MOVING_TRIES = 400
+T = TypeVar("T")
+Request = tuple[Statement, Sequence[Any]]
+
+PIPELINE = Statement("PIPELINE")
+"""Takes a list of read-only requests and returns their replies, using one round trip per server."""
+
+MAX_ATTEMPTS = 15
+# About 30 seconds.
+MAX_ATTEMPTS_WHILE_MIGRATING = 400
+REPLICATION_TIMEOUT = 5.0
+SHRINK_INTERVAL = 15.0
+# Firewalls drop idle connections without telling either side.
+MAX_IDLE_TIME = 240.0
 
 
-class Runner(PoolRunner):
-    """Runs operations."""
+class ValkeyExecutor(PoolExecutor):
+    """Runs operations on a server, on the primary that Sentinel names, or on a cluster."""
 
-    def __init__(
-        self,
-        address: Address,
-        failures: Failures,
-        functions: Functions,
-        connect_timeout: float,
-        replicas: int,
-        wanted_durability: str | None,
-    ) -> None:
-        """Each change has to reach so many ``replicas``."""
-        self._address = address
-        self._failures = failures
+    _errors: ValkeyErrors
+
+    def __init__(self, config: Config, errors: ValkeyErrors, functions: Functions) -> None:
+        super().__init__(config.pool, errors)
+        self._config = config
         self._functions = functions
-        self._connect_timeout = connect_timeout
-        self._replicas = replicas
-        self._wanted_durability = wanted_durability
-        self._cluster = Cluster(address) if address.cluster else None
+        self._default_key = f"{config.prefix}{{store}}"
+        self._router = forks.ProcessLocal(partial(Router, config, errors))
+        self._slots = forks.ProcessLocal(lambda: threading.Semaphore(config.pool.size))
+        self._checked_pools: set[ConnectionPool] = set()
+        self._shrunk_at: dict[ConnectionPool, float] = {}
+        self._used_at: dict[ConnectionPool, float] = {}
 
-    def execute(self, place: Place, statement: Statement, values: Sequence[Any], reads: bool) -> Waits[Any]:
-        name = statement.text
-        command = (name, *values) if name.isupper() else self._functions.command(name, values)
-        route = None if self._cluster is None else Route(self._cluster, name, values)
-        tries = 0
-        was_lost = False
-        while True:
-            session = yield from self._connect(place, route)
+    def execute(self, statement: Statement, values: Sequence[Any], *, read_only: bool) -> Any:
+        """Run a command or function. A write that may have taken effect is never repeated."""
+        if statement == PIPELINE:
+            return self._execute_pipeline(values)
+        key = self._routing_key(values)
+        call = partial(self._call, self._command(statement, values), 0 if read_only else self._config.replicas)
+        for attempt in itertools.count(1):
             try:
-                replicas, asks = 0 if reads else self._replicas, route is not None and route.asks
-                return (yield from session.call(command, replicas, asks=asks))
-            except OSError as error:
-                place.disconnect()
-                if route is not None:
-                    route.lose()
-                if not reads:
-                    raise self._failures.unknown(error) from error
-                if was_lost:
-                    raise self._failures.unavailable(error) from error
-                was_lost = True
-                continue
-            except hiredis.ReplyError as error:
-                if route is not None and route.follow(error):
-                    continue
-                tries += 1
-                if tries == (_MOVING_TRIES if is_moving(error) else _TRIES):
-                    raise self._failures.refused(error) from error
-                if is_unknown_function(error):
-                    yield from self._load(place, session)
-                    continue
-                if is_elsewhere(error):
-                    place.disconnect()
-                elif not is_passing(error):
-                    raise self._failures.refused(error) from error
-                if route is not None:
-                    route.restart()
-            yield pause_after(tries)
+                return self._with_connection(key, call)
+            except DRIVER_ERRORS as error:
+                if not read_only and not had_no_effect(error):
+                    raise self._errors.unknown(error) from self._errors.cause(error)
+                if error_code(error) == "MOVED" and not self._config.is_cluster:
+                    raise EngineUnavailable(
+                        f"{self._config.url} is a cluster node: use redis+cluster://", lasting=True
+                    ) from error
+                if attempt >= _max_attempts(error):
+                    raise self._errors.refused(error) from self._errors.cause(error)
+            back_off(attempt)
 
-    def _load(self, place: Place, session: Session) -> Waits[None]:
-        try:
-            yield from self._functions.load(session)
-        except (OSError, hiredis.ReplyError) as error:
-            place.disconnect()
-            raise self._failures.unavailable(error) from error
-
-    def _connect(self, place: Place, route: Route | None) -> Waits[Session]:
-        """Return the connection of a place, or a new one if it cannot be used."""
-        if route is not None:
-            return (yield from self._connect_to_server(place, route))
-        session: Session | None = place.session
-        if session is not None and session.is_alive():
-            return session
-        place.disconnect()
-        connecting = Connecting(self._address, self._connect_timeout)
-        yield connecting
-        if connecting.failure is not None:
-            raise self._failures.unavailable(connecting.failure) from connecting.failure
-        place.session = connecting.session
-        assert connecting.session is not None
-        return connecting.session
-
-    def _connect_to_server(self, place: Place, route: Route) -> Waits[Session]:
-        """Return the connection to the server of a cluster that a route names."""
+    def acquire(self, key: str | bytes | None = None) -> tuple[ConnectionPool, Connection]:
+        """Borrow a connection to the server that holds a key. Raises `EngineUnavailable` on failure."""
+        router, topology = self._router.get(), self._config.endpoint.topology
+        deadline = time.monotonic() + self._config.pool.connect_timeout
+        attempt = 1
         while True:
-            if place.session is None:
-                place.session = Sessions()
-            sessions: Sessions = place.session
-            session = sessions.find(route.server)
-            if session is not None:
-                return session
-            connecting = Connecting(route.address(self._address), self._connect_timeout)
-            yield connecting
-            if connecting.session is not None:
-                yield from self._check(connecting.session)
-                sessions.add(route.server, connecting.session)
-                return connecting.session
-            assert connecting.failure is not None
-            if not route.lose():
-                raise self._failures.unavailable(connecting.failure) from connecting.failure
+            try:
+                pool = router.pool_for(key or self._default_key)
+                return pool, self._get_connection(pool)
+            except DRIVER_ERRORS as error:
+                router.refresh()
+                # The sentinels may be electing a primary, or the cluster may have promoted a replica.
+                may_fail_over = (topology == "sentinel" and time.monotonic() < deadline) or (
+                    topology in ("sentinel", "cluster") and attempt == 1
+                )
+                if not may_fail_over or self._errors.is_login_failure(error):
+                    raise self._errors.refused(error) from self._errors.cause(error)
+            back_off(attempt)
+            attempt += 1
 
-    def _check(self, session: Session) -> Waits[None]:
-        """Check whether a server of a cluster keeps what it confirms."""
-        steps = durability.check(self._address.shown, self._wanted_durability, is_cluster=True)
+    def reset(self) -> None:
+        """Restore the pool's capacity."""
+        self._slots.pop()
+
+    def close(self) -> None:
+        """Wait for running operations, then close the connections."""
+        super().close()
+        self._router.get().close()
+
+    def _command(self, statement: Statement, values: Sequence[Any]) -> Sequence[Any]:
+        name = statement.text
+        return (name, *values) if name.isupper() else self._functions.command(name, values)
+
+    def _routing_key(self, values: Sequence[Any]) -> str | bytes:
+        # All of Rota's keys have a hash tag.
+        return values[0] if values and "{" in str(values[0]) else self._default_key
+
+    def _get_connection(self, pool: ConnectionPool) -> Connection:
         try:
-            statement, values = next(steps)
-            while True:
-                try:
-                    reply = yield from session.call((statement.text, *values))
-                except hiredis.ReplyError as error:
-                    statement, values = steps.throw(self._failures.refused(error))
-                else:
-                    statement, values = steps.send(reply)
-        except StopIteration:
-            pass
-        except OSError as error:
-            raise self._failures.unavailable(error) from error
-
-
-class Connecting:
-    """Wait until a connection was made, or could not be made."""
-
-    critical = False
-
-    def __init__(self, address: Address, timeout: float) -> None:
-        self._address = address
-        self._timeout = timeout
-        self.session: Session | None = None
-        self.failure: Exception | None = None
-
-    def wait(self, limit: float | None) -> None:
+            connection: Connection = pool.get_connection()
+        except RotaError:
+            # The password function failed, and redis-py has kept the connection without logging in.
+            pool.disconnect(inuse_connections=False)
+            raise
         try:
-            self.session = connect(self._address, self._timeout)
-        except (OSError, hiredis.ReplyError) as error:
-            self.failure = error
+            self._prepare(pool, connection)
+        except BaseException:
+            connection.disconnect()
+            pool.release(connection)
+            raise
+        return connection
 
-    async def wait_async(self, limit: float | None) -> None:
-        await asyncio.to_thread(self.wait, limit)
+    def _prepare(self, pool: ConnectionPool, connection: Connection) -> None:
+        """Replace a stale connection, shrink an idle pool, and check a server on first use."""
+        now = time.monotonic()
+        if now - self._used_at.get(pool, now) > MAX_IDLE_TIME:
+            connection.disconnect()
+            connection.connect()
+        self._used_at[pool] = now
+        try:
+            connection.check_health()
+        except DRIVER_ERRORS:
+            connection.disconnect()
+            connection.connect()
+        if self._activity.get().is_idle and now - self._shrunk_at.get(pool, 0) > SHRINK_INTERVAL:
+            self._shrunk_at[pool] = now
+            pool.disconnect(inuse_connections=False)
+        if pool not in self._checked_pools:
+            diagnostics.check_server(partial(send, connection), self._config)
+            self._checked_pools.add(pool)
+            self._errors.has_logged_in = True
 
-    def abandon(self) -> None: ...
+    def _with_connection(self, key: str | bytes, call: Callable[[Connection], T]) -> T:
+        slots = self._slots.get()
+        if not slots.acquire(timeout=self._busy_timeout):
+            raise self._errors.pool_exhausted(self._busy_timeout)
+        try:
+            pool, connection = self.acquire(key)
+            try:
+                reply = call(connection)
+            except BaseException as error:
+                self._recover(pool, connection, error)
+                pool.release(connection)
+                raise
+            if self._is_closed:
+                connection.disconnect()
+            pool.release(connection)
+            return reply
+        finally:
+            slots.release()
+
+    def _recover(self, pool: ConnectionPool, connection: Connection, error: BaseException) -> None:
+        if isinstance(error, ResponseError) and error_code(error) not in RECONNECT:
+            return
+        # A reply may still arrive, and the next command would take it for its own.
+        connection.disconnect()
+        if isinstance(error, DRIVER_ERRORS):
+            # The other connections have probably failed in the same way.
+            pool.disconnect(inuse_connections=False)
+            self._router.get().refresh()
+
+    def _call(self, command: Sequence[Any], replicas: int, connection: Connection) -> Any:
+        try:
+            reply = send(connection, *command)
+        except ResponseError as error:
+            if not is_missing_function(error):
+                raise
+            self._functions.load(partial(send, connection))
+            reply = send(connection, *command)
+        if replicas:
+            self._wait_for_replicas(connection, replicas)
+        return reply
+
+    def _wait_for_replicas(self, connection: Connection, replicas: int) -> None:
+        timeout = min(REPLICATION_TIMEOUT, self._config.pool.socket_timeout / 2)
+        try:
+            reached = send(connection, "WAIT", replicas, max(1, round(timeout * 1000)))
+        except DRIVER_ERRORS as error:
+            # The write has happened, so even a refusal must not cause a retry.
+            raise self._errors.unknown(error) from self._errors.cause(error)
+        if reached < replicas:
+            raise self._errors.unknown(TimeoutError(f"the write reached {reached} of {replicas} replicas"))
+
+    def _execute_pipeline(self, requests: Sequence[Request]) -> list[Any]:
+        keys = [self._routing_key(values) for _, values in requests]
+        replies: dict[int, Any] = {}
+        try:
+            indexes_by_pool = defaultdict(list)
+            for index, key in enumerate(keys):
+                indexes_by_pool[self._router.get().pool_for(key)].append(index)
+            for indexes in indexes_by_pool.values():
+                call = partial(_send_all, [self._command(*requests[index]) for index in indexes])
+                replies.update(zip(indexes, self._with_connection(keys[indexes[0]], call), strict=True))
+        except DRIVER_ERRORS:
+            # Single commands handle redirects, retries and missing functions.
+            return [self.execute(*request, read_only=True) for request in requests]
+        return [replies[index] for index in range(len(requests))]
+
+
+def _send_all(commands: list[Sequence[Any]], connection: Connection) -> list[Any]:
+    connection.send_packed_command(connection.pack_commands(commands), check_health=False)
+    try:
+        return [connection.read_response() for _ in commands]
+    except ResponseError:
+        connection.disconnect()  # Discards the remaining replies.
+        raise
+
+
+def _max_attempts(error: Exception) -> int:
+    code = error_code(error)
+    if code in SLOT_MIGRATING:
+        return MAX_ATTEMPTS_WHILE_MIGRATING
+    if code in TRANSIENT | RECONNECT:
+        return MAX_ATTEMPTS
+    # A read is repeated once after a lost connection.
+    return 1 if isinstance(error, ResponseError) else 2

@@ -15,7 +15,7 @@ from rota.core.notifier import queue_address
 from rota.core.units import MICROSECONDS
 
 if TYPE_CHECKING:
-    from rota.engines.valkey.notifier import ValkeyWakeups
+    from rota.engines.valkey.notifier import ValkeyNotifier
 
 # An answer counts for so many microseconds, so that a job is found within a second if a wake-up is lost.
 _VALIDITY = 900_000
@@ -25,7 +25,7 @@ _NOTHING = 0.0, 0, NextDue(0)
 class NextDueCache:
     """Remembers the answers to the claims of one handle."""
 
-    def __init__(self, notifier: ValkeyWakeups, queue: str) -> None:
+    def __init__(self, notifier: ValkeyNotifier, queue: str) -> None:
         self._notifier = notifier
         self._address = queue_address(queue)
         self._known: dict[str, tuple[float, int, NextDue]] = {}

@@ -8,16 +8,14 @@ for a week. A process that still needs them stores them again.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache
 from hashlib import blake2b, sha1
 from importlib.resources import files
 from typing import Any
 
-import hiredis
-
-from rota.engines.base.driving import Waits
-from rota.engines.valkey.sessions import Session
+from redis import ResponseError
 
 # These make the data grow. With the memory full, the server refuses them, and everything that makes room goes on.
 GROWING = frozenset(
@@ -89,28 +87,25 @@ class Functions:
             return ["EVALSHA", _script(name in GROWING)[1], *keys, name, *others]
         return ["FCALL", f"{library()}_{name}", *keys, *others]
 
-    def load(self, session: Session) -> Waits[None]:
-        """Store the functions on the server. Another process may do the same at this moment."""
+    def load(self, send: Callable[..., Any]) -> None:
+        """Load the functions into a server. Other processes may be doing the same."""
         if self._as_scripts:
             for grows in (True, False):
-                yield from session.call(("SCRIPT", "LOAD", _script(grows)[0]))
+                send("SCRIPT", "LOAD", _script(grows)[0])
             return
         try:
-            yield from session.call(("FUNCTION", "LOAD", f"#!lua name={library()}\n{source()}{_register()}"))
-        except hiredis.ReplyError as error:
+            send("FUNCTION", "LOAD", f"#!lua name={library()}\n{source()}{_register()}")
+        except ResponseError as error:
             if "already exists" not in str(error):
                 raise
-        yield from self._delete_unused(session)
+        with suppress(ResponseError):  # The ACL may deny this cleanup.
+            self._delete_unused(send)
 
-    def _delete_unused(self, session: Session) -> Waits[None]:
-        libraries = yield from session.call(("FUNCTION", "LIST", "LIBRARYNAME", "rota_*"))
-        for _, name, *_ in libraries:
-            try:
-                if name.decode() != library() and (yield from session.call(("FCALL", name + b"_idle", 0))) > UNUSED:
-                    yield from session.call(("FUNCTION", "DELETE", name))
-            except hiredis.ReplyError:
-                # Another process has deleted it, or it is not one of ours.
-                continue
+    def _delete_unused(self, send: Callable[..., Any]) -> None:
+        for _, name, *_ in send("FUNCTION", "LIST", "LIBRARYNAME", "rota_*"):
+            with suppress(ResponseError):  # Another process has deleted it, or it is not Rota's.
+                if name.decode() != library() and send("FCALL", name + b"_idle", 0) > UNUSED:
+                    send("FUNCTION", "DELETE", name)
 
 
 @cache

@@ -8,11 +8,11 @@ from typing import Any
 
 from rota.core import rules
 from rota.core.models import AuditRow, BacklogRow, MemoryRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.admin import list_queues
-from rota.engines.valkey.durability import read_info
+from rota.engines.valkey.diagnostics import read_info
 from rota.engines.valkey.limits import STORE
 from rota.engines.valkey.partitions import read_prefixes
 from rota.engines.valkey.queries import find_key, get, read_stats
@@ -54,7 +54,7 @@ class ValkeyWatching(ServerPart):
             BacklogRow(minute, queue.decode(), ready) for queue, ready in zip(counted[::2], counted[1::2], strict=True)
         ]
 
-    @reading
+    @read_operation
     def workers(self) -> Steps[tuple[int, list[WorkerRow]]]:
         now, found = yield LIST_WORKERS, (STORE, self._now())
         rows = []
@@ -63,7 +63,7 @@ class ValkeyWatching(ServerPart):
             rows.append(WorkerRow(worker_id.decode(), started_at, seen_at, record[_WORKER.size :].decode()))
         return now, sorted(rows)
 
-    @reading
+    @read_operation
     def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
         rows = []
         for at, name, record in (yield from self._list_minutes("tallies", minutes)):
@@ -73,7 +73,7 @@ class ValkeyWatching(ServerPart):
         rows.sort(key=lambda row: (row.at, row.queue, row.name or ""))
         return rows if by_task else rules.add_up(rows)
 
-    @reading
+    @read_operation
     def backlogs(self, queue: str | None, minutes: int) -> Steps[list[BacklogRow]]:
         found = yield from self._list_minutes("backlogs", minutes)
         rows = (BacklogRow(at, name, min(int(ready), rules.COUNT_LIMIT)) for at, name, ready in found)
@@ -87,7 +87,7 @@ class ValkeyWatching(ServerPart):
             for name, value in zip(values[::2], values[1::2], strict=True)
         ]
 
-    @reading
+    @read_operation
     def overview(self) -> Steps[tuple[int, list[OverviewRow]]]:
         now, _ = yield LIST_WORKERS, (STORE, self._now())
         rows = []
@@ -109,7 +109,7 @@ class ValkeyWatching(ServerPart):
             )
         return now, rows
 
-    @reading
+    @read_operation
     def memory(self) -> Steps[MemoryRow | None]:
         info = yield from read_info()
         used, limit = int(info.get("used_memory", 0)), int(info.get("maxmemory", 0))
@@ -123,7 +123,7 @@ class ValkeyWatching(ServerPart):
         grown = int(last) - int(first)
         return MemoryRow(used, limit, max(limit - used, 0) * (last_at - first_at) // grown if grown > 0 else None)
 
-    @reading
+    @read_operation
     def search(self, text: str, job_id: int) -> Steps[list[SearchRow]]:
         found = []
         now = self._now()
@@ -142,7 +142,7 @@ class ValkeyWatching(ServerPart):
         text = json.dumps([who, command, queue, outcome, ids])
         yield LOG_ACTION, (STORE, self._now(), rules.MAX_AUDIT_ENTRIES, text)
 
-    @reading
+    @read_operation
     def audit_log(self, limit: int, before: int | None) -> Steps[list[AuditRow]]:
         records = yield LIST_ACTIONS, (STORE, self._now(), limit, before)
         return [AuditRow(*_ACTION.unpack_from(record), *json.loads(record[_ACTION.size :])) for record in records]

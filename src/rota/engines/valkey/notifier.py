@@ -1,92 +1,120 @@
-"""Wake-ups and channels across processes (X6, X7, Q16), by messages of the server.
+"""Wake-ups and channels across processes, using Pub/Sub.
 
-The functions publish them: an enqueue if a worker has found nothing a moment ago, and the end of a job if a call waits
-for it. So nothing is published while all workers are busy. A message that is lost is replaced by polling.
+The Lua functions publish a wake-up only if someone has recently waited for it. Polling makes up for any that are lost.
+
+A store uses a single Pub/Sub channel, because ACLs only allow a pattern subscription that they list verbatim. The first
+character of a message is its type:
+
+- `q<queue>` wakes the waiters of a queue.
+- `j<job IDs>` wakes the calls that wait for those jobs.
+- `w` wakes the workers' maintenance services.
+- `n<database>:<encoded payload>` carries a channel's payload. Pub/Sub itself ignores database numbers.
 """
 
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING
+import time
+from collections.abc import Callable
+from contextlib import suppress
 
-from rota.core.clock import monotonic
-from rota.core.notifier import WORKERS, Address, ThreadWaiter, Waiter, queue_address
-from rota.engines.base.notifier import ServerWakeups, write_payload
-from rota.engines.valkey.listener import Listener
-from rota.engines.valkey.partitions import queue_name
+from redis import ResponseError
 
-if TYPE_CHECKING:
-    from rota.engines.valkey.engine import ValkeyEngine
-
-WORKERS_CHANNEL = "rota:workers"
+from rota.core.notifier import WORKERS, queue_address
+from rota.engines.base.notifier import ServerNotifier
+from rota.engines.valkey.config import Config
+from rota.engines.valkey.errors import DRIVER_ERRORS, FORBIDDEN, ValkeyErrors, error_code, is_unknown_command
+from rota.engines.valkey.executor import ValkeyExecutor
+from rota.errors import EngineUnavailable
 
 
-class ValkeyWakeups(ServerWakeups):
-    """The waiters of one engine. This process and others wake them."""
+class ValkeySubscriber:
+    """The listener's connection. redis-py's `PubSub` would reconnect silently, hiding that wake-ups were lost."""
 
-    def __init__(self, engine: ValkeyEngine) -> None:
-        super().__init__(engine, Listener)
-        self._database = engine.database
+    def __init__(self, executor: ValkeyExecutor, channel: str, dispatch: Callable[[str], None]) -> None:
+        self._pool, self._connection = executor.acquire()
+        self._channel = channel
+        self._dispatch = dispatch
+        self._lock = threading.Lock()
+        self._is_closed = False
 
-    def _start(self) -> None:
-        """Set what belongs to this process alone."""
-        self._threads: dict[Waiter, int] = {}
-        self._news: dict[Address, float] = {}
-        super()._start()
+    def subscribe(self, timeout: float) -> None:
+        """Subscribe to the store's channel."""
+        self._send("SUBSCRIBE", self._channel)
+        try:
+            self._wait_for(b"subscribe", timeout)
+        except ResponseError as error:
+            if error_code(error) not in FORBIDDEN and not is_unknown_command(error):
+                raise
+            raise EngineUnavailable(
+                f"the user may not subscribe to the channel {self._channel} (NOPERM): "
+                f"add &{self._channel} +subscribe +publish to its ACL",
+                lasting=True,
+            ) from error
 
-    def add(self, waiter: Waiter) -> None:
-        """Register a waiter, and listen for wake-ups of other processes."""
-        if isinstance(waiter, ThreadWaiter):
-            self._threads.setdefault(waiter, threading.get_ident())
-        # Its first look is a complete one.
-        self._news[waiter.address] = monotonic()
-        super().add(waiter)
+    def receive(self, timeout: float) -> bytes | None:
+        """Wait for a reply, dispatch it if it is a message, and return its type."""
+        if not self._connection.can_read(timeout):
+            return None
+        reply: list[bytes] = self._connection.read_response()
+        if reply[0] == b"message":
+            self._dispatch(reply[2].decode(errors="replace"))
+        return reply[0]
 
-    def remove(self, waiter: Waiter) -> None:
-        """Forget a waiter."""
-        super().remove(waiter)
-        self._threads.pop(waiter, None)
-        if not self.is_awaited(waiter.address):
-            self._news.pop(waiter.address, None)
+    def ping(self, timeout: float) -> None:
+        """Subscribe again, which is harmless and needs no further permission."""
+        self.subscribe(timeout)
 
-    def is_awaited(self, address: Address) -> bool:
-        """Return whether a call of this process waits at an address."""
-        return address in self._waiters
+    def interrupt(self) -> None:
+        """Provoke a reply, so that `receive` returns."""
+        with suppress(*DRIVER_ERRORS):
+            self._send("PING")
 
-    def is_awaited_here(self, address: Address) -> bool:
-        """Return whether this very thread waits at an address between its calls."""
-        thread = threading.get_ident()
-        return any(self._threads.get(waiter) == thread for waiter in list(self._waiters.get(address, ())))
+    def close(self) -> None:
+        """Close the connection."""
+        with self._lock:
+            self._is_closed = True
+            self._connection.disconnect()
+        self._pool.release(self._connection)
 
-    def last_news(self, *addresses: Address) -> float:
-        """Return when one of them was last woken, by ``monotonic``."""
-        return max(self._news.get(address, 0.0) for address in addresses)
+    def _send(self, *command: str) -> None:
+        with self._lock:
+            if not self._is_closed:
+                self._connection.send_command(*command, check_health=False)
 
-    def wake_here(self, *addresses: Address) -> None:
-        """Wake the waiters of these addresses in this process."""
-        for address in self._waiters.keys() & addresses:
-            self._news[address] = monotonic()
-        super().wake_here(*addresses)
+    def _wait_for(self, reply_type: bytes, timeout: float) -> None:
+        deadline = time.monotonic() + timeout
+        while (remaining := deadline - time.monotonic()) > 0:
+            if self.receive(remaining) == reply_type:
+                return
+        raise TimeoutError(f"no reply within {timeout:g} seconds")
 
-    def name_channel(self, channel: str) -> str:
-        """Return the server's name of a channel. The server has the same channels for all databases."""
-        return f"rota:notify:{self._database}:{channel}"
+
+class ValkeyNotifier(ServerNotifier):
+    """Wakes the waiters of one store."""
+
+    def __init__(self, config: Config, errors: ValkeyErrors, executor: ValkeyExecutor) -> None:
+        super().__init__(errors, config.pool.socket_timeout)
+        self.channel = f"{config.prefix}events"
+        self._payload_header = f"n{config.endpoint.database}:"
+        self._executor = executor
+
+    def connect(self) -> ValkeySubscriber:
+        """Open a connection for the listener."""
+        return ValkeySubscriber(self._executor, self.channel, self.dispatch)
+
+    def dispatch(self, message: str) -> None:
+        """Handle a received message."""
+        kind, body = message[:1], message[1:]
+        if kind == "q":
+            self.wake_here(queue_address(body))
+        elif kind == "j":
+            self.wake_jobs_here(body)
+        elif kind == "w":
+            self.wake_here(WORKERS)
+        elif message.startswith(self._payload_header):
+            self.deliver_payload(message.removeprefix(self._payload_header))
 
     def notification(self, channel: str, payload: str | None) -> tuple[str, str]:
-        """Return the values of PUBLISH for a channel."""
-        return self.name_channel(channel), write_payload(payload)
-
-    def receive(self, name: str, text: str) -> None:
-        """Handle a message of the server."""
-        if name.startswith("rota:notify:"):
-            self.receive_payload(name, text)
-        elif name == WORKERS_CHANNEL:
-            self.wake_here(WORKERS)
-        elif text:
-            self.wake_jobs_here(text)
-        else:
-            address = queue_address(queue_name(name))
-            if self.is_awaited(address):
-                # Only this partition has news.
-                self._news[name.removesuffix("wake")] = monotonic()
-                super().wake_here(address)
+        """Return the arguments of PUBLISH for a channel's payload."""
+        return self.channel, self._payload_header + self.encode_payload(channel, payload)

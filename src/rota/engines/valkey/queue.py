@@ -25,7 +25,7 @@ from rota.core.models import (
 )
 from rota.core.notifier import queue_address
 from rota.core.rules import MAX_PARTITIONS
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import PartOwner, ServerPart
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import admin, batches, causes, dead, merging, queries, settle
@@ -46,7 +46,7 @@ from rota.engines.valkey.partitions import (
 from rota.errors import EngineUnavailable, OutcomeUnknown
 
 if TYPE_CHECKING:
-    from rota.engines.valkey.notifier import ValkeyWakeups
+    from rota.engines.valkey.notifier import ValkeyNotifier
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ T = TypeVar("T")
 class Owner(PartOwner, Protocol):
     """What a queue needs of the engine."""
 
-    notifier: ValkeyWakeups
+    notifier: ValkeyNotifier
     is_cluster: bool
     known_partitions: dict[str, list[str]]
     """The prefixes of the partitions of queues that exist."""
@@ -170,12 +170,12 @@ class ValkeyQueue(ServerPart):
         """Visit the partitions in turn, until there are enough jobs."""
         prefixes = yield from self._stored()
         address = queue_address(self.name)
-        waits = self._notifier.is_awaited(address)
+        waits = address in self._notifier._waiters
         turn = next(self._turns) % len(prefixes)
         places = self._group_by_server(prefixes[turn:] + prefixes[:turn])
         claims: list[Claim] = []
         failures = 0
-        polls = len(places) > 1 and self._notifier.is_awaited_here(address)
+        polls = False
         for place in places:
             known = self._foresight.recall(place) if polls else None
             if known and not known.ends_count:
@@ -313,56 +313,56 @@ class ValkeyQueue(ServerPart):
 
     # -- Inspection ----------------------------------------------------------------------------------------------------
 
-    @reading
+    @read_operation
     def get(self, job_id: int) -> Steps[JobRow | None]:
         return (yield from queries.get(self._now(), (yield from self._of(job_id)), job_id))
 
-    @reading
+    @read_operation
     def watch(self, job_id: int) -> Steps[JobRow | None]:
         return (yield from queries.get(self._now(), (yield from self._of(job_id)), job_id, awaits=True))
 
-    @reading
+    @read_operation
     def peek(self, n: int) -> Steps[list[JobRow]]:
         return merging.first_in_line((yield from self._each(lambda prefix: queries.peek(self._now(), prefix, n))), n)
 
-    @reading
+    @read_operation
     def jobs(self, selected: JobFilter, limit: int, after: int | None) -> Steps[list[JobRow]]:
         found = yield from self._each(lambda prefix: queries.jobs(prefix, selected, limit, after))
         return merging.lowest(found, limit, lambda row: row.id)
 
-    @reading
+    @read_operation
     def foresee(self, ids: Sequence[int]) -> Steps[list[RedriveRow]]:
         rows = []
         for prefix, places in split_ids((yield from self._partitions()), ids).items():
             rows += yield from dead.foresee(self._now(), prefix, [ids[place] for place in places])
         return sorted(rows, key=lambda row: row.old_id)
 
-    @reading
+    @read_operation
     def failures(self, selected: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
         found = yield from self._each(lambda prefix: causes.failures(self._now(), prefix, selected, limit))
         return merging.causes(found, limit)
 
-    @reading
+    @read_operation
     def horizon(self, after: int | None) -> Steps[int | None]:
         found = yield from self._each(lambda prefix: queries.horizon(prefix, after))
         return min((last for last in found if last is not None), default=None)
 
-    @reading
+    @read_operation
     def find(self, selected: JobFilter, limit: int, after: int | None) -> Steps[list[int]]:
         found = yield from self._each(lambda prefix: queries.find(prefix, selected, limit, after))
         return merging.lowest(found, limit, lambda job_id: job_id)
 
-    @reading
+    @read_operation
     def find_key(self, key: str) -> Steps[int | None]:
         found = yield from self._each(lambda prefix: queries.find_key(self._now(), prefix, key))
         return next(filter(None, found), None)
 
-    @reading
+    @read_operation
     def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
         found = yield from self._each(lambda prefix: queries.groups(self._now(), prefix, limit, after, paused))
         return merging.lowest(found, limit, lambda row: row.name)
 
-    @reading
+    @read_operation
     def explain_input(self, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
         prefixes = yield from self._partitions()
         if job_id is None:
@@ -371,14 +371,14 @@ class ValkeyQueue(ServerPart):
             prefix = of_id(prefixes, job_id)
         return (yield from queries.explain_input(self._now(), prefix, job_id, group))
 
-    @reading
+    @read_operation
     def stats(self) -> Steps[StatsRow]:
         return (yield from queries.stats(self._now(), (yield from self._partitions())))
 
-    @reading
+    @read_operation
     def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
         found: list[NextDue] = []
         for place in self._group_by_server((yield from self._partitions())):
-            known = self._foresight.recall(place)
+            known = None
             found += [known] if known else (yield from queries.outlooks(self._now(), place, elapsed))
         return merging.outlooks(found)

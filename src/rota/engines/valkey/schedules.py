@@ -8,7 +8,7 @@ from struct import Struct
 from typing import Any, Protocol
 
 from rota.core.models import NewJob, ScheduleRow
-from rota.engines.base.operations import operation, reading
+from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import PartOwner, ServerPart
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey import admin
@@ -36,7 +36,7 @@ class ValkeySchedules(ServerPart):
         super().__init__(owner)
         self._is_cluster = owner.is_cluster
 
-    @reading
+    @read_operation
     def read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
         return (yield from self._read(name))
 
@@ -44,12 +44,12 @@ class ValkeySchedules(ServerPart):
         now, record = yield READ, (STORE, self._now(), name)
         return now, read_schedule(record) if record else None
 
-    @reading
+    @read_operation
     def page(self, limit: int, after: str | None) -> Steps[list[ScheduleRow]]:
         _, rows = yield from self._list()
         return sorted(row for row in rows if after is None or row.name > after)[:limit]
 
-    @reading
+    @read_operation
     def upcoming(self, declared: Sequence[str], limit: int) -> Steps[tuple[int, list[ScheduleRow]]]:
         now, rows = yield from self._list()
         active = [row for row in rows if row.paused_at is None and (not row.declared or row.name in declared)]

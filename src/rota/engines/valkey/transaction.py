@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from rota.core.models import Claim, NewBatch, NewJob, ScheduleRow, Settlement
 from rota.core.rules import is_exhausted, missing_group
-from rota.engines.base.background import Background
-from rota.engines.base.operations import AsyncCalls, Runner, operation, reading
+from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
+from rota.engines.base.threads import BackgroundThread
 from rota.engines.protocol import QueueEngine, ScheduleEngine
 from rota.engines.valkey import batches, settle
 from rota.engines.valkey.jobs import to_claim, to_id, write_job
@@ -83,7 +83,7 @@ class Changes:
         self.log = (*self.log, (prefix, now, len(values), kind, *values))
 
 
-class ValkeyTransaction(AsyncCalls):
+class ValkeyTransaction:
     """``rota.engines.protocol.EngineTransaction`` on a Valkey server."""
 
     connection = None
@@ -91,11 +91,14 @@ class ValkeyTransaction(AsyncCalls):
     def __init__(self, engine: ValkeyEngine) -> None:
         self.engine = engine
         # An interrupted operation may keep the last connection of the others (C11).
-        self.runner = engine.pins.runner
+        self.executor = engine.pins.executor
         self.owner = secrets.token_bytes(8)
         self.changes = Changes()
         self._savepoints: dict[str, Changes] = {}
         engine.pins.watch(self)
+
+    async def call_async(self, operation: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+        return await self.engine.executor.threads.run_shielded(lambda: operation(*args, **kwargs))
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
         """Return the same queue with operations that belong to this transaction."""
@@ -179,11 +182,11 @@ def move_pins(now: int | None, pins: Any, milliseconds: int) -> Steps[None]:
 class Pins:
     """Keeps the pins of open transactions, in a thread that runs while there are any."""
 
-    def __init__(self, runner: Runner) -> None:
-        self.runner = runner
+    def __init__(self, executor: Executor) -> None:
+        self.executor = executor
         self._open: weakref.WeakSet[ValkeyTransaction] = weakref.WeakSet()
-        self._thread = Background("rota-valkey-pins", self._keep, self._are_needed)
-        self.end = self._thread.end
+        self._thread = BackgroundThread("rota-valkey-pins", self._keep, self._are_needed)
+        self.end = self._thread.stop
 
     def watch(self, transaction: ValkeyTransaction) -> None:
         """Keep the pins of a transaction, until nothing refers to it any more."""
@@ -197,8 +200,8 @@ class Pins:
         return any(transaction.changes.pins for transaction in list(self._open))
 
     def _keep(self) -> None:
-        while self._are_needed() and not self._thread.is_ending:
-            self._thread.pause(_RENEW_EVERY)
+        while self._are_needed() and not self._thread.is_stopping:
+            self._thread.sleep(_RENEW_EVERY)
             try:
                 self._renew()
             except Exception:
@@ -393,7 +396,7 @@ class TransactionSchedules(ValkeySchedules):
         super().__init__(transaction.engine)
         self._transaction = transaction
 
-    @reading
+    @read_operation
     def read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
         now, row = yield from self._read(name)
         return now, self._transaction.changes.schedules.get(name, row)

@@ -163,7 +163,7 @@ end
 local function wake_workers()
     if queue.waited_until >= now then
         set('waited_until', 0)
-        call('PUBLISH', keys.queue .. 'wake', '')
+        call('PUBLISH', 'rota:events', 'q' .. (keys.queue:match('^rota:{store}:line:(.*):') or keys.queue:match('{(.*)%.') or ''))
     end
 end
 

@@ -230,6 +230,6 @@ end
 local function wake_callers(job)
     if job.is_awaited == 1 then
         job.is_awaited = 0
-        call('PUBLISH', keys.queue .. 'wake', string.format('%.0f', job.number))
+        call('PUBLISH', 'rota:events', 'j' .. string.format('%.0f', job.number))
     end
 end

@@ -26,7 +26,7 @@ local function store_schedule(name, text, last_job)
     else
         call('HSET', SCHEDULES, name, pack(SCHEDULE_RECORD, draw(1), last_job) .. text)
     end
-    call('PUBLISH', 'rota:workers', '')
+    call('PUBLISH', 'rota:events', 'w')
 end
 
 -- name, the version that is there or "0", the new text or "" to delete it, the last job or "0"; then jobs. Returns

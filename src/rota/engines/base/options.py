@@ -1,0 +1,104 @@
+"""Parsing of store options, which come from the URL's query string and from keyword arguments."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from rota.core import units
+
+Password = str | Callable[[], str] | None
+
+BOOLEANS = dict.fromkeys(("true", "1", "on", "yes"), True) | dict.fromkeys(("false", "0", "off", "no"), False)
+
+
+class Options:
+    """The options of one store. Reading an option consumes it, so that unknown ones can be reported at the end."""
+
+    def __init__(self, url: str, values: dict[str, Any]) -> None:
+        """Wrap the values. `url` appears in error messages, so it must not contain a password."""
+        self.url = url
+        self._values = values
+        self._known: set[str] = set()
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._values
+
+    def take(self, name: str, default: Any = None) -> Any:
+        """Return an option unvalidated."""
+        self._known.add(name)
+        return self._values.pop(name, default)
+
+    def take_all(self, names: Iterable[str]) -> dict[str, Any]:
+        """Return those of the named options that are set."""
+        return {name: value for name in names if (value := self.take(name)) is not None}
+
+    def alias(self, **names: str) -> None:
+        """Accept other libraries' names for options, given as `their_name="our_name"`."""
+        for alias, name in names.items():
+            if alias in self._values:
+                value = self._values.pop(alias)
+                if self._values.setdefault(name, value) != value:
+                    raise ValueError(f"{alias} and {name} are the same option, but have different values: remove one")
+
+    def set_defaults(self, **values: Any) -> None:
+        """Fill in options that are not set, skipping `None` values."""
+        self._values = {name: value for name, value in values.items() if value is not None} | self._values
+
+    def ignore(self, names: Iterable[str]) -> None:
+        """Drop options that only configure another library sharing the URL."""
+        for name in names:
+            self._values.pop(name, None)
+
+    def boolean(self, name: str, default: bool) -> bool:
+        """Return a boolean option."""
+        value = self.take(name, default)
+        if str(value).lower() not in BOOLEANS:
+            raise ValueError(f"{name} must be True or False, got {value!r}")
+        return BOOLEANS[str(value).lower()]
+
+    def choice(self, name: str, choices: tuple[str, ...], default: str | None = None) -> Any:
+        """Return an option that must have one of several values."""
+        value = self.take(name, default)
+        if value != default and value not in choices:
+            raise ValueError(f"{name} must be {' or '.join(map(repr, choices))}, got {value!r}")
+        return value
+
+    def integer(self, name: str, default: int, minimum: int = 0) -> int:
+        """Return an integer option."""
+        return units.integer(self._number(name, default), name, minimum)
+
+    def seconds(self, name: str, default: float) -> float:
+        """Return a duration in seconds, which may be zero."""
+        return units.seconds(units.not_negative(self._number(name, default), name))
+
+    def timeout(self, name: str, default: float) -> float:
+        """Return a network timeout in seconds. Drivers read 0 as "wait forever", so it selects the default."""
+        return self.seconds(name, default) or default
+
+    def password(self) -> Password:
+        """Return the `password` option."""
+        import inspect
+
+        password: Password = self.take("password")
+        if password is None or isinstance(password, str):
+            return password
+        if not callable(password) or inspect.iscoroutinefunction(password):
+            raise TypeError(
+                f"password must be a str or a synchronous function that returns one, got {type(password).__name__}"
+            )
+        return password
+
+    def reject_unknown(self) -> None:
+        """Raise `ValueError` if an option was not consumed."""
+        for name in self._values:
+            raise ValueError(f"{self.url!r} takes no option {name!r}, only: {', '.join(sorted(self._known))}")
+
+    def _number(self, name: str, default: float) -> Any:
+        value = self.take(name, default)
+        if not isinstance(value, str):
+            return value
+        try:
+            return int(value) if value.isdecimal() else float(value)
+        except ValueError:
+            raise ValueError(f"{name} must be a number, got {value!r}") from None

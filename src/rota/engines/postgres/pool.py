@@ -1,0 +1,191 @@
+"""Connection pooling with psycopg_pool, adapted to fail fast and to survive forks."""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple, cast
+
+import psycopg
+from psycopg.pq import TransactionStatus
+from psycopg_pool import ConnectionPool, PoolTimeout
+
+from rota.core import forks
+from rota.engines.base.statements import Statement
+from rota.engines.postgres.config import Config
+from rota.engines.postgres.connection import Connection, ConnectionSet, connect
+from rota.engines.postgres.errors import PostgresErrors
+from rota.errors import EngineUnavailable
+
+POOL_NAME = "rota-postgres-pool"
+# psycopg_pool closes one unused connection per interval, so the default pool shrinks within a minute.
+SHRINK_INTERVAL = 5.0
+MIN_WAIT = 0.05
+MAX_WAIT = 1.0
+RECONNECT_DELAY_AT_LIMIT = 1.0
+# A pooler keeps our connection open while its server is replaced, which takes longer than this.
+SESSION_CHECK_INTERVAL_BEHIND_POOLER = 1.0
+PREPARE_THRESHOLD = 5
+
+# The function keeps job IDs and lease tokens from repeating after the server has lost recent commits.
+CHECK_SESSION = Statement(
+    "SELECT {schema}.protect_counter(), current_setting('default_transaction_isolation'), pg_backend_pid()"
+)
+# Without this, a statement that timed out while waiting for a lock would keep its server process.
+DETECT_DISCONNECTS = Statement("SET client_connection_check_interval = '5s'", returns_rows=False)
+
+
+class Connector:
+    """Opens connections for psycopg_pool and records failures, which the pool would only report as a timeout."""
+
+    def __init__(self, config: Config, errors: PostgresErrors) -> None:
+        self._config = config
+        self._errors = errors
+        self._connections = ConnectionSet()
+        self._failure: EngineUnavailable | None = None
+        self._failed_at = 0.0
+
+    def connect(self, _conninfo: str) -> Connection:
+        """Open a connection. Runs in the pool's worker thread."""
+        if time.monotonic() < self._failed_at + RECONNECT_DELAY_AT_LIMIT and self._has_connections():
+            raise psycopg.OperationalError("the server has just refused an additional connection")
+        try:
+            connection = connect(self._config.parameters, self._config.schema, self._errors)
+        except EngineUnavailable as error:
+            self._failure, self._failed_at = error, time.monotonic()
+            raise
+        self._connections.add(connection)
+        return connection
+
+    def check(self, requested_at: float) -> None:
+        """Raise an exception if a caller should stop waiting for a connection."""
+        waited, limits = time.monotonic() - requested_at, self._config.pool
+        if self._has_connections():
+            # They are worth waiting for even after a failure, as at the server's connection limit.
+            if waited > limits.busy_timeout:
+                raise self._errors.pool_exhausted(limits.busy_timeout)
+        elif self._failure is not None and self._failed_at >= requested_at:
+            raise EngineUnavailable(str(self._failure), lasting=self._failure.lasting) from self._failure.__cause__
+        elif waited > limits.connect_timeout + limits.socket_timeout:
+            # libpq's timeout covers neither DNS nor the password function.
+            raise self._errors.unavailable(TimeoutError("timed out while connecting"))
+
+    def _has_connections(self) -> bool:
+        return bool(self._connections.opened_by(os.getpid()))
+
+
+class ProcessPool(ConnectionPool[Connection]):
+    """The connections of one process."""
+
+    def __init__(self, config: Config, errors: PostgresErrors, min_size: int) -> None:
+        self.owner_pid = os.getpid()
+        self.connector = Connector(config, errors)
+        super().__init__(
+            connection_class=cast(Any, self.connector),
+            name=POOL_NAME,
+            min_size=min_size,
+            max_size=config.pool.size,
+            max_idle=SHRINK_INTERVAL,
+            # Reconnect on demand. The pool's own backoff would notice the end of an outage late.
+            reconnect_timeout=0,
+            num_workers=1,
+            open=False,
+        )
+
+    def __del__(self) -> None:
+        # The inherited finalizer would wait for threads that are gone at exit and after a fork.
+        with suppress(Exception):
+            if self.owner_pid == os.getpid() and not sys.is_finalizing():
+                self.close(timeout=0)
+
+
+class Checkout(NamedTuple):
+    """A borrowed connection."""
+
+    connection: Connection
+    pool: ProcessPool
+
+    def release(self) -> None:
+        """Return the connection. It is discarded if a statement or transaction is still open."""
+        if self.pool.owner_pid == os.getpid():
+            if self.connection.pgconn.transaction_status != TransactionStatus.IDLE:
+                self.connection.close()
+            self.pool.putconn(self.connection)
+
+
+class Pool:
+    """Lends connections. Each process gets its own on first use."""
+
+    def __init__(self, config: Config, errors: PostgresErrors, *, min_size: int) -> None:
+        self.is_behind_pooler = False
+        self._config = config.pool
+        self._errors = errors
+        self._current = forks.ProcessLocal(partial(ProcessPool, config, errors, min_size))
+        self._is_closed = False
+
+    def acquire(self, requested_at: float) -> Checkout:
+        """Borrow a connection, waiting until `busy_timeout` seconds after `requested_at`.
+
+        Raises:
+            EngineUnavailable: If the server accepts no connection.
+            EngineBusy: If all connections stay in use.
+            StoreClosed: If the pool is closed.
+        """
+        wait = MIN_WAIT
+        while not self._is_closed:
+            pool = self._current.get()
+            try:
+                if pool.closed:
+                    pool.open()
+                checkout = Checkout(pool.getconn(timeout=wait), pool)
+            except PoolTimeout:
+                pool.connector.check(requested_at)
+                wait = min(wait * 2, MAX_WAIT)
+            except psycopg.OperationalError:
+                continue  # Another thread has reset the pool.
+            else:
+                if not checkout.connection.is_stale():
+                    return checkout
+                checkout.connection.close()
+                checkout.release()
+        raise self._errors.closed()
+
+    def check_session(self, connection: Connection) -> None:
+        """Prepare a new server session for Rota's statements."""
+        now, timeout = time.monotonic(), self._config.socket_timeout
+        if now < connection.session_checked_until:
+            return
+        ((is_protected, isolation, backend_pid),) = connection.run(CHECK_SESSION, timeout=timeout)
+        connection.is_read_committed = isolation == "read committed"
+        self.is_behind_pooler = is_behind_pooler = backend_pid != connection.info.backend_pid
+        if not is_protected:
+            return  # A standby can be promoted at any time.
+        if is_behind_pooler:
+            connection.session_checked_until = now + SESSION_CHECK_INTERVAL_BEHIND_POOLER
+            return
+        with suppress(psycopg.errors.InvalidParameterValue):  # Not every operating system supports it.
+            connection.run(DETECT_DISCONNECTS, timeout=timeout)
+        connection.prepare_threshold = PREPARE_THRESHOLD
+        connection.session_checked_until = float("inf")
+
+    def reset(self) -> None:
+        """Close idle connections now, and borrowed ones when they are released."""
+        if (pool := self._current.pop()) is not None:
+            pool.close(timeout=MIN_WAIT)
+
+    def close(self) -> None:
+        """Close the connections and open no more."""
+        self._is_closed = True
+        self.reset()
+
+
+def _is_about_another_pool(record: logging.LogRecord) -> bool:
+    """Drop psycopg_pool's warnings about our pools. Rota raises those errors itself."""
+    return not any(isinstance(arg, Connection) or str(arg).startswith(POOL_NAME) for arg in record.args or ())
+
+
+logging.getLogger("psycopg.pool").addFilter(_is_about_another_pool)

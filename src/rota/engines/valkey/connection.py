@@ -1,0 +1,178 @@
+"""Connections through redis-py, which handles sockets, TLS, login, Sentinel discovery and the cluster's slot map.
+
+A client only supplies settings and topology. Commands use separate pools with the same settings, so Rota's timeouts
+apply and the connections of an application's own client are left alone.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+import redis
+from redis import Connection, ConnectionPool, Redis, RedisCluster
+from redis.backoff import NoBackoff
+from redis.cluster import ClusterNode
+from redis.retry import Retry
+
+from rota.engines.valkey.config import Config
+from rota.engines.valkey.errors import DRIVER_ERRORS, ValkeyErrors
+
+# The executor enforces pool_size by waiting. redis-py would raise an error instead.
+UNLIMITED = 2**31
+# Client-side caching and maintenance notifications need RESP3, and are tied to the pool that enabled them.
+POOL_BOUND_ARGUMENTS = ("cache", "maint", "orig_", "oss_cluster_")
+
+
+class PasswordProvider(redis.CredentialProvider):
+    """Fetches the password for each new connection."""
+
+    def __init__(self, username: str | None, fetch: Callable[[], str]) -> None:
+        self._username = username
+        self._fetch = fetch
+
+    def get_credentials(self) -> tuple[str] | tuple[str, str]:
+        """Return the arguments of AUTH."""
+        return (self._username, self._fetch()) if self._username else (self._fetch(),)
+
+
+class Router:
+    """Finds the connection pool for a key. Each process has its own router."""
+
+    def __init__(self, config: Config, errors: ValkeyErrors) -> None:
+        self._config = config
+        self._errors = errors
+        self._client: Any = config.endpoint.client
+        self._pools: dict[str, ConnectionPool] = {}
+        self._lock = threading.RLock()
+
+    def pool_for(self, key: str | bytes) -> ConnectionPool:
+        """Return the pool of the server that holds a key."""
+        client, name = self._client or self._create_client(), ""
+        if self._config.is_cluster:
+            node = client.get_node_from_key(key)
+            client, name = client.get_redis_connection(node), node.name
+        return self._pools.get(name) or self._pools.setdefault(name, self._copy_pool(client.connection_pool))
+
+    def refresh(self) -> None:
+        """Reload a cluster's slot map, unless another thread is doing so."""
+        if self._config.is_cluster and self._lock.acquire(blocking=False):
+            try:
+                if self._client is not None:
+                    self._client.nodes_manager.initialize()
+            except DRIVER_ERRORS:
+                # All nodes may have new addresses, so start again from the hosts in the URL.
+                self._close_client()
+            finally:
+                self._lock.release()
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        for pool in list(self._pools.values()):
+            pool.disconnect(inuse_connections=False)
+        self._close_client()
+
+    def _create_client(self) -> Any:
+        # Not under the lock: during an outage, each thread would wait for the timeouts of all others.
+        client = create_client(self._config, self._errors)
+        with self._lock:
+            if self._client is None:
+                self._client = client
+            else:
+                close_client(client)
+            return self._client
+
+    def _close_client(self) -> None:
+        if self._config.endpoint.client is None:
+            client, self._client = self._client, None
+            if client is not None:
+                close_client(client)
+
+    def _copy_pool(self, template: ConnectionPool) -> ConnectionPool:
+        arguments = {
+            name: value
+            for name, value in template.connection_kwargs.items()
+            if not name.startswith(POOL_BOUND_ARGUMENTS)
+        }
+        arguments |= self._config.endpoint.tuning | _required_arguments(self._config)
+        return ConnectionPool(connection_class=template.connection_class, **arguments)
+
+
+def _required_arguments(config: Config) -> dict[str, Any]:
+    """Return the arguments that Rota relies on. Their defaults differ between versions of redis-py."""
+    return {
+        "protocol": 2,
+        "encoding": "utf-8",
+        "decode_responses": False,
+        "retry": Retry(NoBackoff(), 0),
+        "socket_connect_timeout": config.pool.connect_timeout,
+        "socket_timeout": config.pool.socket_timeout,
+        "max_connections": UNLIMITED,
+    }
+
+
+def create_client(config: Config, errors: ValkeyErrors) -> Any:
+    """Create the redis-py client for a URL. Only a cluster client connects immediately."""
+    endpoint = config.endpoint
+    # The client only asks for the topology, and should soon move on from a silent sentinel or node.
+    common = _required_arguments(config) | {"socket_timeout": config.pool.connect_timeout}
+    login: dict[str, Any] = {"username": endpoint.username, "password": endpoint.password}
+    if callable(endpoint.password):
+        fetch = partial(errors.fetch_password, endpoint.password)
+        login = {"credential_provider": PasswordProvider(endpoint.username, fetch)}
+
+    if endpoint.topology == "cluster":
+        return _create_cluster_client(endpoint.hosts, endpoint.tls, common | login)
+    if endpoint.tls:
+        common |= {"ssl": True, **endpoint.tls}
+    if endpoint.topology == "sentinel":
+        sentinel_login = {"username": endpoint.sentinel_username, "password": endpoint.sentinel_password}
+        sentinel = redis.Sentinel(endpoint.hosts, sentinel_kwargs=common | sentinel_login)
+        return sentinel.master_for(endpoint.master_name, db=endpoint.database, **common, **login)
+    if endpoint.topology == "unix":
+        return Redis(unix_socket_path=endpoint.path, db=endpoint.database, **common, **login)
+    ((host, port),) = endpoint.hosts
+    return Redis(host=host, port=port, db=endpoint.database, **common, **login)
+
+
+def _create_cluster_client(hosts: Sequence[tuple[str, int]], tls: dict[str, Any], arguments: dict[str, Any]) -> Any:
+    class TLSConnection(redis.SSLConnection):
+        """Carries the TLS options, because `RedisCluster` silently drops some, such as the host name check."""
+
+        def __init__(self, **kwargs: Any) -> None:
+            super().__init__(**kwargs | tls)
+
+    # `connection_class` is only honoured together with a URL.
+    return RedisCluster.from_url(
+        "redis://",
+        startup_nodes=[ClusterNode(host, port) for host, port in hosts],
+        connection_class=TLSConnection if tls else Connection,
+        require_full_coverage=False,
+        **arguments,
+    )
+
+
+def close_client(client: Any) -> None:
+    """Close the idle connections that a client has opened to discover servers."""
+    if isinstance(client, RedisCluster):
+        servers = [node.redis_connection for node in client.get_nodes() if node.redis_connection]
+    elif isinstance(client.connection_pool, redis.SentinelConnectionPool):
+        servers = client.connection_pool.sentinel_manager.sentinels
+    else:
+        servers = []
+    for server in servers:
+        server.connection_pool.disconnect(inuse_connections=False)
+
+
+def send(connection: Connection, *command: Any) -> Any:
+    """Send a command exactly once, and return its reply."""
+    connection.send_command(*command, check_health=False)
+    try:
+        return connection.read_response()
+    except redis.ConnectionError as error:
+        # Under Sentinel, redis-py disguises this refusal as a lost connection.
+        if isinstance(error.__context__, redis.ReadOnlyError) and "previous master" in str(error):
+            raise error.__context__ from None
+        raise
