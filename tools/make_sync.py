@@ -1,61 +1,50 @@
-"""Write the sync form of each module in ``src/rota/store`` and ``src/rota/tasks`` whose name ends with ``_async``.
-
-The async form is written by hand. Its sync form is the same code without ``await``, so that each rule has one place.
-A test fails if a sync module is out of date.
-"""
+"""Generate `rota/client/_sync` from `rota/client/_async`. With `--check`, only verify that it is up to date."""
 
 from __future__ import annotations
 
+import argparse
 import re
 import subprocess
+import sys
+import tempfile
 from pathlib import Path
 
-PACKAGE = Path(__file__).resolve().parent.parent / "src" / "rota"
+import unasync
 
-# In order: a pattern, and what takes its place.
-REPLACEMENTS = [
-    # An operation that the event loop runs elsewhere is called directly.
-    (r"await (?:[\w.]+\.)?(?:call|call_async|to_thread)\(\s*([\w.]+)(?:,\s*|(?=\)))", r"\1("),
-    (r"partial\([\w.]+\.call, ([\w.]+)\)", r"\1"),
-    (r"self\._claim_now\b", "self._engine.claim"),
-    (r"\bbegin_async\b", "begin"),
-    (r"Awaitable\[((?:[^][]|\[[^][]*\])*)\]", r"\1"),
-    (r"\bawait |\basync (?=def|with|for)", ""),
-    (r"^import asyncio\n|\bAwaitable, ", ""),
-    (r"__a(?=enter__|exit__|next__)", "__"),
-    (r"\basynccontextmanager\b", "contextmanager"),
-    (r"\bStopAsyncIteration\b", "StopIteration"),
-    (r"\bAsync(?=[A-Z])", ""),
-    (r"\bLoopWaiter\b", "ThreadWaiter"),
-    (r"\b_asynchronous = True\b", "_asynchronous = False"),
-    (r"(?<=\w)_async\b", ""),
-    (r"\bin a task\b", "in a thread"),
-    (r"Enqueueing with asyncio", "Enqueueing"),
-]
+CLIENT = Path(__file__).resolve().parent.parent / "src" / "rota" / "client"
+HAND_WRITTEN = {"__init__.py", "runtime.py"}
+CLASSES = ["Batch", "Job", "Lease", "Listener", "Queue", "Schedules", "Store", "Transaction", "Transport"]
+REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {"_async": "_sync", "asynccontextmanager": "contextmanager"}
 
 
-def to_sync(source: str) -> str:
-    """Return the sync form of an async module."""
-    title, rest = source.split("\n", 1)
-    title = re.sub(r" ``tools/make_sync\.py`` writes .*", "", title).rstrip('"')
-    note = '# Written by tools/make_sync.py from the module with the same name and "_async": edit that one.'
-    source = f'{title}"""\n{note}\n{rest}'
-    for pattern, replacement in REPLACEMENTS:
-        source = re.sub(pattern, replacement, source, flags=re.MULTILINE)
-    return source
+def generate(source: Path, target: Path) -> str:
+    """Return the formatted sync version of an async module."""
+    with tempfile.TemporaryDirectory() as directory:
+        unasync.unasync_files([str(source)], [unasync.Rule(str(source.parent), directory, REPLACEMENTS)])
+        code = Path(directory, source.name).read_text(encoding="utf-8")
+    # unasync leaves the examples in docstrings alone.
+    code = re.sub(r"^( *(?:>>>|\.\.\.) .*?)(?:await|async) ", r"\1", code, flags=re.MULTILINE)
+    code = f"# Generated from _async/{source.name} by tools/make_sync.py. Do not edit.\n{code}"
+    for command in (["check", "--quiet", "--fix", "--select=I"], ["format"]):
+        ruff = [sys.executable, "-m", "ruff", *command, "--stdin-filename", str(target)]
+        code = subprocess.check_output(ruff, input=code, encoding="utf-8")
+    return code
 
 
-def modules() -> dict[Path, str]:
-    """Return each sync module and what it should contain, before it is formatted."""
-    return {
-        path.with_name(path.name.replace("_async", "")): to_sync(path.read_text())
-        for folder in ("store", "tasks")
-        for path in sorted((PACKAGE / folder).glob("*_async.py"))
-    }
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--check", action="store_true", help="fail instead of writing files")
+    check = parser.parse_args().check
+    for source in sorted((CLIENT / "_async").glob("*.py")):
+        if source.name in HAND_WRITTEN:
+            continue
+        target = CLIENT / "_sync" / source.name
+        code = generate(source, target)
+        if not check:
+            target.write_text(code, encoding="utf-8")
+        elif not target.exists() or target.read_text(encoding="utf-8") != code:
+            sys.exit(f"{target} is out of date: run python tools/make_sync.py")
 
 
 if __name__ == "__main__":
-    for path, source in modules().items():
-        path.write_text(source)
-        subprocess.run(["ruff", "check", "--quiet", "--fix", "--select=I", path], check=True)
-        subprocess.run(["ruff", "format", "--quiet", path], check=True)
+    main()

@@ -1,6 +1,6 @@
-"""Rota: background jobs on memory, SQLite and PostgreSQL, with one contract for all of them.
+"""Rota: a task queue for Python on SQLite, PostgreSQL, Redis or memory.
 
-``rota.open(url)`` opens a store for sync programs, ``rota.aopen(url)`` one for asyncio.
+Define tasks and run workers with `rota.App`, or use queues and transports directly with `rota.open` or `rota.aopen`.
 """
 
 from __future__ import annotations
@@ -8,16 +8,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from rota.client._sync.batch import Batch
-from rota.client._sync.job import Job
-from rota.client._sync.queue import Queue
-from rota.client._sync.store import Store
-from rota.client._sync.transaction import Transaction
-from rota.client._sync.transport import Lease, Transport
-from rota.client.opening import aopen, open
-from rota.core.clock import Clock
-from rota.core.codecs import Codec, JsonCodec
-from rota.core.rates import Rate
+from rota import _legacy  # noqa: F401
 from rota.errors import (
     DuplicateJob,
     EngineBusy,
@@ -44,29 +35,37 @@ if TYPE_CHECKING:
     from rota.client._async.store import AsyncStore
     from rota.client._async.transaction import AsyncTransaction
     from rota.client._async.transport import AsyncLease, AsyncTransport
+    from rota.client._sync.batch import Batch
+    from rota.client._sync.job import Job
+    from rota.client._sync.queue import Queue
     from rota.client._sync.schedules import Schedules
-    from rota.client.causes import DeadLetterFilter, ErrorGroup, RedriveResult
-    from rota.client.monitoring import (
-        AuditEntry,
-        Backlog,
-        MetricPoint,
-        QueueOverview,
-        RunningJob,
-        SearchResult,
-        WorkerRecord,
-    )
+    from rota.client._sync.store import Store
+    from rota.client._sync.transaction import Transaction
+    from rota.client._sync.transport import Lease, Transport
+    from rota.client.connect import aopen, open
+    from rota.client.options import DeadLetterFilter, JobSpec
     from rota.client.records import (
+        AuditEntry,
         BatchStats,
+        ErrorGroup,
         Explanation,
         Failure,
         Group,
         JobPage,
         JobRecord,
-        JobSpec,
         Limit,
+        MetricPoint,
+        QueueOverview,
         QueueStats,
+        RedriveResult,
+        RunningJob,
         Schedule,
+        SearchResult,
+        WorkerRecord,
     )
+    from rota.core.clock import Clock
+    from rota.core.codecs import Codec, JsonCodec
+    from rota.core.rates import Rate
     from rota.core.serialization import TypedCodec
     from rota.tasks.context import CurrentJob, current_job
     from rota.tasks.outcomes import Fail, Retry, Snooze
@@ -77,10 +76,8 @@ if TYPE_CHECKING:
 
 __version__ = "0.1.0"
 
-# These are imported when they are first used, because asyncio and dataclasses would double the time that importing Rota
-# takes.
-_ON_DEMAND = {
-    "AuditEntry": "rota.client.monitoring",
+# These names are imported on first use, which keeps `import rota` fast.
+_LAZY_IMPORTS = {
     "App": "rota.app",
     "AsyncBatch": "rota.client._async.batch",
     "AsyncJob": "rota.client._async.job",
@@ -90,37 +87,50 @@ _ON_DEMAND = {
     "AsyncStore": "rota.client._async.store",
     "AsyncTransaction": "rota.client._async.transaction",
     "AsyncTransport": "rota.client._async.transport",
-    "Backlog": "rota.client.monitoring",
+    "AuditEntry": "rota.client.records",
+    "Batch": "rota.client._sync.batch",
     "BatchStats": "rota.client.records",
-    "ErrorGroup": "rota.client.causes",
+    "Clock": "rota.core.clock",
+    "Codec": "rota.core.codecs",
     "CurrentJob": "rota.tasks.context",
-    "DeadLetterFilter": "rota.client.causes",
+    "DeadLetterFilter": "rota.client.options",
+    "ErrorGroup": "rota.client.records",
     "Explanation": "rota.client.records",
     "Fail": "rota.tasks.outcomes",
     "Failure": "rota.client.records",
-    "SearchResult": "rota.client.monitoring",
     "Group": "rota.client.records",
-    "JobSpec": "rota.client.records",
+    "Job": "rota.client._sync.job",
     "JobPage": "rota.client.records",
     "JobRecord": "rota.client.records",
+    "JobSpec": "rota.client.options",
+    "JsonCodec": "rota.core.codecs",
+    "Lease": "rota.client._sync.transport",
     "Limit": "rota.client.records",
+    "MetricPoint": "rota.client.records",
+    "Queue": "rota.client._sync.queue",
     "QueueHealth": "rota.worker.health",
-    "QueueOverview": "rota.client.monitoring",
+    "QueueOverview": "rota.client.records",
     "QueueStats": "rota.client.records",
-    "RedriveResult": "rota.client.causes",
+    "Rate": "rota.core.rates",
+    "RedriveResult": "rota.client.records",
     "Resource": "rota.tasks.resources",
     "Result": "rota.tasks.result",
     "Retry": "rota.tasks.outcomes",
-    "RunningJob": "rota.client.monitoring",
+    "RunningJob": "rota.client.records",
     "Schedule": "rota.client.records",
     "Schedules": "rota.client._sync.schedules",
+    "SearchResult": "rota.client.records",
     "Snooze": "rota.tasks.outcomes",
-    "MetricPoint": "rota.client.monitoring",
+    "Store": "rota.client._sync.store",
     "Task": "rota.tasks.task",
+    "Transaction": "rota.client._sync.transaction",
+    "Transport": "rota.client._sync.transport",
     "TypedCodec": "rota.core.serialization",
     "WorkerHealth": "rota.worker.health",
-    "WorkerRecord": "rota.client.monitoring",
+    "WorkerRecord": "rota.client.records",
+    "aopen": "rota.client.connect",
     "current_job": "rota.tasks.context",
+    "open": "rota.client.connect",
 }
 
 __all__ = [
@@ -134,7 +144,6 @@ __all__ = [
     "AsyncTransaction",
     "AsyncTransport",
     "AuditEntry",
-    "Backlog",
     "Batch",
     "BatchStats",
     "Clock",
@@ -196,6 +205,11 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
-    if name not in _ON_DEMAND:
+    if name not in _LAZY_IMPORTS:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(_ON_DEMAND[name]), name)
+    value = globals()[name] = getattr(import_module(_LAZY_IMPORTS[name]), name)
+    return value
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Itera
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from rota.client import arguments
+from rota.client import options as arguments
 from rota.client._sync.store import Store
 from rota.client.session import check_codec
 from rota.core import rules, units, validation
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
     from rota.client._sync.batch import Batch
-    from rota.client.records import JobSpec
+    from rota.client.options import JobSpec
     from rota.testing.apps import Testing
     from rota.worker.health import WorkerHealth
     from rota.worker.program import Program
@@ -203,9 +203,9 @@ class App:
         from rota.core import schedules
 
         options: dict[str, Any] = {"tz": tz, "missed": missed, "within": within, "overlap": overlap, "jitter": jitter}
-        schedules.check_item(item)
+        arguments.check_scheduled_job(item)
         # The payload is converted when a worker opens the store. All else is checked here, where the mistake is.
-        schedules.make_plan(when, NewJob(None, rules.DEFAULT_JOB_OPTIONS), **options)
+        schedules.make_spec(when, NewJob(None, rules.DEFAULT_JOB_OPTIONS), **options)
         name = validation.name(name or item.name or item.queue or "default", "name")
         caller = sys._getframe(1)
         module = caller.f_globals.get("__name__", "")
@@ -262,7 +262,7 @@ class App:
 
     def enqueue_many(self, items: Iterable[JobSpec[R]], *, tx: object = None) -> list[Result[R]]:
         """Store all items, as ``task.item(…)`` returns them, or none."""
-        from rota.client.records import JobSpec
+        from rota.client.options import JobSpec
 
         entries = []
         for item in items:
@@ -293,7 +293,7 @@ class App:
         ``app.store.batches(name)``. Contract: B.
         """
         jobs = self._registry.make_batch(items, then)
-        return self.store.queue(jobs.queue, **jobs.first_options)._enqueue_batch(jobs.jobs, jobs.batch, when, name, tx)
+        return self.store.queue(jobs.queue, **jobs.first_options).submit_batch(jobs.jobs, jobs.batch._replace(when=when, name=name), tx=tx)
 
     async def aenqueue_batch(
         self,
@@ -310,7 +310,7 @@ class App:
         return (
             await self.store.as_async()
             .queue(jobs.queue, **jobs.first_options)
-            ._enqueue_batch(jobs.jobs, jobs.batch, when, name, tx)
+            .submit_batch(jobs.jobs, jobs.batch._replace(when=when, name=name), tx=tx)
         )
 
     def close(self) -> None:

@@ -1,111 +1,99 @@
-"""The errors of Rota (E). Errors of database drivers become one of these."""
+"""Rota's exceptions. Errors from database drivers are translated into these."""
 
 from __future__ import annotations
 
 import copyreg
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from rota.client.records import JobRecord
+from typing import Any
 
 
 def reduce_error(error: BaseException) -> tuple[Any, ...]:
-    """Return how to copy or unpickle an error, also in another process.
-
-    By default, Python would call the constructor with the message.
-    """
+    """Implement `__reduce__` without calling `__init__`, whose parameters may differ from `args`."""
     return copyreg.__newobj__, (type(error), *error.args), error.__dict__  # type: ignore[attr-defined]
 
 
 class RotaError(Exception):
-    """The base of all errors of Rota. Wrong arguments raise ``TypeError`` or ``ValueError``."""
+    """The base class of Rota's exceptions. Invalid arguments raise `TypeError` or `ValueError` instead."""
 
     __reduce__ = reduce_error
 
 
 class PayloadError(RotaError):
-    """A payload cannot be stored exactly as it is (P1), or a stored one cannot be decoded (P3)."""
+    """A payload or result cannot be encoded without loss, or cannot be decoded."""
 
 
 class PayloadTooLarge(PayloadError):
-    """A payload is longer than ``max_payload_bytes`` of the store (P2)."""
+    """An encoded payload or result exceeds the store's `max_payload_bytes`."""
 
 
 class DuplicateJob(RotaError):
-    """Another job has the key, and ``on_conflict`` does not allow the call to return that job (Q15)."""
+    """Another job holds the unique key, so nothing was stored."""
 
     def __init__(self, queue: str, key: str, job: int) -> None:
-        super().__init__(
-            f"job {job} of queue {queue!r} has the key {key!r}, so nothing was stored: use another key, or "
-            "on_conflict='return'"
-        )
+        super().__init__(f"job {job} of queue {queue!r} already holds the unique key {key!r}, so nothing was stored")
         self.job = job
-        """The id of the job that has the key."""
+        """The ID of the job that holds the key."""
 
 
 class JobDead(RotaError):
-    """The job failed for good, so it has no result (Q16)."""
+    """The job was dead-lettered, so it has no result."""
 
-    def __init__(self, record: JobRecord, command: str | None = None) -> None:
-        error = (record.last_error or "no error is known").rstrip().rpartition("\n")[2]
+    def __init__(self, record: Any, command: str | None = None) -> None:
+        error = (record.last_error or "no error was recorded").rstrip().rpartition("\n")[2]
         super().__init__(
             f"job {record.id} of queue {record.queue!r} is dead ({record.reason}): {error}"
-            + (f"\nSee all of it with: {command}" if command else "")
+            + (f"\nFor details, run: {command}" if command else "")
         )
         self.record = record
-        """The job, with its last errors."""
+        """The dead job, as a `rota.JobRecord`."""
 
 
 class StoreClosed(RotaError):
-    """The store was closed before or during the call (X8)."""
+    """The store was closed before or during the call."""
 
 
 class LeaseLost(RotaError):
-    """The claim was not valid any more when a call with ``tx=`` was to end or renew it (X3)."""
+    """A call with `tx=` tried to settle or renew a lease that is no longer valid. Roll back the transaction."""
 
 
 class TransactionError(RotaError):
-    """A transaction was used in a wrong way (X1, X4)."""
+    """A transaction was misused, for example after it ended."""
 
 
 class TransactionAborted(RotaError):
-    """The database has aborted the transaction. Roll it back and run it again."""
+    """The database aborted the transaction. Roll it back and run it again."""
 
 
 class EngineUnavailable(RotaError):
-    """The engine cannot be reached or opened. Nothing was changed."""
-
-    lasting: bool = False
-    """Whether another try would fail, too, for example because a folder is missing. ``False`` if this is not known."""
+    """The store cannot be reached or opened. Nothing was changed, so the call is safe to retry."""
 
     def __init__(self, *args: object, lasting: bool = False) -> None:
         super().__init__(*args)
-        if lasting:
-            self.lasting = True
+        self.lasting = lasting
+        """Whether retrying is known to be futile, for example because the driver is not installed."""
 
 
 class OutcomeUnknown(RotaError):
-    """The connection broke during the commit, so the change may have happened. Q15 shows how to repeat it safely."""
+    """The connection broke or timed out during a write, which may or may not have been committed.
+
+    To make an enqueue safe to retry, give it a `unique_key` and `unique_for`.
+    """
 
 
 class EngineBusy(RotaError):
-    """Another transaction had a lock for too long. Nothing was changed."""
-
-    pinned: bool = False
-    """Whether only this job is locked, so that others can be settled meanwhile (X2)."""
+    """Waiting for a lock or connection timed out. Nothing was changed, so the call is safe to retry."""
 
     def __init__(self, *args: object, pinned: bool = False) -> None:
         super().__init__(*args)
-        if pinned:
-            self.pinned = True
+        self.pinned = pinned
+        """Whether only one job is locked by an open transaction, so that others can still be settled."""
 
 
 class EngineFull(RotaError):
-    """The disk is full. Nothing was changed."""
+    """The database is out of disk space or memory. Nothing was changed."""
 
 
 class SchemaMismatch(RotaError):
-    """The schema of the database does not fit to this version of Rota. The message says what to run."""
+    """The stored data is incompatible with this version of Rota. The message says what to do."""
 
     def __init__(self, *args: object, sql: str = "") -> None:
         super().__init__(*args)

@@ -66,5 +66,5 @@ def describe(store: rota.Store) -> Any:
     queues = [store.queue(name) for name in store.queues()]
     jobs = [(job.id, job.state, job.run_at > job.enqueued_at + 60) for queue in queues for job in queue.jobs()]
     paused = [(stats.paused, stats.reason) for stats in (queue.stats() for queue in queues)]
-    options = [store._core.engine.queue(queue.name, {}).explain_input(None, None).options for queue in queues]
+    options = [store.session.engine.queue(queue.name, {}).explain_input(None, None).options for queue in queues]
     return jobs, paused, options, [(one.name, one.paused, one.reason) for one in store.schedules.list()]

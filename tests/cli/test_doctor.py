@@ -196,7 +196,7 @@ def test_standby(
 )
 def test_facts_that_a_test_cannot_arrange(changed: dict[str, Any], expected: str, database: str) -> None:
     with rota.open(database) as store:
-        facts = store._core.engine.diagnostics() | {"max_connections": "100"}
+        facts = store.session.engine.diagnostics() | {"max_connections": "100"}
     assert list(doctor.find_dangers(facts)) == []
 
     (warning,) = doctor.find_dangers(facts | changed)

@@ -22,7 +22,7 @@ from .conftest import Cli
 
 def test_workers_shows_what_they_run(cli: Cli, store: rota.Store) -> None:
     assert cli.ok("workers").out.startswith("(no workers of ")
-    engine = store._core.engine
+    engine = store.session.engine
     running = [(17, "mails", "digest", engine.now() - 90 * MICROSECONDS)]
     about = {"host": "h1", "version": "0.1.0", "process": 7, "queues": ["mails", "images"], "concurrency": 5}
     engine.monitoring.report(WorkerReport("w1", json.dumps(about | {"busy": 1, "running": running}), [], []))

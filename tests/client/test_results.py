@@ -117,7 +117,7 @@ def test_the_end_is_found_if_its_wake_up_is_lost(
 ) -> None:
     store = open_store(url=url)
     queue = store.queue("mail")
-    store._core.notifier.wake = store._core.notifier.wake_jobs_here = lambda *addresses: None
+    store.session.notifier.wake = store.session.notifier.wake_local_jobs = lambda *addresses: None
     job_id = queue.enqueue("x", keep_done=60)
     result = in_thread(queue.result, job_id, wait=PATIENCE)
     until(lambda: job_id in pauses)

@@ -26,7 +26,7 @@ def in_thread() -> Any:
 def waiting(store: Any) -> None:
     """Return when a call waits in this store."""
     end = time.monotonic() + PATIENCE
-    while not store._core.notifier._waiters:
+    while not store.session.notifier._waiters:
         assert time.monotonic() < end
         time.sleep(0.001)
 
@@ -75,7 +75,7 @@ def enqueue_in_transaction(store: Any, queue: Any) -> None:
 
 def test_a_job_is_found_without_a_wake_up(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: X7."""
-    store._core.notifier.wake = lambda *addresses: None
+    store.session.notifier.wake = lambda *addresses: None
     claimed = in_thread(queue.claim_one, wait=PATIENCE)
     waiting(store)
 
@@ -99,11 +99,11 @@ def test_a_listener_is_woken(store: Any, in_thread: Any, monkeypatch: pytest.Mon
 def test_a_listener_that_nobody_uses_stops_to_receive() -> None:
     with rota.open("memory://") as store:
         listener = store.listen("news")
-        assert store._core.notifier._waiters
+        assert store.session.notifier._waiters
 
         del listener
 
-        assert not store._core.notifier._waiters
+        assert not store.session.notifier._waiters
 
 
 def test_an_async_store_works_in_one_event_loop_after_another() -> None:

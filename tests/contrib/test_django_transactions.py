@@ -109,7 +109,7 @@ def test_without_autocommit_it_is_in_the_transaction_too(site: Project) -> None:
 
 def test_the_commit_wakes_and_a_rollback_does_not(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     woken: list[str] = []
-    monkeypatch.setattr(site.store._core.notifier, "wake", woken.append)
+    monkeypatch.setattr(site.store.session.notifier, "wake", woken.append)
     rolled_back(site, lambda: site.jobs.add.enqueue(1))
     assert woken == []
     with transaction.atomic(using=site.alias):

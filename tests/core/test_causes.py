@@ -10,7 +10,7 @@ from typing import get_args
 
 import pytest
 
-from rota.core import rules
+from rota.core import tracebacks
 from rota.core.models import Reason
 from rota.worker.failures import error_text
 
@@ -69,7 +69,7 @@ def test_a_traceback_leads_to_the_last_place_in_the_own_code(
     with pytest.raises(BaseException) as caught:
         function()
 
-    found, where = rules.read_cause(rules.find_cause(error_text(caught.value)))
+    found, where = tracebacks.parse_cause(tracebacks.error_cause(error_text(caught.value)))
 
     assert found == error
     assert where is not None
@@ -93,12 +93,12 @@ def test_libraries_and_releases_do_not_matter(files: list[str], place: str) -> N
     frames = "".join(f'  File "{file}", line 7, in run\n    x = 5\n' for file in files)
     text = f"Traceback (most recent call last):\n{frames}shop.errors.Broken: 5"
 
-    assert rules.find_cause(text.replace("\\\\", "\\")) == f"Broken (run, {place}:7)"
+    assert tracebacks.error_cause(text.replace("\\\\", "\\")) == f"Broken (run, {place}:7)"
 
 
 def test_a_reason_is_its_own_cause() -> None:
     """PostgreSQL relies on it, when a job dies without an error."""
-    assert [rules.find_cause(reason) for reason in get_args(Reason)] == [*get_args(Reason)]
+    assert [tracebacks.error_cause(reason) for reason in get_args(Reason)] == [*get_args(Reason)]
 
 
 @pytest.mark.parametrize(
@@ -114,8 +114,8 @@ def test_a_reason_is_its_own_cause() -> None:
     ids=range(6),
 )
 def test_a_hostile_text_has_a_short_cause(text: str) -> None:
-    cause = rules.find_cause(text)
+    cause = tracebacks.error_cause(text)
 
     assert 0 < len(cause) <= 300
     assert cause.isprintable()
-    assert rules.read_cause(cause)[0]
+    assert tracebacks.parse_cause(cause)[0]

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from rota.core.clock import SteeredClock, microseconds_of, wall_clock
+from rota.core.clock import ControllableClock, microseconds_of, wall_clock
 from rota.testing import ManualClock
 
 
@@ -92,7 +92,7 @@ def test_where_an_engine_gets_now() -> None:
     assert abs(microseconds_of(None)() - time.time() * 10**6) < 5 * 10**6
     assert abs(wall_clock() - time.time() * 10**6) < 5 * 10**6
     clock = ManualClock(7)
-    assert isinstance(clock, SteeredClock)
+    assert isinstance(clock, ControllableClock)
     assert microseconds_of(clock)() == 7_000_000
 
     class Plain:

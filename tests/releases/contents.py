@@ -25,7 +25,7 @@ def write(store: rota.Store, clock: ManualClock) -> None:
     store.schedules.pause("report", reason="the printer is out of paper")
     store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
     tallies = [NewMetric("mails", "send_receipt", 3, 2, 1, 1_500_000)]
-    store._core.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], tallies))
+    store.session.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], tallies))
 
 
 def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
@@ -105,7 +105,7 @@ def read(store: rota.Store) -> dict[str, Any]:
         "batches": [(batch.name, batch.stats()) for batch in store.batches()],
         "actions": store.audit_log(),
         "overview": store.overview(),
-        "tallies": store.tallies(by_task=True),
+        "tallies": store.metrics(by_task=True),
         "backlogs": store.backlogs(),
     }
     for name in store.queues():

@@ -79,7 +79,7 @@ def wait_for(process: subprocess.Popen[bytes], store: rota.Store, goal: float) -
     """Wait until a copy has brought so many jobs to a store, or has finished."""
 
     def count_arrived() -> int:
-        return int(transfer.read_note(store._core.engine, "from").get("counts", {}).get("job", 0))
+        return int(transfer.read_note(store.session.engine, "from").get("counts", {}).get("job", 0))
 
     until(lambda: process.poll() is not None or count_arrived() > goal)
 

@@ -7,9 +7,10 @@ import json
 import random
 from typing import Any
 
+from rota.engines.protocol.moving import MOVED
+
 import rota
 from rota.client import transfer
-from rota.engines.protocol.moving import MOVED
 from rota.testing import ManualClock
 
 START = 1_800_000_000
@@ -110,7 +111,7 @@ def _batches(store: rota.Store, queue: rota.Queue) -> None:
 
 def dump(store: rota.Store) -> dict[str, list[str]]:
     """Return everything that a move has to keep, as sorted lines."""
-    engine, found = store._core.engine, {}
+    engine, found = store.session.engine, {}
     for kind in MOVED:
         state = transfer.State("", last=2**62, most=0, kind=kind)
         records = [record for page in transfer.pages(engine, state) for record in page]

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from rota.engines.protocol.moving import DumpEngine, HeldJob
 
 import rota
 from rota.client import moving_files
 from rota.client import transfer as moving
 from rota.core.models import WorkerReport
-from rota.engines.protocol.moving import DumpEngine, HeldJob
 from rota.testing import ManualClock
 from support.wait import PATIENCE, until
 from transfer import run
@@ -34,7 +34,7 @@ def ignore(state: moving.State, held: Sequence[HeldJob] | None) -> None:
 
 
 def copy(source: rota.Store, target: rota.Store, report: moving.Report = ignore) -> moving.State:
-    return moving.copy(source._core.engine, target._core.engine, report)
+    return moving.copy(source.session.engine, target.session.engine, report)
 
 
 @pytest.fixture
@@ -72,9 +72,9 @@ def test_everything_arrives_on_every_engine_and_runs_in_the_same_order(
         copy(source, target)
         assert differences(dump(source), dump(target)) == []
 
-    last = stores[0]._core.engine.moving.last_number()[0]
+    last = stores[0].session.engine.transfer.last_number()[0]
     for store in stores:
-        moving.go_on(store._core.engine)
+        moving.go_on(store.session.engine)
     orders = [drain(store, clock, last) for store, clock in zip(stores, clocks, strict=True)]
     assert len(orders[0]) > 50
     assert orders[1:] == [orders[0]] * 4
@@ -88,10 +88,10 @@ def test_a_store_is_empty_after_a_test(open_store: Open, clock: ManualClock, url
     last = store.queue("plain").enqueue(1, unique_key="taken", unique_for=1_000_000)
     job = store.queue("plain", rate="1/h").claim_one("worker")
 
-    store._core.engine.moving.clear()
+    store.session.engine.transfer.clear()
 
     assert dump(store) == dump(unused)
-    assert (store.limits(), store.workers(), store.tallies()) == ([], [], [])
+    assert (store.limits(), store.workers(), store.metrics()) == ([], [], [])
     queue = open_store(url).queue("plain", ordered=True)
     assert queue.enqueue(2, unique_key="taken") > last
     assert not job.ack()
@@ -208,8 +208,8 @@ def test_a_batch_that_ends_when_the_store_stops_is_followed_up(open_store: Open,
     file = io.StringIO()
 
     copy(source, copied)
-    moving_files.export(source._core.engine, file.write, ignore)
-    moving_files.load(imported._core.engine, file.getvalue().splitlines(True), ignore)
+    moving_files.export(source.session.engine, file.write, ignore)
+    moving_files.load(imported.session.engine, file.getvalue().splitlines(True), ignore)
 
     for store in (copied, imported):
         assert [job.payload for job in store.queue("mail").jobs()] == [1, "afterwards"]
@@ -220,10 +220,10 @@ def test_an_export_has_everything(open_store: Open, clock: ManualClock, seed: st
     fill(source, clock, int(seed), 150)
     file = io.StringIO()
 
-    moving_files.export(source._core.engine, file.write, ignore)
+    moving_files.export(source.session.engine, file.write, ignore)
     assert source.queue("plain").stats().reason is None
 
-    moving_files.load(target._core.engine, file.getvalue().splitlines(True), ignore)
+    moving_files.load(target.session.engine, file.getvalue().splitlines(True), ignore)
     assert differences(dump(source), dump(target)) == []
 
 
@@ -250,7 +250,7 @@ def test_a_job_whose_transaction_is_still_open_is_not_missed(open_store: Open, p
 
 def test_the_newest_transaction_counts_as_open(postgres_url: str) -> None:
     with rota.open(postgres_url) as source:
-        engine = source._core.engine.moving
+        engine = source.session.engine.transfer
         source.queue("mail").enqueue("early")
         with source.transaction() as tx:
             source.queue("mail").enqueue("late", tx=tx)
@@ -308,7 +308,7 @@ def test_a_queue_that_begins_during_a_copy_is_stopped_too(
     open_store: Open, monkeypatch: pytest.MonkeyPatch, look: int
 ) -> None:
     source, target = open_store("memory://"), open_store()
-    engine, looks = type(source._core.engine.moving), []
+    engine, looks = type(source.session.engine.transfer), []
     last_number = engine.last_number
 
     def enqueue(self: DumpEngine) -> tuple[int, str]:
@@ -332,7 +332,7 @@ def test_only_one_copy_of_a_store_hands_out_its_jobs(open_store: Open) -> None:
     with pytest.raises(ValueError, match=r"was copied to .*, which hands out its jobs"):
         copy(source, second)
     copy(source, first)
-    moving.go_on(source._core.engine)
+    moving.go_on(source.session.engine)
     copy(source, second)
 
 
@@ -341,7 +341,7 @@ def test_a_copy_ends_when_the_old_store_goes_on(open_store: Open) -> None:
     source.queue("mail").enqueue(1)
 
     with pytest.raises(ValueError, match="hands out its jobs again"):
-        copy(source, target, lambda state, held: moving.go_on(source._core.engine) and None)
+        copy(source, target, lambda state, held: moving.go_on(source.session.engine) and None)
     assert target.queue("mail").claim_one() is None
     assert source.queue("mail").claim_one() is not None
 
@@ -350,9 +350,9 @@ def test_a_killed_export_does_not_stop_the_store_for_ever(open_store: Open) -> N
     source = open_store("memory://")
     source.queue("mail").enqueue(1)
     # What a killed command leaves behind.
-    moving.stop(source._core.engine)
+    moving.stop(source.session.engine)
 
-    moving_files.export(source._core.engine, io.StringIO().write, ignore)
+    moving_files.export(source.session.engine, io.StringIO().write, ignore)
     assert source.queue("mail").claim_one() is not None
 
 
@@ -361,13 +361,13 @@ def test_a_file_that_is_not_complete_opens_no_queue(open_store: Open, clock: Man
     source, target = open_store("memory://"), open_store()
     fill(source, clock, 0, 150)
     file = io.StringIO()
-    moving_files.export(source._core.engine, file.write, ignore)
+    moving_files.export(source.session.engine, file.write, ignore)
     exported = file.getvalue().splitlines(True)
 
     with pytest.raises(ValueError, match="not complete"):
-        moving_files.load(target._core.engine, exported[:lines], ignore)
+        moving_files.load(target.session.engine, exported[:lines], ignore)
     assert target.queue("plain").claim_one() is None
-    moving_files.load(target._core.engine, exported, ignore)
+    moving_files.load(target.session.engine, exported, ignore)
     assert differences(dump(source), dump(target)) == []
 
 
@@ -422,7 +422,7 @@ def test_a_store_counts_as_empty_if_an_app_has_only_declared_something(open_stor
         app.drain()
         copy(source, target)
         assert differences(dump(source), dump(target)) == []
-        moving.go_on(source._core.engine)
+        moving.go_on(source.session.engine)
 
 
 def test_a_worker_waits_until_its_store_has_everything(open_store: Open, caplog: pytest.LogCaptureFixture) -> None:
@@ -462,7 +462,7 @@ def test_a_worker_on_the_old_store_says_so(open_store: Open, caplog: pytest.LogC
 
 def test_running_workers_are_named(open_store: Open) -> None:
     source, target = open_store(), open_store()
-    target._core.engine.monitoring.report(WorkerReport("green-1", "{}", [], []))
+    target.session.engine.monitoring.report(WorkerReport("green-1", "{}", [], []))
 
     with pytest.raises(ValueError, match=r"worker green-1 of .* is running: stop all its workers"):
         copy(source, target)
@@ -473,7 +473,7 @@ def test_pages_are_small_also_where_large_jobs_begin(open_store: Open, monkeypat
     monkeypatch.setattr(moving, "_SIZE", 10_000)
     store = open_store("memory://")
     store.queue("mail").enqueue_many(["small"] * 1_900 + ["x" * 1_000] * 500 + ["small"] * 100)
-    engine = store._core.engine
+    engine = store.session.engine
     read, counts = moving._read, list[int]()
 
     def read_and_count(*arguments: Any) -> Any:

@@ -21,7 +21,7 @@ def report(store: rota.Store, queue: str, done: int = 0, **more: object) -> None
     """Let a worker tell what became of its jobs."""
     about = {"host": "blue", "version": "1", "process": 7, "queues": [queue], "concurrency": 5, "busy": 0}
     tally = NewMetric(queue, None, done, 0, 0, 1_000)
-    store._core.engine.monitoring.report(
+    store.session.engine.monitoring.report(
         WorkerReport(f"worker-{queue}", json.dumps(about | {"running": []} | more), [queue], [tally])
     )
 

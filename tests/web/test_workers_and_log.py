@@ -15,7 +15,7 @@ def test_workers_show_what_they_run(browser: Any, store: rota.Store, clock: Manu
     running = [(17, "mails", "digest", round((clock.now() - 132) * 1_000_000))]
     for name, busy in (("lost-1", 0), ("blue-1", 3)):
         text = json.dumps(about | {"busy": busy, "running": running * bool(busy)})
-        store._core.engine.monitoring.report(WorkerReport(name, text, [], []))
+        store.session.engine.monitoring.report(WorkerReport(name, text, [], []))
         clock.advance(20)
     clock.advance(10)
 

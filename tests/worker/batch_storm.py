@@ -85,7 +85,7 @@ def take_part(url: str, seed: int) -> None:
     with rota.open(url) as store:
         rng = random.Random(seed)
         chores = [partial(sweep, store), partial(look_at_batches, store)]
-        thread = ChoresThread(chores, store._core.notifier, rng.random)
+        thread = ChoresThread(chores, store.session.notifier, rng.random)
         thread.start()
         work(store, rng)
         thread.stop()

@@ -22,7 +22,7 @@ class Faults:
         self.fails: dict[str, Fault] = {}
         self.calls: Counter[str] = Counter()
         self._lock = threading.Lock()
-        engine: Any = store._core.engine
+        engine: Any = store.session.engine
         make_queue = engine.queue
         engine.queue = lambda *args: _FaultyQueue(make_queue(*args), self)
 

@@ -11,4 +11,4 @@ library = rota.App()
 
 @library.task(queue="shared", processes=True)
 def of_library() -> tuple[int, str]:
-    return os.getpid(), library.store.queue("shared")._core.engine.url
+    return os.getpid(), library.store.queue("shared").session.engine.url

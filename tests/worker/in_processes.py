@@ -56,12 +56,12 @@ def act(how: str, value: Any = None) -> object:
 
 @app.task(queue="shared", processes=True)
 def of_app() -> tuple[int, str]:
-    return os.getpid(), app.store.queue("shared")._core.engine.url
+    return os.getpid(), app.store.queue("shared").session.engine.url
 
 
 @app.task(queue="shared", processes=True)
 def also_of_app() -> tuple[int, str]:
-    return os.getpid(), app.store.queue("shared")._core.engine.url
+    return os.getpid(), app.store.queue("shared").session.engine.url
 
 
 @app.task(queue="slow", processes=True, timeout=5, backoff=600)

@@ -41,7 +41,7 @@ def test_each_job_starts_when_it_is_due(
 ) -> None:
     """Jobs that are delayed, retried or released, whose claim lapses, or whose group was parked."""
     if not notifier:
-        monkeypatch.setattr(store._core.notifier, "wake", lambda *addresses: None)
+        monkeypatch.setattr(store.session.notifier, "wake", lambda *addresses: None)
     worker, starts = noting(store)
     queue, transport = store.queue("q", max_attempts=9), store.transport("t")
     claimed: dict[str, Any] = {}

@@ -67,7 +67,7 @@ def test_a_job_is_found_that_a_rate_allows_just_after_a_claim(manual_store: rota
     assert queue.claim_one() is None
     clock.advance(0.02)
 
-    engine = manual_store._core.engine.queue("line", {})
+    engine = manual_store.session.engine.queue("line", {})
     after_claim, later = engine.next_due(20_000), engine.next_due()
 
     assert after_claim.due_at is not None

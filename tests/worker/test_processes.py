@@ -64,7 +64,7 @@ def test_a_process_runs_all_tasks_of_its_app(store: rota.Store, running: Callabl
     running(app)
     tasks = of_library, of_app, also_of_app, of_library, of_app
     pids, urls = zip(*[task.enqueue().get(wait=PATIENCE) for task in tasks], strict=True)
-    assert set(urls) == {store.queue("shared")._core.engine.url}
+    assert set(urls) == {store.queue("shared").session.engine.url}
     assert [pids.index(pid) for pid in pids] == [0, 1, 1, 1, 1]
 
 

@@ -129,7 +129,7 @@ def test_a_worker_that_has_looked_at_the_clock_long_ago_repeats_no_slot(
 ) -> None:
     """Contract: S1."""
     manual_store.schedules.put("a", EVERY, rota.JobSpec("a"))
-    stored = type(manual_store._core.engine.schedules)
+    stored = type(manual_store.session.engine.schedules)
     read_page = stored.page
 
     def page(*arguments: Any) -> Any:
@@ -146,7 +146,7 @@ def test_a_worker_that_has_looked_at_the_clock_long_ago_repeats_no_slot(
 @pytest.mark.parametrize("engine", ["memory"], indirect=True)
 def test_a_schedule_of_a_newer_version_delays_no_other(manual_store: rota.Store, clock: ManualClock) -> None:
     """After a new version was rolled back, for example."""
-    schedules, stored = manual_store.schedules, manual_store._core.engine.schedules
+    schedules, stored = manual_store.schedules, manual_store.session.engine.schedules
     for name in ("a", "b"):
         schedules.put(name, EVERY, rota.JobSpec(name))
     _, row = stored.read("a")

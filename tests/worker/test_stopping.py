@@ -125,7 +125,7 @@ def test_a_stopped_worker_leaves_nothing_behind_and_can_run_again(store: rota.St
         until(lambda number=number: len(seen) == 2 * number + 2)
         run.stop()
         assert worker_threads() == before
-        assert sum(map(len, store._core.notifier._waiters.values())) == 0
+        assert sum(map(len, store.session.notifier._waiters.values())) == 0
 
 
 @pytest.mark.parametrize("missing", ["rota-supervisor", "rota-record", "rota-chores", "rota-claim-q", "rota-handler-q"])

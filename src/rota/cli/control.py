@@ -10,7 +10,7 @@ from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import count_text, counted, shell_command
 from rota.cli.parser import add_queue, add_yes
 from rota.cli.session import Session
-from rota.client.causes import DeadLetterFilter
+from rota.client.options import DeadLetterFilter
 from rota.core.models import State
 
 # -- Jobs --------------------------------------------------------------------------------------------------------------

@@ -21,7 +21,8 @@ from rota.cli.output import (
 )
 from rota.cli.parser import add_page, add_queue, add_yes
 from rota.cli.session import Session, read_all
-from rota.client.causes import DeadLetterFilter, RedriveResult
+from rota.client.options import DeadLetterFilter
+from rota.client.records import RedriveResult
 from rota.core.models import Reason
 from rota.errors import RotaError
 

@@ -74,7 +74,7 @@ def make_past(url: str, shop: Any) -> None:
                 _work(store, "images", number(15, 30), lambda image: None),
             ]
             queues = [tally.queue for tally in tallies]
-            store._core.engine.monitoring.report(WorkerReport("blue-0", None, queues, tallies))
+            store.session.engine.monitoring.report(WorkerReport("blue-0", None, queues, tallies))
             clock.advance(60)
         shop.app.bind(None)
 

@@ -13,7 +13,7 @@ from rota.cli.exits import NOT_FOUND, USAGE, CommandError
 from rota.cli.output import counted
 from rota.cli.parser import add_queue
 from rota.cli.session import Session
-from rota.client.records import JobSpec
+from rota.client.options import JobSpec
 from rota.errors import PayloadError
 
 
@@ -64,11 +64,11 @@ def enqueue(arguments: argparse.Namespace, session: Session) -> None:
     items = (JobSpec(payload, group=_group(arguments, payload), **options) for payload in payloads)
     queue = session.open(create=True).queue(arguments.queue)
     try:
-        stored = queue._enqueue_many(queue._new_jobs(items), None)
+        stored = queue.submit(queue.context.new_jobs(items))
     except (ValueError, PayloadError, RecursionError) as error:
         raise CommandError(USAGE, f"{payloads.place}{error}; nothing was stored") from None
-    ids = [abs(id) for id in stored]
-    if any(id < 0 for id in stored):
+    ids = [result.id for result in stored]
+    if any(result.is_duplicate for result in stored):
         session.note(f"job {ids[0]} has the key {arguments.unique_key!r} already, so nothing was stored")
     if arguments.jsonl is None or not ids:
         session.answer(ids, str(ids[0]) if ids else "the file is empty, so nothing was stored")

@@ -18,7 +18,7 @@ from datetime import datetime
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, TextIO
 
-from rota.core import rules
+from rota.core import tracebacks
 from rota.core.models import State
 
 if TYPE_CHECKING:
@@ -115,7 +115,7 @@ def payload_text(payload: Any) -> str:
 
 def error_line(error: str | None) -> str:
     """Return an error for a table: of a traceback, only the exception that was raised last."""
-    frames, raised = rules.split_error(error or "")
+    frames, raised = tracebacks.split_error(error or "")
     return raised.partition("\n")[0] if frames else error or ""
 
 

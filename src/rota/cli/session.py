@@ -41,7 +41,7 @@ class Session:
         self._url = StoreUrl(url)
         self.json = json
         self._words = words
-        self._options: dict[str, Any] = {}
+        self.options: dict[str, Any] = {}
         self._store: Store | None = None
 
     # -- The store -----------------------------------------------------------------------------------------------------
@@ -49,7 +49,7 @@ class Session:
     @property
     def url(self) -> str:
         """The URL of the store. The module of an app may change the folder when it is imported."""
-        return self._url.here
+        return str(self._url.resolve())
 
     @url.setter
     def url(self, url: str) -> None:
@@ -59,7 +59,7 @@ class Session:
         """Work on the store of an app."""
         from rota.cli.apps import load
 
-        self.url, self._options = load(target)._registry.binding.address
+        self.url, self.options = load(target)._registry.binding.address
 
     def open(self, *, create: bool = False, create_schema: bool = False, migrate: bool | None = None) -> Store:
         """Open the store. Only commands that store something may ``create`` a missing SQLite file.
@@ -73,7 +73,7 @@ class Session:
                 USAGE, f"{self.url} exists only inside one process, so a command cannot use it: name another --url"
             )
         if self._store is None:
-            options: dict[str, Any] = self._options | {
+            options: dict[str, Any] = self.options | {
                 "create": create_schema or (None if create else False),
                 "migrate": migrate,
             }
@@ -93,7 +93,7 @@ class Session:
                 raise
             self.note(str(error))
         app = App()
-        app._registry.binding = Binding(self.url, **self._options | {"create": False})
+        app._registry.binding = Binding(self.url, **self.options | {"create": False})
         return app
 
     def check_queue(self, name: str, advice: str = "") -> None:
@@ -122,7 +122,7 @@ class Session:
     @property
     def engine(self) -> Engine:
         """The opened engine, for what stores do not offer: its clock and facts about it."""
-        return self.open()._core.engine
+        return self.open().session.engine
 
     @property
     def now(self) -> float:

@@ -16,12 +16,12 @@ from rota.cli import values
 from rota.cli.exits import OK
 from rota.cli.output import count_text, duration_text, escape, is_screen, relative_text, suspension_text, table_lines
 from rota.cli.session import Session
-from rota.core.units import MICROSECONDS
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
 
 if TYPE_CHECKING:
+    from typing import Any
+
     from rota import QueueStats, Store
-    from rota.core.models import MemoryRow
 
 # How much is read at most, so that a look at a large store stays cheap, and how much of it is shown.
 _MOST_QUEUES, _SHOWN_QUEUES = 100, 15
@@ -96,7 +96,7 @@ def look(store: Store, names: list[str], width: int | None) -> list[str]:
     lines = table_lines(columns, rows, width) if rows else ["There are no queues."]
     if len(names) > _SHOWN_QUEUES:
         lines.append(f"({len(names) - _SHOWN_QUEUES} more with fewer jobs)")
-    memory = store._core.engine.monitoring.memory()
+    memory = store.diagnostics().get("memory_usage")
     if memory is not None:
         lines = [_describe_memory(memory), "", *lines]
     running = _running_jobs(store, [name for name in stats if stats[name].processing])
@@ -106,11 +106,11 @@ def look(store: Store, names: list[str], width: int | None) -> list[str]:
     return lines
 
 
-def _describe_memory(memory: MemoryRow) -> str:
-    text = f"The server uses {memory.used / 1e6:,.0f} of {memory.limit / 1e6:,.0f} MB of memory"
-    if memory.full_in is None:
+def _describe_memory(memory: dict[str, Any]) -> str:
+    text = f"The server uses {memory['used'] / 1e6:,.0f} of {memory['limit'] / 1e6:,.0f} MB of memory"
+    if memory["full_in_seconds"] is None:
         return text
-    return f"{text}, which is full in {duration_text(memory.full_in / MICROSECONDS)} at the present pace"
+    return f"{text}, which is full in {duration_text(memory['full_in_seconds'])} at the present pace"
 
 
 def _queue_row(name: str, stats: QueueStats) -> tuple[object, ...]:

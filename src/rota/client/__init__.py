@@ -1,1 +1,5 @@
-"""What users open: stores, queues and transports, sync and async."""
+"""The core API: stores, queues, jobs and transports.
+
+Methods that do I/O are written once, in `_async`, and `tools/make_sync.py` generates `_sync` from them. The modules at
+this level are shared by both.
+"""

@@ -1,4 +1,4 @@
-"""What happens if a program awaits a call that is not async."""
+"""A guard against awaiting the result of a blocking call."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Any
 
 
 class Awaited:
-    """Something that a sync call returns after it has stored jobs. Awaited by mistake, it gives itself and warns.
+    """A result that warns and returns itself if it is awaited by mistake.
 
-    Otherwise Python would raise ``TypeError`` after the call, and a caller that tries again would store the jobs twice.
+    Python's `TypeError` would come after the jobs were stored, so a caller that retries would enqueue them twice.
     """
 
     __slots__ = ()
     _advice: str
 
-    if not TYPE_CHECKING:  # Type checkers still find the mistake.
+    if not TYPE_CHECKING:  # Type checkers should still report the mistake.
 
         def __await__(self) -> Generator[Any, None, Any]:
             warnings.warn(self._advice, RuntimeWarning, stacklevel=2)
+            yield from ()
             return self
-            yield

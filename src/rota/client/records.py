@@ -1,117 +1,67 @@
-"""The records that inspection returns: snapshots with times in POSIX seconds (C2) and decoded payloads."""
+"""The read-only snapshots that the API returns.
+
+Instants are POSIX seconds, durations are seconds, and payloads are decoded.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass, fields, replace
-from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
-from rota.client.payloads import decode
-from rota.core import explain
-from rota.core.codecs import Codec
+from rota.client.options import JobSpec
+from rota.core import explain, metrics, rules, tracebacks
+from rota.core.codecs import Codec, decode_payload
 from rota.core.models import (
+    AuditRow,
     BatchRow,
+    ErrorGroupRow,
     ExplainInput,
     ExplanationRow,
     GroupRow,
     JobRow,
     LimitRow,
+    MetricRow,
+    OverviewRow,
     Pause,
     Reason,
+    RedriveRow,
     ScheduleRow,
     State,
     StatsRow,
     When,
+    WorkerRow,
 )
-from rota.core.units import Duration, Instant, optional_seconds, seconds
+from rota.core.schedules import Missed, Overlap, read_spec
+from rota.core.units import optional_seconds, seconds
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeVar
-
-    R = TypeVar("R", covariant=True, default=Any)
-else:
-    from typing import TypeVar
-
-    R = TypeVar("R", covariant=True)
-
-
-@dataclass(slots=True, repr=False, eq=False)
-class JobSpec(Generic[R]):
-    """A payload with the options of ``enqueue``. ``task.item(…)`` returns one, and ``R`` is the result of its job."""
-
-    payload: Any
-    queue: str | None = None
-    """For schedules and callbacks. Default: the queue that the item is given to."""
-    group: str | None = None
-    name: str | None = None
-    delay: Duration | None = None
-    run_at: Instant | None = None
-    priority: int = 0
-    expires: Duration | None = None
-    max_attempts: float | None = None
-    """``math.inf``: unlimited, because ``None`` means "not given"."""
-    visibility: Duration | None = None
-    backoff: Duration | None = None
-    keep_done: Duration | None = None
-    keep_dead: Duration | None = None
-    unique_key: str | None = None
-    unique_for: Duration | None = None
-    headers: Mapping[str, str] | None = None
-
-    def options(self) -> dict[str, Any]:
-        """Return the options of ``enqueue`` that are set."""
-        given = {field.name: getattr(self, field.name) for field in fields(self)}
-        del given["payload"], given["queue"]
-        return {name: value for name, value in given.items() if value is not None}
-
-    def __eq__(self, other: object) -> bool:
-        return self._comparable() == other._comparable() if isinstance(other, JobSpec) else NotImplemented
-
-    __hash__ = None  # type: ignore[assignment]
-
-    def _comparable(self) -> list[Any]:
-        """Return the fields, with times in seconds, because 60 and ``timedelta(minutes=1)`` are the same delay."""
-        options = [getattr(self, field.name) for field in fields(self)[1:]]
-        return [self.payload, *map(_in_seconds, options)]
-
-    def __repr__(self) -> str:
-        given = {"queue": self.queue} | self.options()
-        options = [f"{name}={_in_seconds(value)!r}" for name, value in given.items()]
-        return f"JobSpec({', '.join([repr(self.payload), *options])})"
-
-
-def _in_seconds(option: Any) -> Any:
-    if isinstance(option, timedelta):
-        option = option.total_seconds()
-    elif isinstance(option, datetime):
-        option = option.timestamp()
-    return int(option) if isinstance(option, float) and option.is_integer() else option
+_SCHEDULE_GRACE_SECONDS = 60
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """One failed attempt of a job (D1)."""
+    """A failed attempt."""
 
     at: float
     worker_id: str
     seconds: float
-    """How long the attempt took."""
+    """The attempt's duration."""
     error: str
 
 
 class Progress(NamedTuple):
-    """What a running job has reported last (Q16)."""
+    """The progress reported by a job."""
 
     done: float
-    """How much is done, from 0 to 1."""
+    """Fraction completed, from 0 to 1."""
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class JobRecord:
-    """A snapshot of a job in any state (Q11)."""
+    """A snapshot of a job in any state. `Queue.enqueue` describes the options."""
 
     id: int
     queue: str
@@ -136,175 +86,329 @@ class JobRecord:
     keep_dead: float | None
     unique_key: str | None
     batch: int | None
-    """The id of its batch."""
+    """The ID of the job's batch."""
     last_error: str | None
     failures: list[Failure]
-    """The last five, oldest first."""
+    """The five most recent failed attempts, oldest first."""
     progress: Progress | None
-    """What the job has reported last, also in an earlier attempt."""
+    """The latest progress report, which may come from an earlier attempt."""
     result: Any
     reason: Reason | None
-    """Why a dead job died."""
+    """Why the job was dead-lettered."""
     cause: str | None
-    """The error and the place that jobs with the same cause of death share (D2)."""
+    """The `ErrorGroup.cause` of a dead letter."""
     died_at: float | None
     done_at: float | None
-
-
-def count_old_failures(job: JobRecord) -> int:
-    """Return how many of its failures are older than its last redrive, which gave it all its attempts again."""
-    has_not_failed = job.state in ("processing", "done")
-    return max(len(job.failures) - (job.attempts - has_not_failed), 0)
-
-
-@dataclass(frozen=True, slots=True)
-class Group:
-    """A group that has jobs or is paused (Q14)."""
-
-    name: str
-    jobs: int
-    """Counted up to 1,000."""
-    running: int
-    priority: int
-    oldest_at: float | None
-    """When the oldest job was enqueued, or ``None`` for a paused group without jobs."""
-    last_claimed_at: float | None
-    paused: bool
-    since: float | None
-    """When it was paused."""
-    reason: str | None
-    """Why it is paused, or which limit holds it back."""
-    until: float | None
-
-
-@dataclass(frozen=True, slots=True)
-class QueueStats:
-    """The number of jobs by state, and when there is work (Q14)."""
-
-    pending: int
-    processing: int
-    done: int
-    dead: int
-    capped: tuple[State, ...]
-    """The states that have more jobs than were counted."""
-    ready: int
-    """Pending jobs whose time has come, also behind others of their group. 10,000 means "or more"."""
-    oldest_ready_age: float | None
-    """For how many seconds the oldest ready job has waited."""
-    next_due_at: float | None
-    """When the next job may become claimable by itself."""
-    paused: bool
-    reason: str | None
-    """Why it is paused, or which limit holds it back."""
-    until: float | None
-
-
-@dataclass(frozen=True, slots=True)
-class BatchStats:
-    """How far a batch is (B3)."""
-
-    total: int
-    open: int
-    """Pending and processing jobs."""
-    dead: int
-    done: int
-    """All others, also cancelled and purged ones."""
-    when: When
-    """What the callback waits for: the end of all jobs, or also that none of them is dead."""
-    enqueued_at: float
-    finished_at: float | None
-    """When the callback was enqueued or cancelled."""
-    callback: int | None
-    """The id of the callback, if it was enqueued."""
-    callback_queue: str
+    worker_lost: bool = False
+    """Whether the job was dead-lettered because its worker crashed or stalled during the last attempt."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobPage:
-    """Some jobs of a queue, and where the next ones begin (Q14)."""
+    """A page of jobs."""
 
     jobs: list[JobRecord]
     next: int | None
-    """Pass it as ``after`` for the next page. ``None``: this is the last one."""
+    """The `after` cursor for the next page, or `None` on the last page."""
 
 
 @dataclass(frozen=True, slots=True)
-class Limit:
-    """A limit that queues share (R)."""
+class Group:
+    """A group that has jobs or is paused."""
 
     name: str
-    max_running: int | None
-    rate: str | None
-    """Like ``500/m``."""
+    jobs: int
+    """Pending and running jobs, capped at 1,000."""
     running: int
-    """How many jobs run under it, if it has ``max_running``."""
-    next_start_at: float | None
-    """When its rate allows the next job."""
+    priority: int
+    oldest_at: float | None
+    """When the oldest job was enqueued."""
+    last_claimed_at: float | None
+    paused: bool
+    since: float | None
+    """When the group was paused."""
+    reason: str | None
+    """Why the group is paused, or which limit is blocking it."""
+    until: float | None
+    """When the pause or rate limit ends."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueueStats:
+    """The number of jobs stored in a queue. Each count is capped at 10,000."""
+
+    pending: int
+    processing: int
+    done: int
+    """Successful jobs still retained by `keep_done`. For throughput, see `Store.metrics`."""
+    dead: int
+    capped: tuple[State, ...]
+    """The states whose counts were capped."""
+    ready: int
+    """Pending jobs that are due, including those blocked by their group, a limit or a pause."""
+    oldest_ready_age: float | None
+    """How long the oldest ready job has been waiting."""
+    next_due_at: float | None
+    """When the next delay, lease or pause ends."""
+    paused: bool
+    reason: str | None
+    """Why the queue is paused, or which limit is blocking it."""
+    until: float | None
+    """When the pause or rate limit ends."""
+    retrying: int = 0
+    """Pending jobs that are waiting for a retry."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueueOverview:
+    """A summary of a queue's health. Counts are capped at 10,000."""
+
+    name: str
+    ready: int
+    """Pending jobs that are due, including those blocked by their group, a limit or a pause."""
+    running: int
+    oldest_ready_age: float | None
+    """How long the oldest ready job has been waiting."""
+    has_dead: bool
+    has_paused_groups: bool
+    paused: bool
+    since: float | None
+    """When the queue was paused. `until` and `reason` describe the same pause."""
+    until: float | None
+    reason: str | None
+    retrying: int = 0
+    """Pending jobs that are waiting for a retry."""
 
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """Why a job or a group does not run (Q14). ``reason`` continues the sentence "It does not run because"."""
+    """Why a job is not running."""
 
     claimable: bool
-    """Whether the next claim can get it."""
+    """Whether the job is only waiting for a worker."""
     reason: str
+    """Completes the sentence "It is not running because"."""
     since: float | None
     until: float | None
     jobs: tuple[int, ...]
-    """The jobs of its group that have to end or to run first."""
+    """IDs of the jobs that are blocking it."""
     advice: str | None
-    """What to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorGroup:
+    """Jobs that failed with the same kind of error at the same location."""
+
+    cause: str
+    """The group's fingerprint, for `DeadLetterFilter(cause=…)`."""
+    error: str
+    """The exception type, or else the message with its variable parts removed."""
+    place: str | None
+    """The innermost frame in application code, such as `deliver, shop/mail.py:41`."""
+    message: str
+    """The most recent error message."""
+    count: int
+    capped: bool
+    """Whether `count` and `minutes` are lower bounds. Counting stops at 10,000 dead or 1,000 retrying jobs."""
+    first_at: float
+    last_at: float
+    example: int
+    """The ID of the job that failed most recently."""
+    minutes: list[int]
+    """Failures per minute over the last hour: 60 counts, ending with the current minute."""
+    retrying: bool = False
+    """Whether the jobs are waiting for a retry rather than dead."""
+
+
+@dataclass(frozen=True, slots=True)
+class RedriveResult:
+    """The outcome of a redrive or its dry run."""
+
+    ids: list[int]
+    """The requeued jobs' current IDs."""
+    count: int
+    paused_groups: list[str]
+    """Groups that must be resumed before their requeued jobs can run."""
+    keys_taken: int
+    """How many jobs lost their unique key because another job holds it."""
+
+
+@dataclass(frozen=True, slots=True)
+class BatchStats:
+    """A batch's progress."""
+
+    total: int
+    open: int
+    """Pending and running jobs."""
+    dead: int
+    done: int
+    """All other jobs, including cancelled and purged ones."""
+    when: When
+    """The condition for enqueueing the callback."""
+    enqueued_at: float
+    finished_at: float | None
+    """When the callback was enqueued or cancelled."""
+    callback: int | None
+    """The callback's job ID, once it is enqueued."""
+    callback_queue: str
+
+
+@dataclass(frozen=True, slots=True)
+class Limit:
+    """A shared limit and its current usage."""
+
+    name: str
+    max_running: int | None
+    rate: str | None
+    """For example `500/m`."""
+    running: int
+    """Jobs running under this limit. Always 0 without `max_running`."""
+    next_start_at: float | None
+    """When the rate allows the next job to start."""
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """A schedule in the store (section S)."""
+    """A stored schedule. `Schedules.put` describes the options."""
 
     name: str
     when: str | float
-    """A cron expression, or a number of seconds."""
+    """A cron expression, or an interval in seconds."""
     item: JobSpec[Any]
     tz: str
-    missed: Literal["latest", "all"]
+    missed: Missed
     within: float | None
-    overlap: Literal["allow", "skip"]
+    overlap: Overlap
     jitter: float
     declared: bool
-    """Whether an app declares it. Then only workers with this declaration run it."""
+    """Whether it comes from `app.schedule()`, so that only workers running that code fire it."""
     created_at: float
     next_at: float
-    """Its next slot. If no worker runs, it may have passed."""
+    """The next fire time. It can be in the past if no worker is running."""
     paused: bool
     reason: str | None
-    """Why it is paused."""
+    """Why the schedule is paused."""
     last_fire_time: float | None
-    """The last one that had a job."""
     last_job: int | None
-    """The id of the last job, in the queue of ``item``."""
+    """The ID of the most recently enqueued job."""
 
 
-# A worker advances a schedule within a few seconds. One that is later than this has none.
-_LATE = 60
+@dataclass(frozen=True, slots=True)
+class RunningJob:
+    """A job that a worker was running at its last report."""
+
+    id: int
+    queue: str
+    name: str | None
+    since: float
+    """When the job was claimed."""
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerRecord:
+    """A worker as of its last report."""
+
+    id: str
+    host: str
+    version: str
+    """The worker's Rota version."""
+    process: int
+    """The process ID."""
+    queues: list[str]
+    concurrency: int
+    """Total capacity across its queues."""
+    busy: int
+    """The number of running jobs."""
+    running: list[RunningJob]
+    """Up to 20 running jobs, oldest first."""
+    unknown: list[tuple[str, str | None]]
+    """`(queue, task name)` of jobs that it keeps releasing because it has no handler for them."""
+    started_at: float
+    seen_at: float
+    lost: bool
+    """Whether it has been silent for more than 30 seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class MetricPoint:
+    """Job outcomes for a queue or task during one interval."""
+
+    at: float
+    """The start of the interval."""
+    queue: str
+    name: str | None
+    """The task name. `None` stands for the whole queue or, with `by_task`, for jobs without a name."""
+    done: int
+    failed: int
+    """Jobs that were dead-lettered."""
+    retried: int
+    """Failed attempts that led to a retry."""
+    seconds: float
+    """The total duration of all attempts."""
+    ready: int | None = None
+    """The peak sampled backlog, capped at 10,000. Only in a queue's time series, and only while a worker runs."""
+    p50: float | None = None
+    """The median attempt duration, estimated from a histogram. Only in a task's time series and in totals."""
+    p95: float | None = None
+    """The 95th percentile, available along with `p50`."""
+
+    @property
+    def attempts(self) -> int:
+        """The number of finished attempts."""
+        return self.done + self.failed + self.retried
+
+    @property
+    def failure_rate(self) -> float:
+        """The fraction of attempts that failed, or 0 if there were none."""
+        return (self.failed + self.retried) / self.attempts if self.attempts else 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class SearchResult:
+    """A match found by `Store.search`."""
+
+    queue: str
+    job: int | None
+    """The job ID, or `None` if the match is a group."""
+
+
+@dataclass(frozen=True, slots=True)
+class AuditEntry:
+    """An administrative change recorded in the audit log."""
+
+    id: int
+    at: float
+    who: str
+    command: str
+    """The equivalent command line."""
+    queue: str | None
+    outcome: str | None
+    ids: list[int]
+    """The affected job IDs."""
+
+
+def count_old_failures(job: JobRecord) -> int:
+    """Count the entries of `job.failures` that predate the last redrive, which reset its attempts."""
+    failed_attempts = job.attempts - 1 if job.state in ("processing", "done") else job.attempts
+    return max(len(job.failures) - failed_attempts, 0)
 
 
 def is_late(schedule: Schedule, now: float) -> bool:
-    """Return whether a schedule has missed a run, because no worker enqueues its job."""
-    return not schedule.paused and schedule.next_at + _LATE < now
+    """Return whether a schedule is overdue, which means that no worker is firing it."""
+    return not schedule.paused and schedule.next_at + _SCHEDULE_GRACE_SECONDS < now
 
 
-# -- From the rows of an engine ----------------------------------------------------------------------------------------
+# Conversion from engine rows
 
 
-def job_record(row: JobRow, queue: str, codec: Codec, results: Codec) -> JobRecord:
-    """Return a job as its users see it."""
+def job_record(row: JobRow, queue: str, codec: Codec, result_codec: Codec) -> JobRecord:
     return JobRecord(
         id=row.id,
         queue=queue,
         state=row.state,
         group=row.group,
         name=row.name,
-        payload=decode(codec, row.payload),
+        payload=decode_payload(codec, row.payload),
         headers=json.loads(row.headers or "{}"),
         priority=row.priority,
         attempts=row.attempts,
@@ -320,50 +424,52 @@ def job_record(row: JobRow, queue: str, codec: Codec, results: Codec) -> JobReco
         backoff=seconds(row.backoff),
         keep_done=seconds(row.keep_done),
         keep_dead=optional_seconds(row.keep_dead),
-        unique_key=row.key,
+        unique_key=row.unique_key,
         batch=row.batch,
         last_error=row.last_error,
         failures=[_failure(**failure) for failure in json.loads(row.failures or "[]")],
         progress=None if row.progress is None else Progress(*json.loads(row.progress)),
-        result=None if row.result is None else decode(results, row.result),
+        result=None if row.result is None else decode_payload(result_codec, row.result),
         reason=row.reason,
         cause=row.cause,
         died_at=optional_seconds(row.finished_at) if row.state == "dead" else None,
         done_at=optional_seconds(row.finished_at) if row.state == "done" else None,
+        worker_lost=rules.is_worker_lost(row),
     )
 
 
-def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
-    """Return a schedule as its users see it."""
-    from rota.core.schedules import read_plan
+def _failure(at: int, worker_id: str, duration: int, error: str) -> Failure:
+    return Failure(at=seconds(at), worker_id=worker_id, seconds=seconds(duration), error=error)
 
-    plan = read_plan(row)
-    job, stamp = plan.job, plan.job.stamp
+
+def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
+    spec = read_spec(row)
+    job, options = spec.job, spec.job.options
     return Schedule(
         name=row.name,
-        when=plan.when if isinstance(plan.when, str) else seconds(plan.when),
+        when=spec.when if isinstance(spec.when, str) else seconds(spec.when),
         item=JobSpec(
-            decode(codec, job.payload),
+            decode_payload(codec, job.payload),
             queue=row.queue,
             group=job.group,
             name=job.name,
             delay=optional_seconds(job.delay),
             priority=job.priority,
             expires=optional_seconds(job.expires),
-            max_attempts=stamp.max_attempts,
-            visibility=seconds(stamp.visibility),
-            backoff=seconds(stamp.backoff),
-            keep_done=seconds(stamp.keep_done),
-            keep_dead=optional_seconds(stamp.keep_dead),
-            unique_key=job.key,
+            max_attempts=options.max_attempts or math.inf,
+            visibility=seconds(options.visibility),
+            backoff=seconds(options.backoff),
+            keep_done=seconds(options.keep_done),
+            keep_dead=optional_seconds(options.keep_dead),
+            unique_key=job.unique_key,
             unique_for=optional_seconds(job.unique_for),
-            headers=json.loads(job.headers) if job.headers else None,
+            headers=json.loads(job.headers or "{}"),
         ),
-        tz=plan.tz,
-        missed=plan.missed,
-        within=optional_seconds(plan.within),
-        overlap=plan.overlap,
-        jitter=seconds(plan.jitter),
+        tz=spec.tz,
+        missed=spec.missed,
+        within=optional_seconds(spec.within),
+        overlap=spec.overlap,
+        jitter=seconds(spec.jitter),
         declared=row.declared,
         created_at=seconds(row.created_at),
         next_at=seconds(row.next_at),
@@ -374,18 +480,8 @@ def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
     )
 
 
-def has_changed(earlier: JobRecord, later: JobRecord) -> bool:
-    """Return whether more has happened to a job than heartbeats of its worker."""
-    return replace(later, claim_expires_at=earlier.claim_expires_at) != earlier
-
-
-def _failure(at: int, worker_id: str, duration: int, error: str) -> Failure:
-    return Failure(at=seconds(at), worker_id=worker_id, seconds=seconds(duration), error=error)
-
-
 def group(row: GroupRow) -> Group:
-    """Return a group as its users see it."""
-    paused, reason, until = _suspension(row.suspension, row.held_back)
+    paused, reason, until = _blocker(row.pause, row.held_back)
     return Group(
         name=row.name,
         jobs=row.jobs,
@@ -394,15 +490,14 @@ def group(row: GroupRow) -> Group:
         oldest_at=optional_seconds(row.oldest_at),
         last_claimed_at=optional_seconds(row.last_claimed_at),
         paused=paused,
-        since=None if row.suspension is None else seconds(row.suspension.since),
+        since=None if row.pause is None else seconds(row.pause.since),
         reason=reason,
         until=until,
     )
 
 
-def stats(row: StatsRow) -> QueueStats:
-    """Return the counts as their users see them."""
-    paused, reason, until = _suspension(row.suspension, explain.explain_limits(row.limits, row.now))
+def queue_stats(row: StatsRow) -> QueueStats:
+    paused, reason, until = _blocker(row.pause, explain.explain_limits(row.limits, row.now))
     ready_since = row.oldest_ready_at
     return QueueStats(
         pending=row.pending,
@@ -411,6 +506,7 @@ def stats(row: StatsRow) -> QueueStats:
         dead=row.dead,
         capped=row.capped,
         ready=row.ready,
+        retrying=row.retrying,
         oldest_ready_age=None if ready_since is None else seconds(max(row.now - ready_since, 0)),
         next_due_at=optional_seconds(row.next_due_at),
         paused=paused,
@@ -420,7 +516,6 @@ def stats(row: StatsRow) -> QueueStats:
 
 
 def batch_stats(row: BatchRow) -> BatchStats:
-    """Return the counts of a batch as its users see them."""
     return BatchStats(
         total=row.total,
         open=row.open,
@@ -435,12 +530,10 @@ def batch_stats(row: BatchRow) -> BatchStats:
 
 
 def limit(row: LimitRow) -> Limit:
-    """Return a limit as its users see it."""
     return Limit(row.name or "", row.max_running, row.rate, row.running, optional_seconds(row.next_start_at))
 
 
 def explanation(explain_input: ExplainInput) -> Explanation:
-    """Return why a job or a group does not run."""
     row = explain.explain(explain_input)
     return Explanation(
         claimable=row.claimable,
@@ -452,8 +545,101 @@ def explanation(explain_input: ExplainInput) -> Explanation:
     )
 
 
-def _suspension(row: Pause | None, held_back: ExplanationRow | None) -> tuple[bool, str | None, float | None]:
-    """Return whether it is paused, and why and until when nothing starts because of that or of a limit."""
-    if row is not None:
-        return True, row.reason, optional_seconds(row.until)
-    return (False, None, None) if held_back is None else (False, held_back.reason, optional_seconds(held_back.until))
+def error_group(row: ErrorGroupRow, *, retrying: bool = False) -> ErrorGroup:
+    error, place = tracebacks.parse_cause(row.cause)
+    return ErrorGroup(
+        cause=row.cause,
+        error=error,
+        place=place,
+        message=tracebacks.error_message(row.last_error),
+        count=row.jobs,
+        capped=row.capped,
+        first_at=seconds(row.first_at),
+        last_at=seconds(row.last_at),
+        example=row.example,
+        minutes=list(row.minutes),
+        retrying=retrying,
+    )
+
+
+def worker(row: WorkerRow, now: int) -> WorkerRecord:
+    # Pick known fields, since a newer worker may report more.
+    about = json.loads(row.about)
+    return WorkerRecord(
+        id=row.id,
+        host=about["host"],
+        version=about["version"],
+        process=about["process"],
+        queues=about["queues"],
+        concurrency=about["concurrency"],
+        busy=about["busy"],
+        running=[RunningJob(id, queue, name, seconds(since)) for id, queue, name, since in about["running"]],
+        unknown=[(queue, name) for queue, name in about.get("unknown", ())],
+        started_at=seconds(row.started_at),
+        seen_at=seconds(row.seen_at),
+        lost=now - row.seen_at > rules.LOST_AFTER,
+    )
+
+
+def overview(row: OverviewRow, now: int) -> QueueOverview:
+    pause, ready_since = row.pause, row.oldest_ready_at
+    return QueueOverview(
+        name=row.name,
+        ready=row.ready,
+        retrying=row.retrying,
+        running=row.running,
+        oldest_ready_age=None if ready_since is None else seconds(max(now - ready_since, 0)),
+        has_dead=row.has_dead,
+        has_paused_groups=row.has_paused_groups,
+        paused=pause is not None,
+        since=None if pause is None else seconds(pause.since),
+        until=None if pause is None else optional_seconds(pause.until),
+        reason=None if pause is None else pause.reason,
+    )
+
+
+def audit_entry(row: AuditRow) -> AuditEntry:
+    return AuditEntry(
+        id=row.id,
+        at=seconds(row.at),
+        who=row.who,
+        command=row.command,
+        queue=row.queue,
+        outcome=row.outcome,
+        ids=json.loads(row.ids),
+    )
+
+
+def metric_point(row: MetricRow) -> MetricPoint:
+    return MetricPoint(
+        at=seconds(row.at),
+        queue=row.queue,
+        name=row.name,
+        done=row.done,
+        failed=row.failed,
+        retried=row.retried,
+        seconds=seconds(row.duration),
+        ready=row.ready,
+        p50=optional_seconds(metrics.quantile(row.histogram, 0.5)),
+        p95=optional_seconds(metrics.quantile(row.histogram, 0.95)),
+    )
+
+
+def redrive_result(rows: Sequence[RedriveRow]) -> RedriveResult:
+    keyed = [row for row in rows if row.unique_key is not None or row.key_taken]
+    # Each free key goes to one job only, which a dry run's rows do not reflect.
+    kept_keys = {row.unique_key for row in keyed if not row.key_taken}
+    return RedriveResult(
+        ids=[row.id for row in rows],
+        count=len(rows),
+        paused_groups=sorted({row.group for row in rows if row.group is not None and row.group_paused}),
+        keys_taken=len(keyed) - len(kept_keys),
+    )
+
+
+def _blocker(pause: Pause | None, limit: ExplanationRow | None) -> tuple[bool, str | None, float | None]:
+    """Return `(paused, reason, until)`. A pause takes precedence over a limit."""
+    blocker = pause or limit
+    if blocker is None:
+        return False, None, None
+    return pause is not None, blocker.reason, optional_seconds(blocker.until)

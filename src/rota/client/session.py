@@ -1,70 +1,75 @@
-"""What all handles of one opened store share."""
+"""The state shared by every handle of an open store, and the routing of `tx=` arguments."""
 
 from __future__ import annotations
 
 import os
+import random
 import re
+import shlex
+import sys
+import threading
+import weakref
 from collections.abc import Callable
+from contextvars import ContextVar
+from functools import partial
 from typing import Any, NamedTuple, NoReturn, Protocol
 
 from rota.core import units, validation
-from rota.core.clock import Clock, SteeredClock, microseconds_of
+from rota.core.clock import Clock, ControllableClock, microseconds_of
 from rota.core.codecs import Codec
+from rota.core.notifier import Address
 from rota.engines import open_engine
-from rota.engines.protocol import Engine
-from rota.errors import StoreClosed
+from rota.engines.protocol import Engine, EngineTransaction, QueueEngine
+from rota.errors import EngineUnavailable, StoreClosed, TransactionError
 
 DEFAULT_URL = "sqlite:///rota.db"
-_RELATIVE = re.compile(r"(?i)\s*sqlite:///(?!/|:memory:)")
+POLL_INTERVAL = 0.5
+"""Seconds between checks in a blocking call, in case a wake-up is lost."""
 
+Tx = Any
+"""A store transaction, or a connection or session from one of the supported database libraries."""
+Target = Any
+"""A URL, or a redis-py client."""
 
-class StoreUrl:
-    """The URL of a store, which names the same file when the program has changed its folder.
+_RELATIVE_SQLITE_URL = re.compile(r"(?i)\s*sqlite:///(?!/|:memory:)")
+_THREADS_INHERIT_CONTEXT = getattr(sys.flags, "thread_inherit_context", False)
 
-    Without ``url``, it is that of the environment when it is read.
-    """
-
-    def __init__(self, url: str | None) -> None:
-        self._url = url
-        self._folder = _current_folder()
-
-    @property
-    def here(self) -> str:
-        """The URL as it was given, or with the full path if it was given in another folder."""
-        url = self._url or os.environ.get("ROTA_URL") or DEFAULT_URL
-        if self._folder in (None, _current_folder()):
-            return url
-        return _RELATIVE.sub(lambda start: f"{start[0]}{self._folder}/", url, count=1)
-
-
-def _current_folder() -> str | None:
-    try:
-        return os.getcwd()
-    except OSError:
-        # It was deleted.
-        return None
+# Weak references, so that a transaction whose `__exit__` was interrupted does not block writes forever.
+_transactions: ContextVar[tuple[weakref.ref[TransactionState], ...]] = ContextVar("rota_transactions", default=())
 
 
 class Random(Protocol):
-    """The source of random numbers for the backoff (Q8), such as ``random.Random``."""
+    """A source of jitter, such as `random.Random`."""
 
     def random(self) -> float: ...
 
 
 class OutboxHandler(NamedTuple):
-    """The function of an outbox, which the workers of this store call (X5)."""
+    """The function that workers call with each payload of an outbox."""
 
     deliver: Callable[[Any], object]
-    """Gets each payload. May be a coroutine function."""
     codec: Codec | None
 
 
-class Core:
-    """An engine with the settings of one ``open`` call."""
+class Scope(NamedTuple):
+    """Where a write runs: directly on the engine, or inside a transaction."""
+
+    runner: Engine | EngineTransaction
+    wake: Callable[..., object]
+    """Wakes the waiters on the given addresses once the write is committed."""
+    transaction: EngineTransaction | None = None
+
+    def bind(self, queue: QueueEngine) -> QueueEngine:
+        """Return the queue's operations within this scope."""
+        return queue if self.transaction is None else self.transaction.queue(queue)
+
+
+class Session:
+    """An open engine with the settings passed to `rota.open`. Used by Rota's own worker, tasks and tools."""
 
     def __init__(
         self,
-        url: str | None,
+        url: Target | None,
         clock: Clock | None,
         codec: Codec | None,
         rng: Random | None,
@@ -75,74 +80,190 @@ class Core:
             raise TypeError(f"rng must have a random() method, like random.Random, got {rng!r}")
         self.max_payload_bytes = units.integer(max_payload_bytes, "max_payload_bytes", 1)
         self.codec = check_codec(codec)
-        self.rng = rng or _module_rng()
-        # ``isinstance`` with a protocol imports ``inspect`` from Python 3.12 on, so it is left out where it can be.
-        self.steered = clock if clock is not None and isinstance(clock, SteeredClock) else None
-        self.closed = False
+        # Unlike a Random instance, the module's generator is reseeded after a fork.
+        self.rng: Random = rng or random
+        self.controllable_clock = clock if isinstance(clock, ControllableClock) else None
         self.outboxes: dict[str, OutboxHandler] = {}
-        self._worker = (0, "")
-        now = None if clock is None else microseconds_of(clock)
-        self._url, self._engine_options = StoreUrl(StoreUrl(url).here), engine_options
-        self.engine: Engine = open_engine(*self.address, now)
+        self.closed = False
+        self._worker_ids: dict[int, str] = {}
+        self._url = StoreUrl(url or _default_url())
+        self._engine_options = engine_options
+
+        self.engine = open_engine(*self.address, None if clock is None else microseconds_of(clock))
+        self.engine = __import__("rota._legacy.bridge").__dict__["_legacy"].bridge.wrap(self.engine)
+        try:
+            check_complete(self.engine)
+        except BaseException:
+            self.engine.close()
+            raise
         self.notifier = self.engine.notifier
-        if self.steered is not None:
-            self.steered.subscribe(self.notifier.wake_all)
+        self._autocommit = Scope(self.engine, self.notifier.wake)
+        if self.controllable_clock is not None:
+            self.controllable_clock.subscribe(self.notifier.wake_all)
 
     @property
-    def address(self) -> tuple[str, dict[str, Any]]:
-        """What another process in this folder needs to open the same store. The URL may contain a password."""
-        return self._url.here, self._engine_options
+    def address(self) -> tuple[Target, dict[str, Any]]:
+        """The URL and options that open this store from the current directory. They may include credentials."""
+        return self._url.resolve(), self._engine_options
 
-    def address_elsewhere(self) -> tuple[str, dict[str, Any]]:
-        """Return the same for a process that may be in another folder, because the program has changed its own."""
-        (url, options), (kind, _, path) = self.address, self.engine.place.partition(":")
-        # A URL cannot name a path with a question mark.
+    def portable_address(self) -> tuple[Target, dict[str, Any]]:
+        """Return `address` with an absolute SQLite path, for a process in another directory."""
+        url, options = self.address
+        kind, _, path = self.engine.store_id.partition(":")
+        # A question mark in the path would be read as the start of the query.
         if kind == "sqlite" and "?" not in path:
-            url = "".join([f"sqlite:///{path}", *url.partition("?")[1:]])
+            _, separator, query = url.partition("?")
+            url = f"sqlite:///{path}{separator}{query}"
         return url, options
 
-    def __reduce__(self) -> NoReturn:
-        """Refuse to be copied, or sent to another process, with all handles of the store."""
-        raise TypeError(
-            f"the connections of {self.engine.url} cannot be copied or pickled: open the store again where you "
-            "need it, and pass the ids of jobs"
-        )
+    def worker_id(self) -> str:
+        """Return this process's default worker ID."""
+        pid = os.getpid()
+        return self._worker_ids.get(pid) or self._worker_ids.setdefault(pid, validation.new_worker_id())
+
+    def command(self, *words: object) -> str | None:
+        """Format a `rota` command for a hint, or return `None` if the CLI cannot reach this store."""
+        return None if self.engine.url.startswith("memory:") else shlex.join(["rota", *map(str, words)])
+
+    def scope(self, tx: Tx, is_async: bool) -> Scope:
+        """Return the scope for a write with the given `tx=` argument."""
+        self.check_open()
+        if tx is None:
+            self.check_outside_transaction()
+            return self._autocommit
+        if not isinstance(tx, TransactionState):
+            external = self.engine.adopt(tx, asynchronous=is_async)
+            return Scope(external, partial(self._wake_on_commit, external), external)
+        if tx.is_async is not is_async:
+            raise TypeError("cannot mix sync and async: begin the transaction on the store view that makes the call")
+        if tx.session.engine is not self.engine:
+            raise TransactionError(
+                f"tx= belongs to another store ({tx.session.engine.url}): begin it on this one ({self.engine.url})"
+            )
+        return tx.scope()
+
+    def _wake_on_commit(self, transaction: EngineTransaction, *addresses: Address) -> None:
+        transaction.on_commit(partial(self.notifier.wake, *addresses))
 
     def check_open(self) -> None:
-        """Raise ``StoreClosed`` after ``close``."""
+        """Raise `StoreClosed` if the store has been closed."""
         if self.closed:
             raise StoreClosed(f"the store {self.engine.url} is closed: open it again")
 
-    def worker_id(self) -> str:
-        """Return the worker id of claims that name none. A forked process has another one."""
-        pid = os.getpid()
-        if self._worker[0] != pid:
-            self._worker = (pid, validation.new_worker_id())
-        return self._worker[1]
-
-    def command(self, *words: object) -> str | None:
-        """Return a command line for this store, or ``None`` if no command can open it."""
-        import shlex
-
-        return None if self.engine.url.startswith("memory:") else shlex.join(["rota", *map(str, words)])
+    def check_outside_transaction(self) -> None:
+        """Reject a write that bypasses an enclosing transaction, since it would deadlock or survive a rollback."""
+        for reference in _transactions.get():
+            transaction = reference()
+            if transaction is not None and transaction.encloses_caller(self.engine.store_id):
+                raise TransactionError(
+                    "this call is inside an open transaction on the same store: pass tx=, or move the call outside "
+                    "the block (claims cannot join a transaction, so claim first)"
+                )
 
     def close(self) -> None:
-        """Close the engine. Waiting calls raise ``StoreClosed`` (X8)."""
+        """Close the engine and wake blocked calls, which then raise `StoreClosed`."""
         if not self.closed:
             self.closed = True
             self.notifier.wake_all()
             self.engine.close()
 
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            f"the store {self.engine.url} cannot be copied or pickled: pass job IDs instead, and open the store again "
+            "where you need it"
+        )
+
+
+class TransactionState:
+    """The lifecycle of a store transaction. `Transaction` and `AsyncTransaction` add the I/O."""
+
+    is_async: bool
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.committed: bool | None = False
+        """Whether the transaction committed, or `None` if an interrupted commit left that unknown."""
+        self._transaction: EngineTransaction | None = None
+        self._thread_id: int | None = None
+        self._addresses: set[Address] = set()
+
+    def scope(self) -> Scope:
+        """Return the scope for a write that joins this transaction."""
+        transaction = self._active()
+        return Scope(transaction, lambda *addresses: self._addresses.update(addresses), transaction)
+
+    def encloses_caller(self, store_id: str) -> bool:
+        """Return whether a caller that has this transaction in its context is running inside its block."""
+        if self._transaction is None or self.session.engine.store_id != store_id:
+            return False
+        if not _THREADS_INHERIT_CONTEXT or threading.get_ident() == self._thread_id:
+            return True
+        # On free-threaded Python every new thread inherits the context, but only `asyncio.to_thread` should count.
+        return threading.current_thread().name.startswith("asyncio_")
+
+    def _active(self) -> EngineTransaction:
+        if self._transaction is None:
+            state = "has not begun" if self._thread_id is None else "has ended"
+            raise TransactionError(f"this transaction {state}: use it inside `with store.transaction() as tx:`")
+        return self._transaction
+
+    def _check_can_begin(self) -> None:
+        self.session.check_open()
+        self.session.check_outside_transaction()
+        if self._thread_id is not None:
+            raise TransactionError("a transaction can only be entered once: call store.transaction() again")
+
+    def _mark_begun(self, transaction: EngineTransaction) -> None:
+        self._transaction = transaction
+        self._thread_id = threading.get_ident()
+        _transactions.set((*_transactions.get(), weakref.ref(self)))
+
+    def _mark_committed(self) -> None:
+        self.committed = True
+        self.session.notifier.wake(*self._addresses)
+
+    def _mark_finished(self) -> None:
+        self._transaction = None
+        _transactions.set(tuple(reference for reference in _transactions.get() if reference() not in (self, None)))
+
+
+class StoreUrl:
+    """A store URL that keeps referring to the same SQLite file after `os.chdir`."""
+
+    def __init__(self, url: Target | None) -> None:
+        self._url = url
+        self._directory = _current_directory()
+
+    def resolve(self) -> Target:
+        """Return the URL, defaulting to `ROTA_URL`. A relative path is made absolute if the directory has changed."""
+        url = self._url or _default_url()
+        if not isinstance(url, str) or self._directory in (None, _current_directory()):
+            return url
+        return _RELATIVE_SQLITE_URL.sub(lambda scheme: f"{scheme[0]}{self._directory}/", url, count=1)
+
 
 def check_codec(codec: Codec | None) -> Codec | None:
-    """Return the codec. Raises ``TypeError`` for anything without ``encode`` and ``decode``, and for a class."""
+    """Validate an optional `codec=` argument."""
     if codec is not None and (isinstance(codec, type) or not isinstance(codec, Codec)):
         raise TypeError(f"codec must be an object with encode(obj) -> str and decode(str) -> obj, got {codec!r}")
     return codec
 
 
-def _module_rng() -> Random:
-    # A forked child seeds the generator of the module anew, but not one that is created here.
-    import random
+def check_complete(engine: Engine) -> None:
+    """Refuse a store that a copy or import has only partly loaded."""
+    if engine.transfer.is_incomplete():
+        raise EngineUnavailable(
+            f"{engine.url} is incomplete because a `rota copy` or `rota import` into it has not finished: "
+            "wait for that command, or run it again"
+        )
 
-    return random
+
+def _default_url() -> str:
+    return os.environ.get("ROTA_URL") or DEFAULT_URL
+
+
+def _current_directory() -> str | None:
+    try:
+        return os.getcwd()
+    except OSError:  # The directory was deleted.
+        return None

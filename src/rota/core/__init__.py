@@ -1,1 +1,1 @@
-"""Data types and pure rules shared by every layer."""
+"""The data model and the rules shared by every layer. Nothing here talks to a database."""

@@ -1,4 +1,4 @@
-"""Clocks (C3, C4). Engines read the time in whole microseconds."""
+"""Clock interfaces. Engines read the time as integer microseconds."""
 
 from __future__ import annotations
 
@@ -13,54 +13,53 @@ from rota.core.units import MICROSECONDS
 
 @runtime_checkable
 class Clock(Protocol):
-    """An object whose ``now`` returns POSIX seconds, such as ``rota.testing.ManualClock``."""
+    """A source of time for `rota.open(clock=…)`. Its `now` method returns POSIX seconds."""
 
     def now(self) -> float: ...
 
 
 @runtime_checkable
-class SteeredClock(Protocol):
-    """A clock that a test moves. It wakes waiting calls when it moves (C4)."""
+class ControllableClock(Protocol):
+    """A test clock that wakes blocked calls when it moves, such as `rota.testing.ManualClock`."""
 
     autojump: bool
-    """Whether a call with ``wait=`` moves the clock instead of waiting."""
+    """Whether a call with `wait=` moves the clock instead of waiting."""
 
     def now(self) -> float: ...
 
     def now_microseconds(self) -> int: ...
 
     def subscribe(self, callback: Callable[[], None]) -> None:
-        """Call a bound method after each move, until its object is deleted."""
+        """Call a bound method after every move. The clock holds only a weak reference to it."""
 
     def jump_to(self, microseconds: int) -> None:
-        """Move forward to an instant. If the clock is past it, nothing changes."""
+        """Advance to an instant, unless it has already passed."""
 
 
 monotonic = partial(time.monotonic)
-"""``time.monotonic``, also while a test freezes the time. Libraries for that replace the function in all modules, and a
-call with ``wait=`` would never end."""
+"""`time.monotonic`, wrapped so that libraries such as freezegun cannot patch it and stop timeouts from expiring."""
 
 
 def wall_clock() -> int:
-    """Return the time of this host in microseconds."""
+    """Return the system time in microseconds."""
     return time.time_ns() // 1_000
 
 
 def microseconds_of(clock: Clock | None) -> Callable[[], int]:
-    """Return a function that reads the clock in microseconds. Raises ``TypeError`` if it is no clock."""
+    """Validate a `clock=` argument and return a function that reads it in microseconds."""
     if clock is None:
         return wall_clock
     if isinstance(clock, type) and isinstance(vars(clock).get("now"), FunctionType):
         raise TypeError(f"clock must be an instance, got the class {clock!r}: write {clock.__name__}(…)")
-    if isinstance(clock, SteeredClock):
+    if isinstance(clock, ControllableClock):
         return clock.now_microseconds
     if not isinstance(clock, Clock):
         raise TypeError(f"clock must have a now() method that returns POSIX seconds, got {clock!r}")
-    return _Microseconds(clock.now)
+    return _ClockReader(clock.now)
 
 
-class _Microseconds:
-    """Reads a clock. Readers of one clock are equal, because stores that share their jobs must share their clock."""
+class _ClockReader:
+    """Reads a clock. Readers of the same clock compare equal, which a shared memory store relies on."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -69,7 +68,7 @@ class _Microseconds:
         return round(self._now() * MICROSECONDS)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Microseconds) and other._now == self._now
+        return isinstance(other, _ClockReader) and other._now == self._now
 
     def __hash__(self) -> int:
         return hash(self._now)

@@ -1,211 +1,134 @@
-"""Codecs turn payloads into text and back (P1, P2, P3). None of them uses pickle."""
+"""Codecs, which convert payloads and results to and from stored text."""
 
 from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable
-from json import encoder as _json_encoder
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
+from rota.core.validation import is_utf8
 from rota.errors import PayloadError, PayloadTooLarge
 
-MAX_PAYLOAD_BYTES = 1 << 20
-# A payload with deeper nesting could be encoded, but not always decoded, because of the recursion limit of Python.
-MAX_DEPTH = 200
+MAX_PAYLOAD_BYTES = 1024 * 1024
+MAX_DEPTH = 200  # Deeper payloads could exceed the recursion limit when a worker decodes them.
 
-_SCALARS = frozenset({str, int, float, bool, type(None)})
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":"))
 
 
 @runtime_checkable
 class Codec(Protocol):
-    """Turns payloads into text and back. ``encode`` raises ``PayloadError`` for values that would change (P3)."""
+    """The interface for custom payload serialization."""
 
-    def encode(self, obj: Any, /) -> str: ...
+    def encode(self, obj: Any, /) -> str:
+        """Return `obj` as text without NUL characters, or raise `PayloadError` if it would not survive a round trip."""
 
-    def decode(self, text: str, /) -> Any: ...
+    def decode(self, text: str, /) -> Any:
+        """Return the value that `encode` turned into `text`."""
 
 
 class JsonCodec:
-    """Strict JSON: the decoded payload equals the given one, or ``encode`` raises ``PayloadError`` (P1)."""
+    """The default codec: strict JSON, which rejects any value that would come back different."""
 
     def encode(self, obj: Any) -> str:
-        """Return the JSON text of a payload. Raises ``PayloadError`` with the path to a value that JSON lacks."""
-        if type(obj) not in _SCALARS and not _exact(obj, MAX_DEPTH):
-            raise _refusal(obj)
+        """Serialize a payload.
+
+        Args:
+            obj: Any nesting of dicts with string keys, lists, strings, integers, finite floats, booleans and `None`.
+
+        Returns:
+            Compact JSON text.
+
+        Raises:
+            PayloadError: For any other value, such as a tuple or NaN. The message gives its path.
+        """
+        if problem := _find_problem(obj, MAX_DEPTH):
+            raise PayloadError(
+                f"payload{problem}. Accepted: dict with str keys, list, str, int, finite float, bool, None"
+            )
         try:
-            text = _encode(obj)
-        except (TypeError, ValueError, RecursionError):
-            raise _refusal(obj) from None
-        if not text.isascii():
-            try:
-                text.encode()
-            except UnicodeEncodeError:
-                raise _refusal(obj) from None
-        return text
+            return _ENCODER.encode(obj)
+        except ValueError as error:  # An integer beyond Python's limit on digits.
+            raise PayloadError(f"payload: {error}") from None
 
     def decode(self, text: str) -> Any:
-        """Return the payload of a text. Raises ``PayloadError`` for text that is not JSON."""
-        try:
-            value, end = _scan(text, 0)
-            if end == len(text):
-                return value
-        except StopIteration:
-            pass
-        except (ValueError, RecursionError) as error:
-            raise PayloadError(f"stored text is not JSON that can be read: {error}") from error
-        return self._decode_untidy(text)
+        """Deserialize a payload.
 
-    def _decode_untidy(self, text: str) -> Any:
-        """Decode text with white space around it, which a person may have edited."""
+        Args:
+            text: JSON text.
+
+        Returns:
+            The payload.
+
+        Raises:
+            PayloadError: If the text is not valid JSON.
+        """
         try:
-            return _decoder.decode(text)
+            return json.loads(text)
         except (ValueError, RecursionError) as error:
-            raise PayloadError(f"stored text is not JSON that can be read: {error}") from error
+            raise PayloadError(f"the stored text is not JSON: {error}") from error
 
     def __repr__(self) -> str:
         return "JsonCodec()"
 
 
+JSON = JsonCodec()
+
+
+class Unencoded(NamedTuple):
+    """An event that an in-memory transport stores by reference instead of as text."""
+
+    value: Any
+
+
 def to_text(codec: Codec, obj: Any, limit: int) -> str:
-    """Return the text of a payload. Raises ``PayloadError`` or ``PayloadTooLarge`` (P1, P2)."""
+    """Encode a value, and check that the text is storable and at most `limit` bytes long."""
     text = codec.encode(obj)
     if type(text) is not str:
         raise PayloadError(f"{codec!r}.encode must return a str, got {type(text).__name__}")
-    if text.isascii():
-        size = len(text)
-    else:
-        try:
-            size = len(text.encode())
-        except UnicodeEncodeError:
-            raise PayloadError(
-                f"{codec!r}.encode returned text with a lone surrogate, which no engine can store"
-            ) from None
+    if "\0" in text or not is_utf8(text):
+        raise PayloadError(f"{codec!r}.encode returned text with NUL or a lone surrogate, which cannot be stored")
+    size = len(text.encode())
     if size > limit:
-        raise PayloadTooLarge(f"payload has {size} bytes encoded, at most {limit} are accepted (max_payload_bytes)")
-    if "\0" in text:
-        raise PayloadError(f"{codec!r}.encode returned text with NUL, which not every engine can store")
+        raise PayloadTooLarge(
+            f"the encoded payload is {size} bytes, but max_payload_bytes is {limit}: "
+            "pass a reference to the data, or raise the limit"
+        )
     return text
 
 
 def from_text(codec: Codec, text: str) -> Any:
-    """Return the payload of a text, or a ``PayloadError`` in its place if the codec cannot decode it (P3)."""
+    """Decode text. A `PayloadError` is returned rather than raised, so that one bad job cannot break a listing."""
     try:
         return codec.decode(text)
     except PayloadError as error:
         return error
-    except Exception as error:
-        refusal = PayloadError(f"{codec!r} cannot decode the stored payload: {type(error).__name__}: {error}")
-        refusal.__cause__ = error
-        return refusal
+    except Exception as cause:
+        wrapped = PayloadError(f"{codec!r} cannot decode the stored payload: {type(cause).__name__}: {cause}")
+        wrapped.__cause__ = cause
+        return wrapped
 
 
-# -- Strict JSON -----------------------------------------------------------------------------------------------------
+def decode_payload(codec: Codec, stored: str | Unencoded) -> Any:
+    """Like `from_text`, but also accept an event that was stored by reference."""
+    return stored.value if isinstance(stored, Unencoded) else from_text(codec, stored)
 
 
-def _refuse_unknown(value: Any) -> Any:
-    raise TypeError(f"{type(value).__name__} is not JSON")
-
-
-def _kept_encoder() -> Callable[[Any], str]:
-    """Return an encoder written in C. ``json.dumps`` with these options would create one in each call."""
-    make = getattr(_json_encoder, "c_make_encoder", None)
-    if make is None:
-        return json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
-    quote = _json_encoder.encode_basestring
-    chunks = make(None, _refuse_unknown, quote, None, ":", ",", False, False, False)
-    return lambda value: "".join(chunks(value, 0))
-
-
-_encode = _kept_encoder()
-_decoder = json.JSONDecoder()
-# The type stubs lack this attribute.
-_scan: Callable[[str, int], tuple[Any, int]] = _decoder.scan_once  # type: ignore[attr-defined]
-
-
-def _exact(value: Any, depth: int) -> bool:
-    """Return whether all containers are lists, or dicts with ``str`` keys. The encoder checks the other values."""
-    if depth <= 0:
-        return False
-    if isinstance(value, dict):
-        for key, item in value.items():
-            if type(key) is not str:
-                return False
-            if type(item) not in _SCALARS and not _exact(item, depth - 1):
-                return False
-        return True
-    if isinstance(value, list):
-        return all(type(item) in _SCALARS or _exact(item, depth - 1) for item in value)
-    return not isinstance(value, tuple)
-
-
-def _refusal(value: Any) -> PayloadError:
-    found = find_refused(value) or Refused("", "it cannot be encoded as JSON")
-    return PayloadError(
-        f"payload{found.path}: {found.why}. Accepted: dict with str keys, list, str, int, finite float, bool, None"
-    )
-
-
-class Refused(NamedTuple):
-    """A value that strict JSON cannot carry, and the path to it."""
-
-    path: str
-    why: str
-    type: Any = None
-    """The type of a value that is no JSON value at all."""
-
-
-def find_refused(value: Any) -> Refused | None:
-    """Return the first part of a value that strict JSON cannot carry."""
-    return _find(value, "", MAX_DEPTH, set())
-
-
-def _find(value: Any, path: str, depth: int, inside: set[int]) -> Refused | None:
-    if isinstance(value, dict | list):
-        if id(value) in inside:
-            return Refused(path, "it contains itself")
-        if depth <= 0:
-            return Refused(path, f"nested deeper than {MAX_DEPTH}")
-        inside = inside | {id(value)}
-    if isinstance(value, dict):
-        for key, item in value.items():
-            if type(key) is not str:
-                return Refused(path, f"key {key!r} is a {type(key).__name__}, not a str")
-            if not _is_text(key):
-                return Refused(path, f"key {key!r} has a lone surrogate")
-            found = _find(item, f"{path}[{key!r}]", depth - 1, inside)
-            if found:
-                return found
-        return None
-    if isinstance(value, list):
-        for index, item in enumerate(value):
-            found = _find(item, f"{path}[{index}]", depth - 1, inside)
-            if found:
-                return found
-        return None
-    return _find_in_leaf(value, path)
-
-
-def _find_in_leaf(value: Any, path: str) -> Refused | None:
-    if value is None or isinstance(value, bool):
-        return None
+def _find_problem(value: Any, depth: int) -> str | None:
+    """Describe the first value that JSON cannot represent exactly, as `"<path>: <reason>"`."""
     if isinstance(value, str):
-        return None if _is_text(value) else Refused(path, f"{value!r} has a lone surrogate")
-    if isinstance(value, float):
-        return None if math.isfinite(value) else Refused(path, f"{value!r} is not a finite number")
-    if isinstance(value, int):
-        try:
-            str(int(value))
-        except ValueError:
-            why = "the integer has more digits than the interpreter converts (sys.set_int_max_str_digits)"
-            return Refused(path, why)
+        return None if is_utf8(value) else f": {value!r:.80} contains a lone surrogate"
+    if isinstance(value, int) or value is None:
         return None
-    return Refused(path, f"{type(value).__name__} cannot be carried exactly, got {value!r:.80}", type(value))
-
-
-def _is_text(value: str) -> bool:
-    try:
-        value.encode()
-    except UnicodeEncodeError:
-        return False
-    return True
+    if isinstance(value, float):
+        return None if math.isfinite(value) else f": {value!r} is not a finite number"
+    if not isinstance(value, (dict, list)):
+        return f": {type(value).__name__} is not a JSON type, got {value!r:.80}"
+    if depth == 0:
+        return f": nested deeper than {MAX_DEPTH} levels, or contains itself"
+    is_dict = isinstance(value, dict)
+    for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+        if is_dict and not (type(key) is str and is_utf8(key)):
+            return f": key {key!r} must be a plain str without lone surrogates"
+        if problem := _find_problem(item, depth - 1):
+            return f"[{key!r}]{problem}"
+    return None

@@ -1,8 +1,7 @@
-"""The instants at which a schedule fires, its *slots* (S3). Times are microseconds since the Unix epoch, UTC.
+"""Fire times of cron and interval schedules, in microseconds since the Unix epoch.
 
-``cronsim`` reads cron expressions and finds the next matching time of day. It gets times without a zone, because with a
-zone it can return an instant that has passed, and misses times after a change by half an hour. This module decides what
-happens when clocks change.
+cronsim parses expressions and matches naive local times. Daylight saving time is handled here, because with a time zone
+cronsim can return a past instant, and it skips matches after half-hour transitions.
 """
 
 from __future__ import annotations
@@ -12,10 +11,12 @@ from collections.abc import Callable, Sequence
 from copy import copy
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
-
-from cronsim import CronSim, CronSimError
+from typing import TYPE_CHECKING
 
 from rota.core.units import MICROSECONDS
+
+if TYPE_CHECKING:
+    from cronsim import CronSim
 
 _ALIASES = {
     "@hourly": "0 * * * *",
@@ -24,26 +25,32 @@ _ALIASES = {
     "@monthly": "0 0 1 * *",
     "@yearly": "0 0 1 1 *",
 }
-# How many values the five fields have.
-_SIZES = 60, 24, 31, 12, 7
+_FIELD_SIZES = 60, 24, 31, 12, 7
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _DAY, _SECOND, _MICROSECOND = timedelta(days=1), timedelta(seconds=1), timedelta.resolution
 
-NextSlot = Callable[[int], int]
-"""Returns the first slot after an instant."""
+Trigger = Callable[[int], int]
+"""Maps an instant to the first fire time after it."""
 
 
-def every(interval: int, since: int) -> NextSlot:
-    """Return the slots of a number of seconds, which are counted from ``since`` in real time."""
+def every(interval: int, since: int) -> Trigger:
+    """Return a trigger that fires at a fixed interval, counted from `since`."""
     return lambda after: since + max((after - since) // interval + 1, 1) * interval
 
 
 @lru_cache(1_000)
-def cron(expression: str, zone_name: str) -> NextSlot:
-    """Return the slots of a cron expression.
+def cron(expression: str, zone_name: str) -> Trigger:
+    """Return the trigger for a cron expression.
 
-    Raises ``ValueError`` for an expression that is wrong or never matches, and for an unknown time zone.
+    As in Vixie cron, a fixed time of day fires once per day across DST transitions, while an expression with a wildcard
+    minute or hour follows elapsed time.
+
+    Raises:
+        ValueError: If the expression is invalid or never matches, or the time zone is unknown.
     """
+    # Imported late, so that the memory store works without third-party packages.
+    from cronsim import CronSim, CronSimError
+
     text = _ALIASES.get(expression, expression)
     zone = find_zone(zone_name)
     fields = text.split()
@@ -51,7 +58,7 @@ def cron(expression: str, zone_name: str) -> NextSlot:
         if len(fields) != 5:
             raise CronSimError(f"{len(fields)} fields instead of 5")
         parsed = CronSim(text, datetime(2000, 1, 1))
-        for field, size in zip(fields, _SIZES, strict=True):
+        for field, size in zip(fields, _FIELD_SIZES, strict=True):
             if any(int(step) > size for step in re.findall(r"/(\d+)", field)):
                 raise CronSimError(f"{field} starts again after {size}, so pass a timedelta for a longer interval")
         if next(copy(parsed), None) is None:
@@ -65,54 +72,53 @@ def cron(expression: str, zone_name: str) -> NextSlot:
     return lambda after: _to_microseconds(find(parsed, zone, _EPOCH + after * _MICROSECOND))
 
 
-def text_of(slot: int) -> str:
-    """Return a slot as the header ``rota-slot`` has it."""
-    return (_EPOCH + slot * _MICROSECOND).isoformat().replace("+00:00", "Z")
+def text_of(fire_time: int) -> str:
+    """Format a fire time as ISO 8601 in UTC."""
+    return (_EPOCH + fire_time * _MICROSECOND).isoformat().replace("+00:00", "Z")
 
 
 def _matches(parsed: CronSim, local: datetime) -> CronSim:
-    """Return the matches after a local time. To read the expression each time would take longer than to find one."""
+    """Iterate over the matches after a local time. Copying avoids parsing the expression again."""
     matches = copy(parsed)
     matches.dt = local.replace(microsecond=0)
     return matches
 
 
 def _find_time_of_day(parsed: CronSim, zone: tzinfo, after: datetime) -> datetime:
-    """Return the first match after an instant, once in each night.
-
-    A time that comes twice counts the first time, and one that is left out comes when the clocks have changed.
-    """
+    """Find the next match. A repeated time fires on its first occurrence, and a skipped time at the transition."""
     for local in _matches(parsed, after.astimezone(zone).replace(tzinfo=None)):
-        found = local.replace(tzinfo=zone).astimezone(UTC)
-        if found.astimezone(zone).replace(tzinfo=None) != local:
-            # There is no such time, and Python has used the offset before the change. The other one leads before it.
-            found = _first_change(zone, local.replace(tzinfo=zone, fold=1).astimezone(UTC), found) or found
-        if found > after:
-            return found
-    raise _no_slot(parsed)
+        candidate = local.replace(tzinfo=zone).astimezone(UTC)
+        if candidate.astimezone(zone).replace(tzinfo=None) != local:
+            # This local time falls in a DST gap. Its two interpretations bracket the transition.
+            candidate = (
+                _next_transition(zone, local.replace(tzinfo=zone, fold=1).astimezone(UTC), candidate) or candidate
+            )
+        if candidate > after:
+            return candidate
+    raise _no_match_error(parsed)
 
 
 def _find_real_time(parsed: CronSim, zone: tzinfo, after: datetime) -> datetime:
-    """Return the first instant after another one at which the local time matches."""
+    """Find the next instant at which the local time matches, even if that time is repeated."""
     local = after.astimezone(zone).replace(tzinfo=None)
     offset = local - after.replace(tzinfo=None)
     while True:
-        # As long as the clocks do not change, real time and local time differ by the offset.
+        # Assume a constant UTC offset, then check for a transition on the way.
         match = next(_matches(parsed, local), None)
         if match is None:
-            raise _no_slot(parsed)
-        found = (match - offset).replace(tzinfo=UTC)
-        change = _first_change(zone, after, found)
+            raise _no_match_error(parsed)
+        candidate = (match - offset).replace(tzinfo=UTC)
+        change = _next_transition(zone, after, candidate)
         if change is None:
-            return found
-        # Go on from the new local time, which may itself match.
+            return candidate
+        # Restart at the transition, which may itself match.
         after, local = change, change.astimezone(zone).replace(tzinfo=None)
         offset = local - after.replace(tzinfo=None)
         local -= _SECOND
 
 
-def _first_change(zone: tzinfo, after: datetime, until: datetime) -> datetime | None:
-    """Return the first instant after one and not after another at which the offset of a zone changes."""
+def _next_transition(zone: tzinfo, after: datetime, until: datetime) -> datetime | None:
+    """Find the first UTC offset transition in `(after, until]`, by daily steps and then bisection."""
     offset = after.astimezone(zone).utcoffset()
     while after < until:
         step = min(after + _DAY, until)
@@ -133,12 +139,12 @@ def _to_microseconds(instant: datetime) -> int:
     return (instant - _EPOCH) // _MICROSECOND
 
 
-def _no_slot(parsed: CronSim) -> ValueError:
-    return ValueError(f"the schedule {' '.join(parsed.parts[1:])!r} does not match any more in the next 50 years")
+def _no_match_error(parsed: CronSim) -> ValueError:
+    return ValueError(f"the schedule {' '.join(parsed.parts[1:])!r} has no match in the next 50 years")
 
 
 def find_zone(name: str) -> tzinfo:
-    """Return a time zone. Raises ``ValueError`` if it is not known."""
+    """Look up an IANA time zone, or raise `ValueError`."""
     from zoneinfo import ZoneInfo
 
     if not isinstance(name, str):
@@ -154,49 +160,43 @@ def find_zone(name: str) -> tzinfo:
         ) from None
 
 
-# -- What is due -------------------------------------------------------------------------------------------------------
-
-
-def leave_out(next_slot: NextSlot, pauses: Sequence[Sequence[int]]) -> NextSlot:
-    """Return the slots without those in ``pauses``, of which each has a beginning and an end, in order."""
+def skip_pauses(trigger: Trigger, pauses: Sequence[Sequence[int]]) -> Trigger:
+    """Wrap a trigger so that it skips the sorted `(start, end)` ranges."""
 
     def next_outside(after: int) -> int:
-        slot = next_slot(after)
+        fire_time = trigger(after)
         for begin, end in pauses:
-            if begin < slot <= end:
-                slot = next_slot(end)
-        return slot
+            if begin < fire_time <= end:
+                fire_time = trigger(end)
+        return fire_time
 
     return next_outside
 
 
 def find_due(
-    next_slot: NextSlot, slot: int, now: int, *, only_latest: bool, within: int | None, most: int
+    trigger: Trigger, fire_time: int, now: int, *, only_latest: bool, within: int | None, limit: int
 ) -> tuple[list[int], int]:
-    """Return the slots that get a job now, oldest first, and the slot at which the schedule stands then (S2).
-
-    ``slot`` is the one at which it stands, ``most`` the largest number of slots to return.
-    """
-    if within is not None and slot < now - within:
-        slot = next_slot(now - within - 1)
-    if only_latest and slot <= now:
-        slot = _find_latest(next_slot, slot, now)
-    slots: list[int] = []
-    while slot <= now and len(slots) < most:
-        slots.append(slot)
-        slot = next_slot(slot)
-    return slots, slot
+    """Return up to `limit` due fire times, starting from `fire_time`, and the fire time that follows them."""
+    if within is not None and fire_time < now - within:
+        fire_time = trigger(now - within - 1)
+    if only_latest and fire_time <= now:
+        fire_time = _find_latest(trigger, fire_time, now)
+    fire_times: list[int] = []
+    while fire_time <= now and len(fire_times) < limit:
+        fire_times.append(fire_time)
+        fire_time = trigger(fire_time)
+    return fire_times, fire_time
 
 
-def _find_latest(next_slot: NextSlot, first: int, now: int) -> int:
-    """Return the latest slot that is due, without a step for each slot of a long outage."""
+def _find_latest(trigger: Trigger, first: int, now: int) -> int:
+    """Find the latest due fire time by exponential search, so that a long outage is cheap to skip."""
     span, latest = 60 * MICROSECONDS, first
     while now - span > first:
-        found = next_slot(now - span)
-        if found <= now:
-            latest = found
+        candidate = trigger(now - span)
+        if candidate <= now:
+            latest = candidate
             break
         span *= 2
-    while (following := next_slot(latest)) <= now:
+    while (following := trigger(latest)) <= now:
         latest = following
     return latest

@@ -1,28 +1,32 @@
-"""The rows that stores and engines exchange: named tuples without behaviour.
+"""The rows exchanged between the client and the engines.
 
-Times are whole microseconds since the Unix epoch. Payloads, results, headers and failures are text, as they are stored;
-only a transport in memory keeps the published objects themselves (T6). SQL engines take their column lists from
-``_fields`` and build rows with ``_make``, so a new field is added in one place.
+Times are integer microseconds since the Unix epoch, and durations are microseconds. Payloads, results, headers and
+failures are encoded text, except that an in-memory transport stores the published objects themselves. Field order
+matters, because engines build rows positionally. `rota.client.records` has the public counterparts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 State = Literal["pending", "processing", "done", "dead"]
+Waiting = Literal["scheduled", "retrying"]
 Outcome = Literal["ack", "retry", "release", "fail"]
-OnDead = Literal["continue", "pause"]
-PauseScope = Literal["group", "queue"]
-OnConflict = Literal["return", "replace", "raise"]
-When = Literal["settled", "done"]
-"""When the callback of a batch is enqueued: when all jobs have ended, or when none of them is dead (B1)."""
-Position = Literal["original", "tail"]
 Reason = Literal["failed", "max attempts exceeded", "expired"]
+OnDead = Literal["continue", "pause"]
+OnConflict = Literal["return", "replace", "raise"]
+PauseScope = Literal["group", "queue"]
+Position = Literal["original", "tail"]
+Resolution = Literal["minute", "hour"]
+When = Literal["done", "settled"]
+"""When a batch's callback runs: once every job has succeeded, or once every job has finished in any way."""
+Histogram = Mapping[int, int]
+"""Attempt counts by duration bucket, omitting empty buckets. See `rota.core.metrics`."""
 
 
 class JobOptions(NamedTuple):
-    """The options that are stored with a job and apply for its whole life (Q1). ``None``: unlimited, or for ever."""
+    """Options stored with a job at enqueue time. `None` means unlimited."""
 
     visibility: int
     max_attempts: int | None
@@ -32,64 +36,71 @@ class JobOptions(NamedTuple):
 
 
 class QueueOptions(NamedTuple):
-    """The options that are stored with a queue (L9)."""
+    """Options stored with a queue, which apply to every client and worker."""
 
     ordered: bool = False
     max_running: int | None = None
     max_running_per_group: int | None = None
     rate: str | None = None
-    """Like ``60/m``, see ``rota.core.rates``."""
+    """For example `60/m`. See `rota.core.rates`."""
     rate_per_group: str | None = None
     limits: Sequence[str] = ()
-    """The names of limits that the queue shares with others, in order."""
+    """Sorted names of shared limits."""
     on_dead: OnDead = "continue"
     transport: bool = False
-    """Groups take turns by their last claim, and priority is a floor (section T). Such a queue is ordered, too."""
+    """An ordered queue with strict round robin between groups, where priority filters rather than sorts."""
     partitions: int = 1
-    """Into how many lines an engine may split the queue (L12)."""
 
 
 class NewJob(NamedTuple):
-    """A job to enqueue. Its values have been checked and encoded."""
+    """A validated and encoded job, ready to be stored."""
 
     payload: Any
-    stamp: JobOptions
+    options: JobOptions
     group: str | None = None
     name: str | None = None
     delay: int | None = None
     run_at: int | None = None
     priority: int = 0
     expires: int | None = None
-    key: str | None = None
+    unique_key: str | None = None
     unique_for: int | None = None
     on_conflict: OnConflict = "return"
     headers: str | None = None
 
 
+class EnqueueResult(NamedTuple):
+    """The outcome of enqueueing one job."""
+
+    id: int
+    is_duplicate: bool = False
+    """Whether `id` is an existing job that holds the unique key."""
+
+
 class NewBatch(NamedTuple):
-    """A batch to enqueue (B1)."""
+    """A batch to be stored."""
 
     queue: str
-    """The queue of the callback."""
+    """The callback's queue."""
     options: dict[str, Any]
-    """The options of its line that are named. They are stored now, because some can change only while it is empty."""
+    """Explicit options of that queue. They are stored up front, because some can only be set on an empty queue."""
     callback: NewJob
-    when: When = "settled"
+    when: When = "done"
     name: str | None = None
 
 
 class Claim(NamedTuple):
-    """A job that was handed out, with the right to work on it until ``claim_expires_at``."""
+    """A job leased to a worker until `claim_expires_at`."""
 
     id: int
     token: int
-    """Different for each claim, from the counter of C10. It proves that a settlement belongs to this claim."""
+    """Fencing token, unique to this claim."""
     group: str | None
     name: str | None
     payload: Any
     headers: str | None
     priority: int
-    """In a transport, the priority of the group (T2)."""
+    """In a transport, the group's priority."""
     attempts: int
     max_attempts: int | None
     releases: int
@@ -101,25 +112,33 @@ class Claim(NamedTuple):
     claim_expires_at: int
     last_error: str | None
     visibility: int
-    """Of this claim. ``heartbeat`` without ``extend`` renews the claim for this long."""
+    """This claim's lease duration, which is also a heartbeat's default extension."""
     backoff: int
 
 
+class ClaimResult(NamedTuple):
+    """The outcome of a claim."""
+
+    claims: list[Claim]
+    dead_ids: Sequence[int] = ()
+    """Jobs that this call dead-lettered because their last lease expired. Each is reported to exactly one caller."""
+
+
 class Settlement(NamedTuple):
-    """How the work on a claimed job has ended (Q7)."""
+    """The outcome of an attempt."""
 
     claim: Claim
     outcome: Outcome
     delay: int | None = None
-    """``retry``: always given. ``release``: ``None`` keeps the ready time."""
+    """Required for a retry. For a release, `None` keeps the job's ready time."""
     error: str | None = None
     result: str | None = None
     pause: PauseScope | None = None
-    """``retry`` and ``release``: also pause the group or the queue for ``delay`` (R4)."""
+    """On a retry or release, also pause the group or queue for `delay`."""
 
 
 class JobRow(NamedTuple):
-    """All that an engine stores of a job, in any state."""
+    """A stored job in any state."""
 
     id: int
     state: State
@@ -141,44 +160,24 @@ class JobRow(NamedTuple):
     backoff: int
     keep_done: int
     keep_dead: int | None
-    key: str | None
+    unique_key: str | None
     batch: int | None
     last_error: str | None
     failures: str | None
-    """A JSON list of the last five failures, oldest first; see ``rota.core.rules.add_failure``."""
+    """JSON list of recent failures, oldest first. See `rules.add_failure`."""
     progress: str | None
-    """A JSON list of two values; see ``rota.core.rules.write_progress``."""
+    """See `rules.encode_progress`."""
     result: str | None
     reason: Reason | None
     cause: str | None
-    """Of a dead job; see ``rota.core.rules.find_cause``."""
+    """A dead job's error fingerprint. See `tracebacks.error_cause`."""
     finished_at: int | None
-    """When the job died or was done."""
-
-
-class ScheduleRow(NamedTuple):
-    """A schedule as it is stored (section S)."""
-
-    name: str
-    version: int
-    """Another one after each change. It is a number of the counter of C10, so it never repeats."""
-    queue: str
-    definition: str
-    """When it fires and which job it enqueues, as a JSON object; see ``rota.core.schedules``."""
-    declared: bool
-    """Only workers whose code declares this schedule advance it (S4)."""
-    created_at: int
-    next_at: int
-    """The slot at which the schedule stands."""
-    paused_at: int | None = None
-    reason: str | None = None
-    """Why it is paused."""
-    last_fire_time: int | None = None
-    last_job: int | None = None
+    token: int | None = None
+    """The claim token while the job is processing, which lets `ack_batch` settle a bare ID. Otherwise unspecified."""
 
 
 class JobFilter(NamedTuple):
-    """Which jobs ``jobs``, ``find`` and ``purge`` select. The fields after ``name`` are only for dead letters."""
+    """Selects the jobs that match every field given. `reason` to `error` are only used with `state="dead"`."""
 
     state: State | None = None
     group: str | None = None
@@ -186,35 +185,151 @@ class JobFilter(NamedTuple):
     reason: Reason | None = None
     cause: str | None = None
     since: int | None = None
-    """Those that died then or later."""
+    """Inclusive lower bound on the time of death."""
     until: int | None = None
-    """Those that died before."""
+    """Exclusive upper bound on the time of death."""
     error: str | None = None
-    """A text in the last error or in the cause."""
-    last: int | None = None
-    """Only jobs up to this id, in any state."""
+    """A substring of the last error or the cause."""
+    ids: Sequence[int] | None = None
+    """From 1 to `rules.CLEANUP_LIMIT` distinct, ascending IDs, which are looked up directly. Not for `failures`."""
+    batch: int | None = None
+    """Only for `list_jobs`."""
+    waiting: Waiting | None = None
+    """Only for `list_jobs`, with `state="pending"`.
+
+    A scheduled job has `attempts == 0` and `run_at > now`. A retrying job has `attempts > 0`; an engine may omit those
+    that are already due.
+    """
+
+
+class Pause(NamedTuple):
+    """A pause of a queue or group. Without `until`, it lasts until resumed."""
+
+    since: int
+    until: int | None
+    reason: str | None
+
+
+class LimitRow(NamedTuple):
+    """A concurrency or rate limit and its current usage."""
+
+    name: str | None
+    """`None` for a queue's own limit."""
+    max_running: int | None
+    rate: str | None
+    running: int
+    """Always 0 without `max_running`."""
+    next_start_at: int | None
+    """When the rate allows the next claim. May be in the past."""
+
+
+class NextDue(NamedTuple):
+    """When a queue may next have a claimable job."""
+
+    now: int
+    """The store's time. Wait for `due_at - now`, since the caller's clock may differ."""
+    due_at: int | None = None
+    """`None` if the passage of time alone makes no job claimable."""
+    has_running_limit: bool = False
+    """Whether a concurrency limit applies, so that any settlement may make another job claimable."""
+
+
+class StatsRow(NamedTuple):
+    """A queue's job counts, each capped at `rules.COUNT_LIMIT`."""
+
+    pending: int
+    processing: int
+    done: int
+    dead: int
+    ready: int
+    """Pending jobs that are due, including those blocked by their group, a limit or a pause."""
+    capped: tuple[State, ...]
+    oldest_ready_at: int | None
+    next_due_at: int | None
+    pause: Pause | None
+    now: int
+    limits: Sequence[LimitRow] = ()
+    retrying: int = 0
+    """See `JobFilter.waiting`."""
+
+
+class GroupRow(NamedTuple):
+    """A group that has jobs or is paused. `jobs` is capped at `rules.GROUP_COUNT_LIMIT`."""
+
+    name: str
+    jobs: int
+    running: int
+    priority: int
+    oldest_at: int | None
+    last_claimed_at: int | None
+    pause: Pause | None
+    held_back: ExplanationRow | None = None
+    """The group limit that blocks its next job. See `explain.explain_group_limits`."""
+
+
+class ExplainInput(NamedTuple):
+    """The state from which `explain.explain` works out why a job is not running."""
+
+    now: int
+    options: QueueOptions
+    queue_pause: Pause | None
+    group_pause: Pause | None
+    job: JobRow | None
+    """The requested job, or the requested group's next job."""
+    ahead: JobRow | None
+    """The group's next job, if it is not `job`."""
+    running: tuple[JobRow, ...]
+    """The group's running jobs, up to its limit, or at most one if it has no limit."""
+    limits: Sequence[LimitRow] = ()
+    group_starts_at: int | None = None
+    """When the group's rate allows the next claim, if that is in the future."""
+    culprit: JobRow | None = None
+    """The job whose death paused the group. The client fills this in."""
+
+
+class ExplanationRow(NamedTuple):
+    """Why a job is not running. `reason` completes the sentence "It is not running because"."""
+
+    claimable: bool
+    reason: str
+    since: int | None = None
+    until: int | None = None
+    jobs: tuple[int, ...] = ()
+    """The jobs that block it."""
+    advice: str | None = None
 
 
 class ErrorGroupRow(NamedTuple):
-    """Dead letters with the same cause (D2)."""
+    """Dead letters with the same cause."""
 
     cause: str
     jobs: int
-    """Up to ``rota.core.rules.COUNT_LIMIT``."""
     capped: bool
-    """Whether there are more than were counted."""
+    """Whether `jobs` was capped at `rules.COUNT_LIMIT`."""
     first_at: int
     last_at: int
     example: int
-    """The id of the job that died last."""
+    """ID of the job that died most recently. `last_error` is its error."""
     last_error: str
-    """Of that job."""
     minutes: Sequence[int]
-    """How many died in each of the last 60 minutes; see ``rota.core.rules.first_minute``."""
+    """Deaths per minute over the last hour. See `rules.count_minutes`."""
+
+
+class RedriveRow(NamedTuple):
+    """A dead job that was requeued."""
+
+    id: int
+    old_id: int
+    group: str | None
+    group_paused: bool
+    unique_key: str | None = None
+    """The key it had as a dead letter."""
+    key_taken: bool = False
+    """Whether another job holds that key, so that this job lost it."""
 
 
 class BatchRow(NamedTuple):
-    """A batch and how many of its jobs have ended (B3)."""
+    """A batch and its progress."""
 
     id: int
     name: str | None
@@ -231,119 +346,29 @@ class BatchRow(NamedTuple):
     """When the callback was enqueued or cancelled."""
 
 
-class GroupRow(NamedTuple):
-    """A group that has jobs or a suspension. Its jobs are counted up to ``rota.core.rules.GROUP_COUNT_LIMIT`` (Q14)."""
+class ScheduleRow(NamedTuple):
+    """A stored schedule."""
 
     name: str
-    jobs: int
-    running: int
-    priority: int
-    oldest_at: int | None
-    last_claimed_at: int | None
-    suspension: Pause | None
-    held_back: ExplanationRow | None = None
-    """Which limit of the group holds back its next job, see ``rota.core.explain.explain_group_limits``."""
-
-
-class Pause(NamedTuple):
-    """Why and how long no job of a queue or group is handed out (L7). ``until`` ``None``: until it is resumed."""
-
-    since: int
-    until: int | None
-    reason: str | None
-
-
-class LimitRow(NamedTuple):
-    """A limit of one queue, or one that several queues share, and how much of it is used (R1, R2)."""
-
-    name: str | None
-    """``None``: the queue's own."""
-    max_running: int | None
-    rate: str | None
-    running: int
-    """How many jobs run under it. 0 if it has no ``max_running``."""
-    next_start_at: int | None
-    """When its rate allows the next job. This may have passed."""
-
-
-class ExplainInput(NamedTuple):
-    """What ``explain`` needs to say why a job or a group does not run; see ``rota.core.explain.explain``."""
-
-    now: int
-    options: QueueOptions
-    queue_suspension: Pause | None
-    group_suspension: Pause | None
-    job: JobRow | None
-    """The job in question, or the next job of the group."""
-    ahead: JobRow | None
-    """The job of the same group that is next, if it is not the job in question."""
-    running: tuple[JobRow, ...]
-    """Running jobs of the group, at most as many as its limit, or one if there is no limit."""
-    limits: Sequence[LimitRow] = ()
-    """The limits of the queue."""
-    group_starts_at: int | None = None
-    """When the rate of the group allows its next job, if that is not now."""
-    culprit: JobRow | None = None
-    """The job because of whose death the group is paused, if it still exists."""
-
-
-class ExplanationRow(NamedTuple):
-    """Why a job or a group does not run. ``reason`` continues the sentence "It does not run because"."""
-
-    claimable: bool
-    reason: str
-    since: int | None = None
-    until: int | None = None
-    jobs: tuple[int, ...] = ()
-    """The jobs of its group that have to end or to run first."""
-    advice: str | None = None
-
-
-class StatsRow(NamedTuple):
-    """Counts of a queue. A state in ``capped`` was counted only up to ``rota.core.rules.COUNT_LIMIT`` (Q14)."""
-
-    pending: int
-    processing: int
-    done: int
-    dead: int
-    ready: int
-    """Pending jobs that could run if no other job, limit or suspension held them back (W3)."""
-    capped: tuple[State, ...]
-    oldest_ready_at: int | None
-    next_due_at: int | None
-    suspension: Pause | None
-    now: int
-    limits: Sequence[LimitRow] = ()
-    """The limits of the queue."""
-
-
-class NextDue(NamedTuple):
-    """When a queue that has nothing to hand out now may have something again."""
-
-    now: int
-    """When this was read. Its difference from ``due_at`` is how long to wait, whatever the caller's clock says."""
-    due_at: int | None = None
-    """The next instant after now at which a job may become claimable without any call."""
-    ends_count: bool = False
-    """Whether the end of any job can make another one claimable, because a limit on running jobs holds."""
-
-
-class RedriveRow(NamedTuple):
-    """A dead job that became pending again (D3)."""
-
-    id: int
-    """The id that it has now."""
-    old_id: int
-    group: str | None
-    group_paused: bool
-    key: str | None = None
-    """The key that it had as a dead letter."""
-    key_taken: bool = False
-    """Whether another job has this key, so that the job goes on without one."""
+    version: int
+    """Changes with every write and never repeats."""
+    queue: str
+    definition: str
+    """A `schedules.ScheduleSpec` as JSON."""
+    declared: bool
+    """Whether it is declared in code, so that only workers running that code fire it."""
+    created_at: int
+    next_at: int
+    """The next fire time."""
+    paused_at: int | None = None
+    reason: str | None = None
+    """Why it is paused."""
+    last_fire_time: int | None = None
+    last_job: int | None = None
 
 
 class NewMetric(NamedTuple):
-    """What became of a worker's jobs of one task, or of those of a queue that belong to no task (W2)."""
+    """A worker's counts for one task since its last report. `name` is `None` for jobs that are not tasks."""
 
     queue: str
     name: str | None
@@ -351,22 +376,38 @@ class NewMetric(NamedTuple):
     failed: int
     retried: int
     duration: int
-    """How long the attempts took together."""
+    """Total duration of the attempts."""
+    histogram: Histogram = {}
+
+
+class MetricRow(NamedTuple):
+    """The summed counts for the minute or hour that starts at `at`."""
+
+    at: int
+    queue: str
+    name: str | None
+    done: int
+    failed: int
+    retried: int
+    duration: int
+    histogram: Histogram = {}
+    ready: int | None = None
+    """The interval's highest sample of `StatsRow.ready`, or `None` if there is none."""
 
 
 class WorkerReport(NamedTuple):
-    """What a worker stores every few seconds."""
+    """A worker's periodic status update."""
 
     worker_id: str
     about: str | None
-    """A JSON object with fields of ``rota.WorkerRecord``. ``None``: the worker has ended."""
+    """JSON object with fields of `rota.WorkerRecord`, or `None` to deregister the worker."""
     queues: Sequence[str]
-    """The queues whose ready jobs are to be counted, unless that was done in this minute."""
-    tallies: Sequence[NewMetric]
+    """Queues whose ready count is to be sampled, at most once a minute."""
+    metrics: Sequence[NewMetric]
 
 
 class WorkerRow(NamedTuple):
-    """A worker that runs or was lost (W1)."""
+    """A running or recently lost worker."""
 
     id: str
     started_at: int
@@ -374,58 +415,21 @@ class WorkerRow(NamedTuple):
     about: str
 
 
-class MemoryRow(NamedTuple):
-    """How much memory the server of a store uses, in bytes."""
-
-    used: int
-    limit: int
-    full_in: int | None
-    """The time until the limit, if the memory grows as it did in the last 2 hours. ``None`` if it does not grow."""
-
-
-class MetricRow(NamedTuple):
-    """What became of jobs in one minute (W2)."""
-
-    at: int
-    queue: str
-    name: str | None
-    done: int
-    failed: int
-    retried: int
-    duration: int
-
-
-class BacklogRow(NamedTuple):
-    """How many jobs were ready in one minute, counted up to ``rota.core.rules.COUNT_LIMIT`` (W3)."""
-
-    at: int
-    queue: str
-    ready: int
-
-
 class OverviewRow(NamedTuple):
-    """How a queue is doing (W5)."""
+    """A cheap summary of a queue. Counts are capped at `rules.COUNT_LIMIT`."""
 
     name: str
     ready: int
-    """Counted up to ``rota.core.rules.COUNT_LIMIT``."""
     running: int
     oldest_ready_at: int | None
     has_dead: bool
     has_paused_groups: bool
-    suspension: Pause | None
-
-
-class SearchRow(NamedTuple):
-    """What a search has found in one queue (W6)."""
-
-    queue: str
-    job: int | None
-    """``None``: a group."""
+    pause: Pause | None
+    retrying: int = 0
 
 
 class AuditRow(NamedTuple):
-    """What a person has done (W4)."""
+    """An audit log entry."""
 
     id: int
     at: int
@@ -434,4 +438,4 @@ class AuditRow(NamedTuple):
     queue: str | None
     outcome: str | None
     ids: str
-    """A JSON list of jobs."""
+    """JSON list of the affected job IDs."""

@@ -1,36 +1,36 @@
-"""Wake-ups of waiting calls (X7, Q16) and channels (X6) within one process.
+"""In-process wake-ups for blocked calls. Engines subclass `Notifier` to reach other processes.
 
-A wake-up is a hint: a waiting call looks at the store again. It registers its waiter before it looks, so that no change
-between the look and the pause is missed. No thread is started here. Engines that reach other processes extend
-``Notifier``.
+A wake-up is only a hint to check the store again. Callers register a waiter before checking, so that they cannot miss a
+change between the check and the wait.
 """
 
 from __future__ import annotations
 
 import threading
 from collections import deque
+from contextlib import suppress
 from typing import Protocol
 
 Address = str | int
-"""What a call waits for: a queue, a channel, or the end or a change of the job with this id."""
+"""What a call is waiting on: a queue, a channel or a job ID."""
 
 
 def queue_address(name: str) -> str:
-    """Return the address at which claims of a queue wait."""
+    """Return the address that signals claimable jobs in a queue."""
     return "q:" + name
 
 
 def channel_address(channel: str) -> str:
-    """Return the address at which listeners of a channel wait."""
+    """Return the address that signals notifications on a channel."""
     return "c:" + channel
 
 
 WORKERS = "w:"
-"""The address at which workers wait for what they do besides their jobs, such as schedules."""
+"""The address that signals maintenance work, such as a new schedule or batch."""
 
 
 class Waiter(Protocol):
-    """A pause that a wake-up of its address ends. Call ``clear``, look for work, then wait."""
+    """A blocked call. The usual loop is: `clear`, check the store, wait."""
 
     address: Address
 
@@ -40,31 +40,28 @@ class Waiter(Protocol):
 
 
 class ThreadEvent:
-    """Like ``threading.Event``, for one waiting thread. It has no lock that an interrupted call could keep (C11)."""
+    """An auto-resetting event for a single waiter. Unlike `threading.Event`, it is safe to set in a signal handler."""
 
     def __init__(self) -> None:
         self._is_clear = threading.Lock()
         self._is_clear.acquire()
 
     def set(self) -> None:
-        """Wake the thread that waits, or the next one that does."""
-        try:
+        """End the current or next wait."""
+        with suppress(RuntimeError):  # Already set.
             self._is_clear.release()
-        except RuntimeError:
-            # It is set already.
-            pass
 
     def clear(self) -> None:
-        """Forget that it was set."""
+        """Reset the event."""
         self._is_clear.acquire(False)
 
     def wait(self, seconds: float) -> bool:
-        """Wait until it is set, and clear it. Returns whether that happened within so many seconds."""
+        """Wait for the event and reset it. Return False on timeout."""
         return self._is_clear.acquire(timeout=max(seconds, 0))
 
 
 class ThreadWaiter:
-    """A waiter of a thread."""
+    """Lets a thread wait for a wake-up."""
 
     def __init__(self, address: Address) -> None:
         self.address = address
@@ -73,106 +70,68 @@ class ThreadWaiter:
         self.wake = self._event.set
 
     def wait(self, seconds: float) -> None:
-        """Wait for a wake-up, at most for ``seconds`` of real time."""
+        """Wait for a wake-up or the timeout."""
         self._event.wait(seconds)
 
 
-class LoopWaiter:
-    """A waiter of a task of the running event loop. Any thread can wake it."""
-
-    def __init__(self, address: Address) -> None:
-        # Sync programs do not pay for the import of asyncio.
-        import asyncio
-
-        self.address = address
-        self._loop = asyncio.get_running_loop()
-        self._event = asyncio.Event()
-        self._timeout = asyncio.timeout
-        self.clear = self._event.clear
-
-    def wake(self) -> None:
-        """End the pause. Does nothing if the event loop is closed."""
-        try:
-            self._loop.call_soon_threadsafe(self._event.set)
-        except RuntimeError:
-            pass
-
-    async def wait(self, seconds: float) -> None:
-        """Wait for a wake-up, at most for ``seconds`` of real time."""
-        try:
-            async with self._timeout(seconds):
-                await self._event.wait()
-        except TimeoutError:
-            pass
-
-
 class Notifier:
-    """The waiters of one engine, by address.
+    """An engine's waiters, by address.
 
-    There is no lock that an interrupted operation could keep (C11). Each step is one atomic operation of a dict.
+    It relies on atomic dict operations instead of a lock, so it is safe in signal handlers and finalizers.
     """
 
-    def __init__(self, *, reaches_others: bool = True) -> None:
-        self.reaches_others = reaches_others
-        """Whether wake-ups go to other processes, too. If not, none is needed while no call waits here."""
+    def __init__(self) -> None:
         self._waiters: dict[Address, dict[Waiter, None]] = {}
 
     def add(self, waiter: Waiter) -> None:
-        """Register a waiter. From now on it misses no wake-up of its address."""
+        """Register a waiter."""
         waiters = None
-        # Another thread may have removed the inner dict before this waiter was in it.
+        # Retry if a concurrent `remove` discards the inner dict.
         while waiters is None or self._waiters.get(waiter.address) is not waiters:
             waiters = self._waiters.setdefault(waiter.address, {})
             waiters[waiter] = None
 
     def remove(self, waiter: Waiter) -> None:
-        """Forget a waiter. Does nothing if it is not registered."""
+        """Unregister a waiter, if it is registered."""
         waiters = self._waiters.get(waiter.address, {})
         waiters.pop(waiter, None)
         if not waiters:
-            # Waiters that other threads have added meanwhile stay, and may have missed a wake-up.
+            # Restore any waiters added concurrently, and wake them in case they missed something.
             for other in list(self._waiters.pop(waiter.address, ())):
                 self.add(other)
                 other.wake()
 
     def wake(self, *addresses: Address) -> None:
-        """Wake the waiters of these addresses, also in other processes if the engine reaches them.
+        """Wake the waiters on these addresses, in every process the engine can reach. Call it after the commit."""
+        self.wake_local(*addresses)
 
-        Called after the commit that gives the waiting calls something to find.
-        """
-        if self._waiters:
-            self.wake_here(*addresses)
-
-    def wake_here(self, *addresses: Address) -> None:
-        """Wake the waiters of these addresses in this process."""
+    def wake_local(self, *addresses: Address) -> None:
+        """Wake this process's waiters on these addresses."""
         for address in self._waiters.keys() & addresses:
             for waiter in list(self._waiters.get(address, ())):
                 waiter.wake()
 
-    def wake_jobs_here(self, ids: str) -> None:
-        """Wake the waiters of jobs in this process. Without ids, wake those of all jobs."""
+    def wake_local_jobs(self, ids: str) -> None:
+        """Wake this process's waiters on the space-separated job IDs, or on all jobs if `ids` is empty."""
         jobs = map(int, ids.split()) if ids else (id for id in list(self._waiters) if isinstance(id, int))
-        self.wake_here(*jobs)
+        self.wake_local(*jobs)
 
     def wake_all(self) -> None:
-        """Wake all waiters of this process, because the clock was moved, the store was closed or wake-ups were lost."""
-        self.wake_here(*self._waiters)
+        """Wake every waiter in this process, for example after a reconnect."""
+        self.wake_local(*self._waiters)
 
     def forked(self) -> None:
-        """Forget the waiters in a forked child, because their threads do not exist there."""
+        """Drop the waiters in a forked child, where their threads do not exist."""
         self._waiters.clear()
 
 
 class ChannelQueue:
-    """The payloads of a channel that have arrived in this process for one listener (X6).
-
-    It keeps at most ``LIMIT`` payloads for a listener that does not read them, and drops the oldest ones first.
-    """
+    """A subscription's buffer of notifications. When it is full, the oldest are dropped."""
 
     LIMIT = 100_000
 
     def __init__(self, channel: str, queues: dict[ChannelQueue, None]) -> None:
-        """``queues`` has those of all open listeners, in one dict, so that each opens and closes in one atomic step."""
+        """Subscribe by joining `queues`, the engine's ordered set of open subscriptions."""
         self.channel = channel
         self._payloads: deque[str | None] = deque(maxlen=self.LIMIT)
         self._queues = queues
@@ -183,12 +142,12 @@ class ChannelQueue:
         self._payloads.append(payload)
 
     def take(self) -> list[str | None]:
-        """Return the payloads that have arrived since the last call, oldest first."""
+        """Remove and return the buffered payloads, oldest first."""
         taken: list[str | None] = []
         while self._payloads:
             taken.append(self._payloads.popleft())
         return taken
 
     def close(self) -> None:
-        """Stop receiving. Does nothing if it is closed already."""
+        """Unsubscribe."""
         self._queues.pop(self, None)

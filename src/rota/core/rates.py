@@ -1,4 +1,4 @@
-"""How often jobs may start (R2)."""
+"""Rate limits and their text format."""
 
 from __future__ import annotations
 
@@ -8,31 +8,37 @@ from functools import lru_cache
 from rota.core import units
 from rota.core.units import MICROSECONDS, Duration
 
-_PERIODS = {"s": MICROSECONDS, "m": 60 * MICROSECONDS, "h": 3_600 * MICROSECONDS, "d": 86_400 * MICROSECONDS}
-_TEXT = re.compile(r"(\d{1,10})/(\d{0,9}\.?\d{0,6})([smhd])(?: burst (\d{1,10}))?", re.ASCII)
-_SHORTEST_GAP = 100
-_FORM = "write it like '60/m', with s, m, h or d, or as rota.Rate(60, per=60, burst=5)"
+_PERIODS = {"s": MICROSECONDS, "m": units.MINUTE, "h": units.HOUR, "d": units.DAY}
+_PATTERN = re.compile(r"(\d{1,10})/(\d{0,9}\.?\d{0,6})([smhd])(?: burst (\d{1,10}))?", re.ASCII)
+_MIN_GAP = 100
+_HINT = "write it like '60/m', with s, m, h or d, or as rota.Rate(60, per=60, burst=5)"
 
 
 class Rate:
-    """At most ``count`` jobs start in ``per`` seconds, evenly spread, and at most ``burst`` of them at once.
+    """A rate limit, enforced as a token bucket. The string `"60/m"` is shorthand for `Rate(60, per=60)`.
 
-    ``"60/m"`` is the short form of ``Rate(60, per=60)``. Contract: R2.
+    Args:
+        count: Number of jobs that may start per period, evenly spaced.
+        per: The period in seconds.
+        burst: Number of jobs that may start at once after an idle spell.
+
+    Raises:
+        ValueError: If an argument is not positive, or the rate exceeds 10,000 jobs per second.
     """
 
     __slots__ = ("burst", "count", "gap", "per")
 
     def __init__(self, count: int, per: Duration = 1, burst: int = 1) -> None:
-        self.count = units.integer(count, "count", 1, 2**31 - 1)
-        self.burst = units.integer(burst, "burst", 1, 2**31 - 1)
+        self.count = units.integer(count, "count", 1, units.MAX_INT32)
+        self.burst = units.integer(burst, "burst", 1, units.MAX_INT32)
         period = units.positive(per, "per")
         self.per = units.seconds(period)
         self.gap = -(-period // count)
-        """The microseconds from one start to the next."""
-        if period < _SHORTEST_GAP * count:
-            raise ValueError(f"a rate must be at most 10,000 jobs a second, got {count} in {self.per:g} s")
+        """The interval between starts in microseconds, rounded up."""
+        if period < _MIN_GAP * count:
+            raise ValueError(f"a rate must be at most 10,000 jobs per second, got {count} in {self.per:g} s")
         if self.gap * self.burst > units.LIMIT:
-            raise ValueError(f"burst must be smaller for so slow a rate, got {burst}")
+            raise ValueError(f"burst is too large for such a slow rate, got {burst}")
 
     def __str__(self) -> str:
         period = round(self.per * MICROSECONDS)
@@ -52,20 +58,20 @@ class Rate:
 
 @lru_cache(1_000)
 def parse(text: str) -> Rate:
-    """Return the rate that a text like ``60/m``, ``10/30s`` or ``500/m burst 50`` describes."""
-    match = _TEXT.fullmatch(text)
+    """Parse a rate such as `60/m`, `10/30s` or `500/m burst 50`."""
+    match = _PATTERN.fullmatch(text)
     if match is None or match[2] == ".":
-        raise ValueError(f"{text[:40]!r} is not a rate: {_FORM}")
+        raise ValueError(f"{text[:40]!r} is not a rate: {_HINT}")
     period = float(match[2] or 1) * _PERIODS[match[3]] / MICROSECONDS
     return Rate(int(match[1]), period, int(match[4] or 1))
 
 
 def to_text(value: Rate | str, name: str) -> str:
-    """Return the text that is stored for a rate. Raises ``TypeError`` or ``ValueError`` if it is none."""
+    """Validate a rate argument and return its canonical text."""
     if isinstance(value, Rate):
         return str(value)
     if not isinstance(value, str):
-        raise TypeError(f"{name} must be a rate, got {value!r}: {_FORM}")
+        raise TypeError(f"{name} must be a rate, got {value!r}: {_HINT}")
     try:
         return str(parse(value))
     except ValueError as error:

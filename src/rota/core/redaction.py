@@ -1,4 +1,4 @@
-"""URLs without passwords, for messages (E)."""
+"""Masking of credentials in URLs, for logs and error messages."""
 
 from __future__ import annotations
 
@@ -11,25 +11,22 @@ _SECRET_OPTION = re.compile(r"(?i)([?&;][^=&;]*(?:password|passwd|pwd|secret|scr
 
 
 def masked(url: str) -> str:
-    """Return a URL without its password.
-
-    In doubt, it hides too much, because a password may contain ``@``, ``/`` or ``?``.
-    """
+    """Mask the secrets in a URL. It errs on the side of masking, since a password may contain `@`, `/` or `?`."""
     scheme = _SCHEME.match(url)
     start = scheme.end() if scheme else 0
     if "@" in url[start:] and not url.startswith(("sqlite:", "memory:")):
-        user, _, place = url[start:].rpartition("@")
+        user, _, location = url[start:].rpartition("@")
         name, colon, _ = user.partition(":")
-        url = url[:start] + name + (":***" if colon else "") + "@" + place
+        url = url[:start] + name + (":***" if colon else "") + "@" + location
     return _SECRET_OPTION.sub(r"\1***", url)
 
 
 def place_of(url: str) -> str:
-    """Return the database that a URL names, without a password: for SQLite, the full path of its file."""
-    scheme, _, place = masked(url).partition("?")[0].partition("://")
-    return os.path.abspath(place[1:]) if scheme == "sqlite" else place
+    """Return a URL's masked host and database, or the absolute path of a SQLite file."""
+    scheme, _, location = masked(url).partition("?")[0].partition("://")
+    return os.path.abspath(location[1:]) if scheme == "sqlite" else location
 
 
 def masked_text(text: str) -> str:
-    """Return a text whose URLs have no passwords."""
-    return _URL.sub(lambda found: masked(found[0]), text)
+    """Mask every URL in a piece of text."""
+    return _URL.sub(lambda match: masked(match[0]), text)

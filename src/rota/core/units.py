@@ -1,7 +1,7 @@
-"""Checks numbers and converts times (C1, C2, C6).
+"""Validation of numbers, and conversion of times.
 
-Callers give and get POSIX seconds as ``float``. Inside Rota, times are whole microseconds as ``int``. Only this module
-rounds.
+The public API uses seconds. Internally, times are integer microseconds, so that boundaries are exact and the same on
+every engine. Validators take the argument's name for their `TypeError` or `ValueError`.
 """
 
 from __future__ import annotations
@@ -10,10 +10,14 @@ import math
 from datetime import UTC, datetime, timedelta
 
 MICROSECONDS = 1_000_000
-# The sum of an instant and a duration fits into a signed 64-bit integer, the type of the columns.
+MINUTE = 60 * MICROSECONDS
+HOUR = 60 * MINUTE
+DAY = 24 * HOUR
+# An instant plus a duration must fit in a signed 64-bit column.
 LIMIT = 4_000_000_000_000 * MICROSECONDS
-PRIORITY_MAX = 2**31 - 1
-# Engines also store the negative of a priority, in 32 bits.
+MAX_INT32 = 2**31 - 1
+PRIORITY_MAX = MAX_INT32
+# Symmetric, because engines sort by the negated priority.
 PRIORITY_MIN = -PRIORITY_MAX
 
 Duration = int | float | timedelta
@@ -24,22 +28,14 @@ _MICROSECOND = timedelta(microseconds=1)
 
 
 def duration(value: Duration, name: str) -> int:
-    """Return a duration, which may be negative, in microseconds.
-
-    Raises ``TypeError`` for other types, also for ``bool``, and ``ValueError`` for NaN, infinities and values that no
-    engine can store.
-    """
-    if type(value) is int:
-        return _bounded(value * MICROSECONDS, name, value)
+    """Convert a duration, which may be negative, to microseconds."""
     if isinstance(value, timedelta):
-        return _bounded(value // _MICROSECOND, name, value)
-    return _bounded(_from_number(value, name, "seconds as int, float or timedelta"), name, value)
+        return _check_range(value // _MICROSECOND, name, value)
+    return _check_range(_from_number(value, name, "seconds as int, float or timedelta"), name, value)
 
 
 def positive(value: Duration, name: str) -> int:
-    """Return a duration in microseconds. Raises ``ValueError`` if it is rounded to 0, or is less."""
-    if type(value) is int and 0 < value < MICROSECONDS:
-        return value * MICROSECONDS
+    """Convert a duration that must be at least one microsecond."""
     result = duration(value, name)
     if result <= 0:
         raise ValueError(f"{name} must be more than 0 seconds (after rounding to whole microseconds), got {value!r}")
@@ -47,56 +43,47 @@ def positive(value: Duration, name: str) -> int:
 
 
 def not_negative(value: Duration, name: str) -> int:
-    """Return a duration in microseconds. Raises ``ValueError`` if it is less than 0."""
+    """Convert a duration that must be zero or more."""
     result = duration(value, name)
     if result < 0:
         raise ValueError(f"{name} must be 0 seconds or more, got {value!r}")
     return result
 
 
-def pause(value: Duration | None, name: str) -> int:
-    """Return a duration of 0 or more in microseconds, and 0 for ``None``."""
-    return 0 if value is None else not_negative(value, name)
-
-
 def instant(value: Instant, name: str) -> int:
-    """Return POSIX seconds or an aware ``datetime`` in microseconds.
-
-    Raises ``TypeError`` for other types, and ``ValueError`` for a naive ``datetime``, NaN, infinities and values that
-    no engine can store.
-    """
+    """Convert POSIX seconds or an aware `datetime` to microseconds since the epoch."""
     if isinstance(value, datetime):
         if value.utcoffset() is None:
             raise ValueError(
                 f"{name} must not be a naive datetime, got {value!r}: make it aware, for example with "
                 "value.replace(tzinfo=datetime.UTC) or value.astimezone()"
             )
-        return _bounded((value - _EPOCH) // _MICROSECOND, name, value)
-    return _bounded(_from_number(value, name, "POSIX seconds or an aware datetime"), name, value)
+        return _check_range((value - _EPOCH) // _MICROSECOND, name, value)
+    return _check_range(_from_number(value, name, "POSIX seconds or an aware datetime"), name, value)
 
 
 def seconds(microseconds: int) -> float:
-    """Return microseconds as seconds."""
+    """Convert microseconds to seconds."""
     return microseconds / MICROSECONDS
 
 
 def optional_seconds(microseconds: int | None) -> float | None:
-    """Return microseconds as seconds, and ``None`` for ``None``."""
+    """Convert microseconds to seconds, passing `None` through."""
     return None if microseconds is None else microseconds / MICROSECONDS
 
 
 def integer(value: object, name: str, low: int | None = None, high: int | None = None) -> int:
-    """Return an integer. Raises ``TypeError`` for other types, ``ValueError`` if it is not from ``low`` to ``high``."""
+    """Validate an integer against optional inclusive bounds. Booleans are rejected."""
     if isinstance(value, bool) or not isinstance(value, int):
         raise TypeError(f"{name} must be an int, got {value!r}")
     if (low is not None and value < low) or (high is not None and value > high):
         accepted = f"{low} or more" if high is None else f"{low} to {high}"
-        raise ValueError(f"{name} must be {accepted}, got {_shown(value)}")
+        raise ValueError(f"{name} must be {accepted}, got {_safe_repr(value)}")
     return int(value)
 
 
 def priority(value: int, name: str = "priority") -> int:
-    """Return a priority. Raises ``ValueError`` if it or its negative does not fit into 32 bits."""
+    """Validate a priority."""
     return integer(value, name, PRIORITY_MIN, PRIORITY_MAX)
 
 
@@ -109,19 +96,19 @@ def _from_number(value: object, name: str, accepted: str) -> int:
         raise ValueError(f"{name} must be a finite number, got {value!r}")
     microseconds = value * MICROSECONDS
     if math.isinf(microseconds):
-        # The product is too large for a float, so it is outside the limits, too.
+        # The multiplication overflowed, so the value is out of range.
         return LIMIT + 1 if value > 0 else -LIMIT - 1
     return round(microseconds)
 
 
-def _bounded(microseconds: int, name: str, value: object) -> int:
+def _check_range(microseconds: int, name: str, value: object) -> int:
     if not -LIMIT <= microseconds <= LIMIT:
         limit = LIMIT // MICROSECONDS
-        raise ValueError(f"{name} must lie within -{limit} … {limit} seconds, got {_shown(value)}")
+        raise ValueError(f"{name} must lie within -{limit} … {limit} seconds, got {_safe_repr(value)}")
     return microseconds
 
 
-def _shown(value: object) -> str:
+def _safe_repr(value: object) -> str:
     try:
         return repr(value)
     except ValueError:

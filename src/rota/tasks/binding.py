@@ -7,11 +7,11 @@ import threading
 import weakref
 from typing import Any
 
-from rota.client import opening
+from rota.client import connect as opening
 from rota.client._sync.queue import Queue
 from rota.client._sync.store import Store
 from rota.client.session import StoreUrl
-from rota.client.store_base import StoreBase
+from rota.client.views import StoreView
 from rota.core import forks
 from rota.core.redaction import masked_text
 
@@ -19,13 +19,13 @@ from rota.core.redaction import masked_text
 class Binding:
     """A URL with options of ``rota.open``, or an opened store. Any thread may use it."""
 
-    def __init__(self, target: str | StoreBase | None, **options: Any) -> None:
-        if not isinstance(target, str | StoreBase | None):
+    def __init__(self, target: str | StoreView | None, **options: Any) -> None:
+        if not isinstance(target, str | StoreView | None):
             raise TypeError(
                 f"the store of an app is a URL or an opened store, got {masked_text(repr(target))}: pass str(url)"
             )
         self._url = StoreUrl(target if isinstance(target, str) else None)
-        self.opened = target.as_sync() if isinstance(target, StoreBase) else None
+        self.opened = target.as_sync() if isinstance(target, StoreView) else None
         self._options = options
         self._is_own = self.opened is None
         self._queues: dict[str, Queue] = {}
@@ -38,20 +38,20 @@ class Binding:
         if self.opened is None:
             with self._lock:
                 if self.opened is None:
-                    self.opened = opening.open(self._url.here, **self._options)
+                    self.opened = opening.open(self._url.resolve(), **self._options)
         return self.opened
 
     @property
     def address(self) -> tuple[str, dict[str, Any]]:
         """URL and options of the engine, with which others can open the same store. They may contain a password."""
         if self.opened is not None:
-            return self.opened._core.address
-        return self._url.here, {}
+            return self.opened.session.address
+        return self._url.resolve(), {}
 
     def has_same_store(self, other: Binding) -> bool:
         """Return whether the jobs of both are the same."""
         if self.opened is not None and other.opened is not None:
-            return self.opened._core.engine.place == other.opened._core.engine.place
+            return self.opened.session.engine.store_id == other.opened.session.engine.store_id
         return self.address == other.address and not re.match(r"memory://($|\?)", self.address[0])
 
     async def open(self) -> None:

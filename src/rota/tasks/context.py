@@ -71,7 +71,7 @@ class CurrentJob:
     def progress(self, done: float, text: str = "") -> None:
         """Report how much is done, from 0 to 1. The worker stores it within about a second. Contract: Q16."""
         if self._job is None:
-            rules.write_progress(done, text)
+            rules.encode_progress(done, text)
         else:
             self._job.progress(done, text)
 

@@ -7,16 +7,20 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from rota.client._sync.queue import Queue
-from rota.client.transaction_base import Tx
+from rota.client.session import Tx
 
 if TYPE_CHECKING:
     from rota.client._sync.store import Store
-    from rota.client.records import JobSpec
+    from rota.client.options import JobSpec
 
 
 def enqueue(queue: Queue, payload: Any, *, tx: Tx = None, **options: Any) -> int:
     """Store a job and return its id, or minus the id of the job that has its key."""
-    return queue._enqueue(queue._new_job(payload, **options), tx)
+    from rota.client.options import JobSpec
+
+    on_conflict = options.pop('on_conflict', 'return')
+    (result,) = queue.submit([queue.context.new_job(JobSpec(payload, **options), on_conflict)], tx=tx)
+    return -result.id if result.is_duplicate else result.id
 
 
 def enqueue_many(store: Store, entries: Sequence[tuple[Queue, JobSpec]], tx: Tx) -> list[int]:
@@ -29,6 +33,6 @@ def enqueue_many(store: Store, entries: Sequence[tuple[Queue, JobSpec]], tx: Tx)
             return enqueue_many(store, entries, own)
     stored = dict[int, int]()
     for indexes in places.values():
-        jobs = [entries[index][0]._from_item(entries[index][1]) for index in indexes]
-        stored.update(zip(indexes, entries[indexes[0]][0]._enqueue_many(jobs, tx), strict=True))
+        jobs = [entries[index][0].context.new_job(entries[index][1]) for index in indexes]
+        stored.update(zip(indexes, [-id if duplicate else id for id, duplicate in entries[indexes[0]][0].submit(jobs, tx=tx)], strict=True))
     return [stored[index] for index in range(len(entries))]

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from rota.client import arguments
-from rota.core import rules, units
+from rota.client import options as arguments
+from rota.core import tracebacks, units
 from rota.core.models import PauseScope
 from rota.core.units import Duration
 from rota.errors import reduce_error
@@ -32,8 +32,8 @@ class Retry(Exception):
         pause: PauseScope | None = None,
     ) -> None:
         self.delay = None if delay is None else units.seconds(units.duration(delay, "delay"))
-        self.reason = rules.clean_error(reason)
-        self.pause = arguments.pause(pause)
+        self.reason = tracebacks.clean_error(reason)
+        self.pause = arguments.pause_scope(pause)
         super().__init__(self.reason or "retry")
 
     __reduce__ = reduce_error
@@ -45,7 +45,7 @@ class Fail(Exception):
     reason: str | None = None
 
     def __init__(self, reason: str | BaseException | None = None) -> None:
-        self.reason = rules.clean_error(reason)
+        self.reason = tracebacks.clean_error(reason)
         super().__init__(self.reason or "failed")
 
     __reduce__ = reduce_error
@@ -61,7 +61,7 @@ class Snooze(Exception):
 
     def __init__(self, delay: Duration, *, pause: PauseScope | None = None) -> None:
         self.delay = units.seconds(units.not_negative(delay, "delay"))
-        self.pause = arguments.pause(pause)
+        self.pause = arguments.pause_scope(pause)
         super().__init__(f"snoozed for {self.delay:g} s")
 
     __reduce__ = reduce_error

@@ -19,7 +19,7 @@ from rota.tasks.task import TaskDefinition
 
 if TYPE_CHECKING:
     from rota.client._sync.queue import Queue
-    from rota.client.records import JobSpec
+    from rota.client.options import JobSpec
     from rota.core.models import NewBatch, NewJob
 
 # A queue with jobs cannot change these options.
@@ -275,7 +275,7 @@ class Registry:
 
     def make_batch(self, items: Iterable[JobSpec[Any]], then: JobSpec[Any]) -> BatchJobs:
         """Return the jobs of a batch and its callback. Raises ``ValueError`` if they are not in one queue."""
-        from rota.client.records import JobSpec
+        from rota.client.options import JobSpec
 
         jobs: list[NewJob] = []
         queues: dict[str, None] = {}
@@ -284,7 +284,7 @@ class Registry:
                 raise TypeError(f"enqueue_batch takes items, as task.item(…) returns them, got {item!r:.80}")
             queue = self.queue_for(item)
             queues[queue.name] = None
-            jobs.append(queue._from_item(item))
+            jobs.append(queue.context.new_job(item))
         if len(queues) > 1:
             raise ValueError(
                 f"the jobs of a batch are in one queue, got items for {' and '.join(map(repr, queues))}: give their "
@@ -292,7 +292,7 @@ class Registry:
             )
         if not isinstance(then, JobSpec):
             raise TypeError(f"then must be an item, as task.item(…) returns it, got {then!r:.80}")
-        batch = self.queue_for(then)._new_batch(then)
+        batch = self.queue_for(then).context.new_batch(then)
         name = next(iter(queues), batch.queue)
         return BatchJobs(name, self.first_options(name), jobs, batch)
 

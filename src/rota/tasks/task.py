@@ -8,7 +8,7 @@ from contextlib import suppress
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, ParamSpec, Protocol, TypeVar, overload
 
-from rota.client import arguments
+from rota.client import options as arguments
 from rota.core import units, validation
 from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.core.units import Duration, Instant
@@ -18,7 +18,7 @@ from rota.tasks.result import Result
 if TYPE_CHECKING:
     from rota.client._async.queue import AsyncQueue
     from rota.client._sync.queue import Queue
-    from rota.client.records import JobSpec
+    from rota.client.options import JobSpec
     from rota.tasks.arguments import Parameters
     from rota.tasks.registry import Registry
 
@@ -60,7 +60,7 @@ def make_policy(*, timeout: Duration | None = None, **options: Any) -> Policy:
         raise TypeError(f"a task has no option {min(unknown)!r}, only: name, {', '.join(Policy._fields)}")
     policy = Policy(timeout=seconds, **options)
     validation.name(policy.queue, "queue")
-    arguments.stamp(
+    arguments.job_options(
         DEFAULT_JOB_OPTIONS, max_attempts=policy.max_attempts, backoff=policy.backoff, keep_done=policy.keep_done
     )
     units.priority(policy.priority)
@@ -119,7 +119,7 @@ class TaskDefinition:
     def handle(self, app: Registry) -> Queue:
         """Return the queue in the store of an app, with the policy as defaults."""
         store = app.binding.store
-        if self._handle is None or self._handle._core is not store._core:
+        if self._handle is None or self._handle.context.session is not store.session:
             self._handle = store.queue(self.policy.queue, **self._options(app))
         return self._handle
 
@@ -128,7 +128,7 @@ class TaskDefinition:
         binding = app.binding
         if binding.opened is None:
             await binding.open()
-        if self._async_handle is None or self._async_handle._core is not binding.store._core:
+        if self._async_handle is None or self._async_handle.context.session is not binding.store.session:
             self._async_handle = binding.store.as_async().queue(self.policy.queue, **self._options(app))
         return self._async_handle
 
@@ -250,7 +250,7 @@ class Enqueuer(Generic[P, R]):
 
     def item(self, /, *args: P.args, **kwargs: P.kwargs) -> JobSpec[R]:
         """Return the job that ``enqueue`` would store, for ``app.enqueue_many`` and for comparisons in tests."""
-        from rota.client.records import JobSpec
+        from rota.client.options import JobSpec
 
         for option in ("tx", "on_conflict"):
             if option in self._options:

@@ -7,7 +7,8 @@ import os
 from typing import Any
 
 from rota.client._sync.store import Store
-from rota.client.records import JobRecord, JobSpec
+from rota.client.options import JobSpec
+from rota.client.records import JobRecord
 from rota.core import units
 from rota.tasks.binding import Binding
 from rota.testing.clock import ManualClock
@@ -74,7 +75,7 @@ class Testing:
 
     def close(self) -> None:
         """Delete everything that the test has stored, and close the store."""
-        self.store._core.engine.moving.clear()
+        self.store.session.engine.transfer.clear()
         self.binding.close()
 
 

@@ -55,4 +55,4 @@ def rota_store(rota_url: str, rota_clock: ManualClock) -> Iterator[Store]:
         yield store
     # The test may have closed its own store.
     with rota.open(rota_url, clock=rota_clock) as store:
-        store._core.engine.moving.clear()
+        store.session.engine.transfer.clear()

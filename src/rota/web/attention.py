@@ -13,9 +13,7 @@ from rota.web.figures import GROWS
 from rota.web.texts import clock, counted, number, period, words
 
 if TYPE_CHECKING:
-    from rota.client.causes import ErrorGroup
-    from rota.client.monitoring import QueueOverview
-    from rota.client.records import Group, Schedule
+    from rota.client.records import ErrorGroup, Group, QueueOverview, Schedule
 
 # Workers are restarted all the time, and then jobs wait for a moment.
 _WITHOUT_WORKER = 10

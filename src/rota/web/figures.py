@@ -10,7 +10,7 @@ from rota.core.rules import COUNT_LIMIT
 from rota.web.texts import span
 
 if TYPE_CHECKING:
-    from rota.client.monitoring import Backlog, MetricPoint
+    from rota.client.records import MetricPoint
 
 MINUTE = 60
 GROWS = "grows"
@@ -48,7 +48,7 @@ def rate(done: Sequence[int], now: float) -> float:
     return sum(recent) / max(len(recent) - 1 + now % MINUTE / MINUTE, 1)
 
 
-def empty_in(ready: int, rate: float, backlogs: Sequence[Backlog], now: float) -> str | None:
+def empty_in(ready: int, rate: float, backlogs: Sequence[MetricPoint], now: float) -> str | None:
     """Return in what time a queue will be empty, such as ``6 min``, or ``None`` if that is not known.
 
     ``backlogs`` are those of this queue, oldest first. Behind more jobs than were counted, the time is a lower bound:
@@ -63,7 +63,7 @@ def empty_in(ready: int, rate: float, backlogs: Sequence[Backlog], now: float) -
         # These jobs are no backlog. They come and go.
         return span(max(round(left), 1))
     earlier = next((one for one in backlogs if now - one.at <= (_MINUTES + 1) * MINUTE), None)
-    if earlier is None or now - earlier.at < MINUTE:
+    if earlier is None or earlier.ready is None or now - earlier.at < MINUTE:
         return None
     if ready > earlier.ready:
         return GROWS

@@ -79,7 +79,7 @@ class Context:
     def now(self) -> float:
         """The time of the store in POSIX seconds, the same for the whole page."""
         opened = self._frame.binding.opened
-        return time.time() if opened is None else units.seconds(opened._core.engine.now())
+        return time.time() if opened is None else units.seconds(opened.session.engine.now())
 
     @property
     def url(self) -> str:

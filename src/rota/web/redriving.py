@@ -11,9 +11,7 @@ from rota.core.models import State
 from rota.web.texts import clock, counted, number, words
 
 if TYPE_CHECKING:
-    from rota.client.causes import RedriveResult
-    from rota.client.monitoring import AuditEntry
-    from rota.client.records import JobRecord
+    from rota.client.records import AuditEntry, JobRecord, RedriveResult
 
 PERIODS = {"1h": 3_600, "1d": 86_400, "7d": 604_800}
 """How far back filters go, as ``--since`` of the command takes them."""

@@ -32,8 +32,8 @@ def make_chores(registry: Registry, store: Store) -> list[Chore]:
 
 def look_at_batches(store: Store) -> float:
     """Enqueue the callbacks on which no settlement could decide, and forget old batches (B2, B3)."""
-    engine = store._core.engine
-    next_look = engine.batches.look()
+    engine = store.session.engine
+    next_look = engine.batches.maintain()
     if next_look is None:
         return LONGEST_PAUSE
     return min(max(seconds(next_look - engine.now()), _SHORTEST_PAUSE), LONGEST_PAUSE)

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from rota.client._sync.waiting import POLL, elapsed_since, pause_until
+from rota._legacy.waiting import POLL, elapsed_since, pause_until
 from rota.core.clock import monotonic
 from rota.errors import EngineBusy, EngineUnavailable, RotaError, SchemaMismatch, StoreClosed
 from rota.worker import plan
@@ -166,7 +166,7 @@ class Claimer:
         """Wait for a wake-up or until a job is due, but no longer than ``POLL`` (X7)."""
         queue = self._queue
         pause = POLL
-        if queue.core.steered is None:
+        if queue.core.controllable_clock is None:
             try:
                 pause = pause_until(queue.next_due(elapsed_since(claimed_at)))
             except RotaError:

@@ -13,7 +13,7 @@ from types import TracebackType
 from typing import Any
 
 from rota.client.awaited import Awaited
-from rota.core import rules
+from rota.core import tracebacks
 from rota.tasks import outcomes
 from rota.tasks.outcomes import Fail, Retry, Snooze
 
@@ -108,7 +108,7 @@ def error_text(error: BaseException) -> str:
     try:
         text = "".join(traceback.format_exception(type(error), error, first_frame(error))).rstrip()
     except Exception:
-        text = rules.clean_error(error) or type(error).__name__
+        text = tracebacks.clean_error(error) or type(error).__name__
     if len(text) > _HEAD + _TAIL:
         text = f"{text[:_HEAD]}\n[… {len(text) - _HEAD - _TAIL} characters left out …]\n{text[-_TAIL:]}"
     return text

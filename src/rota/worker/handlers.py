@@ -205,7 +205,7 @@ def find_handlers(registry: Registry, store: Store | None) -> list[QueueHandlers
             QueueHandlers(name, of_queue if of_queue or others else tasks, others, registry.queue_options(name), tasks)
         )
     known = registry.queues()
-    for name, outbox in (store._core.outboxes if store is not None else {}).items():
+    for name, outbox in (store.session.outboxes if store is not None else {}).items():
         if name not in known:
             deliver = JobHandler(outbox.deliver, takes_payload=True, timeout=OUTBOX_TIMEOUT, codec=outbox.codec)
             queues.append(QueueHandlers(name, [], [_for_queue(deliver, app)], {}))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from rota.client._async.job import AsyncJob
 from rota.client._sync.job import Job
-from rota.client.transaction_base import TransactionBase
+from rota.client.session import TransactionState
 from rota.core import rules
 from rota.core.models import Outcome
 
@@ -35,7 +35,7 @@ def queue_forms(store: Store, name: str, codec: Codec | None = None, task: TaskD
     for form in forms:
         form.as_sync, form.as_async = forms
         if task is not None:
-            form._result_codec = _TaskResults(form._result_codec, task)
+            form.context.result_codec = _TaskResults(form.context.result_codec, task)
     return forms
 
 
@@ -51,6 +51,13 @@ class HandledJob:
     _progress: str
     _queue: Any
 
+    def __init__(self, queue, claim):
+        super().__init__(queue.context, claim)
+        self._queue = queue
+
+    def on_settle(self, outcome, tx):
+        self._note_end(outcome and (tx or True), outcome or 'ack')
+
     def ack(self, result: Any = None, *, tx: Any = None) -> Any:
         """End the job as done. The queue notes it here."""
         return self._queue.ack(self, result, tx=tx)
@@ -62,7 +69,7 @@ class HandledJob:
     def has_ended(self) -> bool:
         """Return whether the handler has certainly ended the job. It may have rolled back its own transaction."""
         tx = self.ended_in
-        return tx is True or (isinstance(tx, TransactionBase) and tx.committed is True)
+        return tx is True or (isinstance(tx, TransactionState) and tx.committed is True)
 
     def end_as_done(self, tx: Any) -> bool:
         """End the job with what the task has returned, from sync code, wherever the task runs."""
@@ -70,7 +77,7 @@ class HandledJob:
 
     def progress(self, done: float, text: str = "") -> None:
         """Report how much is done, from 0 to 1. The worker stores it within about a second. Contract: Q16."""
-        self._progress = rules.write_progress(done, text)
+        self._progress = rules.encode_progress(done, text)
         self._queue.store_progress_soon()
 
     async def end_as_done_async(self, tx: Any) -> bool:

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from rota.core.codecs import find_refused
+from rota._legacy.codecs import find_refused
 from rota.core.conversion.values import name_of
 from rota.worker.failures import ProcessError, first_frame
 

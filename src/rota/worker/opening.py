@@ -55,24 +55,8 @@ async def _try_to_open(binding: Binding, is_stopped: Callable[[], bool]) -> Stor
 def _open(binding: Binding, opened: Future[Store]) -> None:
     try:
         store = binding.store
-        if store._core.engine.moving.note() is not None:
-            _check_moved(store)
         opened.set_result(store)
     except BaseException as error:
         opened.set_exception(error)
 
 
-def _check_moved(store: Store) -> None:
-    """Raise ``EngineBusy`` while a store is filled. What the app declares would get in the way of the copy (M3).
-
-    Log a warning if the jobs of the store have moved to another one, because this worker would wait for ever.
-    """
-    from rota.client import transfer
-
-    engine = store._core.engine
-    try:
-        transfer.check_complete(engine)
-    except ValueError as error:
-        raise EngineBusy(str(error)) from None
-    if transfer.read_note(engine, "to").get("stays"):
-        log(WARNING, "store_moved", store=engine.url)

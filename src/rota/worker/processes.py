@@ -63,7 +63,7 @@ class Process:
     def __init__(self, handler: Handler, store: Store) -> None:
         self._handler = handler
         """That of its present job."""
-        address = store._core.address_elsewhere() if store._core.engine.durable else None
+        address = store.session.portable_address() if store.session.engine.durable else None
         context = multiprocessing.get_context("spawn")
         # The worker itself may run in such a process.
         _allow_processes()
@@ -281,8 +281,8 @@ class _Job(WorkerJob):
     """The job of a task in this process. The store is opened only if the task uses it."""
 
     def __init__(self, claim: Claim, payload: Any, queue: str, task: TaskDefinition, connection: Connection) -> None:
-        self._claim = claim
-        self.payload = payload
+        self.claim = claim
+        self._payload = payload
         self._name_of_queue = queue
         self._task = task
         self._connection = connection
@@ -296,7 +296,7 @@ class _Job(WorkerJob):
         return self._name_of_queue
 
     def progress(self, done: float, text: str = "") -> None:
-        rules.write_progress(done, text)
+        rules.encode_progress(done, text)
         self._connection.send(("progress", done, text))
 
 

@@ -13,8 +13,8 @@ from operator import attrgetter
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Any
 
-from rota.client.job_base import new_progress
-from rota.core import models, rules, units
+def new_progress(jobs): return [job.unsaved_progress for job in jobs]
+from rota.core import models, rules, tracebacks, units
 from rota.core.clock import monotonic
 from rota.core.notifier import Address, ThreadWaiter, queue_address
 from rota.core.units import MICROSECONDS
@@ -76,7 +76,7 @@ class Delivery:
         self.handler = handler
         self.job = job
         """What the handler gets."""
-        self.claim: models.Claim = job._claim
+        self.claim: models.Claim = job.claim
         self.claimed_at = claimed_at
         """When the claim was made or last renewed, on the monotonic clock, which was read before the call."""
         self.started_at = 0.0
@@ -176,7 +176,7 @@ class WorkedQueue:
     def __init__(self, handlers: QueueHandlers, store: Store, worker_id: str) -> None:
         self.handlers = handlers
         self.name = handlers.name
-        self.core = store._core
+        self.core = store.session
         self.concurrency = handlers.concurrency
         self.places = {handler.runs for handler in handlers.all}
         """Where the handlers run that its jobs have needed so far."""
@@ -192,7 +192,7 @@ class WorkedQueue:
         self.idle_since = monotonic()
         self._unknown: dict[str | None, float] = {}
         """Names for which there is no handler, and when the last of their jobs was given back."""
-        self.ends_count = False
+        self.has_running_limit = False
         """Whether the end of any job can make another one claimable (R3)."""
         self.counters = Counters()
         self.lock = threading.Lock()
@@ -221,7 +221,7 @@ class WorkedQueue:
         queue = queue_forms(store, self.name, handler.codec, handler.task)[handler.runs == "loop"]
         queue._job_type = WorkerAsyncJob if handler.runs == "loop" else WorkerJob
         queue.store_progress_soon = self.store_progress_soon
-        return queue._job
+        return lambda claim: queue._job_type(queue, claim)
 
     def claim(self, n: int) -> list[Delivery]:
         """Claim up to ``n`` jobs. Those that cannot be handled have their settlement already."""
@@ -230,7 +230,7 @@ class WorkedQueue:
             self._configure(handlers.queue_options)
             self._is_configured = True
         now = monotonic()
-        claims = self._engine.claim(self._worker_id, n, handlers.visibility, handlers.min_priority)
+        claims = self._engine.claim(self._worker_id, n, handlers.visibility, handlers.min_priority).claims
         if (only := handlers.only) is not None:
             make = self._makers[only]
             deliveries = [Delivery(self, only, make(claim), now) for claim in claims]
@@ -308,20 +308,20 @@ class WorkedQueue:
         """Record the outcomes in one call, and return which of the claims were valid."""
         if self.has_progress:
             # Otherwise, what a job has reported in its last second would be lost.
-            unstored = [delivery for delivery in deliveries if delivery.job._new_progress is not None]
+            unstored = [delivery for delivery in deliveries if delivery.job.unsaved_progress is not None]
             if unstored:
                 self.renew(unstored)
         acked = [delivery.claim for delivery in deliveries if delivery.settlement is plan.ACK]
         only_acks = len(acked) == len(deliveries)
         if only_acks:
-            valid = self._engine.ack_many(acked)
+            valid = self._engine.settle([models.Settlement(claim, "ack") for claim in acked])
         else:
             valid = self._engine.settle([self._settlement(delivery) for delivery in deliveries])
         woken: list[Address] = [delivery.claim.id for delivery in deliveries]
         # The end of a job without a group makes no other one claimable.
         if not only_acks or any(map(_get_group, acked)):
             woken.append(self.waiter.address)
-        elif self.ends_count:
+        elif self.has_running_limit:
             self.waiter.wake()
         self.core.notifier.wake(*woken)
         return valid
@@ -333,12 +333,12 @@ class WorkedQueue:
         microseconds, text = None if delay is None else round(delay * MICROSECONDS), None
         if result is not None:
             try:
-                text = delivery.job._queue._encode_result(result)
+                text = delivery.job._queue.context.encode_result(result)
             except Exception as failure:
                 # A codec may raise anything.
                 delivery.settlement = plan.ACK
                 log_dropped_result(delivery, error_type(failure), describe_type(result))
-        return models.Settlement(claim, outcome, microseconds, rules.clean_error(error), text, pause)
+        return models.Settlement(claim, outcome, microseconds, tracebacks.clean_error(error), text, pause)
 
     def count_ended(self, deliveries: Sequence[Delivery]) -> None:
         """Note how long the handlers of these jobs took, if they have ended."""
@@ -427,10 +427,10 @@ class WorkedQueue:
         deadlines = self._engine.heartbeat([delivery.claim for delivery in deliveries], None, progress)
         for delivery, deadline, text in zip_longest(deliveries, deadlines, progress):
             if deadline not in (None, getattr(delivery.job, "_deadline", delivery.claim.claim_expires_at)):
-                delivery.job._deadline = deadline
+                delivery.job.deadline = deadline
                 delivery.claimed_at = now
                 if text is not None:
-                    delivery.job._stored_progress = text
+                    delivery.job._saved_progress = text
                     self.core.notifier.wake(delivery.claim.id)
         return [deadline is not None for deadline in deadlines]
 
@@ -449,7 +449,7 @@ class WorkedQueue:
     def next_due(self, elapsed: int) -> models.NextDue:
         """Return when a claim that found nothing, and began so many microseconds ago, may find a job."""
         next_due = self._engine.next_due(elapsed)
-        self.ends_count = next_due.ends_count
+        self.has_running_limit = next_due.has_running_limit
         return next_due
 
     def tallies(self) -> dict[str | None, models.NewMetric]:

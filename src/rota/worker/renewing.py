@@ -73,7 +73,7 @@ class Renewer:
         for delivery in queue.live | queue.unrecorded:
             if not delivery.is_renewed or delivery.ended_by in ("lost", "overdue", "left"):
                 continue
-            has_news = queue.has_progress and delivery.job._new_progress is not None
+            has_news = queue.has_progress and delivery.job.unsaved_progress is not None
             # Claims that are due within a moment are renewed in the same call.
             if delivery.claimed_at + 0.9 * pause <= now or (has_news and progress_at <= now):
                 due.append(delivery)

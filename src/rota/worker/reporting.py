@@ -35,7 +35,7 @@ class Reporter:
 
     def __init__(self, queues: Sequence[WorkedQueue], store: Store, worker_id: str) -> None:
         self._queues = queues
-        self._engine = store._core.engine.monitoring
+        self._engine = store.session.engine.monitoring
         self._worker_id = worker_id
         self._reported: dict[tuple[str, str | None], NewMetric] = {}
         """The counts that the store has, by queue and task."""
@@ -63,15 +63,13 @@ class Reporter:
         new = [_subtract(tally, self._reported.get(key)) for key, tally in counted.items()]
         # Who counts the ready jobs also notes deaths, and the last report would lose their counts.
         names = [] if about is None else [queue.name for queue in self._queues]
-        report = WorkerReport(self._worker_id, about, names, [tally for tally in new if any(tally[2:])])
+        report = WorkerReport(self._worker_id, about, names, [tally for tally in new if any(tally[2:6])])
         try:
             backlogs = self._engine.report(report)
         except OutcomeUnknown:
             # The counts may be there, and must not be added twice.
             backlogs = []
         self._reported = counted
-        for at, name, _ in backlogs:
-            self._note_deaths(at, name)
 
     def _note_deaths(self, minute: int, name: str) -> None:
         """Log and count the jobs that died without a worker that knew it, since the last minute with a backlog.
@@ -106,5 +104,5 @@ def _subtract(tally: NewMetric, reported: NewMetric | None) -> NewMetric:
     """Return what was counted since the last report."""
     if reported is None:
         return tally
-    counts = [new - old for new, old in zip(tally[2:], reported[2:], strict=True)]
+    counts = [new - old for new, old in zip(tally[2:6], reported[2:6], strict=True)]
     return NewMetric(tally.queue, tally.name, *counts)

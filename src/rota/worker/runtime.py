@@ -93,10 +93,10 @@ class Runtime:
                     queue.runners[place] = runner
                     self._thread_runners.append(runner)
         self._claimers = [Claimer(queue, self._recorder, self._renewer.watch, self._on_broken) for queue in self.queues]
-        random = store._core.rng.random
+        random = store.session.rng.random
         self._sweeper = Sweeper(self.queues, random)
         self._reporter = Reporter(self.queues, store, worker_id)
-        self._chores = ChoresThread(chores, store._core.notifier, random)
+        self._chores = ChoresThread(chores, store.session.notifier, random)
         self._process = os.getpid()
         self._has_begun = threading.Event()
         """Set when all threads have been started."""

@@ -26,7 +26,7 @@ class Scheduler:
     def __init__(self, registry: Registry, store: Store) -> None:
         self._registry = registry
         self._store = store
-        self._core = store._core
+        self._core = store.session
         self._version = 0
         self._declared: list[str] = []
         self._latest = 2 * LIMIT
@@ -62,12 +62,12 @@ class Scheduler:
             for declaration in declarations:
                 queue = self._registry.queue_for(declaration.item)
                 try:
-                    job = queue._from_item(declaration.item)
+                    job = queue.context.new_job(declaration.item)
                 except (PayloadError, PayloadTooLarge) as error:
                     _warn(declaration.name, error)
                     continue
-                plan = plans.make_plan(declaration.when, job, **declaration.options)
-                self._store.schedules._put(declaration.name, queue.name, plan, declared=True)
+                plan = plans.make_spec(declaration.when, job, **declaration.options)
+                self._store.schedules.put(declaration.name, declaration.when, declaration.item, **declaration.options, declared=True)
             self._declared = [declaration.name for declaration in declarations]
             self._version = version
 
@@ -89,7 +89,7 @@ class Scheduler:
         """Move a schedule on, and return whether this worker has done it."""
         engine = self._core.engine
         try:
-            plan = plans.read_plan(row)
+            plan = plans.read_spec(row)
             is_running = False
             if plan.overlap == "skip" and row.last_job is not None:
                 job = engine.queue(row.queue, {}).get(row.last_job)

@@ -137,7 +137,7 @@ class Stepper:
     def _update_queues(self) -> None:
         """Notice new tasks. The numbers of the queues stay."""
         self._registry.import_modules()
-        version = self._registry.version, len(self.store._core.outboxes)
+        version = self._registry.version, len(self.store.session.outboxes)
         if version == self._version:
             return
         known = {queue.name: queue for queue in self._queues}
@@ -208,7 +208,7 @@ class Stepper:
         task = delivery.handler.task
         if task is not None and task.keep_done and result is not None and delivery.settlement is plan.ACK:
             # The result was dropped, because it cannot be stored. A test should see why.
-            delivery.job._queue._encode_result(result)
+            delivery.job._queue.context.encode_result(result)
         return None
 
     def health(self) -> WorkerHealth:

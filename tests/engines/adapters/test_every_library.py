@@ -107,7 +107,7 @@ def test_lost_claim_raises(queue: Any, caller: Caller) -> None:
 def test_commit_wakes_waiting_claims(store: Any, queue: Any, caller: Caller) -> None:
     """Contract: X7. A rollback wakes nobody."""
     woken: list[str] = []
-    store._core.notifier.wake = woken.append
+    store.session.notifier.wake = woken.append
 
     caller.begin()
     queue.enqueue("job", tx=caller.tx)

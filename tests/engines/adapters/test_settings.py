@@ -106,7 +106,7 @@ def test_stricter_isolation(queue: Any, postgres_url: str, level: str) -> None:
 def test_session_that_joined_an_open_transaction_wakes_nobody(store: Any, queue: Any, postgres_url: str) -> None:
     """Test suites do so: the session reports a commit, but the connection has not committed."""
     woken: list[str] = []
-    store._core.notifier.wake = woken.append
+    store.session.notifier.wake = woken.append
     engine = create_engine(postgres_url.replace("postgresql:", "postgresql+psycopg:"))
     with engine.connect() as connection:
         outer = connection.begin()

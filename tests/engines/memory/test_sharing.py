@@ -44,7 +44,7 @@ def test_private_stores_have_jobs_of_their_own(engine: Engine, queue: QueueEngin
     other = open_engine("memory://", {}, None)
 
     assert other.queues() == []
-    assert other.place != engine.place
+    assert other.place != engine.store_id
 
 
 def test_each_store_is_closed_alone_and_the_last_one_takes_the_jobs_with_it(url: str) -> None:

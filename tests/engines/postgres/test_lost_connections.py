@@ -277,7 +277,7 @@ def test_forked_child_has_connections_of_its_own(postgres_url: str, postgres_ser
     with rota.open(postgres_url) as store:
         queue = store.queue("mail")
         listener = store.listen("news", timeout=20)
-        transaction: Any = store._core.engine.begin()
+        transaction: Any = store.session.engine.begin()
         transaction.connection.execute("CREATE TABLE rota.created (a int)")
         before = {pid for pid, _ in postgres_server.sessions(database(postgres_url))}
         child = os.fork()

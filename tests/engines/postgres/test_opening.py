@@ -11,12 +11,12 @@ from typing import Any
 
 import psycopg
 import pytest
+from rota.engines.postgres.address import read_address
 
 import rota
 from conformance.suite.fixtures import drain
 from rota.engines.postgres import connection as connecting
 from rota.engines.postgres import migrations as migrating
-from rota.engines.postgres.address import read_address
 from rota.errors import EngineUnavailable, SchemaMismatch
 from support.databases import Databases
 from support.forks import PROCESSES
@@ -148,7 +148,7 @@ def test_schemas_of_one_database_are_separate(empty_postgres_url: str) -> None:
     ):
         one.queue("mail").enqueue("job")
         assert other.queue("mail").claim_one() is None
-        assert one._core.engine.url.endswith("?schema=select")
+        assert one.session.engine.url.endswith("?schema=select")
 
 
 def test_one_connection_is_used_for_several_schemas(empty_postgres_url: str) -> None:
@@ -323,7 +323,12 @@ def test_no_message_contains_the_password(
     url = postgres_url.replace("postgres@", f"postgres:{PASSWORD}@")
     with rota.open(url) as store:
         queue = store.queue("mail")
-        texts = [repr(store), store._core.engine.url, repr(store._core.engine), str(store._core.engine.diagnostics())]
+        texts = [
+            repr(store),
+            store.session.engine.url,
+            repr(store.session.engine),
+            str(store.session.engine.diagnostics()),
+        ]
         postgres_server.execute("DROP SCHEMA rota CASCADE", url.rsplit("/", 1)[1])
         texts.append(_describe_error(lambda: queue.enqueue("job")))
     for wrong in (

@@ -38,7 +38,7 @@ def wait_until(condition: Callable[[], Any]) -> None:
 
 
 def state(store: Any) -> str:
-    return str(store._core.notifier.state)
+    return str(store.session.notifier.state)
 
 
 def test_enqueue_wakes_a_claim_in_another_store(postgres_url: str, in_thread: Callable[..., Future[Any]]) -> None:
@@ -52,7 +52,7 @@ def test_enqueue_wakes_a_claim_in_another_store(postgres_url: str, in_thread: Ca
 
 def test_nothing_is_sent_while_nobody_listens(postgres_url: str, in_thread: Callable[..., Future[Any]]) -> None:
     with rota.open(postgres_url) as producer:
-        send = producer._core.notifier._send
+        send = producer.session.notifier._send
         assert not send(["q:mail"])
         with rota.open(postgres_url) as worker:
             claim = in_thread(worker.queue("mail").claim_one, wait=0.5)
@@ -69,7 +69,7 @@ def test_listener_that_was_disconnected_looks_again(
     with rota.open(postgres_url) as worker, rota.open(postgres_url) as producer:
         claim = in_thread(worker.queue("mail").claim_one, wait=60)
         wait_until(lambda: state(worker) == "listening")
-        producer._core.notifier.notifies = False
+        producer.session.notifier.notifies = False
         producer.queue("mail").enqueue("job")
         postgres_server.execute(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE '%advisory_lock_shared%'"

@@ -63,7 +63,7 @@ def test_the_last_engine_that_closes_leaves_no_log(opening: Opening, path: str) 
 
 def test_an_engine_that_nobody_uses_any_more_is_closed(path: str) -> None:
     store = rota.open(f"sqlite:///{path}")
-    connection = store._core.engine.writer._cursor.connection  # type: ignore[attr-defined]
+    connection = store.session.engine.writer._cursor.connection  # type: ignore[attr-defined]
 
     del store
     gc.collect()

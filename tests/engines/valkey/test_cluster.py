@@ -12,11 +12,11 @@ from itertools import count
 from typing import Any
 
 import pytest
+from rota.engines.valkey.cluster import slot_of
 
 import rota
 from rota import JobSpec
 from rota.core.units import MICROSECONDS
-from rota.engines.valkey.cluster import slot_of
 from rota.engines.valkey.partitions import list_prefixes, of_text
 from support.valkey import Cluster
 from support.wait import PATIENCE, until
@@ -134,7 +134,7 @@ def test_an_idle_worker_asks_each_partition_about_once_a_second(cluster: Cluster
     with rota.open(cluster.url()) as store, ThreadPoolExecutor() as threads:
         queue = store.queue("imports", partitions=8)
         found = threads.submit(queue.claim_one, "worker", wait=PATIENCE)
-        until(lambda: store._core.notifier.state == "listening")
+        until(lambda: store.session.notifier.state == "listening")
         time.sleep(0.5)
         before, began = sum(server.calls() for server in cluster.servers), time.monotonic()
         time.sleep(3)
@@ -154,14 +154,14 @@ def test_a_waiting_claim_finds_jobs_of_each_partition(
         queue = store.queue("imports", partitions=4)
         assert queue.claim_one() is None
         if is_lost:
-            monkeypatch.setattr(store._core.notifier, "receive", lambda name, payload: None)
+            monkeypatch.setattr(store.session.notifier, "receive", lambda name, payload: None)
         else:
             monkeypatch.setattr("rota.client._sync.waiting.POLL", PATIENCE)
             monkeypatch.setattr("rota.engines.valkey.foresight._VALIDITY", PATIENCE * MICROSECONDS)
         for prefix in list_prefixes("imports", 4):
             group = next(str(n) for n in count() if of_text(list_prefixes("imports", 4), str(n)) == prefix)
             found = threads.submit(queue.claim_batch, "worker", 5, wait=PATIENCE)
-            until(lambda: store._core.notifier.state == "listening")
+            until(lambda: store.session.notifier.state == "listening")
             time.sleep(0.1)
             other.queue("imports").enqueue(group, group=group)
             assert [job.payload for job in found.result()] == [group]
@@ -176,7 +176,7 @@ def test_a_call_waits_until_the_slot_has_moved(cluster: Cluster, is_broken: bool
     with rota.open(cluster.url()) as store, ThreadPoolExecutor() as threads:
         queue = store.queue("mail")
         queue.enqueue_many(range(3))
-        store._core.engine.runner._functions._is_cluster = not is_broken
+        store.session.engine.runner._functions._is_cluster = not is_broken
         calls = []
 
         def enqueue() -> None:

@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
+from rota.engines.valkey.address import read_address
+from rota.engines.valkey.sessions import Session
 
 import rota
 from rota.cli.doctor import find_dangers
 from rota.cli.top import look
 from rota.core.models import WorkerReport
 from rota.engines.valkey import durability
-from rota.engines.valkey.address import read_address
-from rota.engines.valkey.sessions import Session
 from rota.testing import ManualClock
 from support.valkey import Server
 
@@ -119,12 +119,12 @@ def test_a_service_may_refuse_config(server: Server) -> None:
     server.execute("CONFIG", "SET", "appendonly", "yes")
     server.execute("ACL", "SETUSER", "default", "-config")
     with rota.open(server.url()) as store:
-        assert store._core.engine.diagnostics()["append_only_file"] == "an unknown policy"
+        assert store.session.engine.diagnostics()["append_only_file"] == "an unknown policy"
 
 
 def test_the_doctor_warns_until_everything_is_synced(server: Server) -> None:
     with rota.open(server.url()) as store:
-        engine = store._core.engine
+        engine = store.session.engine
         (warning,) = find_dangers(engine.diagnostics())
         assert "not always synced (snapshots only)" in warning
         server.execute("CONFIG", "SET", "appendonly", "yes")
@@ -139,7 +139,7 @@ def test_the_doctor_warns_until_everything_is_synced(server: Server) -> None:
 def test_top_shows_when_the_memory_will_be_full(server: Server) -> None:
     clock = ManualClock()
     with rota.open(server.url(), clock=clock) as store:
-        engine = store._core.engine
+        engine = store.session.engine
         report = WorkerReport("worker", None, [], [])
         engine.monitoring.report(report)
         assert "memory" not in look(store, [], None)[0]

@@ -73,7 +73,7 @@ def test_a_queue_keeps_its_options_after_the_data_was_deleted(valkey_server: Ser
     with rota.open(valkey_url) as store:
         queue = store.queue("mail", max_running_per_group=1)
         queue.enqueue("x")
-        valkey_server.execute("FLUSHDB", database=store._core.engine.database)  # type: ignore[attr-defined]
+        valkey_server.execute("FLUSHDB", database=store.session.engine.database)  # type: ignore[attr-defined]
 
         queue.enqueue_many([JobSpec(n, group="a") for n in range(2)])
 
@@ -176,7 +176,7 @@ def test_a_worker_with_free_slots_is_woken_for_each_job(valkey_url: str, monkeyp
         worker, both_run = Worker(store), threading.Barrier(2)
         worker.handles("mail")(lambda payload: both_run.wait(PATIENCE))
         running = Running(worker)
-        until(lambda: store._core.notifier.state == "listening")
+        until(lambda: store.session.notifier.state == "listening")
         for number in range(2):
             # So long that it waits again.
             time.sleep(0.1)

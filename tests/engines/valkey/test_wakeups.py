@@ -21,9 +21,9 @@ def test_a_lost_connection_of_the_listener_is_replaced(
         network.silent = True
         if is_cut:
             network.cut()
-        until(lambda: store._core.notifier.state != "listening")
+        until(lambda: store.session.notifier.state != "listening")
         network.silent = False
-        until(lambda: store._core.notifier.state == "listening")
+        until(lambda: store.session.notifier.state == "listening")
         sender.notify("news", "back")
         assert next(listener) == "back"
 

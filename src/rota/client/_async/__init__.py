@@ -1,1 +1,1 @@
-"""The async client API, from which the sync API is generated."""
+"""The asyncio API. Run `python tools/make_sync.py` after editing it."""

@@ -1,69 +1,110 @@
-"""``AsyncJob``. ``tools/make_sync.py`` writes its sync form."""
+"""Claimed jobs."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from rota.client.job_base import JobBase
-from rota.client.transaction_base import Tx, in_transaction
-from rota.core.models import PauseScope
+from rota.client import claims
+from rota.client._async import leases
+from rota.client.session import Tx
+from rota.core.models import PauseScope, Settlement
+from rota.core.tracebacks import clean_error
 from rota.core.units import Duration
 
-if TYPE_CHECKING:
-    from rota.client._async.queue import AsyncQueue, Error
 
+class AsyncJob(claims.ClaimedJob):
+    """A claimed job, leased to you until `claim_expires_at`.
 
-class AsyncJob(JobBase):
-    """A claim: the job, and the right to work on it until ``claim_expires_at``.
-
-    The calls that end or renew the claim return ``False`` and change nothing if it is no longer valid. With ``tx=``
-    they raise ``LeaseLost`` instead. Contract: Q6, Q7, X3.
+    Settle it with `ack`, `retry`, `fail` or `release`, and call `heartbeat` if you need more time. If the lease expires
+    first, the job is redelivered.
     """
 
-    __slots__ = ()
-    _queue: AsyncQueue
-
     async def ack(self, result: Any = None, *, tx: Tx = None) -> bool:
-        """End the job as done. It is kept with its result for ``keep_done`` seconds."""
-        queue, claim = self._queue, self._claim
-        if result is not None or tx is not None or in_transaction():
-            return await queue.ack(self, result, tx=tx)
-        # The same in the usual case.
-        valid = await queue._alone.call(queue._engine.ack, claim)
-        notifier = queue._core.notifier
-        if valid and (notifier._waiters or notifier.reaches_others):
-            if claim.group is None:
-                # Its end makes no other job claimable.
-                notifier.wake(claim.id)
-            else:
-                notifier.wake(queue._address, claim.id)
-        return valid
+        """Mark the job as done.
+
+        Args:
+            result: The job's result, which is kept for `keep_done` seconds.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+            PayloadError: If the result cannot be encoded.
+        """
+        settlement = Settlement(self.claim, "ack", result=self.context.encode_result(result))
+        return await leases.settle(self.context, self, settlement, tx)
 
     async def retry(
         self,
-        error: Error | None = None,
+        error: str | BaseException | None = None,
         delay: Duration | None = None,
         *,
         pause: PauseScope | None = None,
         tx: Tx = None,
     ) -> bool:
-        """Run the job again after ``delay`` seconds, or else after the backoff. It dies if no attempt is left.
+        """Record a failed attempt and schedule the next, or dead-letter the job if it has no attempts left.
 
-        ``pause="group"`` or ``"queue"`` starts no other job of its group or queue until then either. Contract: R4.
+        Args:
+            error: An exception or message to store as `last_error`, truncated to 64 KiB.
+            delay: Seconds until the retry. Defaults to exponential backoff with jitter, capped at one hour.
+            pause: Also pause the job's `"group"` or `"queue"` for the delay, for example after an HTTP 429.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
         """
-        return await self._queue.retry(self, error, delay, pause=pause, tx=tx)
+        settlement = claims.retry_settlement(self, error, delay, pause)
+        return await leases.settle(self.context, self, settlement, tx)
 
-    async def fail(self, error: Error | None = None, *, tx: Tx = None) -> bool:
-        """Make the job a dead letter now."""
-        return await self._queue.fail(self, error, tx=tx)
+    async def fail(self, error: str | BaseException | None = None, *, tx: Tx = None) -> bool:
+        """Move the job to the dead-letter queue, regardless of its remaining attempts.
+
+        Args:
+            error: An exception or message to store as `last_error`, truncated to 64 KiB.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        settlement = Settlement(self.claim, "fail", error=clean_error(error))
+        return await leases.settle(self.context, self, settlement, tx)
 
     async def release(self, *, delay: Duration | None = None, pause: PauseScope | None = None, tx: Tx = None) -> bool:
-        """Give the job back without using an attempt, ready as before or after ``delay`` seconds.
+        """Return the job to the queue without consuming an attempt.
 
-        ``pause`` does what it does for ``retry``, and needs a ``delay``.
+        Args:
+            delay: Seconds until the job is ready again. By default it keeps its position in the queue.
+            pause: Also pause the job's `"group"` or `"queue"` for `delay`, which is then required.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
         """
-        return await self._queue.release(self, delay=delay, pause=pause, tx=tx)
+        settlement = claims.release_settlement(self, delay, pause)
+        return await leases.settle(self.context, self, settlement, tx)
 
     async def heartbeat(self, extend: Duration | None = None, *, tx: Tx = None) -> bool:
-        """Set the deadline to ``extend`` seconds from now, or else to the visibility of this claim."""
-        return await self._queue.heartbeat(self, extend, tx=tx)
+        """Renew the job's lease and store its reported progress.
+
+        Args:
+            extend: Seconds from now until the lease expires. Defaults to the claim's visibility timeout.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        return bool(await leases.renew(self.context, [self], extend, tx))

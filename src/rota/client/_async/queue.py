@@ -1,48 +1,84 @@
-"""``AsyncQueue``. ``tools/make_sync.py`` writes their sync form."""
+"""The job queue."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
-from itertools import zip_longest
-from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, get_args
+import math
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, ParamSpec, TypeVar, get_args
 
 from rota import telemetry
-from rota.client import arguments
+from rota.client import claims, options, records
+from rota.client._async import leases, runtime
 from rota.client._async.batch import AsyncBatch
-from rota.client._async.dead import AsyncDeadLetters
-from rota.client._async.inspecting import AsyncInspection
 from rota.client._async.job import AsyncJob
-from rota.client._async.waiting import wait_for_claims
-from rota.client.job_base import JobBase, new_progress
-from rota.client.queue_base import causes, lease_lost, new_tuple
-from rota.client.transaction_base import Scope, Tx, in_transaction
+from rota.client.context import QueueContext
+from rota.client.options import DeadLetterFilter, JobSpec
+from rota.client.records import ErrorGroup, Explanation, Group, JobPage, JobRecord, QueueStats, RedriveResult
+from rota.client.session import Tx
 from rota.core import rules, units, validation
-from rota.core.models import Claim, NewBatch, NewJob, Outcome, PauseScope, Settlement, State, When
+from rota.core.clock import monotonic
+from rota.core.models import (
+    EnqueueResult,
+    JobFilter,
+    JobRow,
+    NewBatch,
+    NewJob,
+    OnConflict,
+    PauseScope,
+    Position,
+    RedriveRow,
+    Settlement,
+    State,
+    Waiting,
+    When,
+)
 from rota.core.notifier import WORKERS
+from rota.core.rates import Rate
+from rota.core.tracebacks import clean_error
 from rota.core.units import Duration, Instant
-from rota.telemetry import API, MODULES
-
-if TYPE_CHECKING:
-    from rota.client.causes import DeadLetterFilter
-    from rota.client.records import JobSpec
+from rota.errors import JobDead, PayloadError
 
 P = ParamSpec("P")
 T = TypeVar("T")
-Error = str | BaseException
+
+_UNFINISHED: tuple[State, ...] = ("pending", "processing")
+_PAGE_SIZE = 1_000
+_SAMPLE_PAGE_SIZE = 100
+_MAX_SEARCHED_JOBS = 2_000
+_MAX_RETRYING_SAMPLE = 1_000
+_MAX_SAMPLE_CHARACTERS = 16_000_000
+_MIN_WATCH_INTERVAL = 0.02
+_MAX_WATCH_INTERVAL = 1.0
 
 
-class AsyncQueue(AsyncInspection, AsyncDeadLetters):
-    """A named line of jobs. Many handles, processes and machines may use it at the same time.
+class AsyncQueue:
+    """A handle on a named job queue, created with `store.queue()`.
 
-    Wrong arguments raise ``TypeError`` or ``ValueError`` before any effect. All calls can raise ``StoreClosed`` and the
-    errors of the engine. Contract: L, Q, D.
+    Any number of threads, processes and machines can share a queue. Delivery is at least once.
+
+    Durations are seconds or a `timedelta`, and instants are POSIX seconds or an aware `datetime`. Invalid arguments
+    raise `TypeError` or `ValueError` before anything changes. Every method can also raise `StoreClosed` and engine
+    errors such as `EngineUnavailable`.
+
+    Examples:
+        >>> queue = store.queue("emails")
+        >>> job_id = await queue.enqueue({"to": "ada@example.com"})
+        >>> job = await queue.claim_one("worker-1")
+        >>> await job.ack()
+        True
     """
 
-    _job_type = AsyncJob
-    _asynchronous = True
+    def __init__(self, context: QueueContext) -> None:
+        self.name = context.name
+        self.context = context
+        self._session = context.session
+        self._engine = context.engine
 
-    # -- Enqueue -------------------------------------------------------------------------------------------------------
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r}>"
+
+    # Enqueueing
 
     async def enqueue(
         self,
@@ -61,101 +97,127 @@ class AsyncQueue(AsyncInspection, AsyncDeadLetters):
         keep_dead: Duration | None = None,
         unique_key: str | None = None,
         unique_for: Duration | None = None,
-        on_conflict: Literal["return", "replace", "raise"] = "return",
+        on_conflict: OnConflict = "return",
         headers: Mapping[str, str] | None = None,
         tx: Tx = None,
     ) -> int:
-        """Store a job and return its id, or the id of the job that already has its ``key``.
+        """Add a job to the queue. Options left as `None` take the defaults passed to `store.queue()`.
 
-        Durations are seconds, ``run_at`` is POSIX seconds or an aware ``datetime``. Raises ``PayloadError`` or
-        ``PayloadTooLarge`` for a payload that cannot be stored, and ``DuplicateJob`` as ``on_conflict`` says.
-        Contract: Q1, Q2, Q15.
+        Args:
+            payload: Any value that the codec can encode. By default, that means strict JSON.
+            group: A tenant or entity ID. Groups are served round robin.
+            name: The job's type, which workers use to choose a handler.
+            delay: Seconds until the job is ready. Takes precedence over `run_at`.
+            run_at: When the job becomes ready. Defaults to now.
+            priority: Higher values are claimed first.
+            expires: Seconds from now after which the job is dead-lettered instead of run.
+            max_attempts: Maximum number of attempts, including crashes.
+            visibility: Default lease duration in seconds.
+            backoff: Maximum delay before the first retry, in seconds. It doubles with each attempt.
+            keep_done: Seconds to keep the job and its result after it succeeds.
+            keep_dead: Seconds to keep the job after it is dead-lettered.
+            unique_key: Deduplication key. By default, it is held until the job is first claimed.
+            unique_for: Hold the key until the job finishes, and for at least this many seconds.
+            on_conflict: What to do if the key is held: `"return"` the existing job's ID, `"replace"` its payload and
+                ready time, or `"raise"`.
+            headers: Metadata, such as a request ID.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            The ID of the new job, or of the existing job that holds `unique_key`.
+
+        Raises:
+            PayloadError: If the payload cannot be encoded or is too large.
+            DuplicateJob: If the key is held and `on_conflict` is `"raise"`, or if the job to replace has started.
         """
-        job = self._new_job(
+        spec: JobSpec = JobSpec(
             payload,
-            group,
-            name,
-            delay,
-            run_at,
-            priority,
-            expires,
-            max_attempts,
-            visibility,
-            backoff,
-            keep_done,
-            keep_dead,
-            unique_key,
-            unique_for,
-            on_conflict,
-            headers,
+            group=group,
+            name=name,
+            delay=delay,
+            run_at=run_at,
+            priority=priority,
+            expires=expires,
+            max_attempts=max_attempts,
+            visibility=visibility,
+            backoff=backoff,
+            keep_done=keep_done,
+            keep_dead=keep_dead,
+            unique_key=unique_key,
+            unique_for=unique_for,
+            headers=validation.headers(headers) or {},
         )
-        return abs(await self._enqueue(job, tx))
-
-    async def _enqueue(self, job: NewJob, tx: Tx) -> int:
-        """Store a job and return its id, or minus the id of the job that has its key."""
-        if API in MODULES:
-            (number,) = await self._enqueue_traced([job], tx)
-            return number
-        scope = self._scope(tx) if tx is not None or in_transaction() else self._alone
-        number = await scope.call(scope.queue.enqueue, job)
-        scope.wake(self._address)
-        return number
+        (result,) = await self.submit([self.context.new_job(spec, on_conflict)], tx=tx)
+        return result.id
 
     async def enqueue_many(self, items: Iterable[Any | JobSpec], *, tx: Tx = None) -> list[int]:
-        """Store all payloads or ``JobSpec`` objects, or none of them, and return their ids in order."""
-        return [abs(id) for id in await self._enqueue_many(self._new_jobs(items), tx)]
+        """Add several jobs atomically.
 
-    async def _enqueue_many(self, jobs: list[NewJob], tx: Tx) -> list[int]:
-        return await (self._enqueue_traced(jobs, tx) if API in MODULES else self._enqueue_all(jobs, tx))
+        Args:
+            items: Payloads, or `JobSpec` objects for jobs that need options.
+            tx: A store transaction or your own database connection to commit with.
 
-    async def _enqueue_traced(self, jobs: list[NewJob], tx: Tx) -> list[int]:
-        with telemetry.enqueue(self.name, jobs) as span:
-            return span.stored(await self._enqueue_all(span.jobs, tx))
+        Returns:
+            One job ID per item, in order. A duplicate gets the ID of the job that holds its unique key.
 
-    async def _enqueue_all(self, jobs: Sequence[NewJob], tx: Tx) -> list[int]:
-        scope = self._scope(tx)
-        numbers = await scope.call(scope.queue.enqueue_many, jobs)
-        scope.wake(self._address)
-        return numbers
+        Raises:
+            PayloadError: If any payload cannot be encoded or is too large. Nothing is stored.
+        """
+        return [result.id for result in await self.submit(self.context.new_jobs(items), tx=tx)]
 
     async def enqueue_batch(
         self,
         items: Iterable[Any | JobSpec],
         then: JobSpec,
         *,
-        when: Literal["settled", "done"] = "settled",
+        when: When = "done",
         name: str | None = None,
         tx: Tx = None,
     ) -> AsyncBatch:
-        """Store payloads or ``JobSpec`` objects, and enqueue ``then`` once, when all these jobs have ended.
+        """Add several jobs atomically, with a callback that is enqueued once when they have all finished.
 
-        With ``when="done"``, a dead job holds ``then`` back until it is redriven and succeeds, or is purged. ``then``
-        goes to the same queue, or to its ``queue=``. Contract: B1, B2.
+        Args:
+            items: Payloads or `JobSpec` objects.
+            then: The callback job. It goes to this queue unless the spec names another.
+            when: With `"done"`, every job must succeed: a dead job holds the callback back until it is redriven, and
+                cancelling or purging a job cancels the callback. With `"settled"`, any outcome counts.
+            name: A label for finding the batch with `store.batches()`.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            A handle for tracking or cancelling the batch.
+
+        Raises:
+            PayloadError: If any payload cannot be encoded or is too large. Nothing is stored.
+            DuplicateJob: If any job's unique key is taken. Nothing is stored.
         """
-        return await self._enqueue_batch(self._new_jobs(items), self._new_batch(then), when, name, tx)
+        return await self.submit_batch(self.context.new_jobs(items), self.context.new_batch(then, when, name), tx=tx)
 
-    async def _enqueue_batch(
-        self, jobs: list[NewJob], batch: NewBatch, when: Any, name: str | None, tx: Tx
-    ) -> AsyncBatch:
-        when = arguments.one_of(when, "when", get_args(When))
-        batch = batch._replace(when=when, name=validation.optional_name(name, "name"))
+    async def submit(self, jobs: Sequence[NewJob], *, tx: Tx = None) -> list[EnqueueResult]:
+        """Store jobs prepared by `context.new_job`. For Rota's task layer; applications use `enqueue_many`."""
+        scope = self._session.scope(tx, runtime.IS_ASYNC)
+        if not jobs:
+            return []
+        with telemetry.enqueue(self.name, jobs) as span:
+            results = await runtime.call(scope.runner, scope.bind(self._engine).enqueue, span.jobs)
+            span.record_results(results)
+        scope.wake(self.context.address)
+        return results
+
+    async def submit_batch(self, jobs: Sequence[NewJob], batch: NewBatch, *, tx: Tx = None) -> AsyncBatch:
+        """Store a batch prepared by `context.new_batch`. For Rota's task layer; applications use `enqueue_batch`."""
+        scope = self._session.scope(tx, runtime.IS_ASYNC)
         if batch.queue == self.name:
-            # This handle stores them once, so that they do not replace what was configured later.
+            # The handle stores its options once. Repeating them would conflict with a later `store.configure()`.
             batch = batch._replace(options={})
-        if API in MODULES:
-            with telemetry.enqueue(self.name, [*jobs, batch.callback]) as span:
-                *jobs, then = span.jobs
-                return await self._store_batch(jobs, batch._replace(callback=then), tx)
-        return await self._store_batch(jobs, batch, tx)
+        with telemetry.enqueue(self.name, [*jobs, batch.callback]) as span:
+            *members, callback = span.jobs
+            batch = batch._replace(callback=callback)
+            batch_id = await runtime.call(scope.runner, scope.bind(self._engine).enqueue_batch, members, batch)
+        scope.wake(self.context.address, WORKERS)
+        return AsyncBatch(self._session, batch_id, self.name, batch.name)
 
-    async def _store_batch(self, jobs: list[NewJob], batch: NewBatch, tx: Tx) -> AsyncBatch:
-        scope = self._scope(tx)
-        number = await scope.call(scope.queue.enqueue_batch, jobs, batch)
-        # A worker begins to look at batches.
-        scope.wake(self._address, WORKERS)
-        return AsyncBatch(self, number, batch.name)
-
-    # -- Claim ---------------------------------------------------------------------------------------------------------
+    # Claiming and settling
 
     async def claim_one(
         self,
@@ -165,12 +227,19 @@ class AsyncQueue(AsyncInspection, AsyncDeadLetters):
         min_priority: int | None = None,
         wait: Duration = 0,
     ) -> AsyncJob | None:
-        """Claim the job at the front of the line, or return ``None`` if there is none within ``wait`` seconds.
+        """Lease the next job: highest priority first, then the longest waiting. This consumes an attempt.
 
-        Contract: L1, Q3, Q4, X7.
+        Args:
+            worker_id: Identifies the consumer. Defaults to an ID generated for this process.
+            visibility: Lease duration in seconds. Defaults to the job's own visibility timeout.
+            min_priority: Ignore jobs with a lower priority.
+            wait: Maximum number of seconds to wait for a job.
+
+        Returns:
+            The job, or `None` if none became available in time.
         """
-        claims = await self._claim(worker_id, 1, visibility, min_priority, wait)
-        return self._job(claims[0]) if claims else None
+        claimed = await leases.claim(self.context, worker_id, 1, visibility, min_priority, wait)
+        return AsyncJob(self.context, claimed[0]) if claimed else None
 
     async def claim_batch(
         self,
@@ -181,201 +250,664 @@ class AsyncQueue(AsyncInspection, AsyncDeadLetters):
         min_priority: int | None = None,
         wait: Duration = 0,
     ) -> list[AsyncJob]:
-        """Claim up to ``n`` jobs from the front of the line. Return as soon as there are any."""
-        claims = await self._claim(worker_id, arguments.count(n), visibility, min_priority, wait)
-        return [self._job(claim) for claim in claims]
+        """Lease several jobs in one operation.
 
-    async def _claim(
-        self, worker_id: str | None, n: int, visibility: Duration | None, min_priority: int | None, wait: Duration
-    ) -> list[Claim]:
-        if in_transaction():
-            self._scope(None)
-        last_worker, last_visibility, last_priority, worker, lasts, floor = self._last_claim
-        if not (worker_id is last_worker and visibility is last_visibility and min_priority is last_priority):
-            worker, lasts, floor = self._check_claim(worker_id, visibility, min_priority)
-        if type(wait) is int and wait == 0:
-            return await self._claim_now(worker, n, lasts, floor)
-        claim = partial(self._claim_now, worker, n, lasts, floor)
-        next_due = partial(self._alone.call, self._engine.next_due)
-        microseconds = units.not_negative(wait, "wait") if n else 0
-        return await wait_for_claims(self._core, self._address, microseconds, claim, next_due)
+        Args:
+            worker_id: Identifies the consumer.
+            n: Maximum number of jobs. With zero or less, the call has no effect.
+            visibility: Lease duration in seconds. Defaults to the job's own visibility timeout.
+            min_priority: Ignore jobs with a lower priority.
+            wait: Maximum number of seconds to wait for a job.
 
-    # -- Settle --------------------------------------------------------------------------------------------------------
+        Returns:
+            Up to `n` jobs in queue order, as soon as any are available.
+        """
+        claimed = await leases.claim(self.context, worker_id, options.count(n, "n"), visibility, min_priority, wait)
+        return [AsyncJob(self.context, claim) for claim in claimed]
 
     async def ack(self, job: AsyncJob, result: Any = None, *, tx: Tx = None) -> bool:
-        """End a job as done, see ``job.ack``."""
-        text = None if result is None else self._encode_result(result)
-        return await self._settle(job, tx, "ack", result=text)
+        """Mark a job as done.
 
-    async def ack_batch(self, jobs_or_ids: Iterable[AsyncJob | int], worker_id: str, *, tx: Tx = None) -> int:
-        """End several jobs as done and return how many of the claims were valid.
+        Args:
+            job: A job claimed from this queue.
+            result: The job's result, which is kept for `keep_done` seconds.
+            tx: A store transaction or your own database connection to commit with.
 
-        Ids are checked by ``worker_id`` alone, so they are safe only if worker ids are never used again. Contract: Q9.
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+            PayloadError: If the result cannot be encoded.
         """
-        worker, jobs_or_ids = validation.name(worker_id, "worker_id"), list(jobs_or_ids)
-        claims, ids, foreign = self._claims_and_ids(jobs_or_ids)
-        scope = self._scope(tx)
-        strict = scope.transaction is not None
-        if strict and foreign:
-            raise lease_lost()
-        # If the ids are not valid, the claims must stay as they are, too.
-        outer = scope.transaction if claims and ids else None
-        if outer is not None:
-            await outer.call_async(outer.savepoint, "rota_batch")
-        # Noted as in ``_settle``, for a handler that ends its own job.
-        handled = [job for job in jobs_or_ids if isinstance(job, JobBase) and job._notes_end]
-        for job in handled:
-            job._note_end(tx or True)
-        try:
-            valid = await scope.call(scope.queue.ack_many, claims, strict=strict) if claims else []
-            count = sum(valid)
-            count += await scope.call(scope.queue.ack_ids, ids, worker, strict=strict) if ids else 0
-            ended = {claim.token for claim, is_valid in zip(claims, valid, strict=True) if is_valid} if handled else ()
-        except BaseException:
-            ended = ()
-            if outer is not None:
-                await outer.call_async(outer.rollback_to, "rota_batch")
-            raise
-        finally:
-            for job in handled:
-                if job._claim.token not in ended:
-                    job._note_end(None)
-        if outer is not None:
-            await outer.call_async(outer.release, "rota_batch")
-        # The end of jobs without a group makes no other one claimable.
-        queue = [self._address] if ids or any(claim.group is not None for claim in claims) else []
-        scope.wake(*queue, *ids, *(claim.id for claim in claims))
-        return count
+        settlement = Settlement(claims.check_job(job).claim, "ack", result=self.context.encode_result(result))
+        return await leases.settle(self.context, job, settlement, tx)
 
     async def retry(
         self,
         job: AsyncJob,
-        error: Error | None = None,
+        error: str | BaseException | None = None,
         delay: Duration | None = None,
         *,
         pause: PauseScope | None = None,
         tx: Tx = None,
     ) -> bool:
-        """Run a job again, see ``job.retry``."""
-        text, microseconds = rules.clean_error(error), self._retry_delay(job, delay)
-        return await self._settle(job, tx, "retry", microseconds, text, pause=arguments.pause(pause))
+        """Record a failed attempt and schedule the next, or dead-letter the job if it has no attempts left.
 
-    async def fail(self, job: AsyncJob, error: Error | None = None, *, tx: Tx = None) -> bool:
-        """Make a job a dead letter, see ``job.fail``."""
-        return await self._settle(job, tx, "fail", error=rules.clean_error(error))
+        Args:
+            job: A job claimed from this queue.
+            error: An exception or message to store as `last_error`, truncated to 64 KiB.
+            delay: Seconds until the retry. Defaults to exponential backoff with jitter, capped at one hour.
+            pause: Also pause the job's `"group"` or `"queue"` for the delay, for example after an HTTP 429.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        settlement = claims.retry_settlement(claims.check_job(job), error, delay, pause)
+        return await leases.settle(self.context, job, settlement, tx)
+
+    async def fail(self, job: AsyncJob, error: str | BaseException | None = None, *, tx: Tx = None) -> bool:
+        """Move a job to the dead-letter queue, regardless of its remaining attempts.
+
+        Args:
+            job: A job claimed from this queue.
+            error: An exception or message to store as `last_error`, truncated to 64 KiB.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        settlement = Settlement(claims.check_job(job).claim, "fail", error=clean_error(error))
+        return await leases.settle(self.context, job, settlement, tx)
 
     async def release(
         self, job: AsyncJob, *, delay: Duration | None = None, pause: PauseScope | None = None, tx: Tx = None
     ) -> bool:
-        """Give a job back, see ``job.release``."""
-        microseconds = None if delay is None else units.duration(delay, "delay")
-        if pause is not None and microseconds is None:
-            raise ValueError(f"pause={pause!r} needs a delay, which says how long")
-        return await self._settle(job, tx, "release", microseconds, pause=arguments.pause(pause))
+        """Return a job to the queue without consuming an attempt.
 
-    async def _settle(
-        self,
-        job: AsyncJob,
-        tx: Tx,
-        outcome: Outcome,
-        delay: int | None = None,
-        error: str | None = None,
-        result: str | None = None,
-        pause: PauseScope | None = None,
-    ) -> bool:
-        claim = self._claim_of(job)
-        scope = self._scope(tx) if tx is not None or in_transaction() else self._alone
-        if claim is None:
-            if tx is not None:
-                raise lease_lost()
-            return False
-        strict = tx is not None
-        # Noted before the call, because the worker may find that the claim is gone before the call returns.
-        job._note_end(tx or True, outcome)
-        valid = False
-        try:
-            if outcome == "ack" and result is None:
-                (valid,) = await scope.call(scope.queue.ack_many, [claim], strict=strict)
-            else:
-                settlement = new_tuple(Settlement, (claim, outcome, delay, error, result, pause))
-                (valid,) = await scope.call(scope.queue.settle, [settlement], strict=strict)
-        finally:
-            if not valid:
-                job._note_end(None)
-        if valid:
-            scope.wake(self._address, claim.id)
-        return valid
+        Args:
+            job: A job claimed from this queue.
+            delay: Seconds until the job is ready again. By default it keeps its position in the queue.
+            pause: Also pause the job's `"group"` or `"queue"` for `delay`, which is then required.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        settlement = claims.release_settlement(claims.check_job(job), delay, pause)
+        return await leases.settle(self.context, job, settlement, tx)
 
     async def heartbeat(self, job: AsyncJob, extend: Duration | None = None, *, tx: Tx = None) -> bool:
-        """Renew a claim, see ``job.heartbeat``."""
-        microseconds = None if extend is None else units.positive(extend, "extend")
-        claim, scope = self._claim_of(job), self._scope(tx)
-        is_renewed = claim is not None and bool(await self._renew(scope, [job], microseconds))
-        if not is_renewed and scope.transaction is not None:
-            raise lease_lost()
-        return is_renewed
+        """Renew a job's lease and store its reported progress.
+
+        Args:
+            job: A job claimed from this queue.
+            extend: Seconds from now until the lease expires. Defaults to the claim's visibility timeout.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        return bool(await leases.renew(self.context, [job], extend, tx))
+
+    async def ack_batch(self, jobs_or_ids: Iterable[AsyncJob | int], worker_id: str, *, tx: Tx = None) -> int:
+        """Mark several jobs as done in one operation, skipping those whose lease is no longer valid.
+
+        Args:
+            jobs_or_ids: Claimed jobs or bare IDs. An ID is checked only against `worker_id`, so it is safe only if
+                consumers never share a worker ID.
+            worker_id: The consumer that claimed the jobs.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            The number of distinct jobs acknowledged.
+
+        Raises:
+            LeaseLost: If `tx` is given and any lease is invalid. Nothing changes.
+        """
+        worker_id = validation.name(worker_id, "worker_id")
+        jobs_by_token: dict[int, claims.ClaimedJob] = {}
+        ids = set()
+        for item in jobs_or_ids:
+            if not isinstance(item, claims.ClaimedJob):
+                ids.add(options.job_id(item))
+            elif leases.belongs_to(self.context, item, tx):
+                jobs_by_token[item.claim.token] = item
+        jobs = list(jobs_by_token.values())
+
+        ids -= {job.id for job in jobs}
+        rows = [row for row in await self._lookup("processing", options.job_ids(ids)) if row.worker_id == worker_id]
+        if tx is not None and len(rows) < len(ids):
+            raise claims.lease_lost()
+        jobs += [claims.ClaimedJob(self.context, claims.claim_of(row)) for row in rows]
+        return await leases.settle_many(self.context, [(job, Settlement(job.claim, "ack")) for job in jobs], tx)
 
     async def heartbeat_batch(self, jobs: Iterable[AsyncJob], extend: Duration | None = None) -> list[AsyncJob]:
-        """Renew several claims and return the jobs whose claim is lost. Contract: Q7."""
-        microseconds = None if extend is None else units.positive(extend, "extend")
-        asked = list(jobs)
-        own = [job for job in asked if self._claim_of(job) is not None]
-        renewed = await self._renew(self._scope(None), own, microseconds)
-        return [job for job in asked if job not in renewed]
+        """Renew several leases in one operation.
 
-    async def _renew(self, scope: Scope, jobs: list[AsyncJob], extend: int | None) -> set[AsyncJob]:
-        """Renew claims, store what their jobs have reported, and return the jobs whose claim is valid."""
-        progress, renewed = new_progress(jobs), set[AsyncJob]()
-        deadlines = await scope.call(scope.queue.heartbeat, [job._claim for job in jobs], extend, progress)
-        for job, deadline, text in zip_longest(jobs, deadlines, progress):
-            if deadline is not None:
-                job._deadline = deadline
-                renewed.add(job)
-                if text is not None:
-                    job._stored_progress = text
-                    scope.wake(job.id)
-        return renewed
+        Args:
+            jobs: Jobs claimed from this queue.
+            extend: Seconds from now until the leases expire. Defaults to each claim's visibility timeout.
 
-    # -- Control -------------------------------------------------------------------------------------------------------
+        Returns:
+            The jobs whose leases were lost.
+        """
+        jobs = list(jobs)
+        renewed = await leases.renew(self.context, jobs, extend, None)
+        return [job for job in jobs if job not in renewed]
+
+    # Administration
 
     async def cancel(self, id: int) -> bool:
-        """Delete a pending or running job, and return whether there was one. Contract: Q10."""
-        number = arguments.job_id(id)
-        was_there = await self._change(self._engine.cancel, number)
-        if was_there:
-            self._core.notifier.wake(number)
-        return was_there
+        """Delete a pending or running job. A running job finds out at its next heartbeat.
+
+        Args:
+            id: The job ID.
+
+        Returns:
+            False if the job has finished or does not exist.
+        """
+        job_id = options.job_id(id)
+        cancelled = await self._write(self._engine.cancel, job_id)
+        if cancelled:
+            self._session.notifier.wake(job_id)
+        return cancelled
 
     async def run_now(self, id: int) -> bool:
-        """Make a job ready that waits for its time or its retry, and return whether there was one. Contract: Q10."""
-        return await self._change(self._engine.run_now, arguments.job_id(id))
+        """Make a delayed or retrying job ready immediately.
+
+        Args:
+            id: The job ID.
+
+        Returns:
+            False if there is no such job waiting.
+        """
+        return await self._write(self._engine.run_now, options.job_id(id))
 
     async def pause(self, group: str | None = None, *, reason: str | None = None, until: Instant | None = None) -> bool:
-        """Hand out no more jobs of a group, or of the whole queue, and return whether that is new. Contract: L7."""
-        end = None if until is None else units.instant(until, "until")
-        return await self._change(
-            self._engine.pause, validation.optional_name(group, "group"), rules.clean_error(reason, "reason"), end
-        )
+        """Stop jobs from being claimed. Running jobs finish, and enqueueing still works.
+
+        Args:
+            group: Pause only this group instead of the whole queue.
+            reason: A note shown by `explain`, the CLI and the dashboard.
+            until: When to resume automatically.
+
+        Returns:
+            False if it was already paused.
+        """
+        group = validation.optional_name(group, "group")
+        resume_at = None if until is None else units.instant(until, "until")
+        return await self._write(self._engine.pause, group, clean_error(reason, "reason"), resume_at)
 
     async def resume(self, group: str | None = None) -> bool:
-        """End a suspension, and return whether there was one. Contract: L7."""
-        return await self._change(self._engine.resume, validation.optional_name(group, "group"))
+        """End a pause.
+
+        Args:
+            group: Resume this group instead of the queue.
+
+        Returns:
+            False if it was not paused.
+        """
+        return await self._write(self._engine.resume, validation.optional_name(group, "group"))
 
     async def sweep_expired(self) -> int:
-        """Make expired jobs dead letters and return how many, then delete what is no longer kept. Contract: Q12."""
-        return await self._change(self._engine.sweep)
+        """Dead-letter expired jobs and delete finished jobs past their retention. Workers do this periodically.
+
+        Returns:
+            The number of jobs dead-lettered.
+        """
+        return await self._write(self._engine.sweep)
 
     async def purge(
-        self, state: State | None = None, *, group: str | None = None, where: DeadLetterFilter | None = None
+        self,
+        state: State | None = None,
+        *,
+        group: str | None = None,
+        where: DeadLetterFilter | None = None,
+        ids: Iterable[int] | None = None,
     ) -> int:
-        """Delete jobs of one state or group, or all jobs, also running ones, and return how many.
+        """Permanently delete jobs. Without arguments, delete all of them, including running ones.
 
-        With ``"dead"``, ``where`` selects dead letters instead of ``group``. Each 1,000 jobs are deleted together, so
-        after an error some may be gone: call it again. Contract: Q14, D2.
+        Jobs are deleted in transactions of 1,000, so repeat the call if it fails midway.
+
+        Args:
+            state: Only jobs that are `"pending"`, `"processing"`, `"done"` or `"dead"`.
+            group: Only jobs in this group.
+            where: Only matching dead letters, such as one error group. Requires `state="dead"` and no `group`.
+            ids: Only jobs with these IDs.
+
+        Returns:
+            The number of jobs deleted.
         """
-        selected = arguments.job_filter(state, group) if where is None else causes.job_filter(where)
+        if state is not None:
+            validation.one_of(state, "state", get_args(State))
+        selection = options.job_filter(state, group) if where is None else options.dead_filter(where)
         if where is not None and (state != "dead" or group is not None):
-            raise ValueError(
-                'where= selects dead letters: write purge("dead", where=rota.DeadLetterFilter(…)) without group='
+            raise ValueError('where= selects dead letters: write purge("dead", where=…) without group=')
+        if ids is None:
+            return await self._write(self._engine.purge, selection)
+        deleted = 0
+        for chunk in _chunks(options.job_ids(ids)):
+            deleted += await self._write(self._engine.purge, selection._replace(ids=chunk))
+        return deleted
+
+    # Dead letters
+
+    async def dead_letters(
+        self, where: DeadLetterFilter | None = None, *, limit: int = 100, after: int | None = None
+    ) -> list[JobRecord]:
+        """List the dead-letter queue.
+
+        Args:
+            where: Only matching jobs.
+            limit: Maximum number of jobs.
+            after: The last ID of the previous page.
+
+        Returns:
+            Dead jobs in ID order.
+        """
+        rows = self._scan(options.dead_filter(where), options.count(limit), options.cursor(after))
+        return [self.context.record(row) async for row in rows]
+
+    async def failures(
+        self, where: DeadLetterFilter | None = None, *, retrying: bool = False, limit: int = 100
+    ) -> list[ErrorGroup]:
+        """Group failed jobs by exception type and location.
+
+        Args:
+            where: Only matching jobs. For retrying jobs, `since` and `until` refer to the latest failure.
+            retrying: Report the jobs that are waiting for a retry instead of the dead letters. Up to 1,000 of the
+                newest are examined.
+            limit: Maximum number of error groups.
+
+        Returns:
+            The error groups, largest first.
+        """
+        selection, limit = options.dead_filter(where), options.count(limit)
+        if not retrying:
+            return [records.error_group(row) for row in await self._read(self._engine.failures, selection, limit)]
+        waiting = options.job_filter("retrying", selection.group, selection.name)
+        rows, cursor = await self._sample(waiting, _MAX_RETRYING_SAMPLE, after=None, newest_first=True)
+        groups = rules.group_retrying(rows, selection, self._session.engine.now(), capped=cursor is not None)
+        return [records.error_group(row, retrying=True) for row in groups[:limit]]
+
+    async def redrive(
+        self,
+        ids: Iterable[int] | None = None,
+        *,
+        where: DeadLetterFilter | None = None,
+        limit: int | None = None,
+        rate: Rate | str | float | None = None,
+        dry_run: bool = False,
+        position: Position = "original",
+    ) -> RedriveResult:
+        """Requeue dead letters with a fresh set of attempts, oldest first.
+
+        Jobs are requeued in transactions of 1,000, so repeat the call if it fails midway.
+
+        Args:
+            ids: The jobs to requeue. IDs that are not dead letters are ignored.
+            where: Select the jobs with a filter instead. An empty `DeadLetterFilter()` selects all of them.
+            limit: Maximum number of jobs.
+            rate: Stagger the jobs' ready times, as `"90/m"` or in jobs per second. The call itself does not wait.
+            dry_run: Report what would happen without changing anything.
+            position: `"original"` keeps each job's ID and its position in an ordered group. `"tail"` assigns new IDs.
+
+        Returns:
+            The requeued IDs, and any groups that must be resumed before the jobs can run.
+
+        Raises:
+            TypeError: Unless exactly one of `ids` and `where` is given.
+        """
+        if (ids is None) == (where is None):
+            raise TypeError(
+                "redrive needs either ids or where=: where=rota.DeadLetterFilter() selects all dead letters"
             )
-        return await self._change(self._engine.purge, selected)
+        validation.one_of(position, "position", get_args(Position))
+        max_jobs = units.MAX_INT32 if limit is None else options.count(limit)
+        pace = None if rate is None else options.redrive_rate(rate)
+        if ids is None:
+            # Select up front, because a requeued job may die again while this call is running.
+            ids = [row.id async for row in self._scan(options.dead_filter(where), max_jobs)]
+
+        start = self._session.engine.now()
+        rows: list[RedriveRow] = []
+        for index, chunk in enumerate(_chunks(options.job_ids(ids)[:max_jobs])):
+            if dry_run:
+                rows += await self._preview_redrive(chunk)
+            else:
+                times = rules.redrive_times(start, pace, index * rules.CLEANUP_LIMIT, len(chunk))
+                rows += await self._write(self._engine.redrive, chunk, position, times)
+        return records.redrive_result(rows)
+
+    async def _preview_redrive(self, ids: list[int]) -> list[RedriveRow]:
+        paused = {group.name for group in await self.groups(paused=True, limit=units.MAX_INT32)}
+        rows = []
+        for job in await self._lookup("dead", ids):
+            key_taken = job.unique_key is not None and await self.find_key(job.unique_key) not in (None, job.id)
+            rows.append(RedriveRow(job.id, job.id, job.group, job.group in paused, job.unique_key, key_taken))
+        return rows
+
+    # Results
+
+    async def get_job(self, id: int, *, tx: Tx = None) -> JobRecord | None:
+        """Look up a job in any state.
+
+        Args:
+            id: The job ID.
+            tx: Read through this transaction. On SQLite and PostgreSQL, its uncommitted jobs are then visible.
+
+        Returns:
+            A snapshot, or `None` if the job does not exist. Successful jobs are only kept with `keep_done`.
+        """
+        if tx is None:
+            row = await self._read(self._engine.get, options.job_id(id))
+        else:
+            scope = self._session.scope(tx, runtime.IS_ASYNC)
+            row = await runtime.call(scope.runner, scope.bind(self._engine).get, options.job_id(id))
+        return None if row is None else self.context.record(row)
+
+    async def result(self, id: int, *, wait: Duration = 0) -> Any:
+        """Get the result of a job that was enqueued with `keep_done`.
+
+        Args:
+            id: The job ID.
+            wait: Maximum number of seconds to wait for the job to finish.
+
+        Returns:
+            The value passed to `ack`, or returned by the handler.
+
+        Raises:
+            TimeoutError: If the job has not finished in time. The message explains why.
+            JobDead: If the job was dead-lettered.
+            ValueError: If the job does not exist or keeps no result.
+            PayloadError: If the result cannot be decoded.
+        """
+        deadline = monotonic() + units.seconds(units.not_negative(wait, "wait"))
+        record = await self.get_job(id)
+        while record is not None and record.state in _UNFINISHED and record.keep_done and monotonic() < deadline:
+            record = await self._wait_for_change(record, deadline)
+        if record is None:
+            raise ValueError(f"there is no job {id}, or its result is no longer kept: see keep_done=")
+        if record.state == "dead":
+            raise JobDead(record, self._session.command("show", id))
+        if record.state == "done":
+            if isinstance(record.result, PayloadError):
+                raise record.result
+            return record.result
+        if not record.keep_done:
+            raise ValueError(f"job {id} keeps no result: enqueue it with keep_done=<seconds>")
+        explanation = await self.explain(id)
+        hint = ". Start a worker with `rota worker`, or add more if all are busy" if explanation.claimable else ""
+        raise TimeoutError(f"job {id} has not finished: {explanation.reason}{hint}")
+
+    async def watch(self, id: int) -> AsyncIterator[JobRecord]:
+        """Follow a job until it finishes or is deleted.
+
+        Args:
+            id: The job ID.
+
+        Yields:
+            The current snapshot, then another whenever its state or progress changes. Rapid changes may be coalesced.
+        """
+        record = await self.get_job(id)
+        while record is not None:
+            yield record
+            record = await self._wait_for_change(record, math.inf) if record.state in _UNFINISHED else None
+
+    async def _wait_for_change(self, previous: JobRecord, deadline: float) -> JobRecord | None:
+        """Return the job once anything but its lease deadline has changed, or when `deadline` passes."""
+        waiter = runtime.Waiter(previous.id)
+        # Poll quickly at first: wake-ups are lost while the listener is still connecting.
+        interval = _MIN_WATCH_INTERVAL
+        self._session.notifier.add(waiter)
+        try:
+            while True:
+                waiter.clear()
+                row = await self._read(self._engine.watch, previous.id)
+                if row is None:
+                    return None
+                record = self.context.record(row)
+                remaining = deadline - monotonic()
+                # Ignore the payload too, since decoded objects need not compare equal.
+                comparable = replace(record, claim_expires_at=previous.claim_expires_at, payload=previous.payload)
+                if remaining <= 0 or comparable != previous:
+                    return record
+                await waiter.wait(min(remaining, interval))
+                interval = min(2 * interval, _MAX_WATCH_INTERVAL)
+        finally:
+            self._session.notifier.remove(waiter)
+
+    # Inspection
+
+    async def find_key(self, key: str) -> int | None:
+        """Look up a unique key.
+
+        Args:
+            key: The `unique_key` passed to `enqueue`.
+
+        Returns:
+            The ID of the job that holds the key, or `None` if it is free.
+        """
+        return await self._read(self._engine.find_key, validation.name(key, "key"))
+
+    async def peek(self, n: int = 10) -> list[JobRecord]:
+        """Preview the next jobs without claiming them.
+
+        Args:
+            n: Maximum number of jobs.
+
+        Returns:
+            The jobs that `claim_batch` would get now, in order.
+        """
+        return [self.context.record(row) for row in await self._read(self._engine.peek, options.count(n, "n"))]
+
+    async def jobs(
+        self,
+        state: State | Waiting | None = None,
+        *,
+        group: str | None = None,
+        name: str | None = None,
+        batch: int | None = None,
+        newest_first: bool = False,
+        limit: int = 100,
+        after: int | None = None,
+    ) -> list[JobRecord]:
+        """List jobs, scanning as far as necessary to find `limit` matches. Use `page` to bound the cost.
+
+        Args:
+            state: `"pending"`, `"processing"`, `"done"` or `"dead"`. Two subsets of the pending jobs are also accepted:
+                `"scheduled"` (delayed, not yet attempted) and `"retrying"` (backing off after a failure).
+            group: Only jobs in this group.
+            name: Only jobs with this task name.
+            batch: Only members of the batch with this ID.
+            newest_first: Sort by descending instead of ascending ID.
+            limit: Maximum number of jobs.
+            after: The last ID of the previous page.
+
+        Returns:
+            Snapshots of the matching jobs.
+        """
+        selection = options.job_filter(state, group, name, batch)
+        rows = self._scan(selection, options.count(limit), options.cursor(after), newest_first)
+        return [self.context.record(row) async for row in rows]
+
+    async def page(
+        self,
+        state: State | Waiting | None = None,
+        *,
+        group: str | None = None,
+        name: str | None = None,
+        batch: int | None = None,
+        where: DeadLetterFilter | None = None,
+        search: str | None = None,
+        newest_first: bool = False,
+        limit: int = 50,
+        after: int | None = None,
+    ) -> JobPage:
+        """List jobs at a cost that does not grow with the queue.
+
+        A call examines about 20,000 jobs at most, and searches up to 2,000 payloads. A page can therefore be short or
+        empty although more matches follow: continue until `next` is `None`.
+
+        Args:
+            state: `"pending"`, `"processing"`, `"done"` or `"dead"`. Two subsets of the pending jobs are also accepted:
+                `"scheduled"` (delayed, not yet attempted) and `"retrying"` (backing off after a failure).
+            group: Only jobs in this group.
+            name: Only jobs with this task name.
+            batch: Only members of the batch with this ID.
+            where: Only matching dead letters. Cannot be combined with the filters above.
+            search: Only jobs whose encoded payload contains this text, ignoring case.
+            newest_first: Sort by descending instead of ascending ID.
+            limit: Maximum number of jobs, capped at 10,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The matching jobs and the next page's cursor.
+        """
+        if where is not None and (state, group, name, batch) != (None, None, None, None):
+            raise TypeError("page takes either where= or state, group, name and batch, but not both")
+        if not isinstance(search, str | None):
+            raise TypeError(f"search must be a str, got {search!r}")
+        selection = options.job_filter(state, group, name, batch) if where is None else options.dead_filter(where)
+        limit, after = min(options.count(limit), rules.COUNT_LIMIT), options.cursor(after)
+        if limit == 0:
+            return JobPage([], None)
+        if search:
+            rows, cursor = await self._sample(selection, _MAX_SEARCHED_JOBS, after, newest_first)
+            rows = [row for row in rows if search.casefold() in str(row.payload).casefold()]
+        else:
+            # The extra row shows whether there is another page.
+            rows, cursor = await self._read(self._engine.list_jobs, selection, limit + 1, after, newest_first)
+        if len(rows) > limit:
+            cursor = rows[limit - 1].id
+        return JobPage([self.context.record(row) for row in rows[:limit]], cursor)
+
+    async def groups(self, *, paused: bool = False, limit: int = 100, after: str | None = None) -> list[Group]:
+        """List the groups that have jobs or are paused.
+
+        Args:
+            paused: Only paused groups.
+            limit: Maximum number of groups.
+            after: The last name of the previous page.
+
+        Returns:
+            Groups sorted by name. Beyond 10,000 groups, PostgreSQL uses another stable order.
+        """
+        after = validation.optional_name(after, "after")
+        return [
+            records.group(row) for row in await self._read(self._engine.groups, options.count(limit), after, paused)
+        ]
+
+    async def explain(self, id: int | None = None, *, group: str | None = None) -> Explanation:
+        """Explain why a job is not running.
+
+        Args:
+            id: The job ID.
+            group: Explain this group's next job instead.
+
+        Returns:
+            What is blocking the job, for how long, and what to do about it.
+
+        Raises:
+            TypeError: Unless exactly one of `id` and `group` is given.
+        """
+        if (id is None) == (group is None):
+            raise TypeError("explain needs either a job ID or group=")
+        job_id = None if id is None else options.job_id(id)
+        state = await self._read(self._engine.explain_input, job_id, validation.optional_name(group, "group"))
+        if group is not None and state.job is None and state.group_pause is None:
+            state = state._replace(job=await self._earliest_job(group, state.now))
+        if (culprit := rules.find_culprit(state.group_pause)) is not None:
+            state = state._replace(culprit=await self._read(self._engine.get, culprit))
+        return records.explanation(state)
+
+    async def _earliest_job(self, group: str, now: int) -> JobRow | None:
+        """Pick a job to represent a group that has none ready: the next one due, or else a running one."""
+        for state in _UNFINISHED:
+            rows, _ = await self._read(self._engine.list_jobs, JobFilter(state, group), _SAMPLE_PAGE_SIZE, None)
+            if rows:
+                return min(rows, key=lambda row: (rules.is_expired(row.expires_at, now), row.run_at))
+        return None
+
+    async def stats(self) -> QueueStats:
+        """Count the stored jobs. For throughput, see `store.metrics()`.
+
+        Returns:
+            Counts by state, each exact up to 10,000.
+        """
+        return records.queue_stats(await self._read(self._engine.stats))
+
+    async def options(self) -> dict[str, Any]:
+        """Read the options stored with the queue.
+
+        Returns:
+            Every queue option by name, including those left at their default.
+        """
+        stored = await self._read(self._engine.options)
+        return stored._asdict() | {"limits": list(stored.limits)}
+
+    # Engine access
+
+    async def _read(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        self._session.check_open()
+        return await runtime.call(self._session.engine, operation, *args, **kwargs)
+
+    async def _write(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run an administrative operation, and wake consumers if it changed anything."""
+        scope = self._session.scope(None, runtime.IS_ASYNC)
+        result = await runtime.call(scope.runner, operation, *args, **kwargs)
+        if result:
+            scope.wake(self.context.address)
+        return result
+
+    async def _scan(
+        self, selection: JobFilter, limit: int, after: int | None = None, newest_first: bool = False
+    ) -> AsyncIterator[JobRow]:
+        """Yield up to `limit` matching jobs, reading as many pages as that takes."""
+        while limit > 0:
+            rows, after = await self._read(
+                self._engine.list_jobs, selection, min(limit, _PAGE_SIZE), after, newest_first
+            )
+            for row in rows:
+                yield row
+            if after is None:
+                return
+            limit -= len(rows)
+
+    async def _sample(
+        self, selection: JobFilter, limit: int, after: int | None, newest_first: bool
+    ) -> tuple[list[JobRow], int | None]:
+        """Like the engine's `list_jobs`, but also stop early if the payloads are large."""
+        sample: list[JobRow] = []
+        characters = 0
+        while len(sample) < limit and characters < _MAX_SAMPLE_CHARACTERS:
+            rows, after = await self._read(self._engine.list_jobs, selection, _SAMPLE_PAGE_SIZE, after, newest_first)
+            sample += rows
+            characters += sum(len(str(row.payload)) for row in rows)
+            if after is None or len(rows) < _SAMPLE_PAGE_SIZE:
+                break
+        return sample, after
+
+    async def _lookup(self, state: State, ids: list[int]) -> list[JobRow]:
+        rows: list[JobRow] = []
+        for chunk in _chunks(ids):
+            rows += [row async for row in self._scan(JobFilter(state, ids=chunk), len(chunk))]
+        return rows
+
+
+def _chunks(ids: list[int]) -> list[list[int]]:
+    return [ids[start : start + rules.CLEANUP_LIMIT] for start in range(0, len(ids), rules.CLEANUP_LIMIT)]

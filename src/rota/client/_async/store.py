@@ -1,47 +1,61 @@
-"""``AsyncStore`` and ``AsyncListener``. ``tools/make_sync.py`` writes their sync form."""
+"""The store, which creates queue handles and has the operations that span queues."""
 
 from __future__ import annotations
 
-import asyncio
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar
+import json
+import math
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import Any, ParamSpec, Self, TypeVar, get_args
 
-from rota.client import arguments
+from rota.client import options, records
+from rota.client._async import runtime
 from rota.client._async.batch import AsyncBatch
+from rota.client._async.listener import AsyncListener
 from rota.client._async.queue import AsyncQueue
+from rota.client._async.schedules import AsyncSchedules
 from rota.client._async.transaction import AsyncTransaction
 from rota.client._async.transport import AsyncTransport
-from rota.client._async.waiting import POLL
-from rota.client.on_demand import OnDemand
-from rota.client.session import Core, OutboxHandler, check_codec
-from rota.client.store_base import StoreBase
-from rota.client.transaction_base import refuse_bypass
-from rota.core import rules, units, validation
-from rota.core.clock import monotonic
+from rota.client.context import QueueContext
+from rota.client.records import AuditEntry, JobRecord, Limit, MetricPoint, QueueOverview, SearchResult, WorkerRecord
+from rota.client.session import OutboxHandler
+from rota.client.views import StoreView
+from rota.core import metrics, rules, units, validation
 from rota.core.codecs import Codec
-from rota.core.models import BatchRow
-from rota.core.notifier import LoopWaiter, channel_address
+from rota.core.models import JobFilter, OnDead, OverviewRow, Resolution
+from rota.core.notifier import channel_address
 from rota.core.rates import Rate
-from rota.core.units import Duration
-from rota.engines.protocol import Subscription
-
-if TYPE_CHECKING:
-    from rota.client import monitoring as watching
-    from rota.client import records as snapshots
-    from rota.client._async.schedules import AsyncSchedules
-    from rota.client.monitoring import AuditEntry, Backlog, MetricPoint, QueueOverview, SearchResult, WorkerRecord
-    from rota.client.records import Limit
-else:
-    snapshots = OnDemand("rota.client.records")
-    watching = OnDemand("rota.client.monitoring")
+from rota.core.redaction import masked_text
+from rota.core.tracebacks import clean_error
+from rota.core.units import HOUR, MINUTE, Duration
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
+_MAX_AUDIT_IDS = 1_000
+_MAX_AUDIT_COMMAND_LENGTH = 4_000
 
-class AsyncStore(StoreBase):
-    """An opened engine. Close it, or use it in a ``with`` block."""
+
+class AsyncStore(StoreView):
+    """An open connection to a job store, from `rota.open()` or `rota.aopen()`.
+
+    Share one store across your process. Close it when done, or use it as a context manager.
+    """
+
+    @property
+    def url(self) -> str:
+        """The store's URL, with credentials masked."""
+        return self.session.engine.url
+
+    def now(self) -> float:
+        """Read the store's clock without I/O.
+
+        Returns:
+            POSIX seconds. On PostgreSQL and Redis, this is an estimate of the server's time.
+        """
+        return units.seconds(self.session.engine.now())
+
+    # Handles
 
     def queue(
         self,
@@ -53,7 +67,7 @@ class AsyncStore(StoreBase):
         rate: Rate | str | None = None,
         rate_per_group: Rate | str | None = None,
         limits: Sequence[str] | None = None,
-        on_dead: Literal["continue", "pause"] | None = None,
+        on_dead: OnDead | None = None,
         partitions: int | None = None,
         visibility: Duration = 300,
         max_attempts: int | None = 3,
@@ -63,17 +77,37 @@ class AsyncStore(StoreBase):
         unique_for: Duration | None = None,
         codec: Codec | None = None,
     ) -> AsyncQueue:
-        """Return a handle of a queue, without reading or writing anything.
+        """Get a handle on a job queue. This does no I/O, and queues need no set-up.
 
-        The options up to ``partitions`` are those of the line. The first call that writes stores them, and other values
-        raise ``ValueError`` from then on. The other options are defaults for the jobs that this handle enqueues.
+        The arguments from `ordered` to `partitions` are queue options, which apply to every client and worker. The
+        handle's first write stores them, or raises `ValueError` if they conflict with stored values; use `configure`
+        to change those. The remaining arguments are defaults for the jobs enqueued through this handle.
 
-        At most ``max_running`` jobs of the queue run at the same time, and ``max_running_per_group`` of each group.
-        ``rate`` and ``rate_per_group`` limit how often jobs start: ``"60/m"``, or a ``Rate``. ``limits`` names limits
-        that the queue shares with others, see ``limit``. ``partitions`` is for queues that one server of Valkey cannot
-        carry. Contract: L9, L12, Q1, R1, R2.
+        Args:
+            name: The queue name, up to 255 characters.
+            ordered: Run each group's jobs one at a time, in FIFO order.
+            max_running: Concurrency limit across all workers.
+            max_running_per_group: Concurrency limit for each group.
+            rate: Rate limit across all workers, such as `"60/m"`.
+            rate_per_group: Rate limit for each group.
+            limits: Names of shared limits, defined with `limit`.
+            on_dead: Whether a group should `"continue"` (the default) or `"pause"` when one of its jobs dies.
+            partitions: Number of shards, up to 16, for spreading the queue over a Redis cluster.
+            visibility: Lease duration in seconds.
+            max_attempts: Maximum number of attempts, including crashes. `None` retries forever.
+            backoff: Maximum delay before the first retry, in seconds. It doubles with each attempt.
+            keep_done: Seconds to keep successful jobs and their results.
+            keep_dead: Seconds to keep dead letters. `None` keeps them forever.
+            unique_for: Hold unique keys until their job finishes, and for at least this many seconds.
+            codec: Overrides the store's codec.
+
+        Returns:
+            The queue handle.
+
+        Raises:
+            ValueError: If an option is out of range or incompatible with another.
         """
-        line = arguments.queue_options(
+        queue_options = options.queue_options(
             ordered=ordered,
             max_running=max_running,
             max_running_per_group=max_running_per_group,
@@ -83,233 +117,382 @@ class AsyncStore(StoreBase):
             on_dead=on_dead,
             partitions=partitions,
         )
-        rules.resolve_options(line)
-        stamp = arguments.stamp(
-            rules.DEFAULT_JOB_OPTIONS._replace(max_attempts=None),
+        rules.resolve_options(queue_options)
+        defaults = options.job_options(
+            rules.DEFAULT_JOB_OPTIONS,
             visibility=visibility,
-            max_attempts=max_attempts,
+            max_attempts=math.inf if max_attempts is None else max_attempts,
             backoff=backoff,
             keep_done=keep_done,
             keep_dead=keep_dead,
         )
-        return AsyncQueue(self._core, name, stamp, unique_for=unique_for, codec=check_codec(codec), queue_options=line)
+        return AsyncQueue(
+            QueueContext(self.session, name, defaults, queue_options=queue_options, unique_for=unique_for, codec=codec)
+        )
 
     def transport(
         self,
         name: str = "default",
         *,
         max_attempts: int | None = None,
-        on_dead: Literal["continue", "pause"] | None = None,
+        on_dead: OnDead | None = None,
         keep_dead: Duration | None = None,
         codec: Codec | None = None,
     ) -> AsyncTransport:
-        """Return a handle of an ordered queue with the calls of an event transport. Contract: T."""
-        queue = AsyncQueue(
-            self._core,
-            name,
-            arguments.stamp(rules.TRANSPORT_JOB_OPTIONS, max_attempts=max_attempts, keep_dead=keep_dead),
-            codec=check_codec(codec),
-            queue_options=arguments.queue_options(on_dead=on_dead) | {"transport": True},
-            keeps_objects=not (codec or self._core.codec or self._core.engine.durable),
-        )
-        return AsyncTransport(queue)
+        """Get a handle on an event transport, which delivers each group's events in order. This does no I/O.
+
+        Args:
+            name: The transport's name. Transports and queues share a namespace.
+            max_attempts: Maximum number of deliveries before an event is dead-lettered. Unlimited by default.
+            on_dead: Whether a group should `"continue"` (the default) or `"pause"` when one of its events dies.
+            keep_dead: Seconds to keep dead letters. `None` keeps them forever.
+            codec: Overrides the store's codec.
+
+        Returns:
+            The transport handle.
+        """
+        defaults = options.job_options(rules.TRANSPORT_JOB_OPTIONS, max_attempts=max_attempts, keep_dead=keep_dead)
+        queue_options = options.queue_options(on_dead=on_dead) | {"transport": True}
+        context = QueueContext(self.session, name, defaults, queue_options=queue_options, codec=codec)
+        return AsyncTransport(AsyncQueue(context))
 
     def outbox(
         self, name: str, deliver: Callable[[Any], object] | None = None, *, codec: Codec | None = None
     ) -> AsyncQueue:
-        """Return a queue for what other systems have to get after the commit, such as mails and webhooks.
+        """Get a transactional outbox: a queue for side effects, such as webhooks, that must follow a commit.
 
-        Enqueue it with ``tx=``, in the transaction that is its cause. Workers of this store call ``deliver`` with each
-        payload; it may be a coroutine function. Without it, a worker in another program delivers. The jobs have 60
-        seconds of visibility and 5 attempts. Contract: Q1, X5.
+        Args:
+            name: The queue name.
+            deliver: A function or coroutine function that this store's workers call with each payload. Omit it if
+                another program does the delivery.
+            codec: Overrides the store's codec.
+
+        Returns:
+            A queue handle with five attempts and a 60-second visibility timeout. Enqueue on it with `tx=`.
         """
-        queue = AsyncQueue(self._core, name, rules.OUTBOX_JOB_OPTIONS, codec=check_codec(codec))
+        context = QueueContext(self.session, name, rules.OUTBOX_JOB_OPTIONS, codec=codec)
         if deliver is not None:
             if not callable(deliver):
                 raise TypeError(f"deliver must be a function that takes a payload, got {deliver!r}")
-            self._core.outboxes[name] = OutboxHandler(deliver, codec)
-        return queue
+            self.session.outboxes[context.name] = OutboxHandler(deliver, codec)
+        return AsyncQueue(context)
 
     @property
     def schedules(self) -> AsyncSchedules:
-        """What runs every morning, every hour or every 90 seconds. Contract: S."""
-        # It is imported here, because most programs have no schedules.
-        from rota.client._async.schedules import AsyncSchedules
+        """The store's cron and interval schedules."""
+        return AsyncSchedules(self.session)
 
-        return AsyncSchedules(self._core)
+    def transaction(self) -> AsyncTransaction:
+        """Create a transaction.
 
-    async def configure(self, queue: str, **queue_options: Any) -> None:
-        """Change options of a queue's line, also while workers run. ``None`` means the default.
-
-        ``ordered`` can change only while the queue has no jobs. Contract: L9.
+        Returns:
+            A context manager. Pass it as `tx=` to the calls that should commit together.
         """
-        changes = arguments.line_changes(queue_options)
-        handle = AsyncQueue(self._core, queue, rules.DEFAULT_JOB_OPTIONS)
-        scope = handle._scope(None)
-        await scope.call(scope.queue.configure, changes)
-        scope.wake(handle._address)
+        return AsyncTransaction(self.session)
 
     async def batch(self, id: int) -> AsyncBatch | None:
-        """Return a batch that was enqueued earlier, or ``None``. Contract: B3."""
-        row = await self._read(self._core.engine.batches.get, arguments.job_id(id))
-        return None if row is None else self._batch(row)
+        """Look up a batch.
+
+        Args:
+            id: The batch ID.
+
+        Returns:
+            The batch, or `None` if it does not exist.
+        """
+        row = await self._read(self.session.engine.batches.get, options.job_id(id))
+        return None if row is None else AsyncBatch(self.session, row.id, row.queue, row.name)
 
     async def batches(
         self, name: str | None = None, *, limit: int = 100, before: int | None = None
     ) -> list[AsyncBatch]:
-        """Return the batches with a name, or all, newest first. ``before`` is the last id of the page before.
+        """List batches.
 
-        Contract: B3.
+        Args:
+            name: Only batches with this name.
+            limit: Maximum number of batches.
+            before: The last ID of the previous page.
+
+        Returns:
+            The batches, newest first.
         """
-        page = arguments.count(limit, "limit"), None if before is None else arguments.job_id(before, "before")
-        rows = await self._read(self._core.engine.batches.find, validation.optional_name(name, "name"), *page)
-        return [self._batch(row) for row in rows]
+        name, before = validation.optional_name(name, "name"), options.cursor(before, "before")
+        rows = await self._read(self.session.engine.batches.find, name, options.count(limit), before)
+        return [AsyncBatch(self.session, row.id, row.queue, row.name) for row in rows]
 
-    def _batch(self, row: BatchRow) -> AsyncBatch:
-        return AsyncBatch(AsyncQueue(self._core, row.queue, rules.DEFAULT_JOB_OPTIONS), row.id, row.name)
+    # Configuration
+
+    async def configure(self, queue: str, **queue_options: Any) -> None:
+        """Change a queue's options. Running workers pick up the change.
+
+        Args:
+            queue: The queue name.
+            **queue_options: Queue options of `store.queue()`. `None` restores an option's default.
+
+        Raises:
+            ValueError: If the options are incompatible, or `ordered` would change while the queue has jobs.
+        """
+        changes = dict.fromkeys(queue_options) | options.queue_options(**queue_options)
+        context = QueueContext(self.session, queue)
+        await self._write(context.engine.configure, changes)
+        self.session.notifier.wake(context.address)
 
     async def limit(self, name: str, *, max_running: int | None = None, rate: Rate | str | None = None) -> None:
-        """Define a limit that queues share, which name it in ``limits=``, or change it while workers run.
+        """Create or replace a limit that several queues share, such as an API quota.
 
-        It allows ``max_running`` running jobs and starts jobs at this ``rate``, for all its queues together. What is
-        not given is not limited. Contract: R1, R2.
+        Args:
+            name: The name that queues list in `limits=`.
+            max_running: Concurrency limit across those queues. `None` means unlimited.
+            rate: Rate limit across those queues, such as `"500/m"`. `None` means unlimited.
         """
-        given = arguments.queue_options(max_running=max_running, rate=rate)
-        limit = validation.name(name, "limit"), given.get("max_running"), given.get("rate")
-        await self._write(self._core.engine.define_limit, *limit)
-        self._core.notifier.wake_all()
+        name, values = validation.name(name, "limit"), options.queue_options(max_running=max_running, rate=rate)
+        await self._write(self.session.engine.define_limit, name, values.get("max_running"), values.get("rate"))
+        self.session.notifier.wake_all()
 
     async def limits(self) -> list[Limit]:
-        """Return the limits that queues can share, by name, and how much of them is used. Contract: R3."""
-        return [snapshots.limit(row) for row in await self._read(self._core.engine.limits)]
+        """List the shared limits.
+
+        Returns:
+            Each limit and its current usage, sorted by name.
+        """
+        return [records.limit(row) for row in await self._read(self.session.engine.limits)]
+
+    # Monitoring
 
     async def queues(self) -> list[str]:
-        """Return the names of the queues that have jobs, options or a suspension, in order."""
-        return await self._read(self._core.engine.queues)
+        """List the queues in use.
 
-    async def workers(self) -> list[WorkerRecord]:
-        """Return the workers of this store, by id: those that run, and those that were lost lately. Contract: W1."""
-        now, rows = await self._read(self._core.engine.monitoring.workers)
-        return [watching.worker(row, now) for row in rows]
-
-    async def tallies(self, queue: str | None = None, *, minutes: int = 60, by_task: bool = False) -> list[MetricPoint]:
-        """Return what became of the jobs of a queue, or of each queue, in each of the last minutes, oldest first.
-
-        Minutes without jobs are left out. ``by_task`` counts each task by itself. Contract: W2.
+        Returns:
+            The sorted names of the queues that have jobs, options, a pause, a live worker or recent activity.
         """
-        wanted = validation.optional_name(queue, "queue"), watching.minutes(minutes)
-        return [watching.tally(row) for row in await self._read(self._core.engine.monitoring.tallies, *wanted, by_task)]
-
-    async def backlogs(self, queue: str | None = None, *, minutes: int = 60) -> list[Backlog]:
-        """Return the ready jobs of a queue, or of each queue, in each of the last minutes, oldest first.
-
-        Minutes in which no worker of the queue ran are left out. Contract: W3.
-        """
-        wanted = validation.optional_name(queue, "queue"), watching.minutes(minutes)
-        return [watching.backlog(row) for row in await self._read(self._core.engine.monitoring.backlogs, *wanted)]
+        return sorted({*await self._read(self.session.engine.queues), *await self._active_queues()})
 
     async def overview(self) -> list[QueueOverview]:
-        """Return how each queue is doing, by name. Contract: W5."""
-        now, rows = await self._read(self._core.engine.monitoring.overview)
-        return [watching.overview(row, now) for row in rows]
+        """Summarize every queue. This is cheaper than calling `stats` on each.
+
+        Returns:
+            One summary for each of `queues`, sorted by name.
+        """
+        now, rows = await self._read(self.session.engine.monitoring.overview)
+        by_name = {row.name: row for row in rows}
+        for name in await self._active_queues() - by_name.keys():
+            by_name[name] = OverviewRow(
+                name, ready=0, running=0, oldest_ready_at=None, has_dead=False, has_paused_groups=False, pause=None
+            )
+        return [records.overview(by_name[name], now) for name in sorted(by_name)]
+
+    async def _active_queues(self) -> set[str]:
+        """Return the queues that have a live worker, or ran a job in this clock hour or the previous one."""
+        engine = self.session.engine
+        since = metrics.interval_start(engine.now(), "hour") - HOUR
+        rows = await self._read(engine.monitoring.metrics, None, since, "hour", False)
+        served = {name for worker in await self.workers() if not worker.lost for name in worker.queues}
+        return served | {row.queue for row in rows if row.done or row.failed or row.retried}
+
+    async def workers(self) -> list[WorkerRecord]:
+        """List the workers.
+
+        Returns:
+            Running workers and those lost in the last two hours, sorted by ID.
+        """
+        now, rows = await self._read(self.session.engine.monitoring.workers)
+        return [records.worker(row, now) for row in rows]
+
+    async def metrics(
+        self,
+        queue: str | None = None,
+        *,
+        minutes: int = 60,
+        resolution: Resolution | None = None,
+        by_task: bool = False,
+    ) -> list[MetricPoint]:
+        """Read the time series of job outcomes that workers report.
+
+        Args:
+            queue: Only this queue.
+            minutes: How far to look back, rounded up to whole intervals. The current interval counts as one.
+            resolution: `"minute"` (kept for two hours) or `"hour"` (kept for seven days). Defaults to the finest that
+                covers the range.
+            by_task: Return a series per task, with duration percentiles, instead of per queue, with its backlog.
+
+        Returns:
+            Points sorted by time, queue and task. Intervals without data are omitted.
+
+        Raises:
+            ValueError: If `minutes` exceeds the retention.
+        """
+        queue = validation.optional_name(queue, "queue")
+        since, resolution = self._metric_range(minutes, resolution)
+        rows = await self._read(self.session.engine.monitoring.metrics, queue, since, resolution, by_task)
+        return [records.metric_point(row) for row in rows]
+
+    async def metric_totals(
+        self, queue: str | None = None, *, minutes: int = 60, by_task: bool = False
+    ) -> list[MetricPoint]:
+        """Sum up `metrics` over a time range.
+
+        Args:
+            queue: Only this queue.
+            minutes: How far to look back, up to seven days.
+            by_task: Return a total per task instead of per queue.
+
+        Returns:
+            One point per queue or task, with duration percentiles, sorted by name. `at` is the start of the range.
+
+        Raises:
+            ValueError: If `minutes` exceeds the retention.
+        """
+        queue = validation.optional_name(queue, "queue")
+        since, resolution = self._metric_range(minutes, None)
+        rows = await self._read(self.session.engine.monitoring.metrics, queue, since, resolution, True)
+        return [records.metric_point(row) for row in metrics.totals(rows, since, by_task=by_task)]
+
+    def _metric_range(self, minutes: int, resolution: Resolution | None) -> tuple[int, Resolution]:
+        length = units.integer(minutes, "minutes") * MINUTE
+        if resolution is None:
+            resolution = "minute" if length <= metrics.RETENTION["minute"] else "hour"
+        validation.one_of(resolution, "resolution", get_args(Resolution))
+        units.integer(minutes, "minutes", 1, metrics.RETENTION[resolution] // MINUTE)
+        end = metrics.interval_start(self.session.engine.now(), resolution) + metrics.INTERVALS[resolution]
+        return metrics.interval_start(end - length, resolution), resolution
+
+    async def get_job(self, id: int) -> JobRecord | None:
+        """Look up a job without knowing its queue. This costs one lookup per queue.
+
+        Args:
+            id: The job ID.
+
+        Returns:
+            A snapshot, or `None` if the job does not exist.
+
+        Raises:
+            ValueError: If several queues have this ID, which can happen on Redis.
+        """
+        job_id = options.job_id(id)
+        names = await self._read(self.session.engine.queues)
+        jobs = [job for name in names if (job := await self.queue(name).get_job(job_id))]
+        if len(jobs) > 1:
+            raise ValueError(f"job {id} exists in the queues {[job.queue for job in jobs]}: specify the queue")
+        return jobs[0] if jobs else None
 
     async def search(self, text: str) -> list[SearchResult]:
-        """Find jobs by their id or key, and groups by their name, in all queues. Contract: W6."""
-        wanted = watching.search_terms(text)
-        return [watching.SearchResult(*row) for row in await self._read(self._core.engine.monitoring.search, *wanted)]
+        """Find jobs and groups in all queues. This costs a few lookups per queue.
+
+        Args:
+            text: An exact job ID, unique key or group name.
+
+        Returns:
+            The matches sorted by queue, with jobs before groups.
+        """
+        text = validation.name(text, "text")
+        job_id = int(text) if text.isascii() and text.isdigit() else None
+        results = []
+        for name in await self._read(self.session.engine.queues):
+            queue = self.queue(name)
+            candidates = {id for id in (job_id, await queue.find_key(text)) if id is not None}
+            results += [SearchResult(name, id) for id in sorted(candidates) if await queue.get_job(id)]
+            if await self._has_group(queue.context, text):
+                results.append(SearchResult(name, None))
+        return results
+
+    async def _has_group(self, queue: QueueContext, group: str) -> bool:
+        rows, _ = await self._read(queue.engine.list_jobs, JobFilter(group=group), 1, None)
+        if rows:
+            return True
+        state = await self._read(queue.engine.explain_input, None, group)
+        return state.job is not None or state.group_pause is not None
+
+    async def diagnostics(self) -> dict[str, Any]:
+        """Collect the facts that `rota doctor` shows.
+
+        Returns:
+            JSON-compatible values, such as the server's version and durability settings. Keys vary by engine.
+        """
+        return await self._read(self.session.engine.diagnostics)
 
     async def log_action(
         self, who: str, command: str, *, queue: str | None = None, outcome: str | None = None, ids: Iterable[int] = ()
     ) -> None:
-        """Note what a person has done, as the command line that does the same, such as ``rota redrive mails 17``.
+        """Add an entry to the audit log, as the CLI and the dashboard do after each change.
 
-        ``ids`` are jobs that it changed; the first 1,000 are kept. Contract: W4.
+        Args:
+            who: The user who made the change.
+            command: The equivalent command line. Passwords in URLs are masked.
+            queue: The affected queue.
+            outcome: A short description of the result.
+            ids: The affected job IDs. The first 1,000 are kept.
         """
-        action = watching.new_action(who, command, queue, outcome, ids)
-        await self._write(self._core.engine.monitoring.log_action, *action)
+        await self._write(
+            self.session.engine.monitoring.log_action,
+            (clean_error(who, "who") or "")[: validation.MAX_NAME],
+            masked_text(clean_error(command, "command") or "")[:_MAX_AUDIT_COMMAND_LENGTH],
+            validation.optional_name(queue, "queue"),
+            clean_error(outcome, "outcome"),
+            json.dumps(list(islice(ids, _MAX_AUDIT_IDS))),
+        )
 
     async def audit_log(self, *, limit: int = 50, before: int | None = None) -> list[AuditEntry]:
-        """Return what people have done, newest first. ``before`` is the last id of the page before. Contract: W4."""
-        page = arguments.count(limit, "limit"), None if before is None else arguments.job_id(before, "before")
-        return [watching.action(row) for row in await self._read(self._core.engine.monitoring.audit_log, *page)]
+        """Read the audit log, which keeps the latest 10,000 entries.
 
-    def transaction(self) -> AsyncTransaction:
-        """Return a transaction for ``with store.transaction() as tx``. Contract: X1."""
-        return AsyncTransaction(self._core)
+        Args:
+            limit: Maximum number of entries.
+            before: The last ID of the previous page.
+
+        Returns:
+            The entries, newest first.
+        """
+        before = options.cursor(before, "before")
+        rows = await self._read(self.session.engine.monitoring.audit_log, options.count(limit), before)
+        return [records.audit_entry(row) for row in rows]
+
+    # Notifications
 
     async def notify(self, channel: str, payload: str | None = None) -> None:
-        """Notify the calls that listen to a channel now. The payload has at most 7,000 bytes. Contract: X6."""
-        notification = validation.name(channel, "channel"), validation.channel_payload(payload)
-        await self._write(self._core.engine.notify, *notification)
-        self._core.notifier.wake(channel_address(channel))
+        """Send a notification to a channel's current listeners. Delivery is at most once.
+
+        Args:
+            channel: The channel name.
+            payload: A message of up to 7,000 bytes.
+        """
+        channel, payload = validation.name(channel, "channel"), validation.channel_payload(payload)
+        await self._write(self.session.engine.notify, channel, payload)
+        self.session.notifier.wake(channel_address(channel))
 
     def listen(self, channel: str, *, timeout: Duration | None = None) -> AsyncListener:
-        """Return an iterator over the payloads of a channel from now on. It ends after ``timeout`` seconds without one.
+        """Subscribe to a channel.
 
-        Contract: X6.
+        Args:
+            channel: The channel name.
+            timeout: End the iteration after this many seconds without a notification.
+
+        Returns:
+            An iterator over the payloads sent from now on. Call its `close` method to unsubscribe.
         """
-        self._core.check_open()
-        seconds = float("inf") if timeout is None else units.seconds(units.not_negative(timeout, "timeout"))
-        name = validation.name(channel, "channel")
-        return AsyncListener(self._core, name, LoopWaiter(channel_address(name)), seconds)
+        self.session.check_open()
+        seconds = math.inf if timeout is None else units.seconds(units.not_negative(timeout, "timeout"))
+        return AsyncListener(self.session, validation.name(channel, "channel"), seconds)
 
-    async def _read(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run an operation that only reads. It is free also in the block of a transaction (X1)."""
-        self._core.check_open()
-        return await self._core.engine.call_async(operation, *args, **kwargs)
-
-    async def _write(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run an operation that takes no ``tx=``."""
-        self._core.check_open()
-        refuse_bypass(self._core)
-        return await self._core.engine.call_async(operation, *args, **kwargs)
+    # Lifecycle
 
     async def close(self) -> None:
-        """Close the store. Waiting calls raise ``StoreClosed`` within a second. Contract: X8."""
-        refuse_bypass(self._core)
-        await asyncio.to_thread(self._core.close)
+        """Close the store's connections. Blocked calls raise `StoreClosed` within a second.
 
-    async def __aenter__(self) -> AsyncStore:
-        self._core.check_open()
+        Raises:
+            TransactionError: If called inside one of the store's transactions.
+        """
+        self.session.check_outside_transaction()
+        await runtime.run_blocking(self.session.close)
+
+    async def __aenter__(self) -> Self:
+        self.session.check_open()
         return self
 
-    async def __aexit__(self, *error: object) -> None:
+    async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
 
+    async def _read(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        self.session.check_open()
+        return await runtime.call(self.session.engine, operation, *args, **kwargs)
 
-class AsyncListener(AsyncIterator[str | None]):
-    """The payloads of a channel, from the moment at which it was created until it is closed."""
-
-    def __init__(self, core: Core, channel: str, waiter: LoopWaiter, timeout: float) -> None:
-        self._core = core
-        self._waiter = waiter
-        self._timeout = timeout
-        self._arrived: deque[str | None] = deque()
-        self._closed = False
-        self._subscription: Subscription | None = None
-        core.notifier.add(waiter)
-        self._subscription = core.engine.subscribe(channel)
-
-    async def __anext__(self) -> str | None:
-        end = monotonic() + self._timeout
-        while not self._arrived:
-            self._waiter.clear()
-            self._core.check_open()
-            self._arrived.extend(self._subscription.take() if self._subscription else ())
-            if not self._arrived:
-                remaining = end - monotonic()
-                if self._closed or remaining <= 0:
-                    raise StopAsyncIteration
-                await self._waiter.wait(min(remaining, POLL))
-        return self._arrived.popleft()
-
-    def close(self) -> None:
-        """Stop listening. A waiting call ends."""
-        self._closed = True
-        self._core.notifier.remove(self._waiter)
-        if self._subscription is not None:
-            self._subscription.close()
-        self._waiter.wake()
-
-    def __del__(self) -> None:
-        self.close()
+    async def _write(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        scope = self.session.scope(None, runtime.IS_ASYNC)
+        return await runtime.call(scope.runner, operation, *args, **kwargs)

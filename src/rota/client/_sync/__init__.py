@@ -1,1 +1,1 @@
-"""The sync client API, generated from the async API."""
+"""The blocking API. Except for `runtime.py`, it is generated from `_async` by `tools/make_sync.py`."""

@@ -1,51 +1,58 @@
-"""``Batch``."""
-# Written by tools/make_sync.py from the module with the same name and "_async": edit that one.
+# Generated from _async/batch.py by tools/make_sync.py. Do not edit.
+"""Batches of jobs with a callback."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from rota.client import records
+from rota.client._sync import runtime
 from rota.client.awaited import Awaited
-
-if TYPE_CHECKING:
-    from rota.client._sync.queue import Queue
-    from rota.client.records import BatchStats
+from rota.client.records import BatchStats
+from rota.client.session import Session
+from rota.core.notifier import queue_address
 
 
 class Batch(Awaited):
-    """Jobs that were enqueued together, and the job that follows them. Contract: B."""
+    """A handle on a batch, returned by `enqueue_batch` and `store.batch()`.
 
-    __slots__ = ("_queue", "id", "name")
-    _advice = (
-        "the batch is stored, and there is nothing to await: in async code, use app.aenqueue_batch, or open the store "
-        "with rota.aopen"
-    )
+    Attributes:
+        id: The batch ID.
+        queue: The name of the queue that holds the batch's jobs.
+        name: The label passed to `enqueue_batch`.
+    """
 
-    def __init__(self, queue: Queue, id: int, name: str | None) -> None:
-        self._queue = queue
+    _advice = "the batch is already stored and is not awaitable: with asyncio, use app.aenqueue_batch or rota.aopen"
+
+    def __init__(self, session: Session, id: int, queue: str, name: str | None) -> None:
+        self._session = session
         self.id = id
+        self.queue = queue
         self.name = name
 
-    @property
-    def queue(self) -> str:
-        """The name of the queue that the jobs are in."""
-        return self._queue.name
-
     def stats(self) -> BatchStats:
-        """Count the jobs. Raises ``LookupError`` a week after the callback was enqueued or cancelled. Contract: B3."""
-        row = self._queue._core.engine.batches.get(self.id)
-        if row is None:
-            raise LookupError(f"there is no batch {self.id} any more: batches are forgotten a week after their end")
-        from rota.client.records import batch_stats
+        """Check the batch's progress.
 
-        return batch_stats(row)
+        Returns:
+            Job counts and the state of the callback.
+
+        Raises:
+            LookupError: If the batch has been deleted, which happens a week after it finishes.
+        """
+        engine = self._session.engine
+        row = runtime.call(engine, engine.batches.get, self.id)
+        if row is None:
+            raise LookupError(f"there is no batch {self.id}: batches are deleted a week after they finish")
+        return records.batch_stats(row)
 
     def cancel(self) -> int:
-        """Delete the pending jobs and the callback, and return how many jobs that were. Running jobs go on.
+        """Delete the pending jobs and the callback, even if it is already enqueued. Running jobs finish.
 
-        The callback is also deleted if it waits in its queue already. Contract: B3.
+        Returns:
+            The number of jobs deleted.
         """
-        return self._queue._change(self._queue._core.engine.batches.cancel, self.id)
+        scope = self._session.scope(None, runtime.IS_ASYNC)
+        deleted = runtime.call(scope.runner, self._session.engine.batches.cancel, self.id)
+        scope.wake(queue_address(self.queue))
+        return deleted
 
     def __repr__(self) -> str:
         name = "" if self.name is None else f" {self.name!r}"

@@ -1,161 +1,197 @@
-"""``Schedules``."""
-# Written by tools/make_sync.py from the module with the same name and "_async": edit that one.
+# Generated from _async/schedules.py by tools/make_sync.py. Do not edit.
+"""Cron and interval schedules."""
 
 from __future__ import annotations
 
+import builtins
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
-from rota.client import arguments, records
-from rota.client._sync.queue import Queue
-from rota.client.payloads import JSON
-from rota.client.records import JobSpec, Schedule
-from rota.client.session import Core
-from rota.client.transaction_base import Tx, engine_transaction, refuse_bypass
+from rota.client import options, records
+from rota.client._sync import runtime
+from rota.client.context import QueueContext
+from rota.client.options import JobSpec
+from rota.client.records import Schedule
+from rota.client.session import Session, Tx
 from rota.core import rules, schedules, validation
-from rota.core.models import ScheduleRow
+from rota.core.codecs import JSON
+from rota.core.models import EnqueueResult, ScheduleRow
 from rota.core.notifier import WORKERS, queue_address
-from rota.core.schedules import Change, Missed, Overlap, Plan
+from rota.core.schedules import Change, Missed, Overlap
+from rota.core.tracebacks import clean_error
 from rota.core.units import Duration, seconds
-from rota.engines.protocol import Engine, EngineTransaction
-
-_Page = list[Schedule]
-_Instants = list[float]
 
 
 class Schedules:
-    """The schedules of a store. Any running worker of the store enqueues their jobs.
+    """The store's periodic jobs, available as `store.schedules`.
 
-    Each call that changes something takes ``tx=``, like ``queue.enqueue``. Contract: S.
+    There is no scheduler process. Any running worker fires the schedules, and each fire time yields at most one job.
+
+    Examples:
+        >>> report = rota.JobSpec({"report": "sales"}, queue="reports")
+        >>> store.schedules.put("sales", "0 7 * * mon-fri", report)
     """
 
-    _asynchronous = False
-
-    def __init__(self, core: Core) -> None:
-        self._core = core
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._engine = session.engine
+        self._codec = session.codec or JSON
 
     def put(
         self,
         name: str,
         when: str | Duration,
-        item: JobSpec[Any],
+        item: JobSpec,
         *,
         tz: str = "UTC",
         missed: Missed = "latest",
         within: Duration | None = None,
         overlap: Overlap = "allow",
         jitter: Duration = 0,
+        declared: bool = False,
         tx: Tx = None,
     ) -> None:
-        """Create a schedule, or change the one with this name. The same definition again changes nothing.
+        """Create or update a schedule. This is idempotent, and a paused schedule stays paused.
 
-        - ``when``: a cron expression with five fields, such as ``"0 7 * * mon-fri"``; ``"@hourly"``, ``"@daily"``,
-          ``"@weekly"``, ``"@monthly"`` or ``"@yearly"``; or a number of seconds.
-        - ``item``: the job, as ``task.item(…)`` returns it.
-        - ``missed``: after a time without workers, run the ``"latest"`` job or ``"all"``.
-        - ``within``: leave out jobs that are late by more than so many seconds.
-        - ``overlap``: with ``"skip"``, leave out a job while the last one waits or runs.
-        - ``jitter``: delay each job by a random time of up to so many seconds.
+        Args:
+            name: The schedule's unique name.
+            when: A five-field cron expression, an alias such as `"@daily"`, or an interval in seconds.
+            item: The job to enqueue, from `task.item()` or `rota.JobSpec`.
+            tz: The IANA time zone of the cron expression.
+            missed: After downtime, enqueue only the `"latest"` missed run, or `"all"` of them.
+            within: Skip runs that are more than this many seconds late.
+            overlap: With `"skip"`, skip a run while the previous job is pending or running.
+            jitter: Delay each job by a random number of seconds up to this.
+            declared: Let only workers whose app declares this schedule fire it. Set for `app.schedule()`.
+            tx: A store transaction or your own database connection to commit with.
 
-        Contract: S3, S4.
+        Raises:
+            ValueError: If the expression is invalid or never matches, or the time zone is unknown.
+            PayloadError: If the payload cannot be encoded or is too large.
         """
-        schedules.check_item(item)
-        queue = Queue(self._core, item.queue or "default", rules.DEFAULT_JOB_OPTIONS)
-        plan = schedules.make_plan(
-            when,
-            queue._from_item(item),
-            tz=tz,
-            missed=missed,
-            within=within,
-            overlap=overlap,
-            jitter=jitter,
-        )
-        if plan.job.group is None:
-            scope = queue._scope(tx)
-            explain_input = scope.queue.explain_input(None, queue.name)
-            if explain_input.options.transport:
+        name = validation.name(name, "name")
+        options.check_scheduled_job(item)
+        queue = QueueContext(self._session, item.queue or "default")
+        job = queue.new_job(item)
+        spec = schedules.make_spec(when, job, tz=tz, missed=missed, within=within, overlap=overlap, jitter=jitter)
+        if job.group is None:
+            scope = self._session.scope(tx, runtime.IS_ASYNC)
+            queue_options = runtime.call(scope.runner, scope.bind(queue.engine).options)
+            if queue_options.transport:
                 raise rules.missing_group(queue.name)
-        self._put(name, queue.name, plan, tx)
-
-    def _put(self, name: str, queue: str, plan: Plan, tx: Tx = None, *, declared: bool = False) -> None:
-        checked = validation.name(name, "name")
-        self._change(checked, partial(schedules.put, name=checked, queue=queue, plan=plan, declared=declared), tx)
+        self._update(name, partial(schedules.put, name=name, queue=queue.name, spec=spec, declared=declared), tx)
 
     def pause(self, name: str, *, reason: str | None = None, tx: Tx = None) -> bool:
-        """Enqueue nothing more until ``resume``, and return whether the schedule was active. Contract: S6."""
-        pause = partial(schedules.pause, reason=rules.clean_error(reason, "reason"))
-        return self._change(name, pause, tx) is not None
+        """Stop a schedule from firing.
+
+        Args:
+            name: The schedule's name.
+            reason: A note shown by the CLI and the dashboard.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            False if the schedule is already paused or does not exist.
+        """
+        return self._update(name, partial(schedules.pause, reason=clean_error(reason, "reason")), tx) is not None
 
     def resume(self, name: str, *, tx: Tx = None) -> bool:
-        """End a pause, and return whether there was one. What it left out is not made up for. Contract: S6."""
-        return self._change(name, schedules.resume, tx) is not None
+        """Resume a schedule. Runs missed while paused are skipped.
+
+        Args:
+            name: The schedule's name.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            False if the schedule is not paused or does not exist.
+        """
+        return self._update(name, schedules.resume, tx) is not None
 
     def run_now(self, name: str, *, tx: Tx = None) -> int | None:
-        """Enqueue a job now, also during a pause, and return its id, or ``None`` if there is no such schedule.
+        """Enqueue a schedule's job immediately, even while paused. The next fire time is unaffected.
 
-        The next slot stays the same. If another job has the key of the item, that one is returned. Contract: S6.
+        Args:
+            name: The schedule's name.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            The ID of the new job or of the job that holds its unique key, or `None` if the schedule does not exist.
         """
-        ids = self._change(name, schedules.run_now, tx)
-        return abs(ids[-1]) if ids else None
+        results = self._update(name, schedules.run_now, tx)
+        return results[-1].id if results else None
 
     def delete(self, name: str, *, tx: Tx = None) -> bool:
-        """Delete a schedule, and return whether there was one. Its jobs stay."""
-        return self._change(name, schedules.delete, tx) is not None
+        """Delete a schedule. Jobs that it has already enqueued remain.
 
-    def _change(
-        self, name: str, decide: Callable[[int, ScheduleRow | None], Change | None], tx: Tx
-    ) -> list[int] | None:
-        """Replace a schedule with what ``decide`` makes of it, and return the ids of new jobs.
+        Args:
+            name: The schedule's name.
+            tx: A store transaction or your own database connection to commit with.
 
-        Returns ``None`` if there is nothing to change. If another call is faster, decide again.
+        Returns:
+            False if the schedule does not exist.
         """
-        validation.name(name, "name")
-        engine: Engine | EngineTransaction = self._core.engine
-        wake: Callable[[str], object] = self._core.notifier.wake
-        if tx is None:
-            refuse_bypass(self._core)
-        else:
-            engine, wake = engine_transaction(self._core, tx, asynchronous=self._asynchronous)
+        return self._update(name, schedules.delete, tx) is not None
+
+    def get(self, name: str) -> Schedule | None:
+        """Look up a schedule.
+
+        Args:
+            name: The schedule's name.
+
+        Returns:
+            A snapshot, or `None` if the schedule does not exist.
+        """
+        _, row = runtime.call(self._engine, self._engine.schedules.read, validation.name(name, "name"))
+        return None if row is None else records.schedule(row, self._codec)
+
+    def next(self, name: str, n: int = 1) -> builtins.list[float]:
+        """Compute a schedule's upcoming fire times, ignoring any pause.
+
+        Args:
+            name: The schedule's name.
+            n: Number of fire times.
+
+        Returns:
+            The times in POSIX seconds, or an empty list if the schedule does not exist.
+        """
+        time, row = runtime.call(self._engine, self._engine.schedules.read, validation.name(name, "name"))
+        if row is None:
+            return []
+        next_fire_time = schedules.read_spec(row).trigger(row.created_at)
+        times = []
+        with suppress(OverflowError):  # Python's calendar ends in the year 9999.
+            for _ in range(options.count(n, "n")):
+                time = next_fire_time(time)
+                times.append(seconds(time))
+        return times
+
+    def list(self, *, limit: int = 100, after: str | None = None) -> builtins.list[Schedule]:
+        """List the schedules.
+
+        Args:
+            limit: Maximum number of schedules.
+            after: The last name of the previous page.
+
+        Returns:
+            Snapshots sorted by name.
+        """
+        after = validation.optional_name(after, "after")
+        rows = runtime.call(self._engine, self._engine.schedules.page, options.count(limit), after)
+        return [records.schedule(row, self._codec) for row in rows]
+
+    def _update(
+        self, name: str, decide: Callable[[int, ScheduleRow | None], Change | None], tx: Tx
+    ) -> builtins.list[EnqueueResult] | None:
+        """Apply a change by compare-and-swap. Return the enqueued jobs, or `None` if there was nothing to change."""
+        name = validation.name(name, "name")
+        scope = self._session.scope(tx, runtime.IS_ASYNC)
+        storage = scope.runner.schedules
         while True:
-            now, old = engine.schedules.read(name)
+            now, old = runtime.call(scope.runner, storage.read, name)
             change = decide(now, old)
             if change is None:
                 return None
-            ids = engine.schedules.replace(name, old, change.row, change.jobs)
-            if ids is not None:
-                wake(WORKERS if change.row is None or not ids else queue_address(change.row.queue))
-                return ids
-
-    # -- Inspection ----------------------------------------------------------------------------------------------------
-
-    def get(self, name: str) -> Schedule | None:
-        """Return a schedule."""
-        engine = self._core.engine
-        _, row = engine.schedules.read(validation.name(name, "name"))
-        return None if row is None else self._schedule(row)
-
-    def next(self, name: str, n: int = 1) -> _Instants:
-        """Return the next ``n`` slots from now on, also of a paused schedule, or none if there is no such schedule.
-
-        There are fewer if the next one would be after the year 9999, with which Python's calendar ends.
-        """
-        engine = self._core.engine
-        now, row = engine.schedules.read(validation.name(name, "name"))
-        found: _Instants = []
-        if row is not None:
-            next_slot = schedules.read_plan(row).slots(row.created_at)
-            with suppress(OverflowError):
-                for _ in range(arguments.count(n)):
-                    now = next_slot(now)
-                    found.append(seconds(now))
-        return found
-
-    def list(self, *, limit: int = 100, after: str | None = None) -> _Page:
-        """Return schedules with names above ``after``, in order."""
-        engine, page = self._core.engine, (arguments.count(limit, "limit"), validation.optional_name(after, "after"))
-        return [self._schedule(row) for row in engine.schedules.page(*page)]
-
-    def _schedule(self, row: ScheduleRow) -> Schedule:
-        return records.schedule(row, self._core.codec or JSON)
+            results = runtime.call(scope.runner, storage.replace, name, old, change.row, change.jobs)
+            if results is not None:
+                scope.wake(queue_address(change.row.queue) if change.row and results else WORKERS)
+                return results

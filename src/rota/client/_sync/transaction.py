@@ -1,81 +1,118 @@
-"""``Transaction``."""
-# Written by tools/make_sync.py from the module with the same name and "_async": edit that one.
+# Generated from _async/transaction.py by tools/make_sync.py. Do not edit.
+"""Store transactions."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Self
 
+from rota.client._sync import runtime
 from rota.client._sync.queue import Queue
-from rota.client.transaction_base import TransactionBase
-from rota.core import rules, validation
+from rota.client.context import QueueContext
+from rota.client.session import TransactionState
+from rota.core import validation
 from rota.core.notifier import channel_address
 from rota.errors import OutcomeUnknown, RotaError
 
 
-class Transaction(TransactionBase):
-    """Everything that is done with ``tx=`` becomes visible together when the block ends, or not at all (X1).
+class Transaction(TransactionState):
+    """A transaction, created with `store.transaction()`.
 
-    An exception that leaves the block rolls the transaction back. The end of the block raises ``TransactionAborted`` if
-    the database has rolled it back, and ``OutcomeUnknown`` if the connection broke during the commit.
+    Calls that receive it as `tx=` commit together when the block exits, and an exception rolls them back. The commit
+    raises `TransactionAborted` if the database rejects it, or `OutcomeUnknown` if the connection breaks.
+
+    Examples:
+        >>> with store.transaction() as tx:
+        ...     invoice_id = store.queue("invoices").enqueue({"order": 42}, tx=tx)
+        ...     email_id = store.queue("emails").enqueue({"order": 42}, tx=tx)
+        >>> tx.committed
+        True
     """
 
-    _asynchronous = False
+    is_async = runtime.IS_ASYNC
+    _savepoint_count = 0
+
+    @property
+    def connection(self) -> Any:
+        """The driver's connection, for your own SQL. `None` on the memory and Redis engines."""
+        return self._active().connection
 
     def enqueue(self, queue: str, payload: Any, **options: Any) -> int:
-        """Enqueue a job with the default options of Q1, or those of ``Queue.enqueue`` that are given."""
-        return Queue(self._core, queue, rules.DEFAULT_JOB_OPTIONS).enqueue(payload, **options, tx=self)
+        """Enqueue a job in this transaction without creating a queue handle.
+
+        Args:
+            queue: The queue name.
+            payload: Any value that the store's codec can encode.
+            **options: Options of `queue.enqueue()`.
+
+        Returns:
+            The job ID.
+        """
+        return Queue(QueueContext(self.session, queue)).enqueue(payload, **options, tx=self)
 
     def notify(self, channel: str, payload: str | None = None) -> None:
-        """Notify the listeners of a channel when the transaction commits (X6)."""
-        engine = self._running
-        engine.notify(validation.name(channel, "channel"), validation.channel_payload(payload))
-        self._wake_after_commit(channel_address(channel))
+        """Send a notification when the transaction commits.
+
+        Args:
+            channel: The channel name.
+            payload: A message of up to 7,000 bytes.
+        """
+        channel, payload = validation.name(channel, "channel"), validation.channel_payload(payload)
+        scope = self.scope()
+        runtime.call(scope.runner, scope.runner.notify, channel, payload)
+        scope.wake(channel_address(channel))
 
     @contextmanager
     def savepoint(self) -> Iterator[None]:
-        """Begin a part of the transaction that an exception undoes alone, when it leaves the block."""
-        engine = self._running
-        self._savepoints += 1
-        name = f"rota_{self._savepoints}"
-        engine.savepoint(name)
+        """Open a nested block. An exception that leaves it rolls back only the changes made inside."""
+        transaction = self._active()
+        self._savepoint_count += 1
+        name = f"rota_{self._savepoint_count}"
+        runtime.call(transaction, transaction.savepoint, name)
         try:
             yield
         except BaseException:
-            if self._engine is not None:
-                engine.rollback_to(name)
+            if self._transaction is not None:
+                runtime.call(transaction, transaction.rollback_to, name)
             raise
-        if self._engine is not None:
-            engine.release(name)
+        if self._transaction is not None:
+            runtime.call(transaction, transaction.release, name)
 
     def rollback(self) -> None:
-        """Undo everything and end the transaction. The block may go on without it."""
-        engine = self._running
-        self._end()
-        engine.rollback()
+        """Roll back now. The rest of the block runs outside the transaction.
 
-    def __enter__(self) -> Transaction:
-        self._check_new()
-        self._begin(self._core.engine.begin())
-        return self
+        Raises:
+            TransactionError: If the transaction is not open.
+        """
+        transaction = self._active()
+        self._mark_finished()
+        runtime.call(transaction, transaction.rollback)
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if self._engine is None:
-            return
-        if kind is not None:
-            self.rollback()
-            return
-        engine = self._running
+    def _commit(self) -> None:
+        transaction = self._active()
         self.committed = None
         try:
-            engine.commit(self._after_commit)
+            runtime.call(transaction, transaction.commit, self._mark_committed)
         except BaseException as error:
             if self.committed is None and not isinstance(error, OutcomeUnknown):
-                # An interrupted commit may not have begun.
-                engine.rollback()
-                if isinstance(error, RotaError) or self._asynchronous:
+                runtime.call(transaction, transaction.rollback)
+                # A cancelled task waits for the commit's outcome, but KeyboardInterrupt leaves it unknown.
+                if isinstance(error, RotaError) or self.is_async:
                     self.committed = False
             raise
         finally:
-            self._end()
+            self._mark_finished()
+
+    def __enter__(self) -> Self:
+        self._check_can_begin()
+        self._mark_begun(runtime.begin(self.session.engine))
+        return self
+
+    def __exit__(self, exc_type: type[BaseException] | None, *exc_info: object) -> None:
+        if self._transaction is None:
+            return
+        if exc_type is None:
+            self._commit()
+        else:
+            self.rollback()

@@ -1,62 +1,77 @@
-"""``Transport`` and ``Lease``."""
-# Written by tools/make_sync.py from the module with the same name and "_async": edit that one.
+# Generated from _async/transport.py by tools/make_sync.py. Do not edit.
+"""The ordered event transport."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from rota.client._sync import leases
 from rota.client._sync.job import Job
 from rota.client._sync.queue import Queue
-from rota.client.payloads import ENCODED, decode
-from rota.client.transaction_base import Tx
-from rota.core import units
+from rota.client.session import Tx
+from rota.core import units, validation
 from rota.core.units import Duration
-from rota.errors import StoreClosed
 
 
 class Lease(Job):
-    """A claimed job in the words of an event transport."""
-
-    __slots__ = ()
+    """A claimed event. While the lease is valid, no other consumer gets an event from its group."""
 
     @property
     def seq(self) -> int:
-        """The id of the job. Later events have higher ones."""
-        return self._claim.id
+        """The event's sequence number, which is also its job ID. Later events have higher numbers."""
+        return self.id
 
     @property
     def group_id(self) -> str:
-        """The group of the event."""
-        return self._claim.group or ""
+        """The event's group."""
+        return self.group or ""
 
     @property
     def event(self) -> Any:
-        """What was published."""
+        """The published event."""
         return self.payload
 
     @property
     def job(self) -> Job:
-        """The lease as a job, with ``heartbeat``, ``fail``, ``attempts`` and the rest."""
+        """The underlying job, for `heartbeat`, `fail`, `attempts` and so on."""
         return self
 
 
 class Transport:
-    """An ordered queue with the calls of an event transport. ``store.queue`` with the same name has all others.
+    """An event transport with FIFO order per group, created with `store.transport()`.
 
-    Contract: T.
+    Each group has at most one event in flight, and groups are served round robin. A transport is stored as an ordered
+    queue, so `store.queue()` with the same name gives access to its statistics and dead letters.
+
+    Examples:
+        >>> transport = store.transport("orders")
+        >>> seq = transport.publish("order-42", "paid")
+        >>> lease = transport.claim("worker-1")
+        >>> lease.group_id, lease.event
+        ('order-42', 'paid')
+        >>> transport.ack(lease)
+        True
     """
 
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
 
     def publish(self, group_id: str, event: Any, priority: int = 0, *, tx: Tx = None) -> int:
-        """Append an event to its group and return its ``seq``.
+        """Append an event to a group.
 
-        The first event of a group decides the priority of the group. Contract: T2.
+        Args:
+            group_id: The ordering key, such as an order or account ID.
+            event: Any value that the codec can encode. On `memory://` without a codec, the object itself is delivered.
+            priority: The group's priority, which `claim` can filter on. It only applies if the group is empty.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            The event's sequence number.
+
+        Raises:
+            PayloadError: If the event cannot be encoded or is too large.
         """
-        if group_id is None:
-            raise TypeError("group_id must be a str, because every event of a transport has a group, got None")
-        return self._queue._enqueue(self._queue._new_job(event, group_id, priority=priority), tx)
+        return self._queue.enqueue(event, group=validation.name(group_id, "group_id"), priority=priority, tx=tx)
 
     def claim(
         self,
@@ -66,33 +81,53 @@ class Transport:
         *,
         wait: Duration = 0,
     ) -> Lease | None:
-        """Lease the first event of the group whose turn it is, or return ``None`` if there is none within ``wait``.
+        """Lease the oldest event of the least recently served group that has no event in flight.
 
-        Groups with a priority below ``min_priority`` are left out. Contract: T1, T2.
+        Args:
+            worker_id: Identifies the consumer. Defaults to an ID generated for this process.
+            visibility: Lease duration in seconds, after which the event is redelivered.
+            min_priority: Ignore groups with a lower priority.
+            wait: Maximum number of seconds to wait for an event.
+
+        Returns:
+            The lease, or `None` if no event became available in time.
         """
-        queue = self._queue
-        claims = queue._claim(worker_id, 1, visibility, min_priority, wait)
-        if not claims:
-            return None
-        payload = claims[0].payload
-        # Without the call for most events in memory.
-        return Lease(claims[0], decode(queue._codec, payload) if type(payload) in ENCODED else payload, queue)
+        context = self._queue.context
+        claims = leases.claim(context, worker_id, 1, visibility, min_priority, wait)
+        return Lease(context, claims[0]) if claims else None
 
     def ack(self, lease: Lease, *, tx: Tx = None) -> bool:
-        """End an event that was handled, and return whether the lease was valid. Contract: T3."""
-        return self._queue._settle(lease, tx, "ack")
+        """Remove a handled event and unblock its group.
+
+        Args:
+            lease: The event's lease. An expired lease still works until its group is claimed again.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        return self._queue.ack(lease, tx=tx)
 
     def nack(self, lease: Lease, delay: Duration = 0, *, tx: Tx = None) -> bool:
-        """Hand the event out again, at once or after ``delay`` seconds. Its group waits for it. Contract: T4, T5."""
-        pause = units.pause(delay, "delay")
-        return self._queue._settle(lease, tx, "retry", pause)
+        """Return an event to the head of its group for redelivery.
+
+        Args:
+            lease: The event's lease. An expired lease still works until its group is claimed again.
+            delay: Seconds to hold back the whole group.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        if delay is not None:
+            units.not_negative(delay, "delay")
+        return self._queue.retry(lease, delay=delay or 0, tx=tx)
 
     def close(self) -> None:
-        """End the use of this object. The store stays open."""
-        closed: Any = _ClosedQueue()
-        self._queue = closed
-
-
-class _ClosedQueue:
-    def __getattr__(self, name: str) -> Any:
-        raise StoreClosed("this transport is closed: open it again with store.transport(name)")
+        """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""

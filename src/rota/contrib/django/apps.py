@@ -47,4 +47,4 @@ def create_tables(using: str, verbosity: int = 1, stdout: Any = None, plan: Any 
         with rota.open(url, migrate=True) as store:
             # This attribute exists only in tests.
             if plan is None and hasattr(mail, "outbox"):
-                store._core.engine.moving.clear()
+                store.session.engine.transfer.clear()

@@ -16,7 +16,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.utils import timezone
 from django.utils.crypto import get_random_string
 
-from rota.client import arguments
+from rota.client import options as arguments
 from rota.contrib.django import databases, results
 from rota.contrib.django.framework import (
     DEFAULT_TASK_QUEUE_NAME,
@@ -61,7 +61,7 @@ class RotaBackend(BaseTaskBackend):
         """The database whose transactions include tasks. ``None``: the store has a URL of its own."""
         self._job_options = {name: self.options.get(name, default) for name, default in _DEFAULTS.items()}
         try:
-            arguments.stamp(rules.DEFAULT_JOB_OPTIONS, **self._job_options)
+            arguments.job_options(rules.DEFAULT_JOB_OPTIONS, **self._job_options)
         except (TypeError, ValueError) as error:
             raise InvalidTaskBackend(f"TASKS[{alias!r}]: {error}") from None
         self.supports_get_result = bool(self._job_options["keep_done"])
@@ -83,7 +83,7 @@ class RotaBackend(BaseTaskBackend):
         self.validate_task(task)
         _check_path(task)
         store = databases.open_store(self.url)
-        enqueued_at = units.seconds(store._core.engine.now())
+        enqueued_at = units.seconds(store.session.engine.now())
         payload = {
             "args": results.to_json(list(args)),
             "kwargs": results.to_json(dict(kwargs)),

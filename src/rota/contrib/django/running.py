@@ -117,7 +117,7 @@ class Attempt:
             value = results.to_json(value)
             run = results.describe_run(self._job, value)
             # The worker would drop a result that is too large.
-            self._job._queue._encode_result(run)
+            self._job._queue.context.encode_result(run)
         except Exception as error:
             # Another attempt would do the work twice, and return the same.
             self.fail(error, is_final=True)

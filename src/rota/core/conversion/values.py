@@ -14,7 +14,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal, InvalidOperation
 from typing import Any, NamedTuple
 
-from rota.core.codecs import find_refused
+from rota._legacy.codecs import find_refused
 
 
 class Misfit(Exception):

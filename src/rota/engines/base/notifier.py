@@ -71,7 +71,7 @@ class ServerNotifier(Notifier, ABC):
         for subscription in list(self._subscriptions):
             if digest(subscription.channel) == channel_digest:
                 subscription.put(payload if has_payload else None)
-                self.wake_here(channel_address(subscription.channel))
+                self.wake_local(channel_address(subscription.channel))
 
     def close(self) -> None:
         """Wake all waiters and stop the listener."""

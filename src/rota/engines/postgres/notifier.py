@@ -184,9 +184,9 @@ class PostgresNotifier(ServerNotifier):
         if kind == "w" and header != self._sender.get().id:
             for address in list(self._waiters):
                 if isinstance(address, str) and digest(address) == body:
-                    self.wake_here(address)
+                    self.wake_local(address)
         elif kind == "j":
-            self.wake_jobs_here(header)
+            self.wake_local_jobs(header)
         elif kind == "n":
             self.deliver_payload(body)
 

@@ -57,7 +57,7 @@ class SqliteWakeups(Notifier):
         if self._sender is None:
             self.wake_all()
         else:
-            self.wake_here(*(address for address in list(self._waiters) if isinstance(address, str)))
+            self.wake_local(*(address for address in list(self._waiters) if isinstance(address, str)))
 
     def wake_nobody(self) -> None:
         """Tell the other processes that the last commit gives no waiting call something to find."""
@@ -202,6 +202,6 @@ class _Listener:
         else:
             for address in woken:
                 if address.startswith(JOBS):
-                    self._notifier.wake_jobs_here(address.removeprefix(JOBS))
+                    self._notifier.wake_local_jobs(address.removeprefix(JOBS))
                 else:
-                    self._notifier.wake_here(address)
+                    self._notifier.wake_local(address)

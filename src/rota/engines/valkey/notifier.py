@@ -107,11 +107,11 @@ class ValkeyNotifier(ServerNotifier):
         """Handle a received message."""
         kind, body = message[:1], message[1:]
         if kind == "q":
-            self.wake_here(queue_address(body))
+            self.wake_local(queue_address(body))
         elif kind == "j":
-            self.wake_jobs_here(body)
+            self.wake_local_jobs(body)
         elif kind == "w":
-            self.wake_here(WORKERS)
+            self.wake_local(WORKERS)
         elif message.startswith(self._payload_header):
             self.deliver_payload(message.removeprefix(self._payload_header))
 

@@ -17,7 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.responses import RedirectResponse, Response
 
 from rota.client._async.store import AsyncStore
-from rota.client.causes import DeadLetterFilter
+from rota.client.options import DeadLetterFilter
 from rota.core.models import State
 from rota.core.units import seconds
 from rota.errors import RotaError
@@ -216,7 +216,7 @@ def _pause(fields: Fields) -> Change:
         raise ValueError(f"{lasts} is none of the times of this form")
 
     async def run(store: AsyncStore) -> Done:
-        until = None if lasts is None else seconds(store._core.engine.now()) + _SECONDS[lasts]
+        until = None if lasts is None else seconds(store.session.engine.now()) + _SECONDS[lasts]
         await store.queue(queue).pause(group, reason=reason, until=until)
         return Done(f"{name} is paused {_TIMES[lasts or '']}.")
 
@@ -297,7 +297,7 @@ def _configure(fields: Fields) -> Change:
 
     async def look(store: AsyncStore) -> str:
         handle = store.queue(queue)
-        stored = (await handle._alone.call(handle._engine.explain_input, None, None)).options._asdict()
+        stored = await handle.options()
         found = [f"{one.label.partition(',')[0].lower()} {stored[one.name]}" for one in inputs if stored[one.name]]
         return f"Its limits are now: {', '.join(found)}." if found else "It has no limits now."
 

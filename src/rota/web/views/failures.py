@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from starlette.exceptions import HTTPException
 
-from rota.client.causes import DeadLetterFilter, ErrorGroup
+from rota.client.options import DeadLetterFilter
+from rota.client.records import ErrorGroup
 from rota.web.charts import Chart, chart
 from rota.web.frame import Context, Page
 from rota.web.redriving import PERIODS, check, find_last, has_others, next_options, redriven, rest, trial

@@ -10,9 +10,8 @@ from typing import Any, NamedTuple
 from starlette.exceptions import HTTPException
 from starlette.responses import RedirectResponse
 
-from rota.client.monitoring import SearchResult
-from rota.client.records import Explanation, Failure, JobRecord, count_old_failures
-from rota.core import rules
+from rota.client.records import Explanation, Failure, JobRecord, SearchResult, count_old_failures
+from rota.core import tracebacks
 from rota.web.frame import Context, Page
 from rota.web.texts import counted, moment, number, relative, span
 from rota.web.views.actions import Offer, offer
@@ -127,10 +126,10 @@ def attempts(job: JobRecord) -> list[Attempt]:
     last = job.attempts - (job.state in ("processing", "done"))
     shown = []
     for count, failure in zip(range(last, last - len(job.failures), -1), reversed(job.failures), strict=True):
-        line = rules.split_error(failure.error)[1].partition("\n")[0]
-        message = rules.error_message(failure.error)
+        line = tracebacks.split_error(failure.error)[1].partition("\n")[0]
+        message = tracebacks.error_message(failure.error)
         kind = line.removesuffix(message).removesuffix(": ").rpartition(".")[2]
-        _, place = rules.read_cause(rules.find_cause(failure.error))
+        _, place = tracebacks.parse_cause(tracebacks.error_cause(failure.error))
         trace = failure.error if "\n" in failure.error.strip() else None
         shown.append(Attempt(count if count > 0 else None, kind, message, place, trace, failure))
     return shown

@@ -9,10 +9,9 @@ from typing import Any, NamedTuple, get_args
 from starlette.exceptions import HTTPException
 
 from rota.client._async.queue import AsyncQueue
-from rota.client.causes import DeadLetterFilter
-from rota.client.monitoring import QueueOverview
-from rota.client.records import Explanation, JobRecord, QueueStats
-from rota.core import rules
+from rota.client.options import DeadLetterFilter
+from rota.client.records import Explanation, JobRecord, QueueOverview, QueueStats
+from rota.core import rules, tracebacks
 from rota.core.models import State
 from rota.web.frame import Context, Page
 from rota.web.redriving import PERIODS
@@ -113,7 +112,7 @@ class ExplainInput(NamedTuple):
 def describe(job: JobRecord, now: float, suspension: str | None = None) -> ExplainInput:
     """Return what a list says about a job. ``suspension`` is that of its group."""
     if job.state == "dead":
-        _, error = rules.split_error(job.last_error or job.reason or "")
+        _, error = tracebacks.split_error(job.last_error or job.reason or "")
         return ExplainInput(_shorten(error.partition("\n")[0]), relative(job.died_at, now))
     if job.state == "done":
         return ExplainInput("done", relative(job.done_at, now))

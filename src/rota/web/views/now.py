@@ -7,9 +7,8 @@ from collections import Counter, defaultdict
 from functools import partial
 from typing import NamedTuple
 
-from rota.client.causes import DeadLetterFilter, ErrorGroup
-from rota.client.monitoring import Backlog, MetricPoint, QueueOverview, WorkerRecord
-from rota.client.records import Schedule
+from rota.client.options import DeadLetterFilter
+from rota.client.records import ErrorGroup, MetricPoint, QueueOverview, Schedule, WorkerRecord
 from rota.core.rules import COUNT_LIMIT
 from rota.web.attention import MOST_GROUPS, Now, QueueNow, find_problems, headline
 from rota.web.charts import Chart, chart
@@ -49,15 +48,16 @@ async def _look(context: Context) -> tuple[float, Page]:
     """Return the page, and the time that it shows."""
     store, at = context.store, context.now
     overview = {seen.name: seen for seen in await store.overview()}
-    tallies, backlogs = defaultdict[str, list[MetricPoint]](list), defaultdict[str, list[Backlog]](list)
-    for tally in await store.tallies():
+    tallies, backlogs = defaultdict[str, list[MetricPoint]](list), defaultdict[str, list[MetricPoint]](list)
+    for tally in await store.metrics():
         tallies[tally.queue].append(tally)
     if not (overview or tallies):
         return at, Page("first.html", "No jobs yet")
     workers = await store.workers()
     schedules = await store.schedules.list(limit=_MOST_SCHEDULES)
-    for backlog in await store.backlogs(minutes=7):
-        backlogs[backlog.queue].append(backlog)
+    for backlog in await store.metrics(minutes=7):
+        if backlog.ready is not None:
+            backlogs[backlog.queue].append(backlog)
     running = [worker for worker in workers if not worker.lost]
     served = Counter(name for worker in running for name in worker.queues)
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from rota.client.session import Core
-from rota.core.clock import SteeredClock, monotonic
+from rota.core.clock import ControllableClock, monotonic
 from rota.core.models import Claim, NextDue
 from rota.core.notifier import ThreadWaiter
 from rota.core.units import MICROSECONDS
@@ -66,7 +65,7 @@ def pause_until(next_due: NextDue | None) -> float:
 
 def _jump_to_claims(
     core: Core,
-    clock: SteeredClock,
+    clock: ControllableClock,
     wait: int,
     claim: Callable[[], list[Claim]],
     next_due: Callable[[int], NextDue],

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from rota.core.models import AuditRow, JobRow, ScheduleRow, When
+from rota._legacy.models import AuditRow, JobRow, ScheduleRow, When
 
 
 class DumpedLimit(NamedTuple):

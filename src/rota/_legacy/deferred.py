@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from rota.core.models import JobOptions, NewJob
+from rota._legacy.models import JobOptions, NewJob
 
 
 def to_document(job: NewJob) -> dict[str, Any]:

@@ -1,0 +1,179 @@
+"""Acquiring, renewing and settling leases on behalf of queues, jobs and transports."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from rota.client._async import runtime
+from rota.client.claims import ClaimedJob, check_job, lease_lost
+from rota.client.context import QueueContext
+from rota.client.session import POLL_INTERVAL, Tx
+from rota.core import units, validation
+from rota.core.clock import ControllableClock, monotonic
+from rota.core.models import Claim, Settlement
+from rota.core.notifier import Address
+from rota.core.units import MICROSECONDS, Duration
+from rota.errors import EngineBusy
+
+_MIN_SLEEP = 0.001
+_BUSY_SLEEP = 0.05
+
+
+class _Request(NamedTuple):
+    worker_id: str
+    n: int
+    visibility: int | None
+    min_priority: int | None
+
+
+async def claim(
+    context: QueueContext,
+    worker_id: str | None,
+    n: int,
+    visibility: Duration | None,
+    min_priority: int | None,
+    wait: Duration,
+) -> list[Claim]:
+    """Validate the arguments and claim up to `n` jobs, waiting for the first if necessary."""
+    session = context.session
+    request = _Request(
+        session.worker_id() if worker_id is None else validation.name(worker_id, "worker_id"),
+        n,
+        None if visibility is None else units.positive(visibility, "visibility"),
+        None if min_priority is None else units.priority(min_priority, "min_priority"),
+    )
+    timeout = units.not_negative(wait, "wait")
+    session.check_outside_transaction()
+    if n <= 0:
+        return []
+    if timeout == 0:
+        return await _claim_once(context, request)
+    if session.controllable_clock is not None and session.controllable_clock.autojump:
+        return await _claim_with_autojump(context, request, timeout, session.controllable_clock)
+    return await _claim_blocking(context, request, timeout)
+
+
+async def _claim_once(context: QueueContext, request: _Request) -> list[Claim]:
+    context.session.check_open()
+    result = await runtime.claim(context, *request)
+    if result.dead_ids:
+        context.session.notifier.wake(*result.dead_ids)
+    return result.claims
+
+
+async def _claim_blocking(context: QueueContext, request: _Request, timeout: int) -> list[Claim]:
+    deadline = monotonic() + units.seconds(timeout)
+    waiter = runtime.Waiter(context.address)
+    context.session.notifier.add(waiter)
+    try:
+        while True:
+            waiter.clear()
+            started_at = monotonic()
+            remaining = deadline - started_at
+            try:
+                claims = await _claim_once(context, request)
+                if claims or remaining <= 0:
+                    return claims
+                sleep = await _time_until_due(context, started_at)
+            except EngineBusy:
+                if remaining <= 0:
+                    raise
+                sleep = _BUSY_SLEEP
+            await waiter.wait(min(remaining, sleep))
+    finally:
+        context.session.notifier.remove(waiter)
+
+
+async def _time_until_due(context: QueueContext, claim_started_at: float) -> float:
+    """Return how many seconds to sleep after an empty claim."""
+    if context.session.controllable_clock is not None:
+        return POLL_INTERVAL  # Moving the clock wakes the waiter.
+    elapsed = round((monotonic() - claim_started_at) * MICROSECONDS)
+    next_due = await runtime.call(context.session.engine, context.engine.next_due, elapsed)
+    if next_due.due_at is None:
+        return POLL_INTERVAL
+    return min(POLL_INTERVAL, max(units.seconds(next_due.due_at - next_due.now), 0) + _MIN_SLEEP)
+
+
+async def _claim_with_autojump(
+    context: QueueContext, request: _Request, timeout: int, clock: ControllableClock
+) -> list[Claim]:
+    """Advance the test clock instead of sleeping."""
+    deadline = clock.now_microseconds() + timeout
+    while True:
+        claims = await _claim_once(context, request)
+        if claims or clock.now_microseconds() >= deadline:
+            return claims
+        next_due = await runtime.call(context.session.engine, context.engine.next_due)
+        clock.jump_to(deadline if next_due.due_at is None else min(next_due.due_at, deadline))
+
+
+async def settle(context: QueueContext, job: ClaimedJob, settlement: Settlement, tx: Tx) -> bool:
+    """Settle one job and return whether its lease was valid."""
+    return belongs_to(context, job, tx) and await settle_many(context, [(job, settlement)], tx) == 1
+
+
+async def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob, Settlement]], tx: Tx) -> int:
+    """Settle jobs of this queue in one operation and return how many leases were valid."""
+    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    if not entries:
+        return 0
+    # Announce first, or the worker's heartbeat could mistake the settled job for a lost lease.
+    for job, settlement in entries:
+        job.on_settle(settlement.outcome, tx)
+    try:
+        settlements = [settlement for _, settlement in entries]
+        valid = await runtime.call(scope.runner, scope.bind(context.engine).settle, settlements, strict=tx is not None)
+    except BaseException:
+        for job, _ in entries:
+            job.on_settle(None, tx)
+        raise
+
+    addresses: set[Address] = set()
+    for (job, settlement), is_valid in zip(entries, valid, strict=True):
+        if not is_valid:
+            job.on_settle(None, tx)
+            continue
+        addresses.add(job.id)
+        # Acking a job without a group unblocks no successor, so idle consumers can stay asleep.
+        if settlement.outcome != "ack" or job.group is not None:
+            addresses.add(context.address)
+    scope.wake(*addresses)
+    return sum(valid)
+
+
+async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Duration | None, tx: Tx) -> set[ClaimedJob]:
+    """Renew leases and store new progress. Return the jobs whose leases are still valid."""
+    extension = None if extend is None else units.positive(extend, "extend")
+    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    jobs = [job for job in jobs if belongs_to(context, job, tx)]
+    if not jobs:
+        return set()
+    progress = [job.unsaved_progress for job in jobs]
+    deadlines = await runtime.call(
+        scope.runner,
+        scope.bind(context.engine).heartbeat,
+        [job.claim for job in jobs],
+        extension,
+        progress if any(progress) else (),
+    )
+    if tx is not None and None in deadlines:
+        raise lease_lost()
+
+    renewed = set()
+    for job, deadline, stored_progress in zip(jobs, deadlines, progress, strict=True):
+        if deadline is not None:
+            job.record_heartbeat(deadline, stored_progress)
+            renewed.add(job)
+            if stored_progress is not None:
+                scope.wake(job.id)
+    return renewed
+
+
+def belongs_to(context: QueueContext, job: ClaimedJob, tx: Tx) -> bool:
+    """Return whether a job was claimed from this queue. In a transaction, raise `LeaseLost` if it was not."""
+    is_own = context.is_same_queue(check_job(job).context)
+    if not is_own and tx is not None:
+        raise lease_lost()
+    return is_own

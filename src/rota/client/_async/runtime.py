@@ -1,0 +1,73 @@
+"""How the asyncio API calls an engine. `_sync/runtime.py` is its hand-written counterpart."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import ParamSpec, TypeVar
+
+from rota.client.context import QueueContext
+from rota.core.models import ClaimResult, Settlement
+from rota.core.notifier import Address
+from rota.engines.protocol import Engine, EngineTransaction
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+IS_ASYNC = True
+
+
+def call(
+    runner: Engine | EngineTransaction, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+) -> Awaitable[T]:
+    """Run an operation of an engine or transaction."""
+    return runner.call_async(operation, *args, **kwargs)
+
+
+def claim(
+    context: QueueContext, worker_id: str, n: int, visibility: int | None, min_priority: int | None
+) -> Awaitable[ClaimResult]:
+    """Claim jobs, and release them again if the caller is cancelled."""
+
+    def release(result: ClaimResult) -> None:
+        if result.claims:
+            context.engine.settle([Settlement(claim, "release") for claim in result.claims])
+            context.session.notifier.wake(context.address)
+
+    return context.session.engine.claim_async(context.engine.claim, release, worker_id, n, visibility, min_priority)
+
+
+def begin(engine: Engine) -> Awaitable[EngineTransaction]:
+    """Begin a transaction."""
+    return engine.begin_async()
+
+
+async def run_blocking(function: Callable[[], T]) -> T:
+    """Run a blocking function in a thread, except under WebAssembly, which has none."""
+    return function() if sys.platform in ("emscripten", "wasi") else await asyncio.to_thread(function)
+
+
+class Waiter:
+    """Lets a task wait for a wake-up, which may come from any thread."""
+
+    def __init__(self, address: Address) -> None:
+        self.address = address
+        self._loop = asyncio.get_running_loop()
+        self._event = asyncio.Event()
+
+    def clear(self) -> None:
+        """Discard earlier wake-ups."""
+        self._event.clear()
+
+    def wake(self) -> None:
+        """End the current or next wait."""
+        with suppress(RuntimeError):  # The event loop is closed.
+            self._loop.call_soon_threadsafe(self._event.set)
+
+    async def wait(self, seconds: float) -> None:
+        """Wait for a wake-up or the timeout."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._event.wait()

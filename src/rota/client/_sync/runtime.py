@@ -1,0 +1,39 @@
+"""How the blocking API calls an engine: directly. This is the hand-written counterpart of `_async/runtime.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import ParamSpec, TypeVar
+
+from rota.client.context import QueueContext
+from rota.core.models import ClaimResult
+from rota.core.notifier import ThreadWaiter
+from rota.engines.protocol import Engine, EngineTransaction
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+IS_ASYNC = False
+Waiter = ThreadWaiter
+
+
+def call(runner: Engine | EngineTransaction, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run an operation of an engine or transaction."""
+    return operation(*args, **kwargs)
+
+
+def claim(
+    context: QueueContext, worker_id: str, n: int, visibility: int | None, min_priority: int | None
+) -> ClaimResult:
+    """Claim jobs."""
+    return context.engine.claim(worker_id, n, visibility, min_priority)
+
+
+def begin(engine: Engine) -> EngineTransaction:
+    """Begin a transaction."""
+    return engine.begin()
+
+
+def run_blocking(function: Callable[[], T]) -> T:
+    """Run a blocking function."""
+    return function()

@@ -1,0 +1,181 @@
+"""The data of a claimed job, shared by `Job` and `AsyncJob`."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from rota.client import options
+from rota.client.context import QueueContext
+from rota.client.session import Tx
+from rota.core import rules, units
+from rota.core.codecs import decode_payload
+from rota.core.models import Claim, JobRow, Outcome, PauseScope, Settlement
+from rota.core.tracebacks import clean_error
+from rota.core.units import Duration, optional_seconds, seconds
+from rota.errors import LeaseLost
+
+_NOT_DECODED = object()
+
+
+class ClaimedJob:
+    """A job and the lease on it. Times are POSIX seconds."""
+
+    def __init__(self, context: QueueContext, claim: Claim) -> None:
+        self.context = context
+        self.claim = claim
+        self.deadline = claim.claim_expires_at
+        self._payload = _NOT_DECODED
+        self._progress: str | None = None
+        self._saved_progress: str | None = None
+
+    @property
+    def id(self) -> int:
+        """The job ID, which stays the same across retries."""
+        return self.claim.id
+
+    @property
+    def payload(self) -> Any:
+        """The decoded payload, or a `PayloadError` instance if the codec cannot decode it."""
+        if self._payload is _NOT_DECODED:
+            self._payload = decode_payload(self.context.codec, self.claim.payload)
+        return self._payload
+
+    @property
+    def queue(self) -> str:
+        """The queue name."""
+        return self.context.name
+
+    @property
+    def group(self) -> str | None:
+        """The job's group, such as a tenant ID."""
+        return self.claim.group
+
+    @property
+    def name(self) -> str | None:
+        """The task name, or the `name` passed to `enqueue`."""
+        return self.claim.name
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """A copy of the job's headers."""
+        return dict(json.loads(self.claim.headers or "{}"))
+
+    @property
+    def priority(self) -> int:
+        """The priority. Higher values are claimed first."""
+        return self.claim.priority
+
+    @property
+    def attempts(self) -> int:
+        """The number of the current attempt, starting at 1."""
+        return self.claim.attempts
+
+    @property
+    def max_attempts(self) -> int | None:
+        """The maximum number of attempts, or `None` if unlimited."""
+        return self.claim.max_attempts
+
+    @property
+    def releases(self) -> int:
+        """How many times the job has been released."""
+        return self.claim.releases
+
+    @property
+    def run_at(self) -> float:
+        """When the job became ready."""
+        return seconds(self.claim.run_at)
+
+    @property
+    def enqueued_at(self) -> float:
+        """When the job was enqueued."""
+        return seconds(self.claim.enqueued_at)
+
+    @property
+    def expires_at(self) -> float | None:
+        """When the job expires and can no longer be claimed."""
+        return optional_seconds(self.claim.expires_at)
+
+    @property
+    def worker_id(self) -> str:
+        """The worker that holds the lease."""
+        return self.claim.worker_id
+
+    @property
+    def claimed_at(self) -> float:
+        """When the job was claimed."""
+        return seconds(self.claim.claimed_at)
+
+    @property
+    def claim_expires_at(self) -> float:
+        """When the lease expires, as of the last heartbeat."""
+        return seconds(self.deadline)
+
+    @property
+    def last_error(self) -> str | None:
+        """The error of the most recent failed attempt."""
+        return self.claim.last_error
+
+    def progress(self, done: float, text: str = "") -> None:
+        """Report progress. This does no I/O: the next heartbeat stores it in `JobRecord.progress`.
+
+        Args:
+            done: Fraction completed, from 0 to 1.
+            text: A status message, such as `"page 40 of 100"`.
+        """
+        self._progress = rules.encode_progress(done, text)
+
+    # The members below are for Rota's client and worker.
+
+    @property
+    def unsaved_progress(self) -> str | None:
+        """The encoded progress that the next heartbeat should store."""
+        return None if self._progress == self._saved_progress else self._progress
+
+    def record_heartbeat(self, deadline: int, progress: str | None) -> None:
+        """Record a successful heartbeat and the progress it stored."""
+        self.deadline = deadline
+        if progress is not None:
+            self._saved_progress = progress
+
+    def on_settle(self, outcome: Outcome | None, tx: Tx) -> None:
+        """Hook that runs before the job is settled, and again with `None` if that failed."""
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.id} of queue {self.queue!r}, attempt {self.attempts}>"
+
+
+def check_job(job: object) -> ClaimedJob:
+    """Validate a `job` argument."""
+    if not isinstance(job, ClaimedJob):
+        raise TypeError(f"job must be a claimed job, such as claim_one() returns, got {job!r}")
+    return job
+
+
+def retry_settlement(
+    job: ClaimedJob, error: str | BaseException | None, delay: Duration | None, pause: PauseScope | None
+) -> Settlement:
+    """Validate the arguments of a retry. Without `delay`, use the job's backoff."""
+    if delay is None:
+        microseconds = rules.backoff(job.claim.backoff, job.attempts, job.context.session.rng.random())
+    else:
+        microseconds = units.duration(delay, "delay")
+    return Settlement(job.claim, "retry", microseconds, clean_error(error), pause=options.pause_scope(pause))
+
+
+def release_settlement(job: ClaimedJob, delay: Duration | None, pause: PauseScope | None) -> Settlement:
+    """Validate the arguments of a release."""
+    if pause is not None and delay is None:
+        raise ValueError(f"pause={pause!r} needs a delay, which sets the length of the pause")
+    microseconds = None if delay is None else units.duration(delay, "delay")
+    return Settlement(job.claim, "release", microseconds, pause=options.pause_scope(pause))
+
+
+def claim_of(row: JobRow) -> Claim:
+    """Rebuild the claim on a processing job from its stored row."""
+    return Claim._make(getattr(row, field) for field in Claim._fields)
+
+
+def lease_lost() -> LeaseLost:
+    """Return the error for an invalid lease in a transaction."""
+    return LeaseLost("a lease is not valid in this queue, so nothing was changed: roll back the transaction")

@@ -1,0 +1,119 @@
+"""The settings of a queue handle, and the conversions between its users' values and engine rows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, get_args
+
+from rota.client import options, records
+from rota.client.options import JobSpec
+from rota.client.session import Session, check_codec
+from rota.core import rules, units, validation
+from rota.core.codecs import JSON, Codec, Unencoded, to_text
+from rota.core.models import JobOptions, JobRow, NewBatch, NewJob, OnConflict, When
+from rota.core.notifier import queue_address
+from rota.core.units import Duration
+from rota.errors import PayloadError
+
+_ON_CONFLICT = get_args(OnConflict)
+
+
+class QueueContext:
+    """What a queue handle shares with the jobs it claims. Nothing here does I/O."""
+
+    def __init__(
+        self,
+        session: Session,
+        name: str,
+        job_defaults: JobOptions = rules.DEFAULT_JOB_OPTIONS,
+        *,
+        queue_options: dict[str, Any] | None = None,
+        unique_for: Duration | None = None,
+        codec: Codec | None = None,
+    ) -> None:
+        session.check_open()
+        self.session = session
+        self.name = validation.name(name, "queue")
+        self.address = queue_address(self.name)
+        self.queue_options = queue_options or {}
+        self.engine = session.engine.queue(self.name, self.queue_options)
+        codec = check_codec(codec) or session.codec
+        self.codec = codec or JSON
+        # A codec for a single payload type provides a second codec for results.
+        self.result_codec: Codec = getattr(self.codec, "for_results", self.codec)
+        self._keeps_objects = "transport" in self.queue_options and codec is None and not session.engine.durable
+        self._job_defaults = job_defaults
+        self._unique_for = None if unique_for is None else units.not_negative(unique_for, "unique_for")
+
+    def is_same_queue(self, other: QueueContext) -> bool:
+        """Return whether both handles refer to the same queue of the same store."""
+        return self.name == other.name and self.session.engine.store_id == other.session.engine.store_id
+
+    def new_job(self, spec: JobSpec, on_conflict: OnConflict = "return") -> NewJob:
+        """Validate a job spec, apply this handle's defaults and encode the payload."""
+        if spec.queue not in (None, self.name):
+            raise ValueError(f"the job spec is for queue {spec.queue!r}, but was given to queue {self.name!r}")
+        unique_for = self._unique_for if spec.unique_for is None else units.not_negative(spec.unique_for, "unique_for")
+        headers = validation.headers(spec.headers)
+        return NewJob(
+            payload=self._encode_payload(spec.payload),
+            options=options.job_options(
+                self._job_defaults,
+                visibility=spec.visibility,
+                max_attempts=spec.max_attempts,
+                backoff=spec.backoff,
+                keep_done=spec.keep_done,
+                keep_dead=spec.keep_dead,
+            ),
+            group=validation.optional_name(spec.group, "group"),
+            name=validation.optional_name(spec.name, "name"),
+            delay=None if spec.delay is None else units.duration(spec.delay, "delay"),
+            run_at=None if spec.run_at is None else units.instant(spec.run_at, "run_at"),
+            priority=units.priority(spec.priority),
+            expires=None if spec.expires is None else units.duration(spec.expires, "expires"),
+            unique_key=validation.optional_name(spec.unique_key, "unique_key"),
+            unique_for=unique_for,
+            on_conflict=validation.one_of(on_conflict, "on_conflict", _ON_CONFLICT),
+            headers=JSON.encode(headers) if headers else None,
+        )
+
+    def new_jobs(self, items: Iterable[Any]) -> list[NewJob]:
+        """Apply `new_job` to a mix of bare payloads and job specs."""
+        if isinstance(items, str | bytes | Mapping) or not isinstance(items, Iterable):
+            raise TypeError(f"items must be a list of payloads or job specs, got {items!r:.80}: use enqueue() for one")
+        jobs = []
+        for index, item in enumerate(items):
+            try:
+                jobs.append(self.new_job(item if isinstance(item, JobSpec) else JobSpec(item)))
+            except (TypeError, ValueError, PayloadError) as error:
+                error.add_note(f"in items[{index}]")
+                raise
+        return jobs
+
+    def new_batch(self, then: JobSpec, when: When = "done", name: str | None = None) -> NewBatch:
+        """Validate a batch. Its callback gets this handle's settings, unless it names another queue."""
+        if not isinstance(then, JobSpec):
+            raise TypeError(f"then must be a rota.JobSpec or task.item(…), got {then!r:.80}")
+        if then.unique_key is not None:
+            raise ValueError(f"then is enqueued exactly once and cannot have a unique key, got {then.unique_key!r}")
+        target = self if then.queue is None or then.queue == self.name else QueueContext(self.session, then.queue)
+        return NewBatch(
+            queue=target.name,
+            options=target.queue_options,
+            callback=target.new_job(then),
+            when=validation.one_of(when, "when", get_args(When)),
+            name=validation.optional_name(name, "name"),
+        )
+
+    def encode_result(self, result: Any) -> str | None:
+        """Encode a job's result. `None` is not stored."""
+        return None if result is None else to_text(self.result_codec, result, self.session.max_payload_bytes)
+
+    def record(self, row: JobRow) -> records.JobRecord:
+        """Decode a stored job."""
+        return records.job_record(row, self.name, self.codec, self.result_codec)
+
+    def _encode_payload(self, payload: Any) -> Any:
+        if self._keeps_objects:
+            return Unencoded(payload)
+        return to_text(self.codec, payload, self.session.max_payload_bytes)

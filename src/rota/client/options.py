@@ -1,0 +1,234 @@
+"""Job specs, filters and options, and their conversion to what engines take."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, field, fields
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Generic, cast, get_args
+
+from rota.core import rates, rules, units, validation
+from rota.core.models import JobFilter, JobOptions, OnDead, PauseScope, QueueOptions, Reason, State, Waiting
+from rota.core.rates import Rate
+from rota.core.tracebacks import clean_error
+from rota.core.units import MAX_INT32, Duration, Instant
+
+if TYPE_CHECKING:  # TypeVar defaults need Python 3.13 at run time.
+    from typing_extensions import TypeVar
+
+    R = TypeVar("R", covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    R = TypeVar("R", covariant=True)
+
+_MAX_ID = 2**63 - 1
+_UNKNOWN_ID = -1
+
+
+@dataclass(slots=True, repr=False, eq=False)
+class JobSpec(Generic[R]):
+    """A job that has not been enqueued yet, for bulk enqueues, batches and schedules.
+
+    The fields are the arguments of `Queue.enqueue`, and `None` means the queue handle's default. The type parameter is
+    the job's result type.
+    """
+
+    payload: Any
+    queue: str | None = None
+    """The target queue of a schedule or batch callback."""
+    group: str | None = None
+    name: str | None = None
+    delay: Duration | None = None
+    run_at: Instant | None = None
+    priority: int = 0
+    expires: Duration | None = None
+    max_attempts: float | None = None
+    """Use `math.inf` to retry forever."""
+    visibility: Duration | None = None
+    backoff: Duration | None = None
+    keep_done: Duration | None = None
+    keep_dead: Duration | None = None
+    unique_key: str | None = None
+    unique_for: Duration | None = None
+    headers: dict[str, str] = field(default_factory=dict)
+
+    def options(self) -> dict[str, Any]:
+        """Return the options that are set, as keyword arguments for `Queue.enqueue`."""
+        values = {field.name: getattr(self, field.name) for field in fields(self)}
+        del values["payload"], values["queue"]
+        return {name: value for name, value in values.items() if value not in (None, {})}
+
+    def _normalized(self) -> dict[str, Any]:
+        """Return the queue and options with times in seconds, so that 60 equals `timedelta(minutes=1)`."""
+        return {"queue": self.queue} | {name: _in_seconds(value) for name, value in self.options().items()}
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, JobSpec):
+            return NotImplemented
+        return (self.payload, self._normalized()) == (other.payload, other._normalized())
+
+    def __repr__(self) -> str:
+        options = ", ".join(f"{name}={value!r}" for name, value in self._normalized().items())
+        return f"JobSpec({self.payload!r}, {options})"
+
+
+def _in_seconds(value: object) -> object:
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    elif isinstance(value, datetime):
+        value = value.timestamp()
+    return int(value) if isinstance(value, float) and value.is_integer() else value
+
+
+@dataclass(frozen=True, slots=True)
+class DeadLetterFilter:
+    """Selects the dead letters that match every field given. An empty filter selects them all."""
+
+    error: str | None = None
+    """A substring of the last error or the cause, such as the exception type."""
+    name: str | None = None
+    group: str | None = None
+    since: Instant | None = None
+    """Inclusive lower bound on the time of death."""
+    until: Instant | None = None
+    """Exclusive upper bound on the time of death."""
+    reason: Reason | None = None
+    cause: str | None = None
+    """An exact `ErrorGroup.cause`."""
+
+
+def job_options(
+    default: JobOptions,
+    *,
+    visibility: Duration | None = None,
+    max_attempts: float | None = None,
+    backoff: Duration | None = None,
+    keep_done: Duration | None = None,
+    keep_dead: Duration | None = None,
+) -> JobOptions:
+    """Override `default` with the options that are not `None`."""
+    changes: dict[str, Any] = {}
+    if visibility is not None:
+        changes["visibility"] = units.positive(visibility, "visibility")
+    if max_attempts is not None:
+        is_unlimited = max_attempts == math.inf
+        changes["max_attempts"] = None if is_unlimited else units.integer(max_attempts, "max_attempts", 1, MAX_INT32)
+    if backoff is not None:
+        changes["backoff"] = units.not_negative(backoff, "backoff")
+    if keep_done is not None:
+        changes["keep_done"] = units.not_negative(keep_done, "keep_done")
+    if keep_dead is not None:
+        changes["keep_dead"] = units.not_negative(keep_dead, "keep_dead")
+    return default._replace(**changes) if changes else default
+
+
+def queue_options(**options: Any) -> dict[str, Any]:
+    """Validate queue options, dropping those that are `None`."""
+    known = [name for name in QueueOptions._fields if name != "transport"]
+    if unknown := options.keys() - known:
+        raise TypeError(f"unknown queue option {min(unknown)!r}: choose from {', '.join(known)}")
+    return {name: _queue_option(name, value) for name, value in options.items() if value is not None}
+
+
+def _queue_option(name: str, value: Any) -> Any:
+    match name:
+        case "ordered":
+            if not isinstance(value, bool):
+                raise TypeError(f"ordered must be True or False, got {value!r}")
+            return value
+        case "rate" | "rate_per_group":
+            return rates.to_text(value, name)
+        case "limits":
+            if isinstance(value, str) or not isinstance(value, Iterable):
+                raise TypeError(f"limits must be a list of names, got {value!r}: write [{value!r}]")
+            return sorted({validation.name(limit, "limit") for limit in value})
+        case "on_dead":
+            return validation.one_of(value, name, get_args(OnDead))
+        case "partitions":
+            return units.integer(value, name, 1, rules.MAX_PARTITIONS)
+        case _:
+            return units.integer(value, name, 1, MAX_INT32)
+
+
+def pause_scope(value: PauseScope | None) -> PauseScope | None:
+    """Validate the `pause=` argument of a retry or release."""
+    return None if value is None else validation.one_of(value, "pause", get_args(PauseScope))
+
+
+def redrive_rate(rate: Rate | str | float) -> Rate:
+    """Parse the rate of a redrive. A number means jobs per second."""
+    if isinstance(rate, bool):
+        raise TypeError(f"rate must be a number or a string like '90/m', got {rate!r}")
+    if isinstance(rate, int | float):
+        if not 0 < rate <= 10_000:
+            raise ValueError(f"rate must be more than 0 and at most 10,000 jobs per second, got {rate!r}")
+        return Rate(int(rate)) if rate == int(rate) else Rate(1, per=1 / rate)
+    return rates.parse(rates.to_text(rate, "rate"))
+
+
+def job_filter(
+    state: State | Waiting | None, group: str | None = None, name: str | None = None, batch: int | None = None
+) -> JobFilter:
+    """Build the engine filter for a job listing."""
+    if state is not None:
+        validation.one_of(state, "state", get_args(State) + get_args(Waiting))
+    is_waiting = state in get_args(Waiting)
+    return JobFilter(
+        state="pending" if is_waiting else cast("State | None", state),
+        waiting=cast(Waiting, state) if is_waiting else None,
+        group=validation.optional_name(group, "group"),
+        name=validation.optional_name(name, "name"),
+        batch=None if batch is None else job_id(batch, "batch"),
+    )
+
+
+def dead_filter(where: DeadLetterFilter | None) -> JobFilter:
+    """Build the engine filter for a selection of dead letters."""
+    if where is None:
+        return JobFilter("dead")
+    if not isinstance(where, DeadLetterFilter):
+        raise TypeError(f"where must be a rota.DeadLetterFilter, got {where!r:.80}")
+    # An unset shell variable must not select, and perhaps purge, everything.
+    for name, text in (("error", where.error), ("cause", where.cause)):
+        if text == "":
+            raise ValueError(f"{name} must not be empty: omit it to select all dead letters")
+    return job_filter("dead", where.group, where.name)._replace(
+        reason=None if where.reason is None else validation.one_of(where.reason, "reason", get_args(Reason)),
+        cause=clean_error(where.cause, "cause"),
+        since=None if where.since is None else units.instant(where.since, "since"),
+        until=None if where.until is None else units.instant(where.until, "until"),
+        error=clean_error(where.error),
+    )
+
+
+def job_id(value: int, name: str = "id") -> int:
+    """Validate an ID. An integer too large for the engines is mapped to an ID that never exists."""
+    value = units.integer(value, name)
+    return value if 0 <= value <= _MAX_ID else _UNKNOWN_ID
+
+
+def job_ids(values: Iterable[int]) -> list[int]:
+    """Validate, deduplicate and sort IDs, dropping those that cannot exist."""
+    if isinstance(values, int | str):
+        raise TypeError(f"ids must be a list of job IDs, got {values!r}: write [{values!r}]")
+    return sorted({job_id(value) for value in values} - {_UNKNOWN_ID})
+
+
+def cursor(value: int | None, name: str = "after") -> int | None:
+    """Validate a pagination cursor and clamp it to the range of IDs."""
+    return None if value is None else max(0, min(units.integer(value, name), _MAX_ID))
+
+
+def count(value: int, name: str = "limit") -> int:
+    """Validate a maximum number of results. Negative numbers mean zero."""
+    return max(0, min(units.integer(value, name), MAX_INT32))
+
+
+def check_scheduled_job(item: object) -> None:
+    """Validate the job of a schedule."""
+    if not isinstance(item, JobSpec):
+        raise TypeError(f"item must be a job such as task.item(…) or rota.JobSpec(payload), got {item!r:.80}")
+    if item.run_at is not None:
+        raise ValueError("a scheduled job cannot have run_at=: use delay= to offset it from the fire time")

@@ -1,0 +1,386 @@
+"""The interface between the client and a storage engine.
+
+`docs/reference/contract.md` specifies the behaviour, and `tests/conformance` verifies it. Throughout this module:
+
+- Times and durations are integer microseconds, and the client has already validated every argument.
+- An operation is atomic unless it says otherwise, and reads the clock once, after taking its locks.
+- Operations block. Async callers pass them to `call_async`.
+- Results for a sequence of inputs are in input order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, ParamSpec, Protocol, TypeVar
+
+from rota.core.dump import DumpKind
+from rota.core.models import (
+    AuditRow,
+    BatchRow,
+    Claim,
+    ClaimResult,
+    EnqueueResult,
+    ErrorGroupRow,
+    ExplainInput,
+    GroupRow,
+    JobFilter,
+    JobRow,
+    LimitRow,
+    MetricRow,
+    NewBatch,
+    NewJob,
+    NextDue,
+    OverviewRow,
+    Position,
+    QueueOptions,
+    RedriveRow,
+    Resolution,
+    ScheduleRow,
+    Settlement,
+    StatsRow,
+    WorkerReport,
+    WorkerRow,
+)
+from rota.core.notifier import Notifier
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Engine(Protocol):
+    """An open storage backend, shared by all threads and event loops of a process."""
+
+    url: str
+    """The URL for display, without credentials."""
+    store_id: str
+    """Identifies the stored data: engines with the same ID see the same jobs."""
+    durable: bool
+    """Whether payloads must be encoded. If false, a transport may store the published objects themselves."""
+    notifier: Notifier
+    now: Callable[[], int]
+    """Reads the store's clock without I/O. For a server's clock, this is an estimate."""
+
+    def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
+        """Return a queue's operations, without I/O. Its first write stores the explicit `QueueOptions` in `options`."""
+
+    @property
+    def batches(self) -> BatchEngine:
+        """Batch operations."""
+
+    @property
+    def schedules(self) -> ScheduleEngine:
+        """Schedule storage."""
+
+    @property
+    def monitoring(self) -> MonitoringEngine:
+        """Worker reports, metrics and the audit log."""
+
+    @property
+    def transfer(self) -> DumpEngine:
+        """Offline dump and load."""
+
+    def queues(self) -> list[str]:
+        """Return the sorted names of the queues that have jobs, options or a pause."""
+
+    def poll(self, queues: Sequence[str]) -> dict[str, NextDue]:
+        """Return when each queue may have work, in one read-only round trip. Empty queues are omitted.
+
+        `due_at <= now` means that a claim may have work now, which includes expired leases and internal bookkeeping.
+        Occasional false positives are allowed; false negatives are not.
+        """
+
+    def define_limit(self, name: str, max_running: int | None, rate: str | None) -> None:
+        """Create or replace a shared limit. `None` means unlimited."""
+
+    def limits(self) -> list[LimitRow]:
+        """Return the shared limits, sorted by name."""
+
+    def notify(self, channel: str, payload: str | None) -> None:
+        """Send a notification to a channel's current subscribers."""
+
+    def subscribe(self, channel: str) -> Subscription:
+        """Start receiving a channel's notifications."""
+
+    def begin(self) -> EngineTransaction:
+        """Begin a transaction."""
+
+    def begin_async(self) -> Awaitable[EngineTransaction]:
+        """Begin a transaction without blocking the event loop. Cancellation rolls it back."""
+
+    def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
+        """Wrap the application's connection as an external transaction, without I/O, or raise `TypeError`."""
+
+    def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
+        """Run an operation without blocking the event loop. If cancelled, it happens completely or not at all."""
+
+    def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> Awaitable[T]:
+        """Run `claim(*args)` like `call_async`. If the caller is cancelled, pass the result to `release`."""
+
+    def diagnostics(self) -> dict[str, Any]:
+        """Return JSON-compatible facts for `rota doctor` and the dashboard.
+
+        An engine with a memory limit includes `"memory_usage"`: `used` and `limit` in bytes, and `full_in_seconds`,
+        the projected time until the limit is reached (`None` if usage is not growing).
+        """
+
+    def close(self) -> None:
+        """Wait for running operations and release all resources. Later operations raise `StoreClosed`."""
+
+
+class QueueEngine(Protocol):
+    """The operations on one queue."""
+
+    name: str
+
+    def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
+        """Store all of the jobs or none of them."""
+
+    def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> int:
+        """Store a batch with its jobs and return its ID. The callback gets the ID in the `rules.BATCH_HEADER` header.
+
+        Raises `DuplicateJob` and stores nothing if a job's unique key is taken, even by another job of the batch.
+        """
+
+    def claim(
+        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+    ) -> ClaimResult:
+        """Dead-letter jobs whose last lease expired, then lease up to `n + prefetch` jobs in queue order.
+
+        After the first `n`, stop before any job that would be on its last attempt. If `n + prefetch <= 0`, do nothing.
+        """
+
+    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
+        """Apply each outcome and return which claims were valid.
+
+        With `strict`, any invalid claim raises `LeaseLost` and nothing changes.
+        """
+
+    def heartbeat(
+        self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
+    ) -> list[int | None]:
+        """Renew leases and return their deadlines, with `None` for each lost lease.
+
+        A job locked by an open transaction keeps its deadline. `progress` is either empty or has an entry for each
+        claim, where `None` keeps the stored value.
+        """
+
+    def cancel(self, job_id: int) -> bool:
+        """Delete a pending or processing job. Return whether there was one."""
+
+    def run_now(self, job_id: int) -> bool:
+        """Make a delayed or retrying job ready. Return whether there was one."""
+
+    def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
+        """Pause a group, or the queue if `group` is `None`. Return False if it was already paused."""
+
+    def resume(self, group: str | None) -> bool:
+        """Resume a group, or the queue if `group` is `None`. Return whether it was paused."""
+
+    def sweep(self) -> int:
+        """Dead-letter expired jobs and return their count, then delete data past its retention. Works in chunks."""
+
+    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> list[RedriveRow]:
+        """Requeue the dead jobs among `ids`, which are distinct and ascending. They are ready at `times`, or now."""
+
+    def purge(self, where: JobFilter) -> int:
+        """Delete the matching jobs, even running ones, and return their count. Works in chunks."""
+
+    def configure(self, changes: dict[str, Any]) -> None:
+        """Change queue options. `None` restores an option's default."""
+
+    def options(self) -> QueueOptions:
+        """Return the stored queue options, as resolved by `rules.resolve_options`."""
+
+    def get(self, job_id: int) -> JobRow | None:
+        """Return a job in any state."""
+
+    def watch(self, job_id: int) -> JobRow | None:
+        """Like `get`, and make the job's next settlement or progress update wake the waiters on its ID."""
+
+    def peek(self, n: int) -> list[JobRow]:
+        """Return the jobs that a claim would get now."""
+
+    def list_jobs(
+        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+    ) -> tuple[list[JobRow], int | None]:
+        """Return up to `limit` (at least 1) matching jobs in ID order, and the next page's `after` or `None`.
+
+        `after` is an exclusive bound on the ID: a lower bound, or an upper one with `newest_first`. A call examines
+        about `rules.SEARCH_LIMIT` jobs at most, so a short or empty page may still have a cursor.
+        """
+
+    def find_key(self, unique_key: str) -> int | None:
+        """Return the ID of the job that holds a unique key, or `None` if the key is free."""
+
+    def failures(self, where: JobFilter, limit: int) -> list[ErrorGroupRow]:
+        """Group the matching dead jobs by cause, sorted by descending count and then by cause."""
+
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
+        """Return a page of groups, or of paused groups, by name. Beyond 10,000 groups, any stable order will do."""
+
+    def explain_input(self, job_id: int | None, group: str | None) -> ExplainInput:
+        """Return the state that decides whether a job, or a group's next job, can be claimed."""
+
+    def stats(self) -> StatsRow:
+        """Count the queue's jobs."""
+
+    def next_due(self, elapsed: int = 0) -> NextDue:
+        """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
+
+
+class BatchEngine(Protocol):
+    """The operations on batches, which `QueueEngine.enqueue_batch` creates."""
+
+    def get(self, batch_id: int) -> BatchRow | None:
+        """Return a batch."""
+
+    def find(self, name: str | None, limit: int, before: int | None) -> list[BatchRow]:
+        """Return batches with IDs below `before`, newest first, optionally filtered by name."""
+
+    def cancel(self, batch_id: int) -> int:
+        """Delete a batch's pending jobs and its callback. Return the number of jobs deleted."""
+
+    def maintain(self) -> int | None:
+        """Enqueue callbacks that concurrent settlements left undecided, and delete old batches.
+
+        Return the time of the next call, or `None` if none is needed until another batch is enqueued.
+        """
+
+
+class ScheduleEngine(Protocol):
+    """Compare-and-swap storage for schedules. `rota.core.schedules` interprets them."""
+
+    def read(self, name: str) -> tuple[int, ScheduleRow | None]:
+        """Return the current time and a schedule."""
+
+    def page(self, limit: int, after: str | None) -> list[ScheduleRow]:
+        """Return a page of schedules, sorted by name."""
+
+    def upcoming(self, declared: Sequence[str], limit: int) -> tuple[int, list[ScheduleRow]]:
+        """Return the current time and the next schedules to fire, earliest first.
+
+        Skip paused schedules, and schedules declared in code that are not named in `declared`.
+        """
+
+    def replace(
+        self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], *, wait: bool = True
+    ) -> list[EnqueueResult] | None:
+        """Replace a schedule and enqueue `jobs` on its queue, in one commit.
+
+        `old=None` creates the schedule (without jobs) and `new=None` deletes it. The engine assigns the new `version`
+        and, if there are jobs, `last_job`. Return `None` and change nothing if the stored version is not `old`'s, or
+        if `wait` is false and an open transaction has locked the schedule.
+        """
+
+
+class MonitoringEngine(Protocol):
+    """Worker reports, metrics and the audit log."""
+
+    def report(self, report: WorkerReport) -> dict[str, int]:
+        """Record that a worker is alive and add its metrics to the current minute and hour. Wakes no waiters.
+
+        Return the ready count of each queue that this report was the first to sample in the current minute.
+        """
+
+    def workers(self) -> tuple[int, list[WorkerRow]]:
+        """Return the current time and the workers, sorted by ID."""
+
+    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> list[MetricRow]:
+        """Return the rows with `at >= since`, sorted by time, queue and task (`None` first).
+
+        With `by_task`, rows have a `histogram` and no `ready`. Otherwise there is one row per interval and queue, with
+        `ready` and an empty `histogram`; an interval that was only sampled has zero counts.
+        """
+
+    def overview(self) -> tuple[int, list[OverviewRow]]:
+        """Return the current time and a summary of each of `Engine.queues`, sorted by name."""
+
+    def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
+        """Append an entry to the audit log."""
+
+    def audit_log(self, limit: int, before: int | None) -> list[AuditRow]:
+        """Return audit entries with IDs below `before`, newest first."""
+
+
+class DumpEngine(Protocol):
+    """Offline dump and load. Only called synchronously.
+
+    A load calls `set_incomplete(True)` and `clear`, restores limits and queue options through the ordinary operations,
+    calls `set_last_id`, loads each kind in `DumpKind` order, restores schedules, and calls `set_incomplete(False)`.
+    """
+
+    def dump(self, kind: DumpKind, after: Any, limit: int) -> tuple[list[Any], Any]:
+        """Return about `limit` records of a kind and an opaque cursor, which is `None` at the start and at the end.
+
+        Never modifies the store. Record types are listed in `rota.core.dump`. Audit entries come oldest first.
+        """
+
+    def load(self, kind: DumpKind, records: Sequence[Any]) -> None:
+        """Store dumped records. Jobs arrive in any order, and none is processing.
+
+        Raises `ValueError` if a job cannot keep its ID in a partitioned queue.
+        """
+
+    def last_id(self) -> int:
+        """Return an upper bound on the IDs and claim tokens issued so far, without modifying the store."""
+
+    def set_last_id(self, last_id: int) -> None:
+        """Make every future ID and claim token greater than `last_id`."""
+
+    def is_incomplete(self) -> bool:
+        """Return whether a load has started and not finished. The client checks this whenever it opens a store."""
+
+    def set_incomplete(self, incomplete: bool) -> None:
+        """Set or remove the marker. Before removing it, rebuild any derived state, such as group heads."""
+
+    def clear(self) -> None:
+        """Delete everything except the ID sequence and the incomplete marker."""
+
+
+class EngineTransaction(Protocol):
+    """A transaction begun by the store, or an external one on the application's connection."""
+
+    @property
+    def connection(self) -> Any:
+        """The driver's connection, or `None` if the engine has none to offer."""
+
+    def queue(self, queue: QueueEngine) -> QueueEngine:
+        """Bind a queue's `enqueue`, `enqueue_batch`, `settle` and `heartbeat` to this transaction."""
+
+    @property
+    def schedules(self) -> ScheduleEngine:
+        """Schedule storage bound to this transaction."""
+
+    def notify(self, channel: str, payload: str | None) -> None:
+        """Send a notification when the transaction commits."""
+
+    def savepoint(self, name: str) -> None:
+        """Create a savepoint. Never called on an external transaction."""
+
+    def release(self, name: str) -> None:
+        """Release a savepoint, keeping its changes."""
+
+    def rollback_to(self, name: str) -> None:
+        """Roll back to a savepoint and release it."""
+
+    def commit(self, then: Callable[[], None]) -> None:
+        """Commit and call `then`, or raise `TransactionAborted` or `OutcomeUnknown`."""
+
+    def rollback(self) -> None:
+        """Roll back, unless the transaction has already finished."""
+
+    def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
+        """Run an operation of this transaction without blocking the event loop."""
+
+    def on_commit(self, action: Callable[[], None]) -> None:
+        """Call `action` after an external transaction commits, if its library reports commits."""
+
+
+class Subscription(Protocol):
+    """A subscription to a notification channel."""
+
+    def take(self) -> list[str | None]:
+        """Return the payloads received since the last call, oldest first, without blocking."""
+
+    def close(self) -> None:
+        """Unsubscribe."""

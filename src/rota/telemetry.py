@@ -1,0 +1,177 @@
+"""OpenTelemetry spans for enqueueing and processing jobs, following the messaging semantic conventions.
+
+The producer's trace context travels in the job's headers. Tracing is off until the application configures a tracer
+provider, and Rota never imports OpenTelemetry before then.
+"""
+
+from __future__ import annotations
+
+import json
+import operator
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from rota.core.models import Claim, EnqueueResult, NewJob
+
+if TYPE_CHECKING:
+    from opentelemetry.context import Context
+    from opentelemetry.trace import Span
+
+
+def is_enabled() -> bool:
+    """Return whether a tracer provider is configured. An import is not enough, since redis-py triggers one."""
+    trace: Any = sys.modules.get("opentelemetry.trace")
+    # The attribute is also missing while another thread is still importing the module.
+    if not hasattr(trace, "get_tracer_provider"):
+        return False
+    return not isinstance(trace.get_tracer_provider(), (trace.ProxyTracerProvider, trace.NoOpTracerProvider))
+
+
+@contextmanager
+def enqueue(queue: str, jobs: Sequence[NewJob]) -> Iterator[ProducerSpan]:
+    """Trace an enqueue, if tracing is enabled. Store the span's `jobs`, which carry the trace context."""
+    span = ProducerSpan(jobs)
+    if not is_enabled():
+        yield span
+        return
+    span.start(queue)
+    try:
+        yield span
+    except BaseException as error:
+        span.end(error, type(error).__qualname__)
+        raise
+    span.end(None, None)
+
+
+@contextmanager
+def process(
+    queue: str,
+    claim: Claim,
+    error_type: Callable[[BaseException | None], str | None],
+    run: Callable[..., Any] | None = None,
+) -> Iterator[None]:
+    """Trace one attempt. Call this only if `is_enabled()`.
+
+    Args:
+        queue: The queue name.
+        claim: The job being run.
+        error_type: Maps the block's exception, or `None`, to the span's `error.type`. It returns `None` for success.
+        run: The `run` method of the handler's `contextvars.Context`, if that is not the current context.
+    """
+    run = run or operator.call
+    span = _ConsumerSpan()
+    run(span.start, queue, claim)
+    try:
+        yield
+    except GeneratorExit:
+        # An abandoned coroutine is being finalized on an arbitrary thread, where its context cannot be detached.
+        raise
+    except BaseException as error:
+        run(span.end, error, error_type(error))
+        raise
+    run(span.end, None, error_type(None))
+
+
+@contextmanager
+def _log_errors() -> Iterator[None]:
+    """Keep a broken sampler, propagator or exporter from failing the job."""
+    try:
+        yield
+    except Exception:
+        import logging
+
+        logging.getLogger("rota.telemetry").warning("OpenTelemetry failed, so a span is missing", exc_info=True)
+
+
+class _JobSpan:
+    """A span that is current from its start to its end."""
+
+    _span: Span | None = None
+    _token: Any = None
+
+    def _start(
+        self, operation: str, queue: str, attributes: Mapping[str, Any], parent: Context | None, **options: Any
+    ) -> None:
+        from opentelemetry import context, trace
+
+        attributes = {
+            "messaging.system": "rota",
+            "messaging.destination.name": queue,
+            "messaging.operation.name": operation,
+            **{name: value for name, value in attributes.items() if value is not None},
+        }
+        tracer = trace.get_tracer("rota", sys.modules["rota"].__version__)
+        self._span = tracer.start_span(f"{operation} {queue}", parent, attributes=attributes, **options)
+        self._token = context.attach(trace.set_span_in_context(self._span, parent))
+
+    @_log_errors()
+    def end(self, error: BaseException | None, error_type: str | None) -> None:
+        """End the span, marking it as failed if there is an `error_type`."""
+        from opentelemetry import context, trace
+
+        if self._span is None:
+            return
+        context.detach(self._token)
+        if error_type is not None:
+            description = error_type if error is None else f"{type(error).__name__}: {error}"
+            self._span.set_attribute("error.type", error_type)
+            self._span.set_status(trace.StatusCode.ERROR, description)
+            if error is not None:
+                self._span.record_exception(error)
+        self._span.end()
+
+
+class ProducerSpan(_JobSpan):
+    """The span around storing jobs."""
+
+    def __init__(self, jobs: Sequence[NewJob]) -> None:
+        self.jobs = jobs
+
+    @_log_errors()
+    def start(self, queue: str) -> None:
+        """Start the span and add its context to the jobs' headers."""
+        from opentelemetry import propagate, trace
+
+        attributes = {
+            "messaging.operation.type": "send",
+            "messaging.batch.message_count": len(self.jobs) if len(self.jobs) > 1 else None,
+        }
+        self._start("enqueue", queue, attributes, None, kind=trace.SpanKind.PRODUCER)
+        carrier: dict[str, str] = {}
+        propagate.inject(carrier)
+        if carrier:
+            self.jobs = [_with_context(job, carrier) for job in self.jobs]
+
+    def record_results(self, results: Sequence[EnqueueResult]) -> None:
+        """Record the job ID, if there is exactly one."""
+        if self._span is not None and len(results) == 1:
+            self._span.set_attribute("messaging.message.id", str(results[0].id))
+
+
+class _ConsumerSpan(_JobSpan):
+    """The span around an attempt. It starts a new trace that links to the producer and inherits its baggage."""
+
+    @_log_errors()
+    def start(self, queue: str, claim: Claim) -> None:
+        from opentelemetry import context, propagate, trace
+
+        extracted = propagate.extract(json.loads(claim.headers or "{}"), context.Context())
+        producer = trace.get_current_span(extracted).get_span_context()
+        attributes = {
+            "messaging.operation.type": "process",
+            "messaging.message.id": str(claim.id),
+            "messaging.rota.job.name": claim.name,
+            "messaging.rota.job.group": claim.group,
+            "messaging.rota.job.attempts": claim.attempts,
+        }
+        root = trace.set_span_in_context(trace.INVALID_SPAN, extracted)
+        links = [trace.Link(producer)] if producer.is_valid else None
+        self._start("process", queue, attributes, root, kind=trace.SpanKind.CONSUMER, links=links)
+
+
+def _with_context(job: NewJob, carrier: dict[str, str]) -> NewJob:
+    """Add the trace context to a job's headers, unless the caller supplied one."""
+    headers = json.loads(job.headers or "{}")
+    return job if carrier.keys() & headers.keys() else job._replace(headers=json.dumps(carrier | headers))
