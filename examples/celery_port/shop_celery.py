@@ -1,4 +1,4 @@
-"""Mails, payments and reports of a shop, run by ``celery -A shop_celery worker``."""
+"""A shop's email, payment and report tasks, run by ``celery -A shop_celery worker``."""
 
 import json
 from urllib.request import Request, urlopen
@@ -11,8 +11,8 @@ app = Celery("shop", broker="amqp://localhost", backend="rpc://")
 def post(path: str, **fields: object) -> dict[str, int]:
     """Send a request to one of the shop's services."""
     request = Request(f"http://localhost:8000/{path}", json.dumps(fields).encode())
-    with urlopen(request, timeout=10) as answer:
-        return json.load(answer)
+    with urlopen(request, timeout=10) as response:
+        return json.load(response)
 
 
 @shared_task(autoretry_for=(OSError,), max_retries=4)
@@ -49,7 +49,7 @@ def import_orders(orders: list[tuple[int, int, str]]) -> None:
 
 
 def show_report(month: str) -> dict[str, int]:
-    """Called by the office."""
+    """Called by the admin site."""
     return build_report.delay(month).get(timeout=30)
 
 

@@ -1,4 +1,4 @@
-"""Mails, payments and reports of a shop, run by ``rota run shop_rota``."""
+"""A shop's email, payment and report tasks, run by ``rota run shop_rota``."""
 
 import json
 from urllib.request import Request, urlopen
@@ -11,8 +11,8 @@ app = rota.App()
 def post(path: str, **fields: object) -> dict[str, int]:
     """Send a request to one of the shop's services."""
     request = Request(f"http://localhost:8000/{path}", json.dumps(fields).encode())
-    with urlopen(request, timeout=10) as answer:
-        return json.load(answer)
+    with urlopen(request, timeout=10) as response:
+        return json.load(response)
 
 
 @app.task(retry_on=OSError, max_attempts=5)
@@ -49,7 +49,7 @@ def import_orders(orders: list[tuple[int, int, str]]) -> None:
 
 
 def show_report(month: str) -> dict[str, int]:
-    """Called by the office."""
+    """Called by the admin site."""
     return build_report.enqueue(month).get(wait=30)
 
 

@@ -1,3 +1,5 @@
+import sentry_sdk
+
 SECRET_KEY = "for this example only"
 TIME_ZONE = "UTC"
 ALLOWED_HOSTS = ["localhost", "127.0.0.1"]
@@ -8,8 +10,18 @@ DATABASES = {
         "ENGINE": "django.db.backends.sqlite3",
         "NAME": "site.db",
         "OPTIONS": {"transaction_mode": "IMMEDIATE"},
+        "TEST": {"NAME": "test.db"},
     }
 }
-TASKS = {"default": {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": {"max_attempts": 3}}}
+TASKS = {
+    "default": {
+        "BACKEND": "rota.contrib.django.RotaBackend",
+        "QUEUES": ["default", "mail"],
+        "OPTIONS": {"max_attempts": 3, "timeout": 60, "queues": {"mail": {"rate": "10/s"}}},
+    }
+}
 EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+
+# Sends nothing unless SENTRY_DSN is set.
+sentry_sdk.init()

@@ -1,4 +1,4 @@
-"""A shop (``uvicorn shop:app``) and the task that confirms its orders by e-mail (``rota run shop``)."""
+"""A shop (``uvicorn shop:app``) and the task that confirms its orders by email (``rota run shop``)."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ import rota
 
 URL = os.environ.get("ROTA_URL", "sqlite:///rota.db")
 if URL.startswith("sqlite:"):
-    # SQLite has one writer at a time. With one connection, requests take turns, and none fails because others write.
+    # SQLite allows one writer at a time. A single connection makes requests queue up instead of failing.
     engine = create_async_engine(
         URL.replace("sqlite:", "sqlite+aiosqlite:", 1),
         pool_size=1,
@@ -55,7 +55,7 @@ async def confirm(number: int) -> None:
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with engine.begin() as connection:
         await connection.run_sync(Base.metadata.create_all)
-    # SQLite cannot create Rota's tables later, while a request has a transaction.
+    # Create Rota's tables now: on SQLite, that would block inside a request's transaction.
     await asyncio.to_thread(lambda: tasks.store)
     yield
     await engine.dispose()
@@ -67,7 +67,7 @@ async def begin() -> AsyncIterator[AsyncSession]:
 
 
 app = FastAPI(lifespan=lifespan)
-# With this scope, FastAPI commits before it sends the answer.
+# With this scope, FastAPI commits before it sends the response.
 Session = Annotated[AsyncSession, Depends(begin, scope="function")]
 
 
@@ -78,7 +78,7 @@ async def place_order(customer: str, quantity: int, session: Session) -> dict[st
     await session.flush()
     await confirm.using(tx=session).aenqueue(order.id)
     if quantity > 100:
-        raise HTTPException(409, "there are only 100 teapots")  # rolls back the order and its e-mail
+        raise HTTPException(409, "there are only 100 teapots")  # rolls back the order and its email
     return {"id": order.id}
 
 

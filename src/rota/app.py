@@ -1,32 +1,35 @@
-"""``rota.App``."""
+"""The application object, which ties together tasks, their store and their worker."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from rota.client import options as arguments
+from rota.client._sync.batch import Batch
 from rota.client._sync.store import Store
-from rota.client.session import check_codec
+from rota.client.options import JobSpec, check_scheduled_job, queue_options
+from rota.client.session import Target, check_codec
 from rota.core import rules, units, validation
 from rota.core.codecs import Codec
-from rota.core.models import NewJob
+from rota.core.models import EnqueueResult, NewJob
 from rota.core.rates import Rate
 from rota.core.units import Duration
-from rota.tasks import enqueueing
+from rota.tasks import hints, producer
 from rota.tasks.binding import Binding
-from rota.tasks.registry import Declaration, JobHandler, Registry
+from rota.tasks.context import CurrentJob
+from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference
+from rota.tasks.hooks import Hook, HookName
+from rota.tasks.options import ExceptionTypes, TaskOptions, timeout_seconds
+from rota.tasks.registry import Registry
 from rota.tasks.resources import Resource
 from rota.tasks.result import Result, Results
-from rota.tasks.task import Errors, Task, TaskDecorator, TaskDefinition, make_policy
+from rota.tasks.task import AsyncTask, Enqueuer, Task, TaskDecorator
 
 if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
-    from rota.client._sync.batch import Batch
-    from rota.client.options import JobSpec
     from rota.testing.apps import Testing
     from rota.worker.health import WorkerHealth
     from rota.worker.program import Program
@@ -35,26 +38,65 @@ P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
+EnqueueHook = TypeVar("EnqueueHook", bound=Callable[[JobSpec[Any]], object])
+OutcomeHook = TypeVar("OutcomeHook", bound=Callable[[CurrentJob, Any], object])
 
-# Pytest leaves the frames of this module out, so that a failed test shows the task that has failed.
+# Hide this module's frames from pytest, so that a failing test points at the task.
 __tracebackhide__ = True
 
 
 class App:
-    """Tasks, and how a worker runs them. Creating an app and importing its module opens nothing.
+    """A collection of tasks, the store that holds their jobs, and the worker that runs them.
 
-    ``store`` is a URL, which is opened when it is first used, or an opened store. Default: the environment variable
-    ``ROTA_URL``, or else ``sqlite:///rota.db``. ``modules`` names modules that define more tasks of this app. Only the
-    worker imports them.
+    Creating an app does no I/O: the store is opened on first use.
+
+    Args:
+        store: A store URL, an open store or a redis-py client. Defaults to the ``ROTA_URL`` environment variable, or
+            else ``sqlite:///rota.db``.
+        modules: Modules that define more tasks, which the worker imports at start-up. A package is imported with all
+            its submodules. See also `discover`.
+        task_defaults: Defaults for the options of `task`, such as ``{"max_attempts": 5, "timeout": 60}``.
+        **store_options: Any options of `rota.open`, such as `codec`, `pool_size` or `password`.
+
+    Raises:
+        TypeError: If a task default does not exist, or store options are combined with an open store.
+        ValueError: If a task default is out of range.
+
+    Example:
+        ```python
+        app = rota.App("sqlite:///shop.db")
+
+
+        @app.task(max_attempts=5)
+        def send_receipt(order: int) -> None: ...
+
+
+        send_receipt.enqueue(42)
+        ```
     """
 
-    def __init__(self, store: str | Store | AsyncStore | None = None, *, modules: Iterable[str] = ()) -> None:
+    def __init__(
+        self,
+        store: str | Store | AsyncStore | Target = None,
+        *,
+        modules: Iterable[str] = (),
+        task_defaults: Mapping[str, Any] | None = None,
+        **store_options: Any,
+    ) -> None:
         if isinstance(modules, str):
-            raise TypeError(f"modules must be several names, got the text {modules!r}: write [{modules!r}]")
-        self._registry = Registry(Binding(store), modules)
+            raise TypeError(f"modules must be a list of names, got {modules!r}: write [{modules!r}]")
+        if not isinstance(task_defaults, Mapping | None):
+            raise TypeError(f"task_defaults must be a dict of task options, got {task_defaults!r}")
+        if store is None:
+            # This is what `rota.open` calls its first argument.
+            store = store_options.pop("url", None)
+        misplaced = hints.APP_OPTIONS | dict.fromkeys(TaskOptions._fields, "put it in task_defaults={...}")
+        hints.check_options("App", [name for name in store_options if name in misplaced], (), misplaced)
+        self._task_defaults = TaskOptions().merge(task_defaults or {}, "task_defaults")
+        self._registry = Registry(Binding(store, **store_options), modules)
         self._programs: dict[str, Program] = {}
 
-    # -- Tasks ---------------------------------------------------------------------------------------------------------
+    # Definitions
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
@@ -66,74 +108,110 @@ class App:
         /,
         *,
         name: str | None = None,
-        queue: str = "default",
-        max_attempts: int | None = 3,
-        backoff: Duration = 5,
-        timeout: Duration | None = None,
-        priority: int = 0,
-        keep_done: Duration | None = None,
-        retry_on: Errors = Exception,
-        fail_on: Errors = (),
-        processes: bool = False,
+        aliases: Iterable[str] = (),
+        queue: str = ...,
+        max_attempts: int | None = ...,
+        backoff: Duration = ...,
+        timeout: Duration | None = ...,
+        priority: int = ...,
+        keep_done: Duration | None = ...,
+        keep_dead: Duration | None = ...,
+        retry_on: ExceptionTypes = ...,
+        fail_on: ExceptionTypes = ...,
+        processes: bool = ...,
     ) -> TaskDecorator: ...
-    def task(self, function: Any = None, /, *, name: str | None = None, **policy: Any) -> Any:
-        """Decorate a function, so that it can be enqueued: ``send_receipt.enqueue(42)``.
+    def task(
+        self, function: Any = None, /, *, name: str | None = None, aliases: Iterable[str] = (), **options: Any
+    ) -> Any:
+        """Turn a function into a task. Use it as ``@app.task`` or ``@app.task(...)``.
 
-        An ``async def`` runs on the event loop of the worker, a ``def`` in a thread, and with ``processes=True`` in
-        another process, which a ``timeout`` can end.
+        Async functions run on the worker's event loop, and plain functions in threads. Arguments and results are stored
+        as JSON and converted by the function's annotations. Delivery is at least once, so make tasks idempotent.
 
-        - ``name``: what is stored with each job; by default the name of the function.
-        - ``max_attempts``: how often the task may run, crashes included. ``None``: without end.
-        - ``backoff``: the longest delay before the second attempt, in seconds. It doubles with each attempt.
-        - ``timeout``: how many seconds the task may take.
-        - ``priority``: jobs with a higher one run first.
-        - ``keep_done``: how many seconds results are kept. Default: an hour if the function is annotated to return one.
-        - ``fail_on``: exceptions that make the job a dead letter at once. With ``retry_on``, all others do.
+        Args:
+            function: The function to decorate.
+            name: The name stored with each job. Defaults to the function's name, without its module.
+            aliases: Former names, so that jobs enqueued before a rename still run.
+            **options: The options below. They override the app's `task_defaults`.
+
+        Keyword Args:
+            queue (str): The queue for the task's jobs. Defaults to ``"default"``.
+            max_attempts (int | None): Maximum number of attempts, including crashes. Defaults to 3. None retries
+                forever.
+            backoff (Duration): Maximum delay before the first retry, in seconds. It doubles with each attempt. Defaults
+                to 5.
+            timeout (Duration | None): Time limit for each attempt, in seconds. Defaults to no limit.
+            priority (int): Jobs with higher values run first. Defaults to 0.
+            keep_done (Duration | None): How long results are kept, in seconds. Defaults to an hour if the function is
+                annotated to return a value, otherwise 0.
+            keep_dead (Duration | None): How long dead letters are kept, in seconds. Defaults to forever.
+            retry_on (type | tuple): The exception types that are retried. Defaults to all.
+            fail_on (type | tuple): Exception types that dead-letter the job immediately.
+            processes (bool): Run in a child process, for CPU-bound work or a timeout that stops the task.
+
+        Returns:
+            The `Task`, or a decorator that creates it.
+
+        Raises:
+            TypeError: If an option does not exist, or the function cannot be a task.
+            ValueError: If an option is out of range, or another task has the same name.
         """
-        checked = make_policy(**policy)
+        merged = self._task_defaults.merge(options, "@app.task")
 
-        def register(function: Any) -> Any:
-            definition = TaskDefinition(self._registry, function, name, checked)
+        def register(function: Any) -> Task[Any, Any, Any]:
+            definition = TaskDefinition(function, name, aliases, merged)
             self._registry.add_task(definition)
-            return definition.task
+            return (AsyncTask if definition.is_async else Task)(self._registry, definition)
 
         return register if function is None else register(function)
 
     def handler(
-        self,
-        queue: str,
-        *,
-        timeout: Duration | None = None,
-        codec: Codec | None = None,
-        cancel_on_lost: bool = True,
+        self, queue: str, *, timeout: Duration | None = None, codec: Codec | None = None, cancel_on_lost: bool = True
     ) -> Callable[[F], F]:
-        """Decorate a function that handles the jobs of a queue that are not calls of a task, from any producer.
+        """Register a function for the jobs of a queue that are not task calls, such as those from `Queue.enqueue`.
 
-        It takes the job, a ``rota.Job`` or in an ``async def`` a ``rota.AsyncJob``, and reads ``job.payload``. With
-        ``cancel_on_lost=False``, an async function is not cancelled when its claim is lost, and can look at
-        ``job.lost``.
+        Args:
+            queue: The queue's name.
+            timeout: Time limit for each attempt, in seconds.
+            codec: Decodes the payloads. Defaults to the store's codec.
+            cancel_on_lost: Whether an async handler is cancelled when its lease is lost. If not, it should watch the
+                ``job.lost`` event.
+
+        Returns:
+            A decorator for a function that takes a `Job`, or an async function that takes an `AsyncJob`.
+
+        Raises:
+            ValueError: If the queue already has a handler.
         """
-        return self._add_handler(queue, timeout, codec, takes_payload=False, cancel_on_lost=cancel_on_lost)
+        return self._handler_decorator(queue, timeout, codec, takes_payload=False, cancel_on_lost=cancel_on_lost)
 
     def outbox(self, queue: str, *, timeout: Duration | None = 30, codec: Codec | None = None) -> Callable[[F], F]:
-        """Decorate the function that delivers the messages of ``store.outbox(queue)``. It takes the payload.
+        """Register the function that delivers the messages of a transactional outbox (see `Store.outbox`).
 
-        Contract: X5.
+        Args:
+            queue: The outbox's name.
+            timeout: Time limit for each delivery, in seconds.
+            codec: Decodes the messages. Defaults to the store's codec.
+
+        Returns:
+            A decorator for a sync or async function that takes the message.
+
+        Raises:
+            ValueError: If the queue already has a handler.
         """
-        return self._add_handler(queue, timeout, codec, takes_payload=True, cancel_on_lost=True)
+        return self._handler_decorator(queue, timeout, codec, takes_payload=True, cancel_on_lost=True)
 
-    def _add_handler(
+    def _handler_decorator(
         self, queue: str, timeout: Duration | None, codec: Codec | None, *, takes_payload: bool, cancel_on_lost: bool
     ) -> Callable[[F], F]:
         if callable(queue):
             raise TypeError(f'name the queue, as in @app.handler("name"), got the function {queue!r}')
         validation.name(queue, "queue")
-        seconds = None if timeout is None else units.seconds(units.positive(timeout, "timeout"))
+        seconds = timeout_seconds(timeout)
+        check_codec(codec)
 
         def register(function: F) -> F:
-            self._registry.add_handler(
-                queue, JobHandler(function, takes_payload, seconds, check_codec(codec), cancel_on_lost)
-            )
+            self._registry.add_handler(queue, JobHandler(function, takes_payload, seconds, codec, cancel_on_lost))
             return function
 
         return register
@@ -154,14 +232,30 @@ class App:
         visibility: Duration | None = None,
         min_priority: int | None = None,
     ) -> None:
-        """Set options of a queue.
+        """Declare a queue for the worker to serve, and set its options.
 
-        The options up to ``partitions`` hold for all workers, see ``store.queue``. The others are for each worker of
-        this app: ``concurrency`` is how many jobs it runs at the same time (10), ``visibility`` how many seconds the
-        jobs of a crashed worker wait until another one takes them over (30), and it leaves jobs with a priority below
-        ``min_priority`` to other workers. Contract: L9, R.
+        `concurrency`, `visibility` and `min_priority` apply to each worker. The other options are stored with the queue
+        and apply across all workers.
+
+        Args:
+            name: The queue's name.
+            ordered: Run each group's jobs one at a time, in the order they were enqueued.
+            max_running: Maximum number of running jobs.
+            max_running_per_group: Maximum number of running jobs in each group.
+            rate: Rate limit for starting jobs, such as ``"10/s"``.
+            rate_per_group: Rate limit for each group.
+            limits: Names of limits shared with other queues (see `Store.limit`).
+            on_dead: ``"pause"`` pauses a group when one of its jobs is dead-lettered. Defaults to ``"continue"``.
+            partitions: Number of partitions that spread the queue over a Redis cluster.
+            concurrency: Number of jobs that a worker runs at once. Defaults to 10, or to the number of CPUs
+                for tasks with ``processes=True``.
+            visibility: Lease duration in seconds: how long a crashed worker's jobs wait for redelivery. Defaults to 30.
+            min_priority: Leave jobs with a lower priority to other workers.
+
+        Raises:
+            ValueError: If an option is out of range or conflicts with another.
         """
-        line = arguments.queue_options(
+        options = queue_options(
             ordered=ordered,
             max_running=max_running,
             max_running_per_group=max_running_per_group,
@@ -171,15 +265,14 @@ class App:
             on_dead=on_dead,
             partitions=partitions,
         )
-        rules.resolve_options(line)
-        own: dict[str, Any] = {}
+        rules.resolve_options(options)
         if concurrency is not None:
-            own["concurrency"] = units.integer(concurrency, "concurrency", 1, 100_000)
+            options["concurrency"] = units.integer(concurrency, "concurrency", 1, 100_000)
         if visibility is not None:
-            own["visibility"] = units.positive(visibility, "visibility")
+            options["visibility"] = units.positive(visibility, "visibility")
         if min_priority is not None:
-            own["min_priority"] = units.priority(min_priority, "min_priority")
-        self._registry.set_options(validation.name(name, "queue"), line | own)
+            options["min_priority"] = units.priority(min_priority, "min_priority")
+        self._registry.set_options(validation.name(name, "queue"), options)
 
     def schedule(
         self,
@@ -193,88 +286,252 @@ class App:
         overlap: Literal["allow", "skip"] = "allow",
         jitter: Duration = 0,
     ) -> None:
-        """Run a job every morning, every hour or every 90 seconds: ``app.schedule("0 7 * * mon-fri", digest.item())``.
+        """Declare a periodic job.
 
-        Each worker of this app stores the schedule when it starts, and all of them together enqueue each job once. The
-        schedule ends when this call is deleted and the last worker with it has stopped. ``name`` is that of the task,
-        unless it is given. ``store.schedules.put`` describes the other options. It is for code that runs later, such as
-        a request. Contract: S.
+        Workers store the schedule at start-up and enqueue each run once between them, so there is no scheduler process.
+        It stops firing when no running worker declares it. To create schedules at run time, use `Schedules.put`.
+
+        Args:
+            when: A cron expression, or an interval in seconds.
+            item: The job to enqueue, from `Task.item`.
+            name: The schedule's unique name. Defaults to the task's name.
+            tz: The IANA time zone of the cron expression.
+            missed: After downtime, enqueue only the ``"latest"`` missed run, or ``"all"`` of them.
+            within: Skip runs that are more than this many seconds late.
+            overlap: ``"skip"`` skips a run while the previous job is unfinished.
+            jitter: Maximum random delay for each job, in seconds.
+
+        Raises:
+            ValueError: If an argument is invalid, or another schedule has the same name.
+
+        Example:
+            ```python
+            app.schedule("0 7 * * mon-fri", send_digest.item(), tz="Europe/Prague")
+            ```
         """
         from rota.core import schedules
 
         options: dict[str, Any] = {"tz": tz, "missed": missed, "within": within, "overlap": overlap, "jitter": jitter}
-        arguments.check_scheduled_job(item)
-        # The payload is converted when a worker opens the store. All else is checked here, where the mistake is.
+        check_scheduled_job(item)
+        # Validate now, so that the traceback points at the declaration rather than at the worker.
         schedules.make_spec(when, NewJob(None, rules.DEFAULT_JOB_OPTIONS), **options)
         name = validation.name(name or item.name or item.queue or "default", "name")
         caller = sys._getframe(1)
         module = caller.f_globals.get("__name__", "")
-        self._registry.add_schedule(Declaration(name, when, item, options, module, caller.f_code))
+        self._registry.add_schedule(ScheduleDefinition(name, when, item, options, module, caller.f_code))
+
+    def discover(self, *packages: str, module: str = "tasks") -> None:
+        """Have the worker find and import the task modules in packages, at any depth.
+
+        The search runs when the worker starts, so those modules can import the app without an import cycle.
+
+        Args:
+            *packages: Package names, such as ``"shop"``.
+            module: The name of the modules to import. A package with this name is imported with all its submodules.
+
+        Raises:
+            TypeError: If no package is given, or one is not a string.
+        """
+        if not packages or not all(isinstance(package, str) for package in packages):
+            raise TypeError(f'discover takes package names, as in app.discover("shop", "billing"), got {packages!r}')
+        for package in packages:
+            self._registry.add_package(package, module)
 
     def include(self, other: App) -> None:
-        """Add the tasks of a library: this app's worker runs them, and they are enqueued in this app's store.
+        """Add a library's tasks, so that they use this app's store and run in its worker.
 
-        If several apps with different stores include it, a task that enqueues one of its tasks uses the store of the
-        app that runs it. Elsewhere, ``enqueue`` raises ``RuntimeError``, and ``app.enqueue_many`` names the app.
+        This app's hooks and middleware apply to them, but not its `task_defaults`. If apps with different stores
+        include the same library, enqueue its tasks from a running task or through `enqueue_many`.
+
+        Args:
+            other: The library's app.
+
+        Raises:
+            ValueError: If the library is already included, or two tasks have the same name.
         """
         if not isinstance(other, App):
             raise TypeError(f"include takes a rota.App, such as library.app, got {other!r:.80}")
         self._registry.include(other._registry)
 
-    # -- What the worker provides --------------------------------------------------------------------------------------
+    # Resources, middleware and hooks
 
     @overload
     def resource(self, function: Callable[[], AsyncIterator[T]], /) -> Resource[T]: ...
     @overload
     def resource(self, function: Callable[[], Iterator[T]], /) -> Resource[T]: ...
     def resource(self, function: Callable[[], Any], /) -> Resource[Any]:
-        """Open a resource when the worker starts and close it when the worker stops: a generator with one ``yield``.
+        """Register a resource, such as a connection pool, that each worker process opens once.
 
-        In a task, a call returns what it yielded.
+        Args:
+            function: A sync or async generator that sets the resource up, yields it, and tears it down.
+
+        Returns:
+            A `Resource`. Call it in a task to get the yielded value.
+
+        Raises:
+            TypeError: If the function is not a generator function.
         """
-        self._registry.resources.append(Resource(function, is_per_job=False))
-        return self._registry.resources[-1]
+        resource = Resource[Any](function, is_per_job=False)
+        self._registry.add_resource(resource)
+        return resource
 
     @overload
     def around(self, function: Callable[[], AsyncIterator[T]], /) -> Resource[T]: ...
     @overload
     def around(self, function: Callable[[], Iterator[T]], /) -> Resource[T]: ...
     def around(self, function: Callable[[], Any], /) -> Resource[Any]:
-        """Open and close something around each job, in the thread, event loop or process that runs the job."""
-        return self._registry.add_around(Resource(function, is_per_job=True))
+        """Register middleware that wraps each job, in the thread, event loop or process that runs it.
 
-    # -- The store -----------------------------------------------------------------------------------------------------
+        Args:
+            function: A sync or async generator with one ``yield``, at which the job runs. It sees the job's exception
+                but cannot suppress it.
 
-    @property
-    def store(self) -> Store:
-        """The store, which the first use opens. ``app.store.as_async()`` is its async form."""
-        return self._registry.binding.store
+        Returns:
+            A `Resource`. Call it in a task to get the yielded value.
 
-    def bind(self, store: str | Store | AsyncStore | None) -> App:
-        """Use another store, a URL or an opened one, and return the app."""
-        self._check_idle()
-        self._registry.binding = Binding(store)
-        return self
+        Raises:
+            TypeError: If the function is not a generator function.
+        """
+        middleware = Resource[Any](function, is_per_job=True)
+        self._registry.add_resource(middleware)
+        return middleware
 
-    def _check_idle(self) -> None:
-        if self._programs and self._program.is_running:
-            raise RuntimeError("the worker of this app is running: change its store when it has ended")
+    def on_enqueue(self, hook: EnqueueHook, /) -> EnqueueHook:
+        """Register a hook that runs in the producer before each job is stored.
+
+        If the hook raises, the exception reaches the caller and nothing is stored.
+
+        Args:
+            hook: A sync or async function that takes the `JobSpec`. It may add entries to ``spec.headers``.
+
+        Returns:
+            The hook, unchanged.
+
+        Raises:
+            TypeError: If the hook's signature is wrong.
+
+        Example:
+            ```python
+            @app.on_enqueue
+            def add_request_id(spec: rota.JobSpec) -> None:
+                spec.headers["request-id"] = request_id.get()
+            ```
+        """
+        self._add_hook("on_enqueue", hook)
+        return hook
+
+    def on_success(self, hook: OutcomeHook, /) -> OutcomeHook:
+        """Register a hook that the worker runs after a job has succeeded.
+
+        Outcome hooks run after the outcome is stored, so they are missed if the worker crashes in between. Their
+        exceptions are logged and do not change the outcome.
+
+        Args:
+            hook: A sync or async function that takes the `CurrentJob` and the task's return value.
+
+        Returns:
+            The hook, unchanged.
+
+        Raises:
+            TypeError: If the hook's signature is wrong.
+        """
+        self._add_hook("on_success", hook)
+        return hook
+
+    def on_retry(self, hook: OutcomeHook, /) -> OutcomeHook:
+        """Register a hook that the worker runs after a failed attempt that will be retried. See also `on_success`.
+
+        Args:
+            hook: A sync or async function that takes the `CurrentJob` and the exception.
+
+        Returns:
+            The hook, unchanged.
+
+        Raises:
+            TypeError: If the hook's signature is wrong.
+        """
+        self._add_hook("on_retry", hook)
+        return hook
+
+    def on_dead(self, hook: OutcomeHook, /) -> OutcomeHook:
+        """Register a hook that the worker runs after it has dead-lettered a job. See also `on_success`.
+
+        Args:
+            hook: A sync or async function that takes the `CurrentJob` and the exception: the task's own, a
+                `TimeoutError`, or `WorkerLost` after a crash.
+
+        Returns:
+            The hook, unchanged.
+
+        Raises:
+            TypeError: If the hook's signature is wrong.
+        """
+        self._add_hook("on_dead", hook)
+        return hook
+
+    def _add_hook(self, name: HookName, hook: Hook) -> None:
+        self._registry.add_hook(name, hook)
+
+    # Enqueueing
+
+    def by_name(self, name: str, **options: Any) -> Enqueuer[..., Any]:
+        """Refer to a task by name, in order to enqueue it without importing its function.
+
+        If this process has not imported the task, it cannot check the name or the arguments, which must then be plain
+        JSON and passed by keyword. If it has, the task's own signature and options apply.
+
+        Args:
+            name: The task's name.
+            **options: The options of `task` that are stored with each job: `queue`, `priority`, `max_attempts`,
+                `backoff`, `keep_done` and `keep_dead`. Set `keep_done` to be able to read the result.
+
+        Returns:
+            An object with a task's `enqueue`, `aenqueue`, `item`, `using` and `get_result` methods.
+
+        Raises:
+            TypeError: If an option does not exist.
+
+        Example:
+            ```python
+            app.by_name("train_model", queue="gpu").enqueue(dataset=7)
+            ```
+        """
+        stored_options = ("queue", "priority", "max_attempts", "backoff", "keep_done", "keep_dead")
+        hints.check_options("by_name()", options, stored_options, hints.JOB_OPTIONS)
+        known = self._registry.root.find(name)
+        if known is None:
+            task = TaskReference(name, self._task_defaults.merge(options, "by_name()"))
+        else:
+            task = TaskReference(name, known.options.merge(options, "by_name()"))
+            task.signature = known.signature
+        return Enqueuer(self._registry, task, {})
 
     def enqueue_many(self, items: Iterable[JobSpec[R]], *, tx: object = None) -> list[Result[R]]:
-        """Store all items, as ``task.item(…)`` returns them, or none."""
-        from rota.client.options import JobSpec
+        """Store several jobs atomically. This is much faster than enqueueing them one by one.
 
-        entries = []
-        for item in items:
-            if not isinstance(item, JobSpec):
-                raise TypeError(f"enqueue_many takes items, as task.item(…) returns them, got {item!r:.80}")
-            entries.append((self._registry.find(item.name), item))
-        stored = enqueueing.enqueue_many(
-            self.store, [(self._registry.queue_for(item), item) for _, item in entries], tx
-        )
+        Args:
+            items: Job specs from `Task.item`, for any tasks and queues.
+            tx: An open transaction in the store's database. The jobs are stored if and when it commits.
+
+        Returns:
+            A handle for each job, in the order of `items`.
+
+        Raises:
+            TypeError: If an item is not a job spec.
+        """
+        specs = _check_specs(items, "each item")
+        return self._results(specs, producer.enqueue(self._registry.root, specs, tx))
+
+    async def aenqueue_many(self, items: Iterable[JobSpec[R]], *, tx: object = None) -> list[Result[R]]:
+        """Async version of `enqueue_many`."""
+        specs = _check_specs(items, "each item")
+        return self._results(specs, await producer.aenqueue(self._registry.root, specs, tx))
+
+    def _results(self, specs: list[JobSpec[R]], enqueued: Sequence[EnqueueResult]) -> list[Result[R]]:
+        registry = self._registry.root
         return Results(
-            Result(self._registry, item.queue or "default", task, id)
-            for (task, item), id in zip(entries, stored, strict=True)
+            Result(registry, spec.queue or "default", registry.find(spec.name), enqueued, index)
+            for index, spec in enumerate(specs)
         )
 
     def enqueue_batch(
@@ -282,39 +539,80 @@ class App:
         items: Iterable[JobSpec[Any]],
         *,
         then: JobSpec[Any],
-        when: Literal["settled", "done"] = "settled",
+        when: Literal["done", "settled"] = "done",
         name: str | None = None,
         tx: object = None,
     ) -> Batch:
-        """Store jobs in one commit, and enqueue ``then`` once, when all of them have ended.
+        """Store several jobs atomically, with a callback that is enqueued once when they have finished.
 
-        The items are those of ``task.item(…)``, all of one queue. With ``when="done"``, a job that has failed for good
-        holds ``then`` back until it is run again and succeeds, or is deleted. ``name`` finds the batch again, with
-        ``app.store.batches(name)``. Contract: B.
+        Args:
+            items: Job specs from `Task.item`, all for the same queue.
+            then: The callback's job spec, for any queue.
+            when: With ``"done"``, every job must succeed: a dead letter holds the callback back until it is redriven,
+                and cancelling or purging a job cancels the callback. With ``"settled"``, the callback also runs after
+                failures, which it can count through ``rota.current_job().batch``.
+            name: A name to find the batch by, with `Store.batches`.
+            tx: An open transaction in the store's database. The batch is stored if and when it commits.
+
+        Returns:
+            A handle for following or cancelling the batch.
+
+        Raises:
+            ValueError: If the items are for different queues.
+            DuplicateJob: If an item's unique key is taken. Nothing is stored.
+
+        Example:
+            ```python
+            app.enqueue_batch([resize.item(photo) for photo in photos], then=publish_album.item(album))
+            ```
         """
-        jobs = self._registry.make_batch(items, then)
-        return self.store.queue(jobs.queue, **jobs.first_options).submit_batch(jobs.jobs, jobs.batch._replace(when=when, name=name), tx=tx)
+        _check_specs([then], "then")
+        return producer.enqueue_batch(self._registry.root, _check_specs(items, "each item"), then, when, name, tx)
 
     async def aenqueue_batch(
         self,
         items: Iterable[JobSpec[Any]],
         *,
         then: JobSpec[Any],
-        when: Literal["settled", "done"] = "settled",
+        when: Literal["done", "settled"] = "done",
         name: str | None = None,
         tx: object = None,
     ) -> AsyncBatch:
-        """Do what ``enqueue_batch`` does, without blocking the event loop."""
-        await self._registry.binding.open()
-        jobs = self._registry.make_batch(items, then)
-        return (
-            await self.store.as_async()
-            .queue(jobs.queue, **jobs.first_options)
-            .submit_batch(jobs.jobs, jobs.batch._replace(when=when, name=name), tx=tx)
-        )
+        """Async version of `enqueue_batch`."""
+        _check_specs([then], "then")
+        specs = _check_specs(items, "each item")
+        return await producer.aenqueue_batch(self._registry.root, specs, then, when, name, tx)
+
+    # The store
+
+    @property
+    def store(self) -> Store:
+        """The app's store, opened on first use. In async code, use ``app.store.as_async()``."""
+        return self._registry.binding.store
+
+    def bind(self, store: str | Store | AsyncStore | Target, **store_options: Any) -> App:
+        """Switch to another store, for example in an application factory that reads the configuration.
+
+        Args:
+            store: A store URL, an open store or a redis-py client.
+            **store_options: Any options of `rota.open`. The previous store's options do not carry over.
+
+        Returns:
+            This app.
+
+        Raises:
+            RuntimeError: If the app's worker is running.
+        """
+        self._check_idle()
+        self._registry.binding = Binding(store, **store_options)
+        return self
+
+    def _check_idle(self) -> None:
+        if self._programs and self._program.is_running:
+            raise RuntimeError("the app's worker is running: stop it before changing the store")
 
     def close(self) -> None:
-        """Close the store if this app has opened it. The next use opens it again."""
+        """Close the store, unless it was passed in already open. The next use opens it again."""
         self._program.close()
         self._registry.binding.close()
 
@@ -421,25 +719,51 @@ class App:
 
     @contextmanager
     def testing(self, url: str = "memory://") -> Generator[Testing]:
-        """Replace the store within the block. It is empty, and its clock stands still until the test moves it.
+        """Replace the store, for all threads, with an empty one that has a manual clock.
 
-        ``url`` names a database for tests, for example because the code uses ``tx=``. It must have no jobs, and
-        everything that Rota has in it is deleted afterwards. All threads get the replaced store, so tests in several
-        threads need an app each: other threads get a ``RuntimeError``.
+        Args:
+            url: A test database to use instead of memory, for code that passes ``tx=``. All of Rota's data in it is
+                deleted afterwards.
+
+        Yields:
+            An object for inspecting the jobs and advancing the clock.
+
+        Raises:
+            ValueError: If the database already contains jobs or schedules.
+            RuntimeError: If the worker is running, or another thread is testing this app.
+
+        Example:
+            ```python
+            with app.testing() as jobs:
+                place_order(42)
+                assert jobs.enqueued() == [send_receipt.item(42)]
+                app.drain()
+            ```
         """
         from rota.testing.apps import Testing
 
         self._check_idle()
-        with self._registry.tested_here():
-            before = self._registry.binding
+        with self._registry.under_test():
             testing = Testing(url, self._registry.limits())
             self._registry.binding = testing.binding
             try:
                 yield testing
             finally:
                 self._program.close()
-                self._registry.binding = before
                 testing.close()
+
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattr__(self, name: str) -> Any:
+            raise hints.missing_attribute(self, name, hints.APP_ATTRIBUTES)
 
     def __repr__(self) -> str:
         return f"<App {', '.join(task.name for task in self._registry.tasks())}>"
+
+
+def _check_specs(items: Iterable[JobSpec[R]], argument: str) -> list[JobSpec[R]]:
+    specs = list(items)
+    for spec in specs:
+        if not isinstance(spec, JobSpec):
+            raise TypeError(f"{argument} must be a job spec from task.item(...), got {spec!r:.80}")
+    return specs

@@ -29,11 +29,11 @@ def make(url: str) -> Iterator[Callable[..., Project]]:
 
     with ExitStack() as stack:
 
-        def made(**options: Any) -> Project:
+        def create(**options: Any) -> Project:
             entered: AbstractContextManager[Project] = project(url, **options)
             return stack.enter_context(entered)
 
-        yield made
+        yield create
 
 
 @pytest.fixture

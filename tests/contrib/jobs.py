@@ -46,14 +46,14 @@ async def arefuse(text: str) -> None:
 
 
 @task(takes_context=True)
-def told(context: Any, text: str) -> list[Any]:
+def describe_context(context: Any, text: str) -> list[Any]:
     result = context.task_result
     calls.append(result)
     return [context.attempt, result.id, str(result.status), len(result.errors), text]
 
 
 @task(takes_context=True)
-async def atold(context: Any) -> int:
+async def aget_attempt(context: Any) -> int:
     return context.attempt  # type: ignore[no-any-return]
 
 

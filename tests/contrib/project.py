@@ -1,4 +1,4 @@
-"""A Django project for one test: a database, ``TASKS``, and a worker that the test steps."""
+"""A Django project for one test: a database, ``TASKS``, and an app to drain."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from django.db import connections
 from django.test.utils import override_settings
 
 import rota.contrib.django as tasks
-from rota.contrib.django import databases, framework
+from rota.contrib.django import application, framework
 
 _numbers = itertools.count()
 
@@ -37,35 +37,33 @@ def database_settings(url: str) -> dict[str, Any]:
     if url.startswith("sqlite"):
         path = url.removeprefix("sqlite:///")
         return {"ENGINE": "django.db.backends.sqlite3", "NAME": path, "OPTIONS": {"timeout": 20}}
-    found = psycopg.conninfo.conninfo_to_dict(url)
+    parts = psycopg.conninfo.conninfo_to_dict(url)
     return {
         "ENGINE": "django.db.backends.postgresql",
-        "NAME": found["dbname"],
-        "USER": found["user"],
-        "HOST": found["host"],
-        "PORT": str(found.get("port", "")),
-        "PASSWORD": found.get("password", ""),
+        "NAME": parts["dbname"],
+        "USER": parts["user"],
+        "HOST": parts["host"],
+        "PORT": str(parts.get("port", "")),
+        "PASSWORD": parts.get("password", ""),
     }
 
 
 class Project:
     """A project whose tasks are in ``jobs``. ``store`` is the one that its backend uses."""
 
-    store: rota.Store
-    worker: rota.App
-
-    def __init__(self, alias: str, clock: ManualClock, prepared: bool) -> None:
+    def __init__(self, alias: str, clock: ManualClock) -> None:
         self.alias = alias
         self.clock = clock
         self.jobs: Any = importlib.import_module("contrib.jobs")
         self.jobs.calls.clear()
         self.backend: Any = framework.task_backends["default"]
-        if not prepared:
-            return
-        url = self.backend.url
-        self.store = databases._stores[url] = rota.open(url, clock=clock)
-        self.worker = tasks.worker().bind(self.store)
-        self.worker._program._worker_id = "w1"
+        # Each project gets its own app, as it would in its own process.
+        application._apps.clear()
+        self.app = tasks.get_app()
+
+    @property
+    def store(self) -> rota.Store:
+        return self.app.store
 
     @property
     def connection(self) -> Any:
@@ -73,7 +71,7 @@ class Project:
 
     def drain(self, *, advance: bool = False) -> int:
         """Run the tasks that are ready, or with ``advance`` all of them, and return how many runs it took."""
-        return drain(self.worker, self.clock if advance else None)
+        return drain(self.app, self.clock if advance else None)
 
     def execute(self, text: str, *values: Any) -> None:
         with self.connection.cursor() as cursor:
@@ -85,32 +83,33 @@ class Project:
             return [text for (text,) in cursor.fetchall()]
 
     def close(self) -> None:
-        if hasattr(self, "store"):
-            self.worker.close()
-            databases._stores.pop(self.backend.url, None)
-            self.store.close()
+        self.app.close()
         _close(self.alias)
 
 
 @contextmanager
-def project(url: str, *, prepared: bool = True, **options: Any) -> Iterator[Project]:
-    """Return a project with these ``OPTIONS`` in the database of a store, which is opened unless ``prepared=False``."""
+def project(database_url: str, **options: Any) -> Iterator[Project]:
+    """Return a project with these ``OPTIONS`` on the given database."""
     # Each thread keeps its connections by alias, so each project needs another one.
     alias = f"tasks{next(_numbers)}"
-    connections.settings[alias] = connections.configure_settings({"default": {}, alias: database_settings(url)})[alias]
+    connections.settings[alias] = connections.configure_settings(
+        {"default": {}, alias: database_settings(database_url)}
+    )[alias]
+    clock = ManualClock(1_700_000_000)
+    options["store"] = {"clock": clock, **options.get("store", {})}
     setting = {
         "default": {
             "BACKEND": "rota.contrib.django.RotaBackend",
             "QUEUES": ["default", "mails"],
-            "OPTIONS": {"database": alias, **options},
+            "OPTIONS": options if "url" in options else {"database": alias, **options},
         }
     }
     with override_settings(TASKS=setting):
-        made = Project(alias, ManualClock(1_700_000_000), prepared)
+        site = Project(alias, clock)
         try:
-            yield made
+            yield site
         finally:
-            made.close()
+            site.close()
             # The thread that Django uses for async programs has its own connection.
             asyncio.run(sync_to_async(_close)(alias))
             del connections.settings[alias]

@@ -1,28 +1,28 @@
-"""Tasks that fail, and workers that do."""
+"""Task failures and worker crashes with django.tasks."""
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
 import rota
 from rota.contrib.django import TaskAborted
 
-from .project import Project, framework, tasks
+from .project import Project, framework
 
 READY, FAILED, SUCCESSFUL = (framework.TaskResultStatus[name] for name in ("READY", "FAILED", "SUCCESSFUL"))
 
 
 @pytest.mark.parametrize("name", ["refuse", "arefuse"])
-def test_a_failure_is_final_unless_said_otherwise(site: Project, name: str) -> None:
+def test_failures_are_final_by_default(site: Project, name: str) -> None:
     result = getattr(site.jobs, name).enqueue("no such order")
     assert site.drain(advance=True) == 1
     result.refresh()
-    assert (result.status, result.attempts, result.worker_ids) == (FAILED, 1, ["w1"])
+    assert (result.status, result.attempts, result.worker_ids) == (FAILED, 1, [ANY])
     (error,) = result.errors
     assert error.exception_class_path == "contrib.jobs.Refused"
     assert error.exception_class is site.jobs.Refused
@@ -32,7 +32,7 @@ def test_a_failure_is_final_unless_said_otherwise(site: Project, name: str) -> N
     assert result.finished_at is not None
     with pytest.raises(ValueError, match="failed"):
         _ = result.return_value
-    # An operator finds it where failed jobs are, and may let it run again.
+    # It is an ordinary dead letter, so it can be redriven.
     queue = site.store.queue("default")
     (letter,) = queue.dead_letters()
     assert letter.id == int(result.id.partition("-")[0])
@@ -43,7 +43,7 @@ def test_a_failure_is_final_unless_said_otherwise(site: Project, name: str) -> N
     assert (result.status, result.attempts) == (READY, 0)
 
 
-def test_attempts_go_on_until_one_succeeds(make: Callable[..., Project], caplog: pytest.LogCaptureFixture) -> None:
+def test_retries_continue_until_success(make: Callable[..., Project], caplog: pytest.LogCaptureFixture) -> None:
     site = make(max_attempts=5, backoff=2)
     result = site.jobs.refuse_until.enqueue(3)
     seen: list[Any] = []
@@ -58,7 +58,7 @@ def test_attempts_go_on_until_one_succeeds(make: Callable[..., Project], caplog:
     assert result.return_value == "done"
     assert [error.traceback.rpartition(": ")[2] for error in result.errors] == ["attempt 1\n", "attempt 2\n"]
     assert result.started_at < result.last_attempted_at == result.finished_at
-    assert result.worker_ids == ["w1"] * 3
+    assert result.worker_ids == [ANY] * 3
     # The log names the exception of the task, not the Retry around it.
     failed = [record for record in caplog.records if record.getMessage().startswith("handler_failed")]
     assert [vars(record)["error"] for record in failed] == ["Refused"] * 2
@@ -70,12 +70,12 @@ def test_attempts_run_out(make: Callable[..., Project]) -> None:
     assert site.drain(advance=True) == 4
     result.refresh()
     assert (result.status, result.attempts, len(result.errors)) == (FAILED, 4, 4)
-    assert result.worker_ids == ["w1"] * 4
+    assert result.worker_ids == [ANY] * 4
     assert result.started_at == result.enqueued_at < result.last_attempted_at
     assert {error.exception_class_path for error in result.errors} == {"contrib.jobs.Refused"}
 
 
-def test_a_task_whose_worker_crashes_has_failed(site: Project) -> None:
+def test_a_crash_on_the_last_attempt_fails_the_task(site: Project) -> None:
     result = site.jobs.add.enqueue(1)
     assert site.store.queue("default").claim_one("crashes", visibility=30) is not None
     site.clock.advance(31)
@@ -86,20 +86,20 @@ def test_a_task_whose_worker_crashes_has_failed(site: Project) -> None:
     assert (error.exception_class, error.traceback) == (TaskAborted, "max attempts exceeded")
 
 
-def test_a_task_whose_worker_crashes_runs_again_if_an_attempt_is_left(make: Callable[..., Project]) -> None:
+def test_a_crash_is_retried_if_attempts_remain(make: Callable[..., Project]) -> None:
     site = make(max_attempts=3)
     result = site.jobs.refuse_until.enqueue(3)
     assert site.store.queue("default").claim_one("crashes", visibility=30) is not None
     site.clock.advance(31)
     assert site.drain(advance=True) == 2
     result.refresh()
-    assert (result.status, result.worker_ids) == (SUCCESSFUL, ["unknown", "w1", "w1"])
+    assert (result.status, result.worker_ids) == (SUCCESSFUL, ["unknown", ANY, ANY])
 
 
 @pytest.mark.parametrize(
     ("what", "kind"), [("object", "TypeError"), ("nan", "ValueError"), ("long", "PayloadTooLarge")]
 )
-def test_a_return_value_that_is_no_json_fails_for_good(make: Callable[..., Project], what: str, kind: str) -> None:
+def test_a_non_json_result_is_not_retried(make: Callable[..., Project], what: str, kind: str) -> None:
     site = make(max_attempts=3)
     result = site.jobs.returns.enqueue(what)
     assert site.drain(advance=True) == 1
@@ -108,7 +108,7 @@ def test_a_return_value_that_is_no_json_fails_for_good(make: Callable[..., Proje
     assert result.errors[-1].exception_class_path.rpartition(".")[2] == kind
 
 
-def test_what_rota_s_handlers_may_raise(make: Callable[..., Project]) -> None:
+def test_snooze_and_fail_work_in_django_tasks(make: Callable[..., Project]) -> None:
     site = make(max_attempts=3)
     snoozed, failed = site.jobs.ends.enqueue("snooze"), site.jobs.ends.enqueue("fail")
     assert site.drain(advance=True) == 3
@@ -119,7 +119,7 @@ def test_what_rota_s_handlers_may_raise(make: Callable[..., Project]) -> None:
     assert failed.errors[0].exception_class is rota.Fail
 
 
-def test_a_task_cannot_end_the_worker(site: Project) -> None:
+def test_system_exit_does_not_stop_the_worker(site: Project) -> None:
     result = site.jobs.ends.enqueue("exit")
     after = site.jobs.add.enqueue(1)
     assert site.drain() == 2
@@ -129,15 +129,15 @@ def test_a_task_cannot_end_the_worker(site: Project) -> None:
     assert result.errors[0].exception_class is SystemExit
 
 
-def test_a_task_nobody_knows_waits_for_somebody_who_does(site: Project, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unknown_task_waits_for_a_newer_worker(site: Project, caplog: pytest.LogCaptureFixture) -> None:
     """A module was renamed, or the worker is older than the site."""
     result = site.jobs.add.enqueue(1)
     known = site.jobs.add
     del site.jobs.add
     try:
         assert site.drain() == 1
-        assert "no task contrib.jobs.add is found here" in caplog.text
-        with pytest.raises(framework.InvalidTask, match=r"function of task \d+ \(READY\) is not found"):
+        assert "Cannot import the task contrib.jobs.add" in caplog.text
+        with pytest.raises(framework.InvalidTask, match=r"cannot import the task of job \d+ \(READY\)"):
             site.backend.get_result(result.id)
         # No attempt was used up.
         (job,) = site.store.queue("default").jobs()
@@ -151,18 +151,17 @@ def test_a_task_nobody_knows_waits_for_somebody_who_does(site: Project, caplog: 
 
 @pytest.mark.parametrize("name", ["os.system", "nosuchmodule.task", "x", "contrib.jobs.calls"])
 def test_only_tasks_are_run(site: Project, name: str) -> None:
-    """A path in the database leads to tasks or nowhere."""
+    """A stored name cannot call arbitrary code."""
     site.store.queue("default").enqueue({"args": ["true"], "kwargs": {}}, name=name)
     assert site.drain() == 1
     (job,) = site.store.queue("default").jobs()
     assert (job.state, job.attempts, job.releases) == ("pending", 0, 1)
 
 
-def test_a_running_worker_counts_time_for_async_tasks(site: Project) -> None:
-    """Timeouts are the worker's; what it says is read as an error."""
+def test_a_timeout_is_reported_as_timeout_error(site: Project) -> None:
     queue = site.store.queue("default")
     result = site.jobs.aadd.enqueue(1, 1)
-    job = queue.claim_one("w1")
+    job = queue.claim_one()
     assert job is not None
     assert job.fail("timed out after 5 s")
     result.refresh()
@@ -170,22 +169,10 @@ def test_a_running_worker_counts_time_for_async_tasks(site: Project) -> None:
     assert (result.errors[0].exception_class, result.errors[0].traceback) == (TimeoutError, "timed out after 5 s")
 
 
-def test_a_worker_in_threads_and_on_a_loop(site: Project) -> None:
-    """The runtime itself: several tasks of both kinds at once."""
+def test_a_worker_runs_sync_and_async_tasks_concurrently(site: Project) -> None:
     results = [site.jobs.add.enqueue(n) for n in range(20)] + [site.jobs.aadd.enqueue(n, n) for n in range(20)]
-    worker = tasks.worker(concurrency=4).bind(site.store)
-
-    async def program() -> None:
-        running = asyncio.create_task(worker.arun(signals=False, worker_id="w2"))
-        for _ in range(1_200):
-            await asyncio.sleep(0.05)
-            if len(site.jobs.calls) == 40 and site.store.queue("default").stats().done == 40:
-                break
-        worker.stop()
-        await running
-
-    asyncio.run(program())
+    site.app.run(burst=True, concurrency=4, signals=False, worker_id="w2")
     for result in results:
         result.refresh()
     assert {str(result.status) for result in results} == {"SUCCESSFUL"}
-    assert {one for result in results for one in result.worker_ids} == {"w2"}
+    assert {worker for result in results for worker in result.worker_ids} == {"w2"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,7 @@ from django.core.exceptions import ImproperlyConfigured
 import rota
 from support.wait import PATIENCE
 
-from .project import Project, connections, database_settings, databases, framework, override_settings, tasks
+from .project import application, connections, database_settings, framework, override_settings, tasks
 
 TESTS = Path(__file__).resolve().parents[1]
 SQLITE = {"ENGINE": "django.db.backends.sqlite3"}
@@ -39,7 +39,7 @@ def setting(**options: Any) -> Any:
     return override_settings(TASKS={"default": {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": options}})
 
 
-def test_the_exceptions_of_django_tasks_may_have_their_new_names() -> None:
+def test_newer_django_tasks_exception_names_are_supported() -> None:
     """After version 0.12 they are named as in Django 6."""
     code = """if True:
         try:
@@ -73,44 +73,44 @@ def test_the_exceptions_of_django_tasks_may_have_their_new_names() -> None:
         ),
     ],
 )
-def test_a_database_of_django_is_a_store(settings: dict[str, Any], url: str) -> None:
+def test_database_settings_become_a_store_url(settings: dict[str, Any], url: str) -> None:
     with database("there", **settings), setting(database="there"):
         backend: Any = framework.task_backends["default"]
-        assert backend.url == url
-        assert [one.id for one in backend.check()] == ["rota.W001"]
-        assert tasks.worker()._registry.binding.address[0] == url
+        assert backend.rota_config.url == url
+        assert [message.id for message in backend.check()] == ["rota.W001"]
 
 
-def test_options_of_the_store() -> None:
-    with database("there", **SQLITE, NAME="/srv/site.db"), setting(database="there", store={"durability": "normal"}):
-        assert framework.task_backends["default"].url == "sqlite:////srv/site.db?durability=normal"
-    with setting(url="sqlite:////srv/site.db?durability=normal", store={"busy_timeout": 3}):
-        assert framework.task_backends["default"].url == "sqlite:////srv/site.db?durability=normal&busy_timeout=3"
+def test_store_options_follow_the_settings() -> None:
+    application._apps.clear()
+    with setting(url="memory://", store={"max_payload_bytes": 5}), pytest.raises(rota.PayloadTooLarge):
+        tasks.app.by_name("send").enqueue(text="too long")
+    with setting(url="memory://"):
+        assert tasks.app.by_name("send").enqueue(text="too long").new
 
 
 @pytest.mark.parametrize(
     ("settings", "why", "errors"),
     [
-        (SQLITE | {"NAME": ":memory:"}, "SQLite in memory", []),
-        (SQLITE | {"NAME": "file:mine?mode=memory&cache=shared"}, "SQLite in memory", []),
-        ({"ENGINE": "django.db.backends.dummy"}, "Rota needs sqlite or postgresql", ["rota.E001"]),
+        (SQLITE | {"NAME": ":memory:"}, "in-memory SQLite", []),
+        (SQLITE | {"NAME": "file:mine?mode=memory&cache=shared"}, "in-memory SQLite", []),
+        ({"ENGINE": "django.db.backends.dummy"}, "Rota needs SQLite or PostgreSQL", ["rota.E001"]),
         (POSTGRES, "NAME", ["rota.E001"]),
     ],
 )
-def test_databases_that_no_store_can_use(settings: dict[str, Any], why: str, errors: list[str]) -> None:
+def test_unsupported_databases_are_reported(settings: dict[str, Any], why: str, errors: list[str]) -> None:
     """A test run with a database in memory needs no store unless it enqueues a task, so its check reports nothing."""
     with database("there", **settings), setting(database="there"):
         backend: Any = framework.task_backends["default"]
         with pytest.raises(ImproperlyConfigured, match=why):
-            _ = backend.url
-        assert [one.id for one in backend.check()] == [*errors, "rota.W001"]
+            _ = backend.rota_config.url
+        assert [message.id for message in backend.check()] == [*errors, "rota.W001"]
 
 
-def test_unknown_alias_of_a_database() -> None:
+def test_unknown_database_alias() -> None:
     with setting(database="nowhere"):
-        found = framework.task_backends["default"].check()
-        assert [one.id for one in found] == ["rota.E001", "rota.W001"]
-        assert "'nowhere'" in found[0].msg
+        messages = framework.task_backends["default"].check()
+        assert [message.id for message in messages] == ["rota.E001", "rota.W001"]
+        assert "'nowhere'" in messages[0].msg
 
 
 @pytest.mark.parametrize(
@@ -123,34 +123,15 @@ def test_unknown_alias_of_a_database() -> None:
         ({"backoff": "soon"}, "backoff"),
     ],
 )
-def test_options_that_are_refused(options: dict[str, Any], why: str) -> None:
+def test_invalid_options_are_rejected(options: dict[str, Any], why: str) -> None:
     with setting(**options), pytest.raises(framework.InvalidTaskBackend, match=why):
         _ = framework.task_backends["default"]
 
 
-def test_a_store_of_its_own_takes_no_part_in_transactions(make: Callable[..., Project], tmp_path: Path) -> None:
-    from django.db import transaction
-
-    site = make()
-    with setting(url=f"sqlite:///{tmp_path / 'own.db'}"):
-        with transaction.atomic(using=site.alias):
-            result = site.jobs.add.enqueue(1)
-            assert site.jobs.add.get_result(result.id).status == "READY"
-        assert tasks.store().queue("default").stats().pending == 1
-        databases._stores.pop(framework.task_backends["default"].url).close()
-
-
-def test_a_worker_that_has_nothing_to_do() -> None:
-    with setting(url="sqlite:///a.db"):
-        with pytest.raises(ImproperlyConfigured, match="no queue 'other'"):
-            tasks.worker(queues=["default", "other"])
-        framework.task_backends["default"].queues = set()
-        with pytest.raises(ImproperlyConfigured, match="say which ones"):
-            tasks.worker()
-        assert tasks.worker(queues=["any"])._registry.queues() == ["any"]
-    immediate = framework.BaseTaskBackend.__module__.replace("base", "immediate.ImmediateBackend")
-    with override_settings(TASKS={"default": {"BACKEND": immediate}}), pytest.raises(ImproperlyConfigured):
-        tasks.worker()
+def test_invalid_queue_options_are_rejected() -> None:
+    application._apps.clear()
+    with setting(queues={"mail": {"rte": "1/s"}}), pytest.raises(ImproperlyConfigured, match=r"'mail'.*'rte'"):
+        tasks.get_app()
 
 
 # -- manage.py ---------------------------------------------------------------------------------------------------------
@@ -187,7 +168,7 @@ class Managed:
     def start(self, *command: str) -> subprocess.Popen[str]:
         environment = os.environ | {
             "DJANGO_SETTINGS_MODULE": "settings",
-            "PYTHONPATH": f"{self.folder}{os.pathsep}{TESTS}",
+            "PYTHONPATH": os.pathsep.join([str(self.folder), str(TESTS), os.environ.get("PYTHONPATH", "")]),
             "PYTHONUNBUFFERED": "1",
         }
         return subprocess.Popen(
@@ -220,7 +201,7 @@ def test_check_warns_without_the_application(tmp_path: Path) -> None:
     assert "(rota.W001) TASKS['default']: rota.contrib.django is not in INSTALLED_APPS" in output
 
 
-def test_migrate_makes_the_tables(tmp_path: Path) -> None:
+def test_migrate_creates_the_tables(tmp_path: Path) -> None:
     project = Managed(tmp_path, "rota.contrib.django")
     (tmp_path / "test_nothing.py").write_text(
         "from django.test import TestCase\n\nclass Nothing(TestCase):\n    def test_nothing(self): pass\n"
@@ -248,9 +229,7 @@ class Committed(TransactionTestCase):
 
     def test_run(self):
         result = jobs.add.enqueue(1, 2)
-        worker = tasks.worker()
-        self.assertEqual(worker.drain(), 1)
-        worker.close()
+        self.assertEqual(tasks.app.drain(), 1)
         result.refresh()
         self.assertEqual(result.return_value, 3)
 """
@@ -281,7 +260,7 @@ import django
 django.setup()
 from contrib import jobs
 import rota.contrib.django
-worker = rota.contrib.django.worker(concurrency=2)
+worker = rota.contrib.django.app
 """
 # Enqueues tasks, and waits for a worker.
 SITE = """
@@ -307,7 +286,7 @@ print([result.return_value for result in results])
         pytest.param(["-m", "rota", "run", "shop:worker"], marks=pytest.mark.long),
     ],
 )
-def test_workers_of_the_command_line(tmp_path: Path, command: list[str]) -> None:
+def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:
     project = Managed(tmp_path, "rota.contrib.django")
     (tmp_path / "shop.py").write_text(SHOP)
     site = project.start("-c", SITE)
@@ -319,22 +298,22 @@ def test_workers_of_the_command_line(tmp_path: Path, command: list[str]) -> None
     finally:
         site.kill()
         worker.terminate()
-        said = worker.communicate(timeout=PATIENCE)[0]
-    assert worker.returncode == 0, said
-    assert "worker_stopped" in said
+        logs = worker.communicate(timeout=PATIENCE)[0]
+    assert worker.returncode == 0, logs
+    assert "worker_stopped" in logs
 
 
 def test_a_check_and_wrong_options_open_no_store(tmp_path: Path) -> None:
-    wrong = {"--queue other": "has no queue 'other'", "--concurrency 0": "concurrency", "--backend other": "other"}
+    wrong = {"--queue other": "'other'", "--concurrency 0": "concurrency", "--backend other": "other"}
     status, output = Managed(tmp_path, "rota.contrib.django").manage(
         "check", *(f"rota_worker {options}" for options in wrong)
     )
     assert status == 0, output
     fine = "System check identified no issues (0 silenced).\n"
     assert output.startswith(fine)
-    said = output.removeprefix(fine).split("exit code 1\n")
-    assert len(said) == 4, output
-    for text, why in zip(said, wrong.values(), strict=False):
+    logs = output.removeprefix(fine).split("exit code 1\n")
+    assert len(logs) == 4, output
+    for text, why in zip(logs, wrong.values(), strict=False):
         assert why in text
     assert not (tmp_path / "site.db").exists()
 
@@ -343,7 +322,7 @@ def test_a_check_and_wrong_options_open_no_store(tmp_path: Path) -> None:
     ("missing", "why"),
     [("django", "needs Django: pip"), ("django_tasks", "the package django-tasks")],
 )
-def test_what_is_missing_is_said(missing: str, why: str) -> None:
+def test_missing_dependencies_are_named(missing: str, why: str) -> None:
     code = f"import sys\nsys.modules[{missing!r}] = None\n"
     if missing == "django_tasks":
         code += "import django\ndjango.VERSION = (5, 2, 1, 'final', 0)\ndjango.get_version = lambda: '5.2.1'\n"

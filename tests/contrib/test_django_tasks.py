@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
@@ -31,11 +32,11 @@ def test_a_task_runs_and_its_result_is_read(site: Project) -> None:
     assert (result.status, result.args, result.kwargs, result.attempts) == (READY, [2], {"b": 5}, 0)
     assert result.task == site.jobs.add
     assert len(result.id) < 64
-    found = site.jobs.add.get_result(result.id)
-    assert found == result
-    assert (found.enqueued_at, found.started_at, found.finished_at, found.worker_ids) == (EPOCH, None, None, [])
+    loaded = site.jobs.add.get_result(result.id)
+    assert loaded == result
+    assert (loaded.enqueued_at, loaded.started_at, loaded.finished_at, loaded.worker_ids) == (EPOCH, None, None, [])
     with pytest.raises(ValueError, match="not finished"):
-        _ = found.return_value
+        _ = loaded.return_value
     site.clock.advance(10)
     assert site.drain() == 1
     assert site.jobs.calls == [(2, 5)]
@@ -43,10 +44,10 @@ def test_a_task_runs_and_its_result_is_read(site: Project) -> None:
     assert (result.status, result.return_value, result.is_finished) == (SUCCESSFUL, 7, True)
     after = EPOCH + timedelta(seconds=10)
     assert (result.enqueued_at, result.started_at, result.last_attempted_at) == (EPOCH, after, after)
-    assert (result.finished_at, result.worker_ids, result.attempts, result.errors) == (after, ["w1"], 1, [])
+    assert (result.finished_at, result.worker_ids, result.attempts, result.errors) == (after, [ANY], 1, [])
 
 
-def test_it_is_running_while_it_runs(site: Project) -> None:
+def test_a_claimed_task_has_the_status_running(site: Project) -> None:
     result = site.jobs.add.enqueue(1)
     job = site.store.queue("default").claim_one("other")
     assert job is not None
@@ -57,10 +58,10 @@ def test_it_is_running_while_it_runs(site: Project) -> None:
 
 def test_an_async_task_runs_on_a_loop(site: Project) -> None:
     result = site.jobs.aadd.enqueue(2, 3)
-    context = site.jobs.atold.enqueue()
+    context = site.jobs.aget_attempt.enqueue()
     assert site.drain() == 2
     assert site.jobs.aadd.get_result(result.id).return_value == {"sum": 5, "loop": True}
-    assert site.jobs.atold.get_result(context.id).return_value == 1
+    assert site.jobs.aget_attempt.get_result(context.id).return_value == 1
 
 
 def test_tasks_are_drained_from_async_code(site: Project) -> None:
@@ -68,7 +69,7 @@ def test_tasks_are_drained_from_async_code(site: Project) -> None:
 
     async def program() -> list[int]:
         counts = []
-        for drain in (sync_to_async(site.worker.drain), site.worker.adrain):
+        for drain in (sync_to_async(site.app.drain), site.app.adrain):
             await site.jobs.aadd.aenqueue(2, 3)
             await site.jobs.add.aenqueue(1)
             counts.append(await drain())
@@ -78,29 +79,29 @@ def test_tasks_are_drained_from_async_code(site: Project) -> None:
     assert site.jobs.calls == [(2, 3), (1, 0)] * 2
 
 
-def test_the_async_verbs(site: Project) -> None:
+def test_async_api(site: Project) -> None:
     async def program() -> Any:
         result = await site.jobs.add.aenqueue(1, b=1)
-        found = await site.jobs.add.aget_result(result.id)
+        loaded = await site.jobs.add.aget_result(result.id)
         await result.arefresh()
-        return found
+        return loaded
 
-    found = asyncio.run(program())
-    assert found.status == READY
+    loaded = asyncio.run(program())
+    assert loaded.status == READY
     assert site.drain() == 1
-    assert site.jobs.add.get_result(found.id).return_value == 2
+    assert site.jobs.add.get_result(loaded.id).return_value == 2
 
 
 def test_the_context_is_passed(site: Project) -> None:
-    result = site.jobs.told.enqueue("hello")
+    result = site.jobs.describe_context.enqueue("hello")
     assert site.drain() == 1
     result.refresh()
     assert result.return_value == [1, result.id, "RUNNING", 0, "hello"]
     (seen,) = site.jobs.calls
-    assert (seen.worker_ids, seen.started_at, seen.task) == (["w1"], EPOCH, site.jobs.told)
+    assert (seen.worker_ids, seen.started_at, seen.task) == ([ANY], EPOCH, site.jobs.describe_context)
 
 
-def test_what_is_declared_is_true(make: Callable[..., Project]) -> None:
+def test_feature_flags(make: Callable[..., Project]) -> None:
     backend = make().backend
     assert (backend.supports_defer, backend.supports_async_task, backend.supports_priority) == (True, True, True)
     assert backend.supports_get_result
@@ -145,8 +146,8 @@ def test_run_after(site: Project) -> None:
     soon = site.jobs.add.enqueue(1)
     assert site.drain() == 1
     assert site.jobs.add.get_result(soon.id).status == SUCCESSFUL
-    found = site.jobs.add.get_result(later.id)
-    assert (found.status, found.task.run_after) == (READY, at)
+    loaded = site.jobs.add.get_result(later.id)
+    assert (loaded.status, loaded.task.run_after) == (READY, at)
     assert site.drain(advance=True) == 1
     later.refresh()
     assert (later.status, later.started_at) == (SUCCESSFUL, at)
@@ -167,19 +168,19 @@ def test_without_use_tz_times_are_local(site: Project) -> None:
         assert result.task.run_after == datetime(2023, 11, 14, 18, 13, 20)
 
 
-def test_arguments_are_what_json_makes_of_them(site: Project) -> None:
+def test_arguments_are_normalized_to_json(site: Project) -> None:
     site.jobs.add.enqueue(Size.LARGE, b=(1, {Size.LARGE: mark_safe("x")}))
     assert site.drain() == 1
     assert site.jobs.calls == [(3, [1, {"3": "x"}])]
     assert type(site.jobs.calls[0][0]) is int
 
 
-ENDLESS: list[Any] = []
-ENDLESS.append(ENDLESS)
+CIRCULAR: list[Any] = []
+CIRCULAR.append(CIRCULAR)
 
 
-@pytest.mark.parametrize("bad", [object(), {1, 2}, float("nan"), "\ud800", datetime(2030, 1, 1, tzinfo=UTC), ENDLESS])
-def test_arguments_that_are_no_json_are_refused_before_any_effect(site: Project, bad: Any) -> None:
+@pytest.mark.parametrize("bad", [object(), {1, 2}, float("nan"), "\ud800", datetime(2030, 1, 1, tzinfo=UTC), CIRCULAR])
+def test_non_json_arguments_store_nothing(site: Project, bad: Any) -> None:
     with pytest.raises((TypeError, ValueError, rota.PayloadError)):
         site.jobs.add.enqueue(bad)
     with pytest.raises(rota.PayloadTooLarge):
@@ -190,7 +191,7 @@ def test_arguments_that_are_no_json_are_refused_before_any_effect(site: Project,
 
 def test_queues(site: Project) -> None:
     result = site.jobs.mail.enqueue("ada")
-    assert site.store.queues() == ["mails"]
+    assert site.store.queue("mails").stats().pending == 1
     assert site.jobs.mail.get_result(result.id).task.queue_name == "mails"
     with pytest.raises(framework.InvalidTask, match="Queue 'other'"):
         site.jobs.mail.using(queue_name="other")
@@ -203,7 +204,7 @@ def test_an_unknown_id_has_no_result(site: Project, id: Any) -> None:
         site.backend.get_result(id)
 
 
-def test_ids_of_others_have_no_result(site: Project) -> None:
+def test_foreign_ids_have_no_result(site: Project) -> None:
     mail, add = site.jobs.mail.enqueue("ada"), site.jobs.add.enqueue(1)
     with pytest.raises(Exception, match="does not match") as caught:
         site.jobs.add.get_result(mail.id)
@@ -219,11 +220,11 @@ def test_ids_of_others_have_no_result(site: Project) -> None:
     assert site.backend.get_result(mail.id).status == READY
 
 
-def test_only_what_a_worker_can_find_is_enqueued(site: Project) -> None:
+def test_tasks_must_be_importable(site: Project) -> None:
     original = site.jobs.add
     try:
         site.jobs.add = "something else"
-        with pytest.raises(framework.InvalidTask, match="does not lead to this task"):
+        with pytest.raises(framework.InvalidTask, match="cannot import this task"):
             original.enqueue(1)
     finally:
         site.jobs.add = original
@@ -232,10 +233,10 @@ def test_only_what_a_worker_can_find_is_enqueued(site: Project) -> None:
 
 def test_signals(make: Callable[..., Project]) -> None:
     site = make(max_attempts=2)
-    heard: list[Any] = []
+    received: list[Any] = []
 
     def receiver(sender: Any, signal: Any, task_result: Any, **kwargs: Any) -> None:
-        heard.append((NAMES[signal], sender, task_result.task.name, str(task_result.status)))
+        received.append((NAMES[signal], sender, task_result.task.name, str(task_result.status)))
         if signal is not framework.signals.task_enqueued:
             raise RuntimeError("a receiver's own fault")
 
@@ -249,7 +250,7 @@ def test_signals(make: Callable[..., Project]) -> None:
         for signal in NAMES:
             signal.disconnect(receiver)
     backend = type(site.backend)
-    assert heard == [
+    assert received == [
         ("enqueued", backend, "add", "READY"),
         ("enqueued", backend, "arefuse", "READY"),
         ("started", backend, "add", "RUNNING"),

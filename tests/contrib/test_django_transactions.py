@@ -18,23 +18,23 @@ import rota
 from rota.contrib.django.management.commands.rota_worker import Command
 from rota.core.notifier import queue_address
 
-from .project import Project, databases, framework, project
+from .project import Project, framework, project
 
 TABLE = "CREATE TABLE IF NOT EXISTS notes (text varchar(100))"
 
 
 @pytest.fixture
 def site(make: Callable[..., Project]) -> Any:
-    made = make()
-    made.execute(TABLE)
-    made.execute("DELETE FROM notes")
-    yield made
-    if made.connection.vendor == "postgresql":
-        made.execute("DROP TABLE notes")
+    created = make()
+    created.execute(TABLE)
+    created.execute("DELETE FROM notes")
+    yield created
+    if created.connection.vendor == "postgresql":
+        created.execute("DROP TABLE notes")
 
 
 def rolled_back(site: Project, act: Callable[[], Any]) -> Any:
-    """Do it in a transaction that an exception then rolls back; what it returned."""
+    """Call a function in a transaction that is rolled back, and return its value."""
     try:
         with transaction.atomic(using=site.alias):
             done = act()
@@ -72,11 +72,11 @@ def test_a_task_is_rolled_back_with_the_row(site: Project) -> None:
         result.refresh()
 
 
-def test_a_transaction_that_reads_a_result_does_not_wait_for_those_that_write(site: Project) -> None:
+def test_reading_a_result_does_not_wait_for_writers(site: Project) -> None:
     with site.store.transaction() as tx:
         tx.enqueue("default", 1)
         with transaction.atomic(using=site.alias), pytest.raises(framework.TaskResultDoesNotExist):
-            site.jobs.add.get_result("1-unknown")
+            site.jobs.add.get_result("1-" + "x" * 24)
 
 
 def test_an_inner_block_is_rolled_back_alone(site: Project) -> None:
@@ -88,12 +88,12 @@ def test_an_inner_block_is_rolled_back_alone(site: Project) -> None:
     assert site.jobs.calls == [(1, 0), (3, 0)]
 
 
-def test_outside_of_a_transaction_it_is_there_at_once(site: Project) -> None:
+def test_without_a_transaction_the_job_is_visible_immediately(site: Project) -> None:
     site.jobs.add.enqueue(1)
     assert pending(site) == 1
 
 
-def test_without_autocommit_it_is_in_the_transaction_too(site: Project) -> None:
+def test_manual_transactions_are_joined(site: Project) -> None:
     transaction.set_autocommit(False, using=site.alias)
     try:
         site.jobs.add.enqueue(1)
@@ -107,7 +107,7 @@ def test_without_autocommit_it_is_in_the_transaction_too(site: Project) -> None:
         transaction.set_autocommit(True, using=site.alias)
 
 
-def test_the_commit_wakes_and_a_rollback_does_not(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_commit_wakes_workers(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     woken: list[str] = []
     monkeypatch.setattr(site.store.session.notifier, "wake", woken.append)
     rolled_back(site, lambda: site.jobs.add.enqueue(1))
@@ -120,60 +120,52 @@ def test_the_commit_wakes_and_a_rollback_does_not(site: Project, monkeypatch: py
 
 def test_the_store_may_be_opened_within_a_transaction(site: Project) -> None:
     """As by a view that is the first to enqueue in its process."""
-    url = site.backend.url
-    own = databases._stores.pop(url)
-    try:
-        with transaction.atomic(using=site.alias):
-            site.execute("INSERT INTO notes (text) VALUES (%s)", "ada")
-            result = site.jobs.add.enqueue(1)
-        assert site.jobs.add.get_result(result.id).status == "READY"
-        assert databases._stores[url] is not own
-    finally:
-        databases._stores.pop(url).close()
-        databases._stores[url] = own
+    site.app.close()
+    with transaction.atomic(using=site.alias):
+        site.execute("INSERT INTO notes (text) VALUES (%s)", "ada")
+        result = site.jobs.add.enqueue(1)
+    assert site.jobs.add.get_result(result.id).status == "READY"
 
 
-def test_without_tables_it_is_said_what_to_do(tmp_path: Path) -> None:
+def test_enqueue_without_tables_suggests_migrate(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / "new.db") as connection:
         connection.execute(TABLE)
     connection.close()
     url = f"sqlite:///{tmp_path / 'new.db'}"
-    with project(url, store={"busy_timeout": 0.1}, prepared=False) as site, transaction.atomic(using=site.alias):
+    with project(url, store={"busy_timeout": 0.1}) as site, transaction.atomic(using=site.alias):
         site.execute("INSERT INTO notes (text) VALUES (%s)", "ada")
         with pytest.raises(rota.EngineBusy) as caught:
             site.jobs.add.enqueue(1)
     assert "Rota's tables are created by `manage.py migrate`" in caught.value.__notes__[0]
 
 
-def test_a_worker_without_tables_says_what_to_do(postgres_url: str) -> None:
+def test_a_worker_without_tables_suggests_migrate(postgres_url: str) -> None:
     with (
-        project(postgres_url, store={"schema": "absent"}, prepared=False),
-        pytest.raises(
-            CommandError, match=r"has no schema 'absent'(.|\n)*Rota's tables are created by `manage.py migrate`"
-        ),
+        project(postgres_url, store={"schema": "absent"}),
+        pytest.raises(CommandError, match=r"'absent'(.|\n)*Rota's tables are created by `manage.py migrate`"),
     ):
         call_command(Command())
 
 
-def test_signals_come_with_the_commit(site: Project) -> None:
-    heard: list[str] = []
+def test_task_enqueued_is_sent_on_commit(site: Project) -> None:
+    received: list[str] = []
 
     def enqueued(task_result: Any, **kwargs: Any) -> None:
-        heard.append(task_result.id)
+        received.append(task_result.id)
 
     framework.signals.task_enqueued.connect(enqueued)
     try:
         rolled_back(site, lambda: site.jobs.add.enqueue(1))
-        assert heard == []
+        assert received == []
         with transaction.atomic(using=site.alias):
             result = site.jobs.add.enqueue(1)
-            assert heard == []
-        assert heard == [result.id]
+            assert received == []
+        assert received == [result.id]
     finally:
         framework.signals.task_enqueued.disconnect(enqueued)
 
 
-def test_in_an_async_program_the_transaction_is_that_of_django_s_thread(site: Project) -> None:
+def test_async_code_uses_djangos_database_thread(site: Project) -> None:
     async def program() -> None:
         await sync_to_async(rolled_back)(site, lambda: site.jobs.add.enqueue(1))
         await site.jobs.add.aenqueue(2)
@@ -184,7 +176,7 @@ def test_in_an_async_program_the_transaction_is_that_of_django_s_thread(site: Pr
 
 
 @pytest.mark.parametrize("name", ["touch_database", "atouch_database"])
-def test_a_task_uses_django_s_database(site: Project, name: str) -> None:
+def test_tasks_can_use_the_database(site: Project, name: str) -> None:
     result = getattr(site.jobs, name).enqueue(site.alias, "from a task")
     assert site.drain() == 1
     result.refresh()

@@ -1,4 +1,4 @@
-"""The web page as a view of Django."""
+"""The dashboard as a Django view."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from support.wait import PATIENCE
 
 
-def test_the_page_is_a_view_behind_a_login(tmp_path: Path) -> None:
+def test_the_dashboard_works_behind_a_login(tmp_path: Path) -> None:
     """Under WSGI and ASGI. The site has users, so its settings differ from those of the other tests."""
     site = Path(__file__).with_name("web_site.py")
     done = subprocess.run(

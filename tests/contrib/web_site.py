@@ -1,4 +1,4 @@
-"""A Django site with the web page: ``python web_site.py`` visits it under WSGI and ASGI, in the current directory."""
+"""A Django site with the dashboard: ``python web_site.py`` visits it under WSGI and ASGI, in the current directory."""
 # The settings have to be ready before other parts of Django are imported.
 # ruff: noqa: E402
 
@@ -55,7 +55,7 @@ def sign_in(name: str, **fields: Any) -> Client:
 
 def visit() -> None:
     """Check who sees and changes what."""
-    store = rota.contrib.django.store()
+    store = rota.contrib.django.app.store
     job = store.queue("mails").enqueue("hello")
     stranger, ada, bob, eve = Client(), sign_in("ada"), sign_in("bob", is_staff=True), sign_in("eve")
 

@@ -76,7 +76,7 @@ def test_mine(rota_store, limit):
     run("-m", "pytest", "-p", "no:cacheprovider", folder=tmp_path)
 
 
-def test_every_run_of_pytest_loads_it_so_it_imports_little(tmp_path: Path) -> None:
+def test_the_plugin_imports_little(tmp_path: Path) -> None:
     code = """
 import sys, pytest
 before = set(sys.modules)
@@ -86,7 +86,7 @@ assert not {"asyncio", "sqlite3", "conformance.suite"} & (sys.modules.keys() - b
     run("-c", code, folder=tmp_path)
 
 
-def test_tests_that_run_at_the_same_time_are_told_that_they_share_a_database(
+def test_parallel_tests_are_warned_about_a_shared_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url = f"sqlite:///{tmp_path}/test.db"

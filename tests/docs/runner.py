@@ -68,6 +68,7 @@ def run_page(page: Path) -> int:
     count = 0
     for block, following in zip(blocks, [*blocks[1:], None], strict=True):
         if block.file:
+            Path(block.file).parent.mkdir(parents=True, exist_ok=True)
             Path(block.file).write_text(block.text, encoding="utf-8")
         elif block.kind == "python":
             printed = run_python(page, block, module)

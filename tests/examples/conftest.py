@@ -13,14 +13,14 @@ from .programs import Example
 @pytest.fixture
 def example(tmp_path: Path) -> Iterator[Callable[[str], Example]]:
     """Return a function that copies an example by its name. Its programs end with the test."""
-    made: list[Example] = []
+    copies: list[Example] = []
 
     def make(name: str) -> Example:
-        made.append(Example(name, tmp_path))
-        return made[-1]
+        copies.append(Example(name, tmp_path))
+        return copies[-1]
 
     yield make
-    for one in made:
-        one.close()
+    for copy in copies:
+        copy.close()
         # Pytest shows this if the test fails.
-        print(one.outputs())
+        print(copy.outputs())

@@ -45,7 +45,7 @@ class Program:
         return self.process.wait(PATIENCE)
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     text: str
 
@@ -53,8 +53,8 @@ class Answer(NamedTuple):
 class Example:
     """A copy of an example's folder, and the programs that were started in it."""
 
-    def __init__(self, name: str, place: Path) -> None:
-        self.folder = place / name
+    def __init__(self, name: str, directory: Path) -> None:
+        self.folder = directory / name
         shutil.copytree(EXAMPLES / name, self.folder, ignore=shutil.ignore_patterns("__pycache__", "*.db*"))
         self._readme = (self.folder / "README.md").read_text(encoding="utf-8")
         self._programs: list[Program] = []
@@ -100,32 +100,32 @@ class Example:
 
 def free_port() -> int:
     """Return a port that is free at this moment."""
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        number: int = one.getsockname()[1]
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        number: int = listener.getsockname()[1]
         return number
 
 
-def http(url: str, *, body: bytes | dict[str, str] | None = None, headers: dict[str, str] | None = None) -> Answer:
+def http(url: str, *, body: bytes | dict[str, str] | None = None, headers: dict[str, str] | None = None) -> Response:
     """Send a request: POST with a body, or else GET. A dict is sent as a form."""
     data = urlencode(body).encode() if isinstance(body, dict) else body
     try:
-        with _open(Request(url, data, headers or {}), timeout=PATIENCE) as answer:
-            return Answer(answer.status, answer.read().decode())
+        with _open(Request(url, data, headers or {}), timeout=PATIENCE) as response:
+            return Response(response.status, response.read().decode())
     except HTTPError as error:
         with error:
-            return Answer(error.code, error.read().decode())
+            return Response(error.code, error.read().decode())
 
 
-def until(true: Callable[[], Any], seconds: float = PATIENCE) -> Any:
-    """Wait until ``true`` returns something true, and return that.
+def until(condition: Callable[[], Any], seconds: float = PATIENCE) -> Any:
+    """Wait until the condition returns a truthy value, and return it.
 
     An ``OSError`` counts as false, because a server may not listen yet.
     """
     end = time.monotonic() + seconds
     while True:
         try:
-            value = true()
+            value = condition()
         except OSError:
             value = None
         if value:

@@ -1,4 +1,4 @@
-"""A view that enqueues a task in its transaction, and a worker: real Django, and real processes."""
+"""The Django example, with a real web server, worker and Sentry SDK."""
 
 from __future__ import annotations
 
@@ -8,9 +8,24 @@ from typing import Any
 
 from .programs import Example, free_port, http, until
 
+PRINT_SENTRY_EVENTS = """
+sentry_sdk.init(
+    "http://key@127.0.0.1/1",
+    before_send=lambda event, hint: print(f"Sentry: {event['tags']['rota.task']} {event['user']['id']}\\n", end=""),
+    send_client_reports=False,
+    auto_session_tracking=False,
+)
+"""
 
-def test_the_worker_runs_what_views_enqueue(example: Callable[[str], Example]) -> None:
+
+def test_the_projects_own_tests_pass(example: Callable[[str], Example]) -> None:
+    assert "Ran 3 tests" in example("django").run("python manage.py test")
+
+
+def test_one_worker_runs_everything_that_views_commit(example: Callable[[str], Example]) -> None:
     django = example("django")
+    with (django.folder / "settings.py").open("a") as settings:
+        settings.write(PRINT_SENTRY_EVENTS)
     django.run("python manage.py migrate --run-syncdb")
     port = free_port()
     site = f"http://127.0.0.1:{port}/signups"
@@ -19,18 +34,27 @@ def test_the_worker_runs_what_views_enqueue(example: Callable[[str], Example]) -
     def show(id: int) -> Any:
         return json.loads(http(f"{site}/{id}").text)
 
-    answer = until(lambda: http(site, body={"address": "ada@example.org"}))
-    assert answer.status == 201, answer
-    ada = json.loads(answer.text)["id"]
-    assert show(ada) == {"address": "ada@example.org", "status": "READY", "attempts": 0}
-    assert http(site, body={"address": "nonsense"}).status == 500
-    assert http(f"{site}/{ada + 1}").status == 404
+    assert until(lambda: http(site, body={"address": "ada@example.org"})).status == 201
+    assert http(site, body={"address": "nonsense"}).status == 400
+    assert show(1)["welcome"] == "READY"
 
     worker = django.start("python manage.py rota_worker")
-    until(lambda: show(ada)["status"] == "SUCCESSFUL")
-    bob = json.loads(http(site, body={"address": "bob@example.org"}).text)["id"]
-    until(lambda: show(bob)["status"] == "SUCCESSFUL")
+    until(lambda: show(1) == {"welcome": "SUCCESSFUL", "company": "Example Ltd", "needs_review": False})
+    http(site, body={"address": "bob@example.net"})
+    until(lambda: show(2) == {"welcome": "SUCCESSFUL", "company": "", "needs_review": True})
 
     assert worker.stop() == 0
-    assert [line for line in worker.lines() if line.startswith("To:")] == ["To: ada@example.org", "To: bob@example.org"]
-    assert "Traceback" not in worker.output
+    assert worker.output.count("Subject: Welcome") == 2
+    assert worker.output.count("Sentry: ") == worker.output.count("Sentry: look_up_company 2") == 1
+
+
+def test_reload_restarts_the_worker_gracefully(example: Callable[[str], Example]) -> None:
+    django = example("django")
+    worker = django.start("python manage.py rota_worker", "--reload")
+    until(lambda: "worker_started" in worker.output)
+
+    # The reloader may not have taken its first snapshot yet, so keep touching the file.
+    until(lambda: (django.folder / "signups/tasks.py").touch() or "worker_stopped" in worker.output)
+    until(lambda: worker.output.count("worker_started") >= 2)
+
+    assert worker.stop() == 0

@@ -13,7 +13,7 @@ import pytest
 
 import rota
 
-from .programs import Answer, Example, free_port, http, until
+from .programs import Response, Example, free_port, http, until
 
 APP = "uvicorn shop:app --port 8000"
 WORKER = "rota run shop"
@@ -59,13 +59,13 @@ class Shop:
         self.app = example.start(APP, "--log-level", "warning", instead=str(port))
         until(lambda: http(f"{self.site}/1").status == 404)
 
-    def order(self, customer: str, quantity: int) -> Answer:
+    def order(self, customer: str, quantity: int) -> Response:
         return http(f"{self.site}?customer={customer}&quantity={quantity}", body=b"")
 
     def place(self, customer: str) -> int:
-        answer = self.order(customer, 1)
-        assert answer.status == 201, answer
-        id: int = json.loads(answer.text)["id"]
+        response = self.order(customer, 1)
+        assert response.status == 201, response
+        id: int = json.loads(response.text)["id"]
         return id
 
     def confirmed(self, id: int) -> Any:
@@ -81,7 +81,7 @@ def shop(example: Callable[[str], Example], request: pytest.FixtureRequest) -> S
     return Shop(example("fastapi_sqlalchemy"), request.param, request)
 
 
-def test_an_order_and_its_mail_are_one_commit(shop: Shop) -> None:
+def test_an_order_and_its_job_commit_together(shop: Shop) -> None:
     with ThreadPoolExecutor(4) as pool:
         refused = pool.map(lambda number: shop.order(f"refused{number}", 1000).status, range(12))
         orders = list(pool.map(lambda number: shop.place(f"customer{number}"), range(12)))
@@ -98,7 +98,7 @@ def test_an_order_and_its_mail_are_one_commit(shop: Shop) -> None:
 
 
 @pytest.mark.long
-def test_requests_wait_for_their_turn_to_write(
+def test_concurrent_writers_wait_instead_of_failing(
     example: Callable[[str], Example], request: pytest.FixtureRequest
 ) -> None:
     """Python's driver and SQLAlchemy's pool give up after some seconds by default."""
@@ -110,7 +110,7 @@ def test_requests_wait_for_their_turn_to_write(
         assert len({order.result() for order in orders}) == 20
 
 
-def test_the_answer_follows_the_commit(example: Callable[[str], Example], request: pytest.FixtureRequest) -> None:
+def test_the_response_follows_the_commit(example: Callable[[str], Example], request: pytest.FixtureRequest) -> None:
     shop = Shop(example("fastapi_sqlalchemy"), "postgresql", request)
     with psycopg.connect(shop.url) as connection:
         connection.execute(REFUSE_LATE)
@@ -120,7 +120,7 @@ def test_the_answer_follows_the_commit(example: Callable[[str], Example], reques
 
 
 @pytest.mark.long
-def test_a_mail_is_noted_once_if_workers_are_killed_before_the_commit(shop: Shop) -> None:
+def test_the_order_is_updated_once_despite_worker_crashes(shop: Shop) -> None:
     order = shop.place("ada")
     for where in ("before the ack", "after the ack"):
         (shop.example.folder / "stuck.py").write_text(STUCK.replace("{where}", where), encoding="utf-8")

@@ -10,7 +10,7 @@ MAILS = {f"mail to user-{number}@example.org" for number in range(3)}
 EVENTS = ["created", "paid", "sent"]
 
 
-def test_all_jobs_run_and_each_order_keeps_its_order(example: Callable[[str], Example]) -> None:
+def test_all_jobs_run_and_events_stay_ordered(example: Callable[[str], Example]) -> None:
     plain = example("plain")
     plain.run("python shop.py")
     worker = plain.start("rota run shop")

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from .programs import Answer, Example, free_port, http, until
+from .programs import Response, Example, free_port, http, until
 
 APP = "uvicorn app:app --port 8000"
 WORKER = "rota run app"
 
 
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("postgresql", marks=pytest.mark.long)])
-def test_the_worker_makes_what_requests_order(
+def test_the_worker_builds_requested_reports(
     example: Callable[[str], Example], engine: str, request: pytest.FixtureRequest
 ) -> None:
     web = example("web")
@@ -25,7 +25,7 @@ def test_the_worker_makes_what_requests_order(
     site = f"http://127.0.0.1:{port}/reports"
     app = web.start(APP, "--log-level", "warning", instead=str(port))
 
-    def order(title: str, *numbers: int, **headers: str) -> Answer:
+    def order(title: str, *numbers: int, **headers: str) -> Response:
         body = json.dumps({"title": title, "numbers": numbers}).encode()
         return http(site, body=body, headers={"Content-Type": "application/json"} | headers)
 
@@ -33,9 +33,9 @@ def test_the_worker_makes_what_requests_order(
         return json.loads(http(f"{site}/{id}").text)
 
     headers = {"Idempotency-Key": "june"}
-    answer = until(lambda: order("June", 1, 2, 6, **headers))
-    assert answer.status == 202, answer
-    june = json.loads(answer.text)["id"]
+    response = until(lambda: order("June", 1, 2, 6, **headers))
+    assert response.status == 202, response
+    june = json.loads(response.text)["id"]
     assert show(june) == {"state": "pending", "result": None}
 
     worker = web.start(WORKER)
@@ -43,7 +43,7 @@ def test_the_worker_makes_what_requests_order(
     until(lambda: all(show(id)["state"] == "done" for id in (june, *others)))
     assert show(june)["result"] == {"title": "June", "mean": 3.0}
     assert [show(id)["result"]["mean"] for id in others] == list(range(30))
-    assert order("June", 1, 2, 6, **headers) == answer
+    assert order("June", 1, 2, 6, **headers) == response
     assert order("empty").status == 422
     assert http(f"{site}/{10**9}").status == 404
 

@@ -18,6 +18,6 @@ def app() -> rota.App:
 
 @pytest.fixture
 def jobs(app: rota.App, url: str) -> Iterator[Any]:
-    """The store of the app on each engine, with a clock that the test moves."""
+    """The app's test store on each engine."""
     with app.testing(url) as jobs:
         yield jobs

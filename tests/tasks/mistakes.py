@@ -32,8 +32,8 @@ build_report.item("ada", month="2026-12")  # type: ignore[arg-type]
 # Unexpected keyword argument "delay" for "enqueue" of "Enqueuer"
 send_receipt.enqueue(42, delay=60)  # type: ignore[call-arg]
 
-# Unexpected keyword argument "dealy" for "using" of "Enqueuer"; did you mean "delay"?
-send_receipt.using(dealy=60).enqueue(42)  # type: ignore[call-arg]
+# Argument "dealy" to "using" of "Enqueuer" has incompatible type "int"; expected "Never"
+send_receipt.using(dealy=60).enqueue(42)  # type: ignore[arg-type]
 
 # "Enqueuer[[int], None]" not callable
 send_receipt.using(delay=60)(42)  # type: ignore[operator]
@@ -60,7 +60,7 @@ mailer().post("ada@example.org")  # type: ignore[attr-defined]
 # Argument 1 to "override" of "Resource" has incompatible type "None"; expected "Mailer"
 mailer.override(None)  # type: ignore[arg-type]
 
-# -- An await too many, or too few -----------------------------------------------------------------------------
+# -- Missing and superfluous awaits ----------------------------------------------------------------
 
 
 async def page() -> None:

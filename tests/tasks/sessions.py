@@ -1,4 +1,4 @@
-"""A function around the jobs of ``processes``. That module does not import this one, and its tasks need it."""
+"""Middleware for the tasks in ``processes``, which does not import this module."""
 
 from __future__ import annotations
 

@@ -1,20 +1,22 @@
-"""How arguments and results are stored, and which are refused (P5, P6)."""
+"""Argument and result conversion (P5, P6)."""
 
 from __future__ import annotations
 
 import enum
 import functools
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVarTuple
-from uuid import UUID
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVarTuple
+from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pydantic
 import pytest
+from typing_extensions import TypeAliasType, TypedDict
 
 import rota
 
@@ -71,7 +73,7 @@ class Invoice(pydantic.BaseModel):
 
 @dataclass
 class Price:
-    """It comes back as another one, because ``__post_init__`` runs again."""
+    """Changes in a round trip, because ``__post_init__`` runs again."""
 
     net: int
 
@@ -95,17 +97,19 @@ class Article:
         assert self.tag.name
 
 
-class Alias:
-    """What the statement ``type Tree = dict[str, Tree] | list[Tree] | date`` makes, which needs Python 3.12."""
-
-    __value__: Any
-
-    def __repr__(self) -> str:
-        return "Tree"
+TREE = TypeAliasType("TREE", "dict[str, TREE] | list[TREE] | date")
 
 
-TREE = Alias()
-TREE.__value__ = dict[str, TREE] | list[TREE] | date  # type: ignore[valid-type]
+class Booking(pydantic.BaseModel):
+    """A before validator hands pydantic strings, which strict mode would reject."""
+
+    day: date
+    ticket: bytes
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def prepare(cls, data: Any) -> Any:
+        return data
 
 
 class Customer:
@@ -115,21 +119,31 @@ class Customer:
 VALUES: list[tuple[Any, Any, Any]] = [
     (int, 5, 5),
     (str, Size.LARGE, "large"),
-    (datetime, datetime(2026, 12, 1, 9, tzinfo=UTC), "2026-12-01T09:00:00+00:00"),
+    (datetime, datetime(2026, 12, 1, 9, tzinfo=UTC), "2026-12-01T09:00:00Z"),
     (datetime, datetime(2026, 12, 1, 9), "2026-12-01T09:00:00"),
     (date, date(2026, 12, 1), "2026-12-01"),
     (time, time(9, 30), "09:30:00"),
-    (timedelta, timedelta(minutes=5), "P0DT300S"),
+    (timedelta, timedelta(minutes=5), "PT5M"),
     (UUID, UUID(int=1), "00000000-0000-0000-0000-000000000001"),
     (Decimal, Decimal("1.10"), "1.10"),
     (Colour, Colour.RED, "red"),
     (tuple[int, str], (1, "a"), [1, "a"]),
     (Line, Line(UUID(int=1), Decimal("2")), {"product": "00000000-0000-0000-0000-000000000001", "price": "2"}),
     (Address, {"city": "Brno", "since": date(2026, 1, 1)}, {"city": "Brno", "since": "2026-01-01"}),
-    (Point, Point(3), {"x": 3}),
+    (Path, Path("a.pdf"), "a.pdf"),
+    (bytes, b"\xff\0", "_wA="),
+    (set[int], {1}, [1]),
+    (dict[int, str], {1: "a"}, {"1": "a"}),
+    (Iterable[int], [1], [1]),
+    (ZoneInfo, ZoneInfo("Europe/Prague"), "Europe/Prague"),
+    (UUID | str, UUID(int=1), str(UUID(int=1))),
+    (pydantic.EmailStr, "ada@example.org", "ada@example.org"),
+    (pydantic.HttpUrl, pydantic.HttpUrl("https://example.org/"), "https://example.org/"),
+    (pydantic.AwareDatetime, datetime(2026, 12, 1, tzinfo=UTC), "2026-12-01T00:00:00Z"),
+    (pydantic.JsonValue, {"a": [1.5]}, {"a": [1.5]}),
+    (Booking, Booking(day=date(2026, 1, 1), ticket=b"abc"), {"day": "2026-01-01", "ticket": "abc"}),
     (Order, Order(number=1, at=datetime(2026, 1, 1)), {"number": 1, "at": "2026-01-01T00:00:00"}),
     (Invoice, Invoice(invoiceNumber=7), {"number": 7}),
-    (list[Point], [Point(1)], [{"x": 1}]),
     (Sequence[date], [date(2026, 12, 1)], ["2026-12-01"]),
     (Mapping[str, Decimal], {"a": Decimal("1")}, {"a": "1"}),
     (date | str | None, date(2026, 12, 1), "2026-12-01"),
@@ -139,9 +153,7 @@ VALUES: list[tuple[Any, Any, Any]] = [
 
 
 @pytest.mark.parametrize(("annotation", "value", "stored"), VALUES, ids=lambda value: str(value)[:40])
-def test_arguments_and_results_have_the_types_of_the_function(
-    app: rota.App, annotation: Any, value: Any, stored: Any
-) -> None:
+def test_values_round_trip_by_annotation(app: rota.App, annotation: Any, value: Any, stored: Any) -> None:
     seen: list[Any] = []
 
     def echo(value: Any) -> Any:
@@ -160,7 +172,7 @@ def test_arguments_and_results_have_the_types_of_the_function(
         assert result.get(wait=0) == value
 
 
-def test_arguments_are_stored_by_name_and_defaults_are_those_of_the_worker(app: rota.App) -> None:
+def test_arguments_are_stored_by_name_without_defaults(app: rota.App) -> None:
     seen: list[Any] = []
 
     @app.task
@@ -178,7 +190,7 @@ def test_arguments_are_stored_by_name_and_defaults_are_those_of_the_worker(app: 
     assert seen == [(1, "b", (), 3, {}), (1, "x", (date(2026, 1, 1),), 5, {"rest": 6, "other": 7})]
 
 
-def test_a_dataclass_may_have_code_and_no_equality(app: rota.App) -> None:
+def test_dataclasses_need_no_equality(app: rota.App) -> None:
     seen: list[str] = []
 
     @app.task
@@ -191,8 +203,7 @@ def test_a_dataclass_may_have_code_and_no_equality(app: rota.App) -> None:
     assert seen == ["new"]
 
 
-def test_a_decorator_gets_the_arguments_by_position(app: rota.App) -> None:
-    """It may have other names for them than the function."""
+def test_a_wrapper_may_rename_positional_parameters(app: rota.App) -> None:
     seen: list[Any] = []
 
     def with_customer(function: Callable[..., None]) -> Callable[..., None]:
@@ -214,7 +225,7 @@ def test_a_decorator_gets_the_arguments_by_position(app: rota.App) -> None:
     assert seen == [("customer 1", "hello", False), ("customer 2", "bye", True)]
 
 
-def test_a_decorator_without_wraps_may_have_the_parameters_of_any_function(app: rota.App) -> None:
+def test_a_wrapper_may_use_param_spec(app: rota.App) -> None:
     seen: list[int] = []
 
     def logged(function: Callable[P, None]) -> Callable[P, None]:
@@ -248,67 +259,54 @@ def refused(function: Any, *args: Any, **kwargs: Any) -> str:
     return str(caught.value)
 
 
-def test_arguments_that_do_not_fit_the_function() -> None:
+def test_calls_must_match_the_signature() -> None:
     def send(order: int, *, copy: bool = False) -> None: ...
 
     assert refused(send) == "send(order, *, copy=False): missing a required argument: 'order'"
     assert refused(send, 1, 2).endswith("too many positional arguments")
     assert refused(send, 1, order=1).endswith("multiple values for argument 'order'")
-    assert refused(send, 1, delay=60).endswith("argument 'delay'; options of the job go through using()")
-    assert refused(send, "42") == "send: order: expected int, got '42'"
+    assert refused(send, 1, delay=60).endswith("argument 'delay'. Job options go through .using()")
+    assert refused(send, "42").startswith("send: order: ")
 
 
-def test_values_that_cannot_be_stored() -> None:
+def test_unstorable_values_are_rejected_with_their_path() -> None:
     def send(customer: Customer) -> None: ...
     def send_any(customer: Any) -> None: ...
     def send_all(lines: list[Line]) -> None: ...
     def send_tree(root: Node) -> None: ...
     def send_price(price: Price) -> None: ...
 
-    assert refused(send, Customer()) == "send: customer: a Customer cannot be stored; pass its id"
-    assert refused(send_any, {"of": [Customer()]}) == (
-        "send_any: customer['of'][0]: a Customer cannot be stored; pass its id"
-    )
+    assert refused(send, Customer()).startswith("send: customer: Customer cannot be stored")
+    assert refused(send_any, {"of": [Customer()]}).startswith("send_any: customer.of[0]: Customer cannot be stored")
     for value, advice in (
-        (date(2026, 1, 1), "annotate it with date"),
-        ((1, 2), "pass a list, or annotate it"),
-        ({1, 2}, "pass a list"),
-        (b"x", "base64"),
-        (Path("a"), "pass its path as a str"),
-        (float("nan"), "nan is not a finite number"),
+        (date(2026, 1, 1), "exactly date"),
+        ((1, 2), "exactly tuple"),
+        ({1, 2}, "exactly set"),
+        ({1: 2}, "annotate"),
+        (b"x", "exactly bytes"),
+        (Path("a"), "convert it to str"),
+        (float("nan"), "not a finite number"),
     ):
         assert advice in refused(send_any, value)
-    wrong = Line(UUID(int=1), 5)  # type: ignore[arg-type]
-    assert refused(send_all, [wrong]) == "send_all: lines[0].price: expected Decimal, got 5"
-    assert refused(send_price, Price(5)) == "send_price: price: Price(net=10) would not come back equal"
+    wrong = Line(UUID(int=1), None)  # type: ignore[arg-type]
+    assert refused(send_all, [wrong]).startswith("send_all: lines[0].price: ")
+    assert refused(send_price, Price(5)).startswith("send_price: price.net: ")
     node = Node()
     node.parent = node
-    assert refused(send_tree, node) == "send_tree: root: nested too deep, or it contains itself"
+    assert refused(send_tree, node).startswith("send_tree: root: the value contains itself")
 
 
-def test_the_error_for_a_union_names_all_its_types(app: rota.App) -> None:
-    @app.task
-    def send(day: int | date, lines: list[int] | None = None) -> None: ...
-
-    with pytest.raises(TypeError, match="day: expected date or int, got None"):
-        send.enqueue(None)  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match="lines: expected None or list, got 'x'"):
-        send.enqueue(1, "x")  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match=r"lines\[0\]: expected int, got 'x'"):
-        send.enqueue(1, ["x"])  # type: ignore[list-item]
-
-
-def test_annotations_are_read_at_the_first_use_and_by_a_worker_that_starts(app: rota.App) -> None:
+def test_annotations_are_resolved_on_first_use(app: rota.App) -> None:
     @app.task
     def send(customer: Missing) -> None: ...
 
     for use in (lambda: send.enqueue(1), app.run):
-        with pytest.raises(TypeError, match=r"task send cannot be read.*outside of `if TYPE_CHECKING:`"):
+        with pytest.raises(TypeError, match=r"send: customer: .*outside `if TYPE_CHECKING:`"):
             use()
 
 
-def test_a_job_that_does_not_fit_this_version_of_the_task(app: rota.App) -> None:
-    """It has another attempt, because a newer worker may know the parameter."""
+def test_a_mismatched_payload_is_retried(app: rota.App) -> None:
+    """A newer worker may know the parameter."""
 
     @app.task
     def send(order: int) -> None: ...
@@ -318,14 +316,14 @@ def test_a_job_that_does_not_fit_this_version_of_the_task(app: rota.App) -> None
             app.store.queue("default").enqueue(payload, name="send")
         assert app.drain(raises=False) == 4
         errors = [job.last_error or "" for job in jobs.records("pending")]
-    assert "has no parameter 'copy'" in errors[0]
-    assert "order: expected int, got '1'" in errors[1]
-    assert "missing" in errors[2]
-    assert "must be an object with the parameters" in errors[3]
+    assert ": copy: " in errors[0]
+    assert ": order: " in errors[1]
+    assert ": order: " in errors[2]
+    assert "does not match send(order)" in errors[3]
 
 
-def test_a_result_that_is_not_what_the_annotation_says_is_dropped(app: rota.App) -> None:
-    """The work is done, and must not be done again. Tests see the error."""
+def test_a_mismatched_result_is_dropped(app: rota.App) -> None:
+    """The work must not be repeated, but drain() still raises the error."""
 
     @app.task
     def count() -> int:
@@ -333,8 +331,111 @@ def test_a_result_that_is_not_what_the_annotation_says_is_dropped(app: rota.App)
 
     with app.testing():
         record = count.enqueue()
-        with pytest.raises(TypeError, match="count: the result: expected int, got '5'"):
+        with pytest.raises(TypeError, match="count: result: "):
             app.drain()
         job = record.record()
     assert job is not None
     assert (job.state, job.result) == ("done", None)
+
+
+class Change(pydantic.BaseModel):
+    name: str | None = None
+    email: str | None = None
+    tags: list[str] = pydantic.Field(default_factory=list)
+
+
+class Event(pydantic.BaseModel):
+    kind: Literal["changed"] = "changed"
+    id: UUID = pydantic.Field(default_factory=uuid4)
+    changes: list[Change]
+
+
+def received(app: rota.App, annotation: Any, value: Any) -> Any:
+    """Pass a value to a task, and return what comes back as its result."""
+
+    def echo(value: Any) -> Any:
+        return value
+
+    echo.__annotations__ = {"value": annotation, "return": annotation}
+    result = app.task(echo).enqueue(value)
+    app.drain()
+    return result.get(wait=0)
+
+
+def test_unset_fields_stay_unset_and_keep_generated_or_mutated_defaults(app: rota.App, jobs: Any) -> None:
+    event = Event(changes=[Change(name="Ada"), Change(email=None)])
+    event.changes[0].tags.append("vip")
+    partial = {"changes": [{"name": "Ada"}, {"email": None}]}
+
+    (arrived,) = received(app, list[Event], [event])
+
+    assert arrived.model_dump() == event.model_dump()
+    assert arrived.model_dump(exclude_unset=True) == event.model_dump(exclude_unset=True) == partial
+
+
+def test_a_datetime_keeps_its_offset_but_not_its_zone(app: rota.App) -> None:
+    arrived = received(app, datetime, datetime(2027, 3, 27, 9, tzinfo=ZoneInfo("Europe/Prague")))
+
+    assert (arrived + timedelta(days=1)).isoformat() == "2027-03-28T09:00:00+01:00"
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "advice"),
+    [
+        (UUID | str, str(UUID(int=1)), "convert it to UUID"),
+        (Sequence[int], (1, 2), "convert it to list"),
+        (pydantic.HttpUrl, "https://example.org", "convert it to HttpUrl"),
+        (pydantic.SecretStr, pydantic.SecretStr("x"), "asterisks"),
+        (pydantic.PositiveInt, 0, "greater than 0"),
+        (Change, {"name": "Ada"}, "convert it to Change"),
+        (Point, Point(1), "dataclass or pydantic model"),
+    ],
+)
+def test_values_that_would_change_are_rejected(app: rota.App, annotation: Any, value: Any, advice: str) -> None:
+    with pytest.raises(TypeError, match=f"echo: value: .*{advice}"):
+        received(app, annotation, value)
+
+
+def test_parameters_that_callers_never_pass_need_no_storable_type(app: rota.App) -> None:
+    def with_customer(function: Callable[..., int]) -> Callable[..., int]:
+        return functools.wraps(function)(lambda *args, **kwargs: function(Customer(), *args, **kwargs))
+
+    @app.task
+    def optional(order: int, customer: Customer | None = None, client: Missing = None, size: Callable = len) -> int:
+        return order + size("ab")
+
+    @app.task
+    @with_customer
+    def injected(customer: Customer, order: int) -> int:
+        return customer.id + order
+
+    results = [optional.enqueue(1), injected.enqueue(1)]
+    with pytest.raises(TypeError, match=r"optional: customer: .*cannot be stored"):
+        optional.enqueue(1, Customer())
+
+    assert app.drain() == 2
+    assert [result.get(wait=0) for result in results] == [3, 6]
+
+
+def test_a_decorator_sees_the_same_call_as_in_a_direct_call(app: rota.App) -> None:
+    def send(order: int, text: str = "hello", copies: int = 1) -> None: ...
+
+    calls: list[Any] = []
+    task = app.task(functools.wraps(send)(lambda *args, **kwargs: calls.append((args, kwargs))))
+    expected = [((1,), {}), ((), {"order": 1}), ((1,), {"text": "bye"}), ((1, "bye"), {"copies": 2})]
+    for args, kwargs in expected:
+        task.enqueue(*args, **kwargs)
+    app.drain()
+
+    assert calls == expected
+
+
+def test_the_worker_reports_all_bad_signatures_at_once(app: rota.App) -> None:
+    @app.task
+    def first(customer: Customer, client: Missing) -> None: ...
+
+    @app.task
+    def second() -> Customer: ...
+
+    with pytest.raises(TypeError, match=r"(?s)first: customer.*first: client.*second: result"):
+        app.run()

@@ -12,7 +12,7 @@ import rota
 
 @pytest.fixture
 def ran(app: rota.App) -> list[Any]:
-    """What the tasks have been called with."""
+    """The arguments that the tasks received."""
     ran: list[Any] = []
 
     @app.task(queue="imports", max_attempts=None)
@@ -27,12 +27,10 @@ def ran(app: rota.App) -> list[Any]:
 
 
 def item(app: rota.App, name: str, *arguments: Any) -> rota.JobSpec[Any]:
-    task = app._registry.find(name)
-    assert task is not None
-    return task.task.item(*arguments)
+    return app.by_name(name).item(*arguments)
 
 
-def test_a_task_follows_the_jobs_of_a_batch(app: rota.App, jobs: Any, ran: list[Any]) -> None:
+def test_the_callback_runs_after_all_members(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     batch = app.enqueue_batch(
         [item(app, "import_row", row) for row in range(3)], then=item(app, "summarize", "all"), name="import-42"
     )
@@ -41,10 +39,10 @@ def test_a_task_follows_the_jobs_of_a_batch(app: rota.App, jobs: Any, ran: list[
     assert app.drain() == 4
 
     assert ran == [0, 1, 2, "all"]
-    assert [found.id for found in app.store.batches("import-42")] == [batch.id]
+    assert [stored.id for stored in app.store.batches("import-42")] == [batch.id]
 
 
-def test_the_same_with_asyncio(app: rota.App, jobs: Any, ran: list[Any]) -> None:
+def test_async_batches(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     async def run() -> None:
         batch = await app.aenqueue_batch([item(app, "import_row", 1)], then=item(app, "summarize", "all"))
         assert (await batch.stats()).open == 1
@@ -55,7 +53,7 @@ def test_the_same_with_asyncio(app: rota.App, jobs: Any, ran: list[Any]) -> None
     assert ran == [1, "all"]
 
 
-def test_a_drain_finds_callbacks_that_transactions_have_left_open(app: rota.App, jobs: Any, ran: list[Any]) -> None:
+def test_drain_completes_batches_acked_in_transactions(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     """Each transaction ends one job while the others are live."""
 
     @app.task(queue="payments")
@@ -69,17 +67,16 @@ def test_a_drain_finds_callbacks_that_transactions_have_left_open(app: rota.App,
     assert ran == ["all"]
 
 
-def test_a_drain_ends_a_batch_whose_job_has_expired(app: rota.App, jobs: Any, ran: list[Any]) -> None:
-    expiring = app._registry.find("import_row")
-    assert expiring is not None
-    app.enqueue_batch([expiring.task.using(expires=60).item(1)], then=item(app, "summarize", "all"))
+def test_drain_settles_a_batch_with_an_expired_member(app: rota.App, jobs: Any, ran: list[Any]) -> None:
+    expiring = app.by_name("import_row").using(expires=60)
+    app.enqueue_batch([expiring.item(1)], then=item(app, "summarize", "all"), when="settled")
     jobs.clock.advance(61)
 
     assert app.drain() == 1
     assert ran == ["all"]
 
 
-def test_a_batch_refuses_jobs_of_several_queues(app: rota.App, jobs: Any, ran: list[Any]) -> None:
+def test_members_must_share_a_queue(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     row, summary = item(app, "import_row", 1), item(app, "summarize", "all")
 
     with pytest.raises(ValueError, match="got items for 'imports' and 'reports'"):
@@ -94,17 +91,38 @@ def test_a_batch_refuses_jobs_of_several_queues(app: rota.App, jobs: Any, ran: l
 
 def test_a_callback_may_be_the_first_job_of_an_ordered_queue(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     app.queue("reports", ordered=True)
-    summarize = app._registry.find("summarize")
-    assert summarize is not None
+    summarize = app.by_name("summarize")
 
-    app.enqueue_batch([], then=summarize.task.using(group="ada").item("all"))
+    app.enqueue_batch([], then=summarize.using(group="ada").item("all"))
 
     assert app.drain() == 1
 
 
-def test_a_test_leaves_no_callbacks(app: rota.App, url: str, ran: list[Any]) -> None:
+def test_testing_deletes_batches_afterwards(app: rota.App, url: str, ran: list[Any]) -> None:
     for _ in range(2):
         with app.testing(url) as jobs:
             app.enqueue_batch([item(app, "import_row", 1)], then=item(app, "summarize", "all"))
             app.enqueue_batch([], then=item(app, "summarize", "all"))
             assert len(jobs.records()) == 2
+
+
+def test_only_a_settled_callback_runs_after_a_failure_and_it_can_count_them(app: rota.App, jobs: Any) -> None:
+    reports = []
+
+    @app.task(max_attempts=1)
+    def divide(number: int) -> float:
+        assert rota.current_job().batch is None
+        return 1 / number
+
+    @app.task
+    def report() -> None:
+        batch = rota.current_job().batch
+        reports.append((batch.name, batch.stats().done, batch.stats().dead))
+
+    items = [divide.item(number) for number in range(3)]
+    app.enqueue_batch(items, then=report.item(), name="default")
+    asyncio.run(app.aenqueue_batch(items, then=report.item(), name="async default"))
+    app.enqueue_batch(items, then=report.item(), name="settled", when="settled")
+    app.drain(raises=False)
+
+    assert reports == [("settled", 2, 1)]

@@ -1,4 +1,4 @@
-"""How the jobs of tasks end: retries, dead letters, results, unknown names, and what the log says."""
+"""Job outcomes: retries, dead letters, results, unknown tasks and failure logs."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import rota
 from support.wait import PATIENCE
 
 
-def test_every_exception_is_retried_until_no_attempt_is_left(app: rota.App, jobs: Any) -> None:
+def test_exceptions_are_retried_until_attempts_run_out(app: rota.App, jobs: Any) -> None:
     @app.task(max_attempts=2, backoff=10)
     def send() -> None:
         raise ConnectionError("down")
@@ -52,9 +52,7 @@ def test_every_exception_is_retried_until_no_attempt_is_left(app: rota.App, jobs
         ({}, rota.Fail("no"), "dead"),
     ],
 )
-def test_the_task_says_which_errors_are_worth_another_attempt(
-    app: rota.App, options: dict[str, Any], error: BaseException, state: str
-) -> None:
+def test_retry_on_and_fail_on(app: rota.App, options: dict[str, Any], error: BaseException, state: str) -> None:
     @app.task(**options)
     def send() -> None:
         raise error
@@ -67,7 +65,7 @@ def test_the_task_says_which_errors_are_worth_another_attempt(
     assert job.state == state
 
 
-def test_results_are_kept_if_the_annotation_says_that_there_is_one(app: rota.App, jobs: Any) -> None:
+def test_results_are_kept_if_a_return_type_is_annotated(app: rota.App, jobs: Any) -> None:
     @app.task
     def nothing() -> None: ...
 
@@ -87,7 +85,7 @@ def test_results_are_kept_if_the_annotation_says_that_there_is_one(app: rota.App
     assert app.drain() == 4
     for result in results[:2]:
         assert result.record() is None
-        with pytest.raises(ValueError, match=r"annotate what it returns, or set @app.task\(keep_done=3600\)"):
+        with pytest.raises(ValueError, match=r"keep_done=3600"):
             result.get(wait=0)
     assert [result.get(wait=0) for result in results[2:]] == [5, 5]
     assert five.get_result(results[3].id).get(wait=0) == 5
@@ -100,7 +98,7 @@ def test_results_are_kept_if_the_annotation_says_that_there_is_one(app: rota.App
         results[3].get(wait=0)
 
 
-def test_a_result_that_is_not_kept_may_be_anything(app: rota.App, jobs: Any, caplog: Any) -> None:
+def test_discarded_results_are_not_validated(app: rota.App, jobs: Any, caplog: Any) -> None:
     @app.task
     def unknown():  # type: ignore[no-untyped-def]
         return object()
@@ -110,7 +108,7 @@ def test_a_result_that_is_not_kept_may_be_anything(app: rota.App, jobs: Any, cap
     assert not caplog.records
 
 
-def test_a_result_that_is_not_there_yet(app: rota.App, jobs: Any) -> None:
+def test_waiting_for_an_unfinished_job_times_out(app: rota.App, jobs: Any) -> None:
     @app.task
     def five() -> int:
         return 5
@@ -136,7 +134,7 @@ def test_drain_raises_the_retry_that_used_the_last_attempt(app: rota.App) -> Non
     assert caught.value.__notes__ == ["job 1 is a dead letter now, because this was its last attempt"]
 
 
-def test_a_task_that_no_worker_knows_waits_without_using_an_attempt(
+def test_an_unknown_task_is_released_without_using_an_attempt(
     app: rota.App, jobs: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     @app.task
@@ -153,7 +151,7 @@ def test_a_task_that_no_worker_knows_waits_without_using_an_attempt(
     assert "start the workers again if the task 'renamed' is new" in (explanation.advice or "")
 
 
-def test_a_main_program_whose_tasks_belong_to_another_app_is_told_so(tmp_path: Path) -> None:
+def test_a_main_module_imported_twice_is_diagnosed(tmp_path: Path) -> None:
     """``mails`` imports the program a second time, under its name."""
     (tmp_path / "shop.py").write_text(
         "import rota\n"
@@ -196,7 +194,7 @@ def test_jobs_run_in_their_queue_after_one_of_its_tasks_has_moved(app: rota.App)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_failed_test_shows_the_task_and_not_how_it_was_called(app: rota.App, is_async: bool) -> None:
+def test_pytest_tracebacks_hide_worker_frames(app: rota.App, is_async: bool) -> None:
     @app.task
     def send() -> None:
         raise KeyError
@@ -211,10 +209,10 @@ def test_a_failed_test_shows_the_task_and_not_how_it_was_called(app: rota.App, i
             with pytest.raises(KeyError) as caught:
                 asyncio.run(app.adrain()) if is_async else app.drain()
         shown = [entry.name for entry in caught.traceback.filter(caught) if "asyncio" not in str(entry.path)]
-        assert shown == ["test_a_failed_test_shows_the_task_and_not_how_it_was_called", task.name]
+        assert shown == ["test_pytest_tracebacks_hide_worker_frames", task.name]
 
 
-def test_a_failed_task_is_logged_with_its_traceback_and_what_follows(
+def test_failures_are_logged_with_a_traceback_and_next_steps(
     app: rota.App, caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
     @app.task(max_attempts=2, backoff=0)
@@ -243,7 +241,7 @@ def test_a_failed_task_is_logged_with_its_traceback_and_what_follows(
     assert "4111" not in caplog.text
 
 
-def test_the_log_of_other_failures(app: rota.App, caplog: pytest.LogCaptureFixture) -> None:
+def test_timeouts_and_payload_mismatches_are_logged(app: rota.App, caplog: pytest.LogCaptureFixture) -> None:
     @app.task(timeout=0.01)
     async def slow() -> None:
         await asyncio.sleep(60)

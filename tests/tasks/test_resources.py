@@ -1,4 +1,4 @@
-"""What tasks get from the worker: the current job, resources, and functions around jobs."""
+"""Resources, middleware and the current job."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def run(app: rota.App) -> Callable[[str], None]:
             thread = threading.Thread(target=app.run, daemon=True)
             thread.start()
             queues = [app.store.queue(name) for name in app.store.queues()]
-            until(lambda: not any(stats.pending or stats.processing for stats in (one.stats() for one in queues)))
+            until(lambda: not any(stats.pending or stats.processing for stats in (queue.stats() for queue in queues)))
             app.stop()
             thread.join(PATIENCE)
             assert not thread.is_alive()
@@ -41,9 +41,7 @@ def run(app: rota.App) -> Callable[[str], None]:
 
 
 @pytest.mark.parametrize("how", ["drain", "adrain", "run"])
-def test_resources_are_opened_once_and_functions_around_each_job(
-    app: rota.App, run: Callable[[str], None], how: str
-) -> None:
+def test_resources_open_once_and_middleware_wraps_each_job(app: rota.App, run: Callable[[str], None], how: str) -> None:
     """All combinations of sync and async. An async one is opened on the event loop, for sync tasks, too."""
     log: list[str] = []
 
@@ -86,11 +84,13 @@ def test_resources_are_opened_once_and_functions_around_each_job(
             assert result.get(wait=0) == ["pool with settings", f"session of {result.id}, context of {name}"]
     assert [log[0], log[1], log[-2], log[-1]] == ["open settings", "open pool", "close pool", "close settings"]
     assert sorted(log[2:-2]) == ["enter", "enter", "leave", "leave"]
-    with pytest.raises(RuntimeError, match=r"pool is open only in a worker: in a test, use `with pool.override\(…\):`"):
+    with pytest.raises(
+        RuntimeError, match=r"pool is open only in a worker: in a test, use `with pool.override\(...\):`"
+    ):
         pool()
 
 
-def test_a_test_replaces_a_resource(app: rota.App) -> None:
+def test_a_resource_can_be_overridden(app: rota.App) -> None:
     @app.resource
     def pool() -> Iterator[str]:
         raise AssertionError("this must not be opened")
@@ -107,7 +107,7 @@ def test_a_test_replaces_a_resource(app: rota.App) -> None:
         assert result.get(wait=0) == "fake"
 
 
-def test_a_resource_cannot_hide_the_error_of_a_task(app: rota.App) -> None:
+def test_a_resource_cannot_suppress_an_error(app: rota.App) -> None:
     @app.resource
     def pool() -> Iterator[None]:
         with suppress(ValueError):
@@ -124,7 +124,7 @@ def test_a_resource_cannot_hide_the_error_of_a_task(app: rota.App) -> None:
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_function_that_does_not_yield_is_named(app: rota.App, is_async: bool) -> None:
+def test_a_generator_that_does_not_yield_is_named(app: rota.App, is_async: bool) -> None:
     def session() -> Iterator[None]:
         if rota.current_job().name != "work":
             yield
@@ -139,12 +139,12 @@ def test_a_function_that_does_not_yield_is_named(app: rota.App, is_async: bool) 
     app.around(async_session) if is_async else app.around(session)
     with app.testing():
         work.enqueue()
-        with pytest.raises(RuntimeError, match="session has returned before its yield"):
+        with pytest.raises(RuntimeError, match="session returned without yielding"):
             app.drain()
 
 
 @pytest.mark.parametrize("how", ["drain", "run"])
-def test_an_async_function_around_a_sync_task_ends_after_each_exception(
+def test_async_middleware_survives_stop_iteration_in_a_sync_task(
     app: rota.App, run: Callable[[str], None], how: str
 ) -> None:
     """A future refuses ``StopIteration``, which a ``next`` without a default raises."""
@@ -175,9 +175,7 @@ def test_an_async_function_around_a_sync_task_ends_after_each_exception(
 
 
 @pytest.mark.parametrize("how", ["drain", "run"])
-def test_a_function_around_a_job_sees_its_error_but_cannot_hide_it(
-    app: rota.App, run: Callable[[str], None], how: str
-) -> None:
+def test_middleware_sees_an_error_but_cannot_suppress_it(app: rota.App, run: Callable[[str], None], how: str) -> None:
     seen: list[str] = []
 
     @app.around
@@ -206,7 +204,7 @@ def test_a_function_around_a_job_sees_its_error_but_cannot_hide_it(
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"], indirect=True)
 @pytest.mark.parametrize("how", ["drain", "run"])
 def test_effect_result_and_ack_in_one_commit(app: rota.App, run: Callable[[str], None], url: str, how: str) -> None:
-    """With a session of SQLAlchemy, for sync and async tasks."""
+    """With a SQLAlchemy session, for sync and async tasks."""
     database = url.partition("?")[0].replace("postgresql:", "postgresql+psycopg:")
     engine = sqlalchemy.create_engine(database)
     with engine.begin() as connection:
@@ -245,7 +243,7 @@ def test_effect_result_and_ack_in_one_commit(app: rota.App, run: Callable[[str],
 
 
 @pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
-def test_tasks_in_other_processes(url: str, sqlite_file: Path) -> None:
+def test_child_processes_open_their_own_resources(url: str, sqlite_file: Path) -> None:
     """They open resources of their own, from all modules, and use the store of the app."""
     app = sessions.app.bind(url)
     thread = threading.Thread(target=app.run, daemon=True)
@@ -264,7 +262,7 @@ def test_tasks_in_other_processes(url: str, sqlite_file: Path) -> None:
     app.bind("memory://")
 
 
-def test_a_direct_call_has_a_stand_in_for_the_job(app: rota.App) -> None:
+def test_a_direct_call_gets_a_placeholder_job(app: rota.App) -> None:
     @app.task
     def work() -> int:
         job = rota.current_job()

@@ -30,7 +30,7 @@ def app(url: str) -> Iterator[rota.App]:
     app.close()
 
 
-def test_drain_runs_what_is_due(app: rota.App, url: str) -> None:
+def test_drain_fires_due_schedules(app: rota.App, url: str) -> None:
     with app.testing(url) as jobs:
         jobs.clock.set(datetime(2026, 12, 24, 6, 59, tzinfo=ZoneInfo("Europe/Prague")))
         assert app.drain() == 0
@@ -42,7 +42,7 @@ def test_drain_runs_what_is_due(app: rota.App, url: str) -> None:
 
 
 def test_a_schedule_has_the_options_of_its_task(url: str) -> None:
-    """Whether the app declares it or it is put into the store."""
+    """For both declared and dynamic schedules."""
     app = rota.App(url)
 
     @app.task(max_attempts=None, backoff=7)
@@ -59,7 +59,7 @@ def test_a_schedule_has_the_options_of_its_task(url: str) -> None:
     assert {(record.name, record.max_attempts, record.backoff) for record in records} == {("digest", None, 7)}
 
 
-def test_jitter_does_not_shorten_the_time_until_a_job_expires(app: rota.App) -> None:
+def test_jitter_does_not_shorten_expiry(app: rota.App) -> None:
     @app.task
     def poll() -> None: ...
 
@@ -74,14 +74,14 @@ def test_jitter_does_not_shorten_the_time_until_a_job_expires(app: rota.App) -> 
         assert all(job.expires_at == pytest.approx(job.run_at + 5) for job in waiting)
 
 
-def test_two_schedules_need_two_names(app: rota.App) -> None:
+def test_schedule_names_must_be_unique(app: rota.App) -> None:
     other = rota.JobSpec("x", name="digest")
     with pytest.raises(ValueError, match=r"two schedules are named 'digest'.*name="):
         app.schedule("@daily", other)
 
 
-def test_the_same_declaration_again_is_no_mistake() -> None:
-    """Neither is another one after the module was imported again."""
+def test_a_declaration_may_be_repeated() -> None:
+    """A module reload may also change it."""
     app = rota.App()
 
     def run(module: str, minutes: int) -> None:
@@ -114,6 +114,6 @@ def test_schedules_of_an_included_app_run(url: str) -> None:
 @pytest.mark.parametrize(
     ("when", "item"), [("0 0 31 2 *", rota.JobSpec("x")), ("0 7 * * *", "x"), (60, rota.JobSpec("x", run_at=5))]
 )
-def test_mistakes_are_found_where_they_are_made(when: str, item: rota.JobSpec) -> None:
+def test_invalid_schedules_are_rejected_at_declaration(when: str, item: rota.JobSpec) -> None:
     with pytest.raises((TypeError, ValueError)):
         rota.App().schedule(when, item)

@@ -1,25 +1,30 @@
+from django.core.exceptions import ValidationError
 from django.db import transaction
 from django.http import HttpRequest, JsonResponse
 from django.shortcuts import get_object_or_404
 from django.urls import path
 
 from signups.models import Signup
-from signups.tasks import welcome
+from signups.tasks import look_up_company, welcome
 
 
-@transaction.atomic
 def sign_up(request: HttpRequest) -> JsonResponse:
-    signup = Signup.objects.create(address=request.POST["address"])
-    signup.task = welcome.enqueue(signup.pk).id
-    signup.full_clean()  # an exception rolls back the row and the task
-    signup.save()
+    try:
+        with transaction.atomic():
+            signup = Signup.objects.create(address=request.POST["address"])
+            signup.task = welcome.enqueue(signup.pk).id
+            look_up_company.enqueue(signup.pk)
+            signup.full_clean()  # An exception rolls back the row and both jobs.
+            signup.save()
+    except ValidationError as error:
+        return JsonResponse(error.message_dict, status=400)
     return JsonResponse({"id": signup.pk}, status=201)
 
 
 def show(request: HttpRequest, pk: int) -> JsonResponse:
     signup = get_object_or_404(Signup, pk=pk)
-    result = welcome.get_result(signup.task)
-    return JsonResponse({"address": signup.address, "status": result.status, "attempts": result.attempts})
+    status = welcome.get_result(signup.task).status
+    return JsonResponse({"welcome": status, "company": signup.company, "needs_review": signup.needs_review})
 
 
 urlpatterns = [path("signups", sign_up), path("signups/<int:pk>", show)]

@@ -1,1 +1,1 @@
-"""Integrations of Rota into frameworks. Nothing else in Rota imports this package."""
+"""Integrations with other libraries."""

@@ -1,80 +1,342 @@
-"""``TypedCodec`` stores dataclasses, msgspec Structs and pydantic models as strict JSON (P3)."""
+"""Annotation-driven JSON serialization, built on pydantic.
+
+pydantic is slow to import, so other modules import this one on first use.
+"""
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+import copy
+import dataclasses
+import json
+import math
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime, time
+from typing import Any, Generic, Literal, NewType, TypeVar, get_origin
 
-from rota.core.codecs import JsonCodec
-from rota.core.conversion import converter
-from rota.core.conversion.values import Misfit, name_of
+import pydantic
+from pydantic.fields import FieldInfo
+
+from rota.core.codecs import JSON, MAX_DEPTH
 from rota.errors import PayloadError
 
 T = TypeVar("T")
-_json = JsonCodec()
+Path = tuple[Any, ...]
+"""The field names, keys and indexes that lead to a nested value."""
+
+# Passed as configuration rather than per call, so that the user's pydantic models keep their own settings.
+_CONFIG = pydantic.ConfigDict(strict=True, extra="forbid", ser_json_bytes="base64", val_json_bytes="base64")
+_SCALARS = frozenset({str, int, float, bool, type(None)})
+
+# Lists the model fields that are stored although the caller did not set them, such as a generated ID.
+_UNSET = "__unset__"
+# Wraps a value that needs an `_UNSET` member but is not a JSON object.
+_VALUE = "__value__"
+
+
+class ValidationError(TypeError):
+    """A value does not match its annotation, or would not survive serialization."""
+
+    def __init__(self, path: Path, problem: str) -> None:
+        super().__init__(path, problem)
+        self.path = path
+        self.problem = problem
+
+    def describe(self, root: str = "") -> str:
+        """Format the error as ``root.lines[0].price: problem``."""
+        location = (root + _format_path(self.path)).lstrip(".")
+        return f"{location}: {self.problem}" if location else self.problem
+
+    def __str__(self) -> str:
+        return self.describe()
+
+
+class Serializer:
+    """Converts values of one type to JSON and back, refusing values that would change on the way.
+
+    Args:
+        annotation: The type of the values.
+
+    Raises:
+        TypeError: If values of this type cannot be stored.
+    """
+
+    def __init__(self, annotation: Any) -> None:
+        if (get_origin(annotation) or annotation) in (Callable, type):
+            raise TypeError("functions and classes cannot be stored: pass a name instead")
+        # TypeAdapter accepts no configuration for a bare dataclass, TypedDict or model.
+        wrapped = NewType("wrapped", annotation)  # type: ignore[valid-newtype]
+        try:
+            self._adapter = pydantic.TypeAdapter[Any](wrapped, config=_CONFIG)
+            self._adapter.rebuild()
+        except pydantic.PydanticSchemaGenerationError as error:
+            raise TypeError(
+                f"{type_name(annotation)} cannot be stored: pass an ID instead, or use a dataclass or pydantic model "
+                "whose fields can be stored"
+            ) from error
+        except (pydantic.PydanticUserError, pydantic.PydanticUndefinedAnnotation) as error:
+            raise TypeError(f"{type_name(annotation)} cannot be stored: {error.message}") from error
+
+    def encode(self, value: Any) -> str:
+        """Serialize a value to JSON text, and verify that it reads back unchanged.
+
+        Raises:
+            ValidationError: If the value does not match the annotation or would change.
+        """
+        unset = {path: names for path, model in _find_models(value) if (names := _unset_fields_to_store(model))}
+        text = self._serialize_with_unset(value, unset) if unset else self._serialize(value)
+        try:
+            _check_unchanged(value, self.decode(text))
+        except ValidationError:
+            _check_scalars(value)
+            raise
+        return text
+
+    def decode(self, text: str) -> Any:
+        """Deserialize JSON text.
+
+        Raises:
+            PayloadError: If the text is not JSON.
+            ValidationError: If it does not match the annotation.
+        """
+        if _UNSET not in text:
+            return self._validate(text)
+        data = JSON.decode(text)
+        if not isinstance(data, dict) or not isinstance(unset := data.pop(_UNSET, None), dict):
+            return self._validate(text)
+        value = self._validate(json.dumps(data.get(_VALUE, data)))
+        for path, model in _find_models(value):
+            model.model_fields_set.difference_update(unset.get(path, ()))
+        return value
+
+    def dump(self, value: Any) -> Any:
+        """Like `encode`, but return plain JSON data for a codec to store."""
+        return json.loads(self.encode(value))
+
+    def load(self, data: Any) -> Any:
+        """Like `decode`, but take the plain JSON data that a codec returned."""
+        return self.decode(json.dumps(data))
+
+    def _serialize(self, value: Any) -> str:
+        try:
+            # Mismatches are let through here: reading the value back reports them with their path.
+            return self._adapter.dump_json(
+                value, exclude_unset=True, round_trip=True, by_alias=False, warnings=False, fallback=object.__repr__
+            ).decode()
+        except ValueError as error:
+            _check_scalars(value)
+            raise ValidationError((), str(error)) from error
+
+    def _serialize_with_unset(self, value: Any, unset: dict[str, list[str]]) -> str:
+        value = copy.deepcopy(value)
+        for path, model in _find_models(value):
+            model.model_fields_set.update(unset.get(path, ()))
+        data = json.loads(self._serialize(value))
+        members = data if isinstance(data, dict) else {_VALUE: data}
+        return JSON.encode(members | {_UNSET: unset})
+
+    def _validate(self, text: str) -> Any:
+        try:
+            return self._adapter.validate_json(text, by_name=True)
+        except pydantic.ValidationError as error:
+            first = error.errors()[0]
+        if first["type"] == "json_invalid" and not first["loc"]:
+            raise PayloadError(f"the stored text is not valid JSON: {first['msg']}")
+        got = "" if first["type"] == "missing" else f", got {first['input']!r:.80}"
+        raise ValidationError(first["loc"], f"{first['msg']}{got}")
 
 
 class TypedCodec(Generic[T]):
-    """A codec for payloads of one type (P3).
+    """A codec for payloads of one type, such as a dataclass or a pydantic model.
 
-    Raises ``TypeError`` for a type, or for the type of a field, that it cannot store exactly. ``encode`` and ``decode``
-    raise ``PayloadError`` for values that do not fit to the annotations. A field with a default may be missing in the
-    text, so that fields can be added while jobs wait.
+    Fields with defaults may be missing from stored payloads, so you can add fields while jobs are waiting. Job results
+    may be either of the same type or plain JSON.
 
-    The results of jobs can have other types. They are stored as plain JSON, unless they would be decoded as a ``T``.
+    Args:
+        type_: The payload type: any annotation that pydantic can convert to JSON and back.
+
+    Raises:
+        TypeError: If values of this type cannot be stored.
+
+    Example:
+        ```python
+        invoices = store.queue("invoices", codec=rota.TypedCodec(Invoice))
+        invoices.enqueue(Invoice(customer="ada", due=date(2030, 1, 31)))
+        ```
     """
 
     def __init__(self, type_: type[T]) -> None:
         self.type = type_
-        self._converter = converter(type_, name_of(type_))
-        self.for_results = ResultCodec(self)
+        self.for_results = _ResultCodec(self)
+        self._serializer = Serializer(type_)
 
     def encode(self, obj: T) -> str:
-        """Return the JSON text of an object. Raises ``PayloadError`` with the path to a value that does not fit."""
+        """Serialize a payload.
+
+        Args:
+            obj: A value of the codec's type.
+
+        Returns:
+            JSON text that decodes to an equal value.
+
+        Raises:
+            PayloadError: If the value does not match the type or would change. The message includes its path.
+        """
         try:
-            return _json.encode(self._converter.dump(obj))
-        except Misfit as misfit:
-            raise PayloadError(f"payload{misfit.path}: {misfit.text}") from misfit.__cause__
-        except RecursionError:
-            raise PayloadError("payload: nested too deep, or it contains itself") from None
+            return self._serializer.encode(obj)
+        except ValidationError as error:
+            raise PayloadError(error.describe("payload")) from None
 
     def decode(self, text: str) -> T:
-        """Return the object of a text. Raises ``PayloadError`` with the path to a value that does not fit."""
-        plain = _json.decode(text)
+        """Deserialize a payload.
+
+        Args:
+            text: The stored JSON text.
+
+        Returns:
+            A value of the codec's type.
+
+        Raises:
+            PayloadError: If the text is not JSON or does not match the type.
+        """
         try:
-            value: T = self._converter.load(plain)
-        except Misfit as misfit:
-            raise PayloadError(f"payload{misfit.path}: {misfit.text}") from misfit.__cause__
+            value: T = self._serializer.decode(text)
+        except ValidationError as error:
+            raise PayloadError(error.describe("payload")) from None
         return value
 
     def __repr__(self) -> str:
-        return f"TypedCodec({name_of(self.type)})"
+        return f"TypedCodec({type_name(self.type)})"
 
 
-class ResultCodec:
-    """Stores the results of jobs with typed payloads: as that type, or else as plain JSON."""
+class _ResultCodec:
+    """Stores a typed queue's results as the payload type, falling back to plain JSON."""
 
     def __init__(self, typed: TypedCodec[Any]) -> None:
         self._typed = typed
 
     def encode(self, obj: Any) -> str:
-        """Return the text of a result. Raises ``PayloadError`` if it would be decoded as something else."""
         try:
             return self._typed.encode(obj)
-        except PayloadError as refusal:
+        except PayloadError as mismatch:
             try:
-                text = _json.encode(obj)
+                text = JSON.encode(obj)
             except PayloadError:
-                raise refusal from None
-            if self.decode(text) != obj:
-                raise PayloadError(f"result: {obj!r:.80} would come back as a {name_of(self._typed.type)}") from None
-            return text
+                raise mismatch from None
+        if self.decode(text) != obj:
+            raise PayloadError(f"result: {obj!r:.80} would come back as a {type_name(self._typed.type)}")
+        return text
 
     def decode(self, text: str) -> Any:
-        """Return the result of a text. Raises ``PayloadError`` for text that is not JSON."""
         try:
             return self._typed.decode(text)
         except PayloadError:
-            return _json.decode(text)
+            return JSON.decode(text)
 
     def __repr__(self) -> str:
         return f"{self._typed!r}.for_results"
+
+
+def type_name(annotation: Any) -> str:
+    """Return a type's name for use in messages."""
+    return annotation.__name__ if isinstance(annotation, type) else repr(annotation)
+
+
+def _format_path(path: Path) -> str:
+    return "".join(f".{step}" if isinstance(step, str) else f"[{step}]" for step in path)
+
+
+def _children(value: Any) -> Mapping[Any, Any] | None:
+    """Return a container's items or an object's fields. Return None for values that are compared as a whole."""
+    if isinstance(value, dict):
+        return value
+    if isinstance(value, list | tuple | deque):
+        return dict(enumerate(value))
+    if isinstance(value, pydantic.BaseModel):
+        fields = {name: vars(value).get(name) for name in type(value).model_fields}
+        return fields | (value.model_extra or {}) | (value.__pydantic_private__ or {})
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
+    return None
+
+
+def _find_models(value: Any, path: Path = ()) -> Iterator[tuple[str, pydantic.BaseModel]]:
+    """Yield every pydantic model nested in a value, with its formatted path."""
+    if len(path) >= MAX_DEPTH:
+        raise ValidationError(path[:1], f"the value contains itself or is nested more than {MAX_DEPTH} levels deep")
+    if isinstance(value, pydantic.BaseModel):
+        yield _format_path(path), value
+    for key, child in (_children(value) or {}).items():
+        if type(child) not in _SCALARS:
+            yield from _find_models(child, (*path, key))
+
+
+def _unset_fields_to_store(model: pydantic.BaseModel) -> list[str]:
+    return [
+        name
+        for name, field in type(model).model_fields.items()
+        if name not in model.model_fields_set and not _can_omit(field, vars(model).get(name))
+    ]
+
+
+def _can_omit(field: FieldInfo, value: Any) -> bool:
+    """Return whether the reader can restore an unset field from its default."""
+    if get_origin(field.annotation) is Literal:
+        # It may be the tag that selects a member of a union.
+        return False
+    if field.default_factory is not None:
+        return field.default_factory in (list, dict, set) and not value
+    return bool(value == field.default)
+
+
+def _check_unchanged(sent: Any, received: Any, path: Path = ()) -> None:
+    """Raise a ValidationError for the first part of a value that differs after a round trip."""
+    before, after = _children(sent), _children(received)
+    if before is None or after is None:
+        if not _is_equal(sent, received):
+            raise ValidationError(path, _describe_change(sent, received))
+        return
+    if not _is_same_kind(sent, received) or before.keys() != after.keys():
+        raise ValidationError(path, _describe_change(sent, received))
+    for key, child in before.items():
+        if type(child) not in _SCALARS or child != after[key]:
+            _check_unchanged(child, after[key], (*path, key))
+    if isinstance(sent, pydantic.BaseModel) and (names := sent.model_fields_set ^ received.model_fields_set):
+        raise ValidationError((*path, min(names)), "the model's serializer loses whether this field is set: set it")
+
+
+def _is_same_kind(sent: Any, received: Any) -> bool:
+    if isinstance(sent, Mapping | Sequence):
+        return isinstance(sent, type(received))
+    # A generic model such as Page(...) is read back as its subclass Page[int].
+    return isinstance(received, type(sent))
+
+
+def _is_equal(sent: Any, received: Any) -> bool:
+    if isinstance(sent, datetime | time) and isinstance(received, datetime | time):
+        # `==` is always false in the hour that repeats when daylight saving time ends.
+        return sent.isoformat() == received.isoformat() and (sent.tzinfo is None) == (received.tzinfo is None)
+    # Arrays and SQL expressions answer `==` with an object.
+    return (sent == received) is True
+
+
+def _describe_change(sent: Any, received: Any) -> str:
+    given, actual = type(sent).__name__, type(received).__name__
+    if received == object.__repr__(sent):
+        return f"{given} cannot be stored: pass an ID or plain data instead"
+    if isinstance(sent, pydantic.SecretStr | pydantic.SecretBytes | pydantic.Secret):
+        return f"{given} would be stored as asterisks: look the secret up in the task instead"
+    change = f"{sent!r:.80} would arrive as {received!r:.80}"
+    if given != actual:
+        return f"{change}: convert it to {actual}, or annotate it as exactly {given}"
+    return f"{change}: annotate its exact type, and make sure that validating it again does not change it"
+
+
+def _check_scalars(value: Any, path: Path = ()) -> None:
+    """Raise a ValidationError for a scalar that JSON cannot hold. pydantic reports these without a path, or as null."""
+    if isinstance(value, float) and not math.isfinite(value):
+        raise ValidationError(path, f"{value!r} is not a finite number") from None
+    if isinstance(value, str) and value.encode(errors="ignore").decode() != value:
+        raise ValidationError(path, f"{value!r:.80} contains a lone surrogate: pass bytes instead") from None
+    for key, child in (_children(value) or {}).items():
+        _check_scalars(child, (*path, key))

@@ -1,1 +1,1 @@
-"""Tasks: functions of an application that a worker runs. ``rota.App`` defines them."""
+"""Task definitions, their registry, and everything else behind `rota.App` except the worker."""

@@ -1,92 +1,171 @@
-"""The store of an app, which is opened when it is first used."""
+"""An app's store, opened on first use."""
 
 from __future__ import annotations
 
+import os
+import pickle
 import re
 import threading
-import weakref
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from rota.client import connect as opening
+from rota.client import connect
 from rota.client._sync.queue import Queue
 from rota.client._sync.store import Store
 from rota.client.session import StoreUrl
 from rota.client.views import StoreView
-from rota.core import forks
-from rota.core.redaction import masked_text
+from rota.core.codecs import Codec
+from rota.core.forks import ProcessLocal
+from rota.core.redaction import masked, masked_text
+
+if TYPE_CHECKING:
+    from rota.client._async.queue import AsyncQueue
+
+
+class PortableBinding(NamedTuple):
+    """What a child process needs in order to open its parent's store."""
+
+    arguments: dict[str, bytes | None]
+    """The pickled arguments of `rota.open`. None marks one that cannot be pickled, such as a Redis client."""
+    is_durable: bool
 
 
 class Binding:
-    """A URL with options of ``rota.open``, or an opened store. Any thread may use it."""
+    """The arguments of `rota.open`, or a store that is already open. Thread-safe.
 
-    def __init__(self, target: str | StoreView | None, **options: Any) -> None:
-        if not isinstance(target, str | StoreView | None):
-            raise TypeError(
-                f"the store of an app is a URL or an opened store, got {masked_text(repr(target))}: pass str(url)"
-            )
-        self._url = StoreUrl(target if isinstance(target, str) else None)
-        self.opened = target.as_sync() if isinstance(target, StoreView) else None
+    Attributes:
+        opened: The store, if it is open.
+    """
+
+    def __init__(self, target: Any, **options: Any) -> None:
+        self.opened = Store(target.session) if isinstance(target, StoreView) else None
+        if self.opened is None:
+            _check_target(target)
+        elif options:
+            raise TypeError(f"the store is already open, so {min(options)}= has no effect: pass it to rota.open()")
+        self._target = StoreUrl(target if self.opened is None else None)
         self._options = options
-        self._is_own = self.opened is None
-        self._queues: dict[str, Queue] = {}
-        self._lock = threading.Lock()
-        _bindings.add(self)
+        self._owns_store = self.opened is None
+        self._queues: dict[tuple[Any, ...], Queue] = {}
+        self._lock = ProcessLocal(threading.Lock)
 
     @property
     def store(self) -> Store:
-        """The opened store."""
-        if self.opened is None:
-            with self._lock:
-                if self.opened is None:
-                    self.opened = opening.open(self._url.resolve(), **self._options)
-        return self.opened
+        """The store, which is opened if necessary."""
+        if self.opened is not None:
+            return self.opened
+        with self._lock.get():
+            if self.opened is None:
+                target, options = self.address
+                self.opened = connect.open(target, **options)
+            return self.opened
+
+    async def open(self) -> Store:
+        """Return the store, opening it without blocking the event loop."""
+        import asyncio
+
+        return await asyncio.to_thread(lambda: self.store) if self.opened is None else self.store
 
     @property
-    def address(self) -> tuple[str, dict[str, Any]]:
-        """URL and options of the engine, with which others can open the same store. They may contain a password."""
-        if self.opened is not None:
-            return self.opened.session.address
-        return self._url.resolve(), {}
-
-    def has_same_store(self, other: Binding) -> bool:
-        """Return whether the jobs of both are the same."""
-        if self.opened is not None and other.opened is not None:
-            return self.opened.session.engine.store_id == other.opened.session.engine.store_id
-        return self.address == other.address and not re.match(r"memory://($|\?)", self.address[0])
-
-    async def open(self) -> None:
-        """Open the store without blocking the event loop."""
+    def address(self) -> tuple[Any, dict[str, Any]]:
+        """The URL or Redis client, and the other arguments of `rota.open`. These may contain a password."""
         if self.opened is None:
-            import asyncio
+            return self._configured_address()
+        session = self.opened.session
+        target, options = session.address
+        return target, options | {"codec": session.codec, "max_payload_bytes": session.max_payload_bytes}
 
-            await asyncio.to_thread(lambda: self.store)
+    def _configured_address(self) -> tuple[Any, dict[str, Any]]:
+        return self._target.resolve(), self._options
 
-    def queue(self, name: str) -> Queue:
-        """Return a handle of a queue, for anything but enqueueing."""
-        queue = self._queues.get(name)
-        if queue is None:
-            queue = self._queues[name] = self.store.queue(name)
+    @property
+    def codec(self) -> Codec | None:
+        """The store's custom codec, if any. Reading this does not open the store."""
+        return self.address[1].get("codec")
+
+    def queue(self, name: str, **options: Any) -> Queue:
+        """Return a queue handle. Handles are reused, because each one stores its options when it is first used."""
+        store, key = self.store, (name, *options.items())
+        if (queue := self._queues.get(key)) is None:
+            queue = self._queues.setdefault(key, store.queue(name, **options))
         return queue
 
+    async def async_queue(self, name: str) -> AsyncQueue:
+        """Return an async queue handle."""
+        store = await self.open()
+        return store.as_async().queue(name)
+
+    def has_same_store(self, other: Binding) -> bool:
+        """Return whether both bindings lead to the same jobs."""
+        if self.opened is not None and other.opened is not None:
+            return self.opened.session.engine.store_id == other.opened.session.engine.store_id
+        (target, options), (other_target, other_options) = self.address, other.address
+        is_private = re.match(r"memory://($|\?)", str(target))
+        is_same_namespace = all(options.get(name) == other_options.get(name) for name in ("schema", "prefix"))
+        return target == other_target and is_same_namespace and not is_private
+
+    def portable(self) -> PortableBinding:
+        """Describe the store for a child process, which passes the description to `in_child`."""
+        session = self.store.session
+        target, _ = session.portable_address()
+        arguments = {name: _try_pickle(value) for name, value in self.address[1].items()}
+        arguments["target"] = pickle.dumps(target) if isinstance(target, str) else None
+        return PortableBinding(arguments, session.engine.durable)
+
+    def in_child(self, parent: PortableBinding) -> Binding:
+        """Return the binding for a child process, given that importing the app there has created this one.
+
+        The parent may have been rebound since its own import, so its arguments win. Those that could not be pickled are
+        taken from this binding.
+        """
+        target, options = self.address
+        imported = options | {"target": None if isinstance(target, str) else target}
+        arguments = {
+            name: imported.get(name) if pickled is None else pickle.loads(pickled)
+            for name, pickled in parent.arguments.items()
+        }
+        if not parent.is_durable:
+            return _UnreachableBinding("cannot use a store in memory", arguments["codec"])
+        for name, pickled in parent.arguments.items():
+            if pickled is None and arguments[name] is None:
+                what = "Redis client" if name == "target" else name
+                reason = f"cannot be sent the store's {what}: pass it to rota.App(...) at the top level of a module"
+                return _UnreachableBinding(reason, arguments["codec"])
+        return Binding(**arguments)
+
     def close(self) -> None:
-        """Close the store if it was opened here. The next use opens it again."""
-        if self._is_own:
-            with self._lock:
+        """Close the store if this binding opened it. The next use opens it again."""
+        if self._owns_store:
+            with self._lock.get():
                 opened, self.opened, self._queues = self.opened, None, {}
             if opened is not None:
                 opened.close()
 
-    def after_fork(self) -> None:
-        """In a forked child: another thread of the parent may have had the lock."""
-        self._lock = threading.Lock()
+    def __str__(self) -> str:
+        target, _ = self.address
+        return masked(target) if isinstance(target, str) else "a Redis client"
 
 
-_bindings: weakref.WeakSet[Binding] = weakref.WeakSet()
+class _UnreachableBinding(Binding):
+    """Fails on first use, so that tasks that never touch the store can still run in a child process."""
+
+    def __init__(self, reason: str, codec: Codec | None) -> None:
+        super().__init__("memory://", codec=codec)
+        self._reason = reason
+
+    @property
+    def store(self) -> Store:
+        raise RuntimeError(f"this task runs in another process, which {self._reason}")
 
 
-def _after_fork() -> None:
-    for binding in list(_bindings):
-        binding.after_fork()
+def _check_target(target: object) -> None:
+    is_redis_client = hasattr(target, "execute_command")
+    if not isinstance(target, str | None) and not is_redis_client:
+        fix = 'write f"sqlite:///{path}"' if isinstance(target, os.PathLike) else "pass str(url)"
+        raise TypeError(f"store must be a URL, an open store or a Redis client, got {masked_text(repr(target))}: {fix}")
 
 
-forks.in_child(_after_fork)
+def _try_pickle(value: object) -> bytes | None:
+    try:
+        return pickle.dumps(value)
+    except (pickle.PicklingError, TypeError, AttributeError):
+        return None

@@ -1,96 +1,153 @@
-"""``current_job``: what a task can ask and tell about the job that it runs for."""
+"""Access to the running job from inside a task."""
 
 from __future__ import annotations
 
+import threading
 from contextvars import ContextVar
+from dataclasses import dataclass, field
 from typing import Any
 
+from rota.client._sync.batch import Batch
 from rota.core import rules
 
 running_job: ContextVar[Any] = ContextVar("rota_running_job", default=None)
-"""The job of the running task, as the worker has claimed it."""
+"""The worker's handle for the job that runs in this context. `_DirectCall` shows its interface."""
+
+
+@dataclass
+class _DirectCall:
+    """Replaces the worker's handle when a task is called as a plain function."""
+
+    id: int = 0
+    queue: str | None = None
+    name: str | None = None
+    group: str | None = None
+    payload: Any = None
+    headers: dict[str, str] = field(default_factory=dict)
+    attempts: int = 1
+    max_attempts: int | None = None
+    lost: threading.Event = field(default_factory=threading.Event)
+    store: Any = None
+
+    def progress(self, done: float, text: str) -> None:
+        rules.encode_progress(done, text)
+
+    def complete(self, tx: Any) -> bool:
+        return True
+
+    async def acomplete(self, tx: Any) -> bool:
+        return True
 
 
 class CurrentJob:
-    """The running job. In a direct call of a task it is a stand-in with the id 0, so that tests need no worker."""
+    """A job as its task, middleware and hooks see it. Get one from `current_job`."""
 
     __slots__ = ("_job",)
 
     def __init__(self, job: Any) -> None:
-        self._job = job
+        self._job: _DirectCall = _DirectCall() if job is None else job
 
     @property
     def id(self) -> int:
-        """The id, which the job keeps for its whole life."""
-        return 0 if self._job is None else int(self._job.id)
+        """The job ID. It stays the same across retries, so it makes a good idempotency key."""
+        return self._job.id
 
     @property
     def queue(self) -> str | None:
-        """The name of its queue."""
-        return None if self._job is None else str(self._job.queue)
+        """The name of the job's queue."""
+        return self._job.queue
 
     @property
     def name(self) -> str | None:
-        """The name of the task."""
-        name: str | None = None if self._job is None else self._job.name
-        return name
+        """The task name that the job was enqueued with."""
+        return self._job.name
 
     @property
     def group(self) -> str | None:
-        """The group of the job."""
-        group: str | None = None if self._job is None else self._job.group
-        return group
+        """The job's group, if it has one."""
+        return self._job.group
 
     @property
     def payload(self) -> Any:
-        """What is stored: for a task, a dict with its arguments as plain JSON values."""
-        return None if self._job is None else self._job.payload
+        """The stored payload. For a task, a dict that maps parameter names to plain JSON values."""
+        return self._job.payload
 
     @property
     def headers(self) -> dict[str, str]:
-        """A copy of the headers."""
-        headers: dict[str, str] = {} if self._job is None else self._job.headers
-        return headers
+        """A copy of the job's headers."""
+        return self._job.headers
 
     @property
     def attempts(self) -> int:
-        """How many times the job was started, with this time."""
-        return 1 if self._job is None else int(self._job.attempts)
+        """The number of the current attempt, starting at 1."""
+        return self._job.attempts
 
     @property
     def max_attempts(self) -> int | None:
-        """How many attempts it has. ``None``: unlimited."""
-        most: int | None = None if self._job is None else self._job.max_attempts
-        return most
+        """The maximum number of attempts, or None if the job is retried forever."""
+        return self._job.max_attempts
 
     @property
     def is_lost(self) -> bool:
-        """Whether the worker has given the job up, for example because its time is over. Then stop working."""
-        return self._job is not None and self._job.lost.is_set()
+        """Whether the job has timed out, been cancelled or lost its lease. A long task should check this and return."""
+        return self._job.lost.is_set()
+
+    @property
+    def batch(self) -> Batch | None:
+        """The batch that this job is the callback of, or None for any other job.
+
+        With ``when="settled"``, ``job.batch.stats().dead`` is the number of jobs that failed.
+        """
+        batch_id = self.headers.get(rules.BATCH_HEADER)
+        return None if batch_id is None else self._job.store.batch(int(batch_id))
 
     def progress(self, done: float, text: str = "") -> None:
-        """Report how much is done, from 0 to 1. The worker stores it within about a second. Contract: Q16."""
-        if self._job is None:
-            rules.encode_progress(done, text)
-        else:
-            self._job.progress(done, text)
+        """Report progress. This does not block: the worker stores the latest report within about a second.
+
+        Args:
+            done: The completed fraction, from 0 to 1.
+            text: A short status message.
+
+        Raises:
+            ValueError: If `done` is out of range.
+        """
+        self._job.progress(done, text)
 
     def ack(self, *, tx: Any = None) -> bool:
-        """End the job, for example in the transaction of its effects: ``ack(tx=session)``.
+        """Acknowledge the job now, instead of leaving that to the worker.
 
-        In an ``@app.around`` function after its ``yield``, the job gets the result that the task has returned. Without
-        this call, the worker ends the job. Contract: X3.
+        In middleware, a call after the ``yield`` also stores the task's result.
+
+        Args:
+            tx: An open transaction in the store's database. The job's effects and its completion then commit together.
+
+        Returns:
+            False if the lease was already lost, otherwise True.
+
+        Raises:
+            LeaseLost: If the lease was lost and `tx` is given. Roll the transaction back.
         """
-        return self._job is None or bool(self._job.end_as_done(tx))
+        return self._job.complete(tx)
 
     async def aack(self, *, tx: Any = None) -> bool:
-        """Do what ``ack`` does, with the transaction of an async library."""
-        return self._job is None or bool(await self._job.end_as_done_async(tx))
+        """Async version of `ack`, for the transactions of async database libraries."""
+        return await self._job.acomplete(tx)
 
     def __repr__(self) -> str:
         return f"<CurrentJob {self.id} {self.name!r}, attempt {self.attempts}>"
 
 
 def current_job() -> CurrentJob:
-    """Return the job of the task that runs here."""
+    """Get the job that the calling task is running.
+
+    Returns:
+        The running job. If the task was called directly, a placeholder with ID 0, so that unit tests need no worker.
+
+    Example:
+        ```python
+        @app.task
+        def charge(order: int) -> None:
+            payments.charge(order, idempotency_key=str(rota.current_job().id))
+        ```
+    """
     return CurrentJob(running_job.get())

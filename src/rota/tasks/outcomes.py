@@ -1,8 +1,8 @@
-"""What a task raises to decide how its job goes on."""
+"""Exceptions that a task raises to choose its job's outcome."""
 
 from __future__ import annotations
 
-from rota.client import options as arguments
+from rota.client.options import pause_scope
 from rota.core import tracebacks, units
 from rota.core.models import PauseScope
 from rota.core.units import Duration
@@ -10,16 +10,17 @@ from rota.errors import reduce_error
 
 
 class Retry(Exception):
-    """Raise it in a task to run the job again, after ``delay`` seconds or else after the backoff.
+    """Raise this in a task to retry its job. The attempt counts, so on the last one the job is dead-lettered.
 
-    ``reason`` becomes the error of the job. Without a reason, the job gets the traceback of the exception that caused
-    this one (``raise Retry from error``), or keeps its last error.
-
-    With ``pause="group"`` or ``"queue"``, no other job of its group or queue starts until then either: for an API that
-    asks to slow down. Contract: Q7, Q8, R4.
+    Args:
+        delay: Seconds until the next attempt. Defaults to the task's backoff.
+        reason: The error to record. Defaults to the traceback of the cause in ``raise Retry from error``; without a
+            cause, the job keeps its last error.
+        pause: ``"group"`` or ``"queue"`` also holds back the other jobs of the group or queue until then, for example
+            to honour a ``Retry-After`` header.
     """
 
-    # For subclasses whose constructor does not call this one.
+    # Defaults for subclasses that do not call this constructor.
     delay: float | None = None
     reason: str | None = None
     pause: PauseScope | None = None
@@ -33,14 +34,18 @@ class Retry(Exception):
     ) -> None:
         self.delay = None if delay is None else units.seconds(units.duration(delay, "delay"))
         self.reason = tracebacks.clean_error(reason)
-        self.pause = arguments.pause_scope(pause)
+        self.pause = pause_scope(pause)
         super().__init__(self.reason or "retry")
 
     __reduce__ = reduce_error
 
 
 class Fail(Exception):
-    """Raise it in a task to make the job a dead letter now, with ``reason`` as its error. Contract: Q7."""
+    """Raise this in a task to dead-letter its job immediately, even if it has attempts left.
+
+    Args:
+        reason: The error to record.
+    """
 
     reason: str | None = None
 
@@ -52,16 +57,18 @@ class Fail(Exception):
 
 
 class Snooze(Exception):
-    """Raise it in a task to release the job for ``delay`` seconds. This uses no attempt.
+    """Raise this in a task to postpone its job without consuming an attempt.
 
-    ``pause`` does what it does for ``Retry``. Contract: Q7, R4.
+    Args:
+        delay: Seconds until the job runs again.
+        pause: ``"group"`` or ``"queue"`` also holds back the other jobs of the group or queue until then.
     """
 
     pause: PauseScope | None = None
 
     def __init__(self, delay: Duration, *, pause: PauseScope | None = None) -> None:
         self.delay = units.seconds(units.not_negative(delay, "delay"))
-        self.pause = arguments.pause_scope(pause)
+        self.pause = pause_scope(pause)
         super().__init__(f"snoozed for {self.delay:g} s")
 
     __reduce__ = reduce_error

@@ -1,336 +1,345 @@
-"""What an app defines. Its worker reads nothing else."""
+"""The registry: everything that an app defines, and all that its worker knows about it."""
+
+# Registries read each other's fields as they walk the tree.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+import logging
+import threading
+import weakref
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from importlib import import_module
-from threading import get_ident
-from types import CodeType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any
 
-from rota.core.codecs import Codec
-from rota.core.redaction import masked
-from rota.core.units import Duration
+from rota.client._sync.queue import Queue
+from rota.client.options import JobSpec
 from rota.tasks.binding import Binding
+from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, is_same_function
+from rota.tasks.discovery import import_tree
+from rota.tasks.hooks import Hook, HookName, check_hook, run_enqueue_hooks
 from rota.tasks.resources import Resource
-from rota.tasks.task import TaskDefinition
+from rota.tasks.transactions import AmbientTransactions
 
-if TYPE_CHECKING:
-    from rota.client._sync.queue import Queue
-    from rota.client.options import JobSpec
-    from rota.core.models import NewBatch, NewJob
-
-# A queue with jobs cannot change these options.
-_FIRST_OPTIONS = ("ordered", "partitions")
+logger = logging.getLogger("rota.tasks")
 
 running_app: ContextVar[Registry | None] = ContextVar("rota_running_app", default=None)
-"""The app whose worker runs the task, if it shares a library with other apps."""
+"""The registry of the app whose worker is running the current job."""
+
+_registries: weakref.WeakSet[Registry] = weakref.WeakSet()
 
 
-class JobHandler(NamedTuple):
-    """A function for all jobs of a queue that no task handles."""
-
-    function: Callable[..., Any]
-    takes_payload: bool = False
-    """Whether it gets the payload, as for an outbox, or the job."""
-    timeout: float | None = None
-    codec: Codec | None = None
-    cancel_on_lost: bool = True
-    accepts: Callable[[str | None], bool] | None = None
-    """Whether it handles jobs with this name. ``None``: all of them."""
-
-
-class Declaration(NamedTuple):
-    """A schedule that the code declares."""
-
-    name: str
-    when: str | Duration
-    item: JobSpec[Any]
-    options: dict[str, Any]
-    module: str
-    code: CodeType
-    """Where it is declared. A module that is imported again has new code at the same place."""
-
-
-class BatchJobs(NamedTuple):
-    """What is stored of a batch."""
-
-    queue: str
-    first_options: dict[str, Any]
-    """Those of the queue that its first job has to bring."""
-    jobs: list[NewJob]
-    batch: NewBatch
+def registry_of(task: TaskDefinition) -> Registry:
+    """Return the registry in which a task was defined."""
+    return next(registry for registry in list(_registries) if registry.defines(task))
 
 
 def first_options(options: dict[str, Any]) -> dict[str, Any]:
-    """Return those options of a queue that its first job has to bring."""
-    return {name: options[name] for name in _FIRST_OPTIONS if name in options}
+    """Select the queue options that must be stored with the first job, because a non-empty queue cannot change them."""
+    return {name: options[name] for name in ("ordered", "partitions") if name in options}
 
 
 class Registry:
-    """The tasks, handlers, queues and resources of an app and of those that it includes."""
+    """The tasks, handlers, queues, schedules, resources and hooks of an app.
+
+    Registries form a tree through `include`. Lookups cover the included registries, and all of them use the root's
+    store. A library may be included by several apps, and then has several roots.
+
+    Attributes:
+        own_binding: The store that this app was configured with. `binding` is the one that it uses.
+        parents: The registries that include this one.
+        transactions: A web framework's transactions, which enqueues join unless they are given `tx=`.
+        version: A counter that changes with every definition.
+    """
 
     def __init__(self, binding: Binding, modules: Iterable[str]) -> None:
-        self._binding = binding
-        self._modules = list(modules)
-        self._parents: list[Registry] = []
-        self._included: list[Registry] = []
-        self._tasks: dict[str, TaskDefinition] = {}
-        self._handlers: dict[str, list[JobHandler]] = {}
-        self._options: dict[str, dict[str, Any]] = {}
-        self._schedules: dict[str, Declaration] = {}
-        self.resources: list[Resource[Any]] = []
-        self.arounds: list[Resource[Any]] = []
+        self.own_binding = binding
+        self.parents: list[Registry] = []
+        self.transactions: AmbientTransactions | None = None
         self.version = 0
-        """Changes with each definition."""
-        self._tested_in: list[int] = []
-        """The thread that tests this app, once for each of its open blocks."""
+        self._included: list[Registry] = []
+        self._modules: list[tuple[str, str | None]] = [(module, None) for module in modules]
+        self._setup_modules: list[str] = []
+        self._tasks: dict[str | None, TaskDefinition] = {}
+        self._handlers: dict[str, list[JobHandler]] = {}
+        self._queue_options: dict[str, dict[str, Any]] = {}
+        self._checked_queues: set[str] = set()
+        self._schedules: dict[str, ScheduleDefinition] = {}
+        self._resources: list[Resource[Any]] = []
+        self._middleware: list[Resource[Any]] = []
+        self._hooks: dict[HookName, list[Hook]] = {}
+        self._test_lock = threading.RLock()
+        self._is_under_test = False
+        _registries.add(self)
 
-    # -- The apps that include this one --------------------------------------------------------------------------------
-
-    def roots(self) -> list[Registry]:
-        """Return the registries of the apps whose workers run these tasks. Several apps may include a library."""
-        if not self._parents:
-            return [self]
-        return list(dict.fromkeys(root for parent in self._parents for root in parent.roots()))
-
-    @property
-    def root(self) -> Registry:
-        """The registry of the app to which these tasks belong here. In a task, that is the app that runs it.
-
-        Raises ``RuntimeError`` if it is one of several apps with different stores.
-        """
-        registry = self
-        while registry._parents:
-            if len(registry._parents) > 1:
-                return registry._choose_root()
-            (registry,) = registry._parents
-        return registry
-
-    def _choose_root(self) -> Registry:
-        roots = self.roots()
-        chosen = running_app.get()
-        if chosen in roots:
-            return chosen
-        # The store of a test replaces that of one app.
-        first, *others = [root for root in roots if root._tested_in] or roots
-        if all(first._binding.has_same_store(other._binding) for other in others):
-            return first
-        shown = " and ".join(f"{root._modules_of_tasks()} ({masked(root._binding.address[0])})" for root in roots)
-        raise RuntimeError(
-            f"the tasks of {self._modules_of_tasks()} are included by apps with different stores, those of {shown}: "
-            "choose one with app.enqueue_many([task.item(…)]), or give them the same store"
-        )
-
-    def _modules_of_tasks(self) -> str:
-        """Return where the own tasks of this app are defined, because an app has no name."""
-        return ", ".join(dict.fromkeys(task.function.__module__ for task in self._tasks.values())) or "no module"
-
-    @property
-    def binding(self) -> Binding:
-        """The store."""
-        return self.root._binding
-
-    @binding.setter
-    def binding(self, binding: Binding) -> None:
-        self.root._binding = binding
-
-    @contextmanager
-    def tested_here(self) -> Generator[None]:
-        """Note that this thread replaces the store for a test. Raises ``RuntimeError`` if another thread does so."""
-        tested_in = self._tested_in
-        # First, because another thread may do the same now.
-        tested_in.append(get_ident())
-        try:
-            if tested_in[0] != get_ident():
-                raise RuntimeError(
-                    "another thread is in `with app.testing()`, which replaces the store of this app for all threads: "
-                    "run such tests one after another, or in processes, as `pytest -n` does"
-                )
-            yield
-        finally:
-            tested_in.remove(get_ident())
-
-    def all_resources(self) -> list[Resource[Any]]:
-        """Return what a worker opens when it starts."""
-        return [resource for registry in self.all() for resource in registry.resources]
-
-    def modules_of_resources(self) -> list[str]:
-        """Return the modules that a process has to import, so that a task finds all resources there."""
-        resources = (one for registry in self.root.all() for one in (*registry.resources, *registry.arounds))
-        return list(dict.fromkeys(resource.__module__ for resource in resources))
-
-    def shares_library(self) -> bool:
-        """Return whether other apps include a library of this one."""
-        return any(len(registry.roots()) > 1 for registry in self.all())
-
-    def import_modules(self) -> None:
-        """Import the modules with more tasks."""
-        for registry in self.all():
-            for module in registry._modules:
-                import_module(module)
-
-    def include(self, other: Registry) -> None:
-        """Add the definitions of another app."""
-        if any(included in root.all() for root in self.roots() for included in other.all()):
-            raise ValueError("an app cannot include itself, or another app twice")
-        for task in other.tasks():
-            self._check_name(task)
-        other._parents.append(self)
-        self._included.append(other)
-        self._note_change()
-
-    def all(self) -> Iterator[Registry]:
-        """Yield this registry and those that it includes."""
-        yield self
-        for registry in self._included:
-            yield from registry.all()
-
-    # -- Definitions ---------------------------------------------------------------------------------------------------
+    # Registration
 
     def add_task(self, task: TaskDefinition) -> None:
-        """Add a task. Raises ``ValueError`` if another function has its name."""
-        self._check_name(task)
-        self._tasks[task.name] = task
-        self._note_change()
+        """Register a task under its name and aliases. Raise ValueError if another function has one of them."""
+        self._check_names(task)
+        self._tasks = {name: other for name, other in self._tasks.items() if other.name != task.name}
+        self._tasks.update(dict.fromkeys([task.name, *task.aliases], task))
+        self._record_change()
 
     def add_handler(self, queue: str, handler: JobHandler) -> None:
-        """Add a handler of a queue. Raises ``ValueError`` if another one handles all its jobs."""
-        for other in [one for root in self.roots() for one in root.find_handlers(queue)]:
-            if handler.accepts is other.accepts is None and _place(other.function) != _place(handler.function):
-                raise ValueError(
-                    f"queue {queue!r} has the handler {other.function!r} already, got {handler.function!r}: one "
-                    "function handles all jobs of a queue that are not calls of tasks"
-                )
-        others = [
-            other for other in self._handlers.get(queue, []) if _place(other.function) != _place(handler.function)
-        ]
-        self._handlers[queue] = [*others, handler]
-        self._note_change()
+        """Register a queue handler. Raise ValueError if both it and another one accept every job."""
+        for root in self.roots():
+            for other in root.find_handlers(queue):
+                if handler.accepts is other.accepts is None and not is_same_function(handler.function, other.function):
+                    raise ValueError(
+                        f"queue {queue!r} already has the handler {other.function!r}, got {handler.function!r}: use "
+                        "one handler per queue"
+                    )
+        kept = [old for old in self._handlers.get(queue, []) if not is_same_function(handler.function, old.function)]
+        self._handlers[queue] = [*kept, handler]
+        self._record_change()
 
-    def add_around(self, resource: Resource[Any]) -> Resource[Any]:
-        """Add a function that runs around each job, and return it."""
-        self.arounds.append(resource)
-        self._note_change()
-        return resource
+    def add_schedule(self, schedule: ScheduleDefinition) -> None:
+        """Register a schedule. Raise ValueError if a different one has the same name."""
+        for root in self.roots():
+            for other in root.schedules():
+                if other.name == schedule.name and not schedule.redefines(other):
+                    raise ValueError(
+                        f"two schedules are named {schedule.name!r}, {other.when!r} and {schedule.when!r}: rename one "
+                        "with app.schedule(..., name=...)"
+                    )
+        self._schedules[schedule.name] = schedule
+        self._record_change()
+
+    def add_resource(self, resource: Resource[Any]) -> None:
+        """Register a resource, or middleware if it is opened per job."""
+        (self._middleware if resource.is_per_job else self._resources).append(resource)
+        self.add_setup_module(resource.__module__)
+
+    def add_outermost_middleware(self, middleware: Resource[Any]) -> None:
+        """Register middleware that wraps all other middleware, unless it is already registered."""
+        if middleware not in self._middleware:
+            self._middleware.insert(0, middleware)
+            self._record_change()
+
+    def add_hook(self, name: HookName, hook: Hook) -> None:
+        """Register a hook. Raise TypeError if its signature is wrong."""
+        check_hook(name, hook)
+        self._hooks.setdefault(name, []).append(hook)
+        # Tasks can enqueue from a child process, whereas the other hooks run in the worker itself.
+        if name == "on_enqueue" and (module := getattr(hook, "__module__", None)):
+            self.add_setup_module(module)
+        self._record_change()
+
+    def add_setup_module(self, module: str) -> None:
+        """Have child processes import a module before they run a task."""
+        self._setup_modules.append(module)
+        self._record_change()
+
+    def add_package(self, package: str, module: str) -> None:
+        """Have `import_modules` import every module of this name in a package."""
+        self._modules.append((package, module))
+        self._record_change()
 
     def set_options(self, queue: str, options: dict[str, Any]) -> None:
-        """Set options of a queue."""
-        self._options[queue] = self._options.get(queue, {}) | options
-        self._note_change()
+        """Declare a queue, or update its options."""
+        self._queue_options[queue] = self._queue_options.get(queue, {}) | options
+        self._record_change()
 
-    def _note_change(self) -> None:
+    def include(self, other: Registry) -> None:
+        """Add the definitions of another app, including those that it gets later."""
+        if any(registry in root.walk() for root in self.roots() for registry in other.walk()):
+            raise ValueError("an app cannot include itself, or the same app twice")
+        for task in other.tasks():
+            self._check_names(task)
+        other.parents.append(self)
+        self._included.append(other)
+        self._record_change()
+
+    def _check_names(self, task: TaskDefinition) -> None:
+        for root in self.roots():
+            for name in (task.name, *task.aliases):
+                other = root.find(name)
+                if other is None or task.redefines(other):
+                    continue
+                where = f"{other.location} and {task.location}"
+                if other.location == task.location:
+                    where = f"because {task.location} is defined in a loop or a function that ran twice"
+                raise ValueError(f"two tasks are named {name!r}, {where}: rename one with @app.task(name=...)")
+
+    def _record_change(self) -> None:
         for root in self.roots():
             root.version += 1
 
-    def add_schedule(self, new: Declaration) -> None:
-        """Add a schedule. Raises ``ValueError`` if another one has its name."""
-        for other in [one for root in self.roots() for one in root.schedules()]:
-            is_same = (other.when, other.item, other.options) == (new.when, new.item, new.options)
-            is_newer = other.code is not new.code and _place_of(other) == _place_of(new)
-            if other.name == new.name and not is_same and not is_newer:
-                raise ValueError(
-                    f"two schedules are named {new.name!r}, {other.when!r} and {new.when!r}: give one of them another "
-                    "name with app.schedule(…, name=…)"
-                )
-        self._schedules[new.name] = new
-        self._note_change()
+    # Worker start-up
 
-    def _check_name(self, task: TaskDefinition) -> None:
-        for root in self.roots():
-            other = root.find(task.name)
-            # The same place again is a reloaded module, or a notebook cell that was run twice.
-            if other is None or (other.place == task.place and not task.is_repeated(other)):
-                continue
-            places = f"{other.place} and {task.place}"
-            if other.place == task.place:
-                places = f"because {task.place} is defined in a loop or a function that ran twice"
-            raise ValueError(
-                f"two tasks are named {task.name!r}, {places}: give one of them another name with @app.task(name=…)"
-            )
+    def import_modules(self) -> None:
+        """Import the listed and discovered task modules. Raise ValueError if discovery finds nothing in a package."""
+        for registry in self.walk():
+            for package, module in registry._modules:
+                if not import_tree(package, module):
+                    raise ValueError(
+                        f"package {package!r} has no module named {module!r}: pass the name that your task modules "
+                        "have to app.discover(..., module=...)"
+                    )
+
+    def check(self) -> None:
+        """Raise one TypeError that lists every parameter and result that cannot be stored."""
+        problems = []
+        for task in self.tasks():
+            try:
+                _ = task.signature
+            except TypeError as error:
+                problems += str(error).splitlines()
+        if problems:
+            raise TypeError("\n  ".join(["invalid task signatures:", *problems]))
+
+    def setup_modules(self) -> list[str]:
+        """Return the modules that a child process imports to get the same resources, middleware and hooks."""
+        return list(dict.fromkeys(module for registry in self.root.walk() for module in registry._setup_modules))
+
+    # Lookups
+
+    def walk(self) -> Iterator[Registry]:
+        """Yield this registry and everything that it includes."""
+        yield self
+        for registry in self._included:
+            yield from registry.walk()
+
+    def defines(self, task: TaskDefinition) -> bool:
+        """Return whether a task belongs to this registry itself, rather than to an included one."""
+        return self._tasks.get(task.name) is task
 
     def find(self, name: str | None) -> TaskDefinition | None:
-        """Return the task with this name."""
-        for registry in self.all():
+        """Return the task with this name or alias."""
+        for registry in self.walk():
             if name in registry._tasks:
                 return registry._tasks[name]
         return None
 
     def tasks(self) -> list[TaskDefinition]:
         """Return all tasks."""
-        return [task for registry in self.all() for task in registry._tasks.values()]
-
-    def schedules(self) -> list[Declaration]:
-        """Return all schedules."""
-        return [schedule for registry in self.all() for schedule in registry._schedules.values()]
-
-    def queue_for(self, item: JobSpec[Any]) -> Queue:
-        """Return the queue of an item. That of its task brings the options of the line."""
-        task = self.root.find(item.name)
-        if task is not None and item.queue == task.policy.queue:
-            return task.handle(self.root)
-        return self.binding.queue(item.queue or "default")
-
-    def make_batch(self, items: Iterable[JobSpec[Any]], then: JobSpec[Any]) -> BatchJobs:
-        """Return the jobs of a batch and its callback. Raises ``ValueError`` if they are not in one queue."""
-        from rota.client.options import JobSpec
-
-        jobs: list[NewJob] = []
-        queues: dict[str, None] = {}
-        for item in items:
-            if not isinstance(item, JobSpec):
-                raise TypeError(f"enqueue_batch takes items, as task.item(…) returns them, got {item!r:.80}")
-            queue = self.queue_for(item)
-            queues[queue.name] = None
-            jobs.append(queue.context.new_job(item))
-        if len(queues) > 1:
-            raise ValueError(
-                f"the jobs of a batch are in one queue, got items for {' and '.join(map(repr, queues))}: give their "
-                "tasks the same queue=, or enqueue the next batch in the callback"
-            )
-        if not isinstance(then, JobSpec):
-            raise TypeError(f"then must be an item, as task.item(…) returns it, got {then!r:.80}")
-        batch = self.queue_for(then).context.new_batch(then)
-        name = next(iter(queues), batch.queue)
-        return BatchJobs(name, self.first_options(name), jobs, batch)
+        return list(dict.fromkeys(task for registry in self.walk() for task in registry._tasks.values()))
 
     def find_handlers(self, queue: str) -> list[JobHandler]:
-        """Return the handlers of a queue that are not tasks."""
-        return [handler for registry in self.all() for handler in registry._handlers.get(queue, [])]
+        """Return a queue's handlers."""
+        return [handler for registry in self.walk() for handler in registry._handlers.get(queue, [])]
 
-    def queue_options(self, queue: str) -> dict[str, Any]:
-        """Return the options of a queue that ``app.queue`` has set."""
-        return next((registry._options[queue] for registry in self.root.all() if queue in registry._options), {})
+    def schedules(self) -> list[ScheduleDefinition]:
+        """Return all schedules."""
+        return [schedule for registry in self.walk() for schedule in registry._schedules.values()]
 
-    def first_options(self, queue: str) -> dict[str, Any]:
-        """Return the options that the first job has to bring, because a queue with jobs cannot change them."""
-        return first_options(self.queue_options(queue))
+    def all_resources(self) -> list[Resource[Any]]:
+        """Return the resources that a worker opens at start-up."""
+        return [resource for registry in self.walk() for resource in registry._resources]
 
-    def limits(self) -> set[str]:
-        """Return the names of the limits that the queues share."""
-        return {name for queue in self.queues() for name in self.queue_options(queue).get("limits", ())}
+    def middleware(self, task: TaskDefinition | None) -> list[Resource[Any]]:
+        """Return the middleware for a task, or with None for a queue handler, outermost first."""
+        return [resource for registry in self._owners(task) for resource in registry._middleware]
+
+    def hooks(self, name: HookName, task: TaskDefinition | None) -> list[Hook]:
+        """Return the hooks for a task, or with None for any other job, in calling order."""
+        return [hook for registry in self._owners(task) for hook in registry._hooks.get(name, ())]
+
+    def _owners(self, task: TaskDefinition | None) -> list[Registry]:
+        """An app's hooks and middleware apply to all jobs, but a library's only to its own tasks."""
+        if task is not None:
+            for library in self._included:
+                if library.find(task.name) is task:
+                    return [self, *library._owners(task)]
+        return [self]
+
+    def prepare(self, spec: JobSpec[Any]) -> JobSpec[Any]:
+        """Run the `on_enqueue` hooks for a job, and return the spec to store."""
+        return run_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec)
+
+    # Queues
 
     def queues(self) -> list[str]:
-        """Return the names of all queues, in the order in which they were first named."""
-        found = [
-            name
-            for registry in self.all()
-            for name in (
-                *(task.policy.queue for task in registry._tasks.values()),
-                *registry._handlers,
-                *registry._options,
+        """Return the names of the queues that the app's worker serves."""
+        names: list[str] = []
+        for registry in self.walk():
+            names += [task.options.queue for task in registry._tasks.values()]
+            names += [*registry._handlers, *registry._queue_options]
+        names += [item.spec.queue for item in self.schedules() if item.spec.queue and self.find(item.spec.name)]
+        return list(dict.fromkeys(names))
+
+    def warn_if_undeclared(self, queue: str) -> None:
+        """Log, once per queue, that jobs are routed where the app's worker would never find them."""
+        if queue not in self._checked_queues:
+            self._checked_queues.add(queue)
+            if not any(queue in root.queues() for root in self.roots()):
+                logger.warning("This app's worker does not serve queue %r: declare it with app.queue(%r)", queue, queue)
+
+    def queue_options(self, queue: str) -> dict[str, Any]:
+        """Return the options that `App.queue` has set. An app's declaration replaces that of a library."""
+        for registry in self.root.walk():
+            if queue in registry._queue_options:
+                return registry._queue_options[queue]
+        return {}
+
+    def first_options(self, queue: str) -> dict[str, Any]:
+        """Return the options that must be stored with a queue's first job."""
+        return first_options(self.queue_options(queue))
+
+    def queue_for(self, spec: JobSpec[Any]) -> Queue:
+        """Return the queue that a job goes to."""
+        name = spec.queue or "default"
+        return self.binding.queue(name, **self.first_options(name))
+
+    def limits(self) -> set[str]:
+        """Return the names of the shared limits that the queues use."""
+        return {name for queue in self.queues() for name in self.queue_options(queue).get("limits", ())}
+
+    # The root and its store
+
+    def roots(self) -> list[Registry]:
+        """Return the top-level apps that include this one, or this one itself."""
+        return list(dict.fromkeys(root for parent in self.parents for root in parent.roots())) or [self]
+
+    @property
+    def root(self) -> Registry:
+        """The app whose store this one uses: of several, the one that runs the current job or is under test.
+
+        Raises:
+            RuntimeError: If that leaves several apps with different stores.
+        """
+        if not self.parents:
+            return self
+        roots = self.roots()
+        running = running_app.get()
+        if running in roots:
+            return running
+        first, *others = [root for root in roots if root._is_under_test] or roots
+        if all(first.own_binding.has_same_store(other.own_binding) for other in others):
+            return first
+        apps = " and ".join(f"{root} ({root.own_binding})" for root in roots)
+        raise RuntimeError(
+            f"{self} is included by apps with different stores, {apps}: choose one with "
+            "app.enqueue_many([task.item(...)]), or give them the same store"
+        )
+
+    @property
+    def binding(self) -> Binding:
+        """The store in use."""
+        return self.root.own_binding
+
+    @binding.setter
+    def binding(self, binding: Binding) -> None:
+        self.root.own_binding = binding
+
+    @contextmanager
+    def under_test(self) -> Generator[None]:
+        """Reserve the app for a test in this thread, and restore its store afterwards."""
+        root = self.root
+        if not self._test_lock.acquire(blocking=False):
+            raise RuntimeError(
+                "another thread is inside `with app.testing()`, which replaces the store for all threads: run these "
+                "tests one after another, or in separate processes as `pytest -n` does"
             )
-        ]
-        return list(dict.fromkeys(found))
+        previous = root.own_binding, self._is_under_test
+        self._is_under_test = True
+        try:
+            yield
+        finally:
+            root.own_binding, self._is_under_test = previous
+            self._test_lock.release()
 
-
-def _place_of(schedule: Declaration) -> tuple[str, str]:
-    return schedule.module, schedule.code.co_qualname
-
-
-def _place(function: Any) -> tuple[Any, Any]:
-    name = getattr(function, "__qualname__", None)
-    # Two functions in the same function or test have the same name, but are not the same one.
-    return getattr(function, "__module__", None), function if name is None or "<" in name else name
+    def __str__(self) -> str:
+        modules = dict.fromkeys(task.function.__module__ for task in self._tasks.values())
+        return f"the app of {', '.join(modules)}" if modules else "an app without tasks"

@@ -1,115 +1,162 @@
-"""``Result``: what becomes of an enqueued job."""
+"""Handles for enqueued jobs."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from rota.client._sync.queue import Queue
 from rota.client.awaited import Awaited
+from rota.client.records import JobRecord
+from rota.core.models import EnqueueResult
 from rota.core.units import Duration
+from rota.tasks import hints
+from rota.tasks.definitions import TaskReference
+from rota.tasks.registry import Registry
 
 if TYPE_CHECKING:
     from rota.client._async.queue import AsyncQueue
-    from rota.client._sync.queue import Queue
-    from rota.client.records import JobRecord
-    from rota.tasks.registry import Registry
-    from rota.tasks.task import TaskDefinition
 
 R = TypeVar("R", covariant=True)
 
 
 class Result(Awaited, Generic[R]):
-    """An enqueued job. Each method that reads the store has an async form with an ``a`` in front."""
+    """A handle for an enqueued job, returned by `Task.enqueue`.
 
-    __slots__ = ("_queue_name", "_registry", "_task", "id", "new")
-    _advice = (
-        "the job is stored, and there is nothing to await: in async code, use task.aenqueue, and result.aget for "
-        "what the task returns"
-    )
+    Example:
+        ```python
+        result = build_report.enqueue("ada")
+        report = result.get(wait=30)
+        ```
+    """
 
-    def __init__(self, registry: Registry, queue: str, task: TaskDefinition | None, stored: int) -> None:
+    __slots__ = ("_enqueued", "_index", "_queue_name", "_registry", "_task")
+    _advice = "the job is already stored: in async code, use task.aenqueue(), and result.aget() for its result"
+
+    def __init__(
+        self,
+        registry: Registry,
+        queue: str,
+        task: TaskReference | None,
+        enqueued: Sequence[EnqueueResult],
+        index: int = 0,
+    ) -> None:
         self._registry = registry
         self._queue_name = queue
         self._task = task
-        # What ``enqueueing.enqueue`` returns.
-        self.id = abs(stored)
-        self.new = stored > 0
-        """``False`` if a job with the same key was there already."""
+        # Indexed on demand, because an enqueue may be waiting for a commit.
+        self._enqueued = enqueued
+        self._index = index
+
+    @property
+    def id(self) -> int:
+        """The job ID. Pass it to `Task.get_result` to get this handle again."""
+        return self._enqueued[self._index].id
+
+    @property
+    def new(self) -> bool:
+        """False if the unique key was taken, in which case this handle refers to the existing job."""
+        return not self._enqueued[self._index].is_duplicate
 
     def get(self, wait: Duration) -> R:
-        """Wait up to ``wait`` seconds for the end of the job, and return what the task returned.
+        """Wait for the job to finish.
 
-        Raises ``TimeoutError`` if it has not ended, ``rota.JobDead`` if it failed for good, and ``ValueError`` if its
-        result is not kept. Contract: Q16.
+        Args:
+            wait: Maximum time to wait, in seconds.
+
+        Returns:
+            The task's return value, converted to its annotated type.
+
+        Raises:
+            TimeoutError: If the job has not finished in time.
+            JobDead: If the job was dead-lettered.
+            ValueError: If the job was cancelled, or its result is not kept.
         """
         try:
-            result: R = self._load(self._queue().result(self.id, wait=wait))
+            stored = self._queue().result(self.id, wait=wait)
         except ValueError as error:
             raise self._explain(error) from None
-        return result
+        return self._load(stored)
 
     async def aget(self, wait: Duration) -> R:
-        """Do what ``get`` does."""
+        """Async version of `get`."""
+        queue = await self._async_queue()
         try:
-            result: R = self._load(await (await self._async_queue()).result(self.id, wait=wait))
+            stored = await queue.result(self.id, wait=wait)
         except ValueError as error:
             raise self._explain(error) from None
-        return result
+        return self._load(stored)
 
     def record(self) -> JobRecord | None:
-        """Return the state, progress and errors of the job, or ``None`` if it is no longer stored."""
+        """Read the job's current state, progress and errors.
+
+        Returns:
+            A snapshot of the job, or None if it is no longer stored.
+        """
         return self._queue().get_job(self.id)
 
     async def arecord(self) -> JobRecord | None:
-        """Do what ``record`` does."""
-        return await (await self._async_queue()).get_job(self.id)
+        """Async version of `record`."""
+        queue = await self._async_queue()
+        return await queue.get_job(self.id)
 
     def watch(self) -> Iterator[JobRecord]:
-        """Yield the record of the job now and after each change, until the job has ended."""
+        """Follow the job until it finishes.
+
+        Returns:
+            An iterator that yields a snapshot now and after each change.
+        """
         return self._queue().watch(self.id)
 
     async def awatch(self) -> AsyncIterator[JobRecord]:
-        """Do what ``watch`` does."""
-        async for record in (await self._async_queue()).watch(self.id):
+        """Async version of `watch`."""
+        queue = await self._async_queue()
+        async for record in queue.watch(self.id):
             yield record
 
     def cancel(self) -> bool:
-        """Delete the job if it waits or runs, and return whether it did."""
+        """Delete the job if it is waiting or running.
+
+        Returns:
+            Whether the job was deleted.
+        """
         return self._queue().cancel(self.id)
 
     async def acancel(self) -> bool:
-        """Do what ``cancel`` does."""
-        return await (await self._async_queue()).cancel(self.id)
+        """Async version of `cancel`."""
+        queue = await self._async_queue()
+        return await queue.cancel(self.id)
 
     def _queue(self) -> Queue:
         return self._registry.binding.queue(self._queue_name)
 
     async def _async_queue(self) -> AsyncQueue:
-        binding = self._registry.binding
-        await binding.open()
-        return binding.store.as_async().queue(self._queue_name)
+        return await self._registry.binding.async_queue(self._queue_name)
 
     def _explain(self, error: ValueError) -> ValueError:
-        """Return an error that says which option of the task keeps its results."""
         if self._task is None or self._task.keep_done:
             return error
         return ValueError(
-            f"the task {self._task.name} keeps no results: annotate what it returns, or set "
-            "@app.task(keep_done=3600), the seconds to keep them"
+            f"task {self._task.name} keeps no results: annotate its return type, or set keep_done=3600 to keep them "
+            "for an hour"
         )
 
-    def _load(self, value: Any) -> Any:
-        return value if self._task is None else self._task.parameters.load_result(value)
+    def _load(self, stored: Any) -> R:
+        value: R = stored if self._task is None else self._task.signature.load_result(stored)
+        return value
+
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattr__(self, name: str) -> Any:
+            raise hints.missing_attribute(self, name, hints.RESULT_ATTRIBUTES)
 
     def __repr__(self) -> str:
-        return f"<Result of job {self.id}{'' if self._task is None else f' of {self._task.name}'}>"
+        task = "" if self._task is None else f" of {self._task.name}"
+        return f"<Result of job {self.id}{task}>" if self._enqueued else f"<Result of an uncommitted job{task}>"
 
 
 class Results(list[Result[R]], Awaited):
-    """What ``app.enqueue_many`` returns."""
+    """The list that `App.enqueue_many` returns."""
 
     __slots__ = ()
-    _advice = (
-        "the jobs are stored, and there is nothing to await: in async code, write "
-        "await asyncio.to_thread(app.enqueue_many, items)"
-    )
+    _advice = "the jobs are already stored: in async code, use app.aenqueue_many()"

@@ -1,202 +1,52 @@
-"""``Task``: a function that can be enqueued."""
+"""Tasks: functions that can be enqueued."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Coroutine, Mapping
-from contextlib import suppress
-from types import FunctionType
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Never, ParamSpec, Protocol, TypeVar, overload
 
-from rota.client import options as arguments
+from rota.client.options import JobSpec
 from rota.core import units, validation
-from rota.core.rules import DEFAULT_JOB_OPTIONS
+from rota.core.models import EnqueueResult
 from rota.core.units import Duration, Instant
-from rota.tasks.enqueueing import enqueue
+from rota.tasks import hints, producer
+from rota.tasks.arguments import Args, Kwargs
+from rota.tasks.definitions import TaskDefinition, TaskReference
+from rota.tasks.registry import Registry
 from rota.tasks.result import Result
-
-if TYPE_CHECKING:
-    from rota.client._async.queue import AsyncQueue
-    from rota.client._sync.queue import Queue
-    from rota.client.options import JobSpec
-    from rota.tasks.arguments import Parameters
-    from rota.tasks.registry import Registry
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
-"""The result of the job; for an async function the awaited value."""
+"""The job's result. For an async function, the awaited value."""
 C = TypeVar("C", covariant=True)
-"""The return value of a direct call; for an async function a coroutine."""
-Errors = type[BaseException] | tuple[type[BaseException], ...]
+"""The return value of a direct call. For an async function, a coroutine."""
 
-_KEEP_RESULT = 3600
-_GENERATORS, COROUTINE = 0x20 | 0x200, 0x80
-
-
-class Policy(NamedTuple):
-    """How the jobs of a task run. It belongs to the task, so that all producers agree."""
-
-    queue: str = "default"
-    max_attempts: int | None = 3
-    backoff: Duration = 5
-    timeout: float | None = None
-    priority: int = 0
-    keep_done: Duration | None = None
-    retry_on: Errors = Exception
-    fail_on: Errors = ()
-    processes: bool = False
-
-    def is_final(self, error: BaseException) -> bool:
-        """Return whether another attempt is not worth it after this error."""
-        return isinstance(error, self.fail_on) or (
-            isinstance(error, Exception) and not isinstance(error, self.retry_on)
-        )
-
-
-def make_policy(*, timeout: Duration | None = None, **options: Any) -> Policy:
-    """Return a policy. Raises ``TypeError`` or ``ValueError`` for a value that is not accepted."""
-    seconds = None if timeout is None else units.seconds(units.positive(timeout, "timeout"))
-    if unknown := options.keys() - {*Policy._fields}:
-        raise TypeError(f"a task has no option {min(unknown)!r}, only: name, {', '.join(Policy._fields)}")
-    policy = Policy(timeout=seconds, **options)
-    validation.name(policy.queue, "queue")
-    arguments.job_options(
-        DEFAULT_JOB_OPTIONS, max_attempts=policy.max_attempts, backoff=policy.backoff, keep_done=policy.keep_done
-    )
-    units.priority(policy.priority)
-    for name in ("retry_on", "fail_on"):
-        errors = getattr(policy, name)
-        for error in errors if isinstance(errors, tuple) else (errors,):
-            if not isinstance(error, type) or not issubclass(error, BaseException):
-                raise TypeError(f"{name} must be an exception type or a tuple of them, got {error!r}")
-    return policy
-
-
-class TaskDefinition:
-    """The function, name and policy of a task."""
-
-    def __init__(self, registry: Registry, function: Any, name: str | None, policy: Policy) -> None:
-        flags = getattr(getattr(function, "__code__", None), "co_flags", None)
-        if flags is None or flags & _GENERATORS:
-            raise TypeError(f"a task must be a plain or an async function that returns, got {function!r}")
-        if name is None and function.__name__ == "<lambda>":
-            raise TypeError("a lambda has no name that could be stored: write a function with def, or pass name=")
-        if policy.processes and (flags & COROUTINE or "<" in function.__qualname__):
-            raise TypeError(
-                f"{function.__qualname__} runs in another process, which has to import it: define it with def, at the "
-                "top level of a module"
-            )
-        self.registry = registry
-        self.function: Callable[..., Any] = function
-        self.name = validation.name(function.__name__ if name is None else name, "name")
-        self.policy = policy
-        self.is_async = bool(flags & COROUTINE)
-        self.place = _place(function)
-        """Where the function is defined."""
-        self.task: Task[Any, Any, Any] = (AsyncTask if self.is_async else Task)(self)
-        self._parameters: Parameters | None = None
-        self._handle: Queue | None = None
-        self._async_handle: AsyncQueue | None = None
-
-    @property
-    def parameters(self) -> Parameters:
-        """The parameters and the result. They are read when they are first used, because that takes a while."""
-        if self._parameters is None:
-            from rota.tasks.arguments import Parameters
-
-            self._parameters = Parameters(self.name, self.function)
-        return self._parameters
-
-    @property
-    def keep_done(self) -> Duration:
-        """How long its results are kept. By default, that is an hour if it is annotated to return a value."""
-        if self.policy.keep_done is None:
-            return _KEEP_RESULT if self.parameters.returns_value else 0
-        return self.policy.keep_done
-
-    # -- Enqueue -------------------------------------------------------------------------------------------------------
-
-    def handle(self, app: Registry) -> Queue:
-        """Return the queue in the store of an app, with the policy as defaults."""
-        store = app.binding.store
-        if self._handle is None or self._handle.context.session is not store.session:
-            self._handle = store.queue(self.policy.queue, **self._options(app))
-        return self._handle
-
-    async def async_handle(self, app: Registry) -> AsyncQueue:
-        """Return the queue for async calls."""
-        binding = app.binding
-        if binding.opened is None:
-            await binding.open()
-        if self._async_handle is None or self._async_handle.context.session is not binding.store.session:
-            self._async_handle = binding.store.as_async().queue(self.policy.queue, **self._options(app))
-        return self._async_handle
-
-    def _options(self, app: Registry) -> dict[str, Any]:
-        policy = self.policy
-        return {
-            "max_attempts": policy.max_attempts,
-            "backoff": policy.backoff,
-            "keep_done": self.keep_done,
-            **app.first_options(policy.queue),
-        }
-
-    def is_repeated(self, other: TaskDefinition) -> bool:
-        """Return whether both functions come from one ``def`` in a loop or a factory.
-
-        A reloaded module and a notebook cell that is run again were compiled again.
-        """
-        functions, others = _functions(self.function), _functions(other.function)
-        return len(functions) == len(others) and all(
-            one is not two and one.__code__ is two.__code__ for one, two in zip(functions, others, strict=True)
-        )
-
-
-def _place(function: Any) -> str:
-    """Return where a function is defined, and where the functions are that it has from its decorator.
-
-    A decorator without ``functools.wraps`` defines all its functions in the same place, and they are not the same task.
-    """
-    return " of ".join(dict.fromkeys(f"{one.__module__}.{one.__qualname__}" for one in _functions(function)))
-
-
-def _functions(function: Any) -> list[Any]:
-    """Return a function and those that it has from its decorator."""
-    functions = [function]
-    for one in functions:
-        for cell in one.__closure__ or ():
-            # A local function that calls itself is not in its cell yet.
-            with suppress(ValueError):
-                if isinstance(cell.cell_contents, FunctionType) and cell.cell_contents not in functions:
-                    functions.append(cell.cell_contents)
-    return functions
-
-
-def _copy(plain: Any) -> Any:
-    """Return a copy of a JSON value. The caller may change a list that is in an item before the item is stored."""
-    if isinstance(plain, dict):
-        return {name: _copy(value) for name, value in plain.items()}
-    return [_copy(value) for value in plain] if isinstance(plain, list) else plain
+# These options describe the enqueue call rather than the job.
+_CALL_OPTIONS = ("tx", "on_conflict")
 
 
 class Enqueuer(Generic[P, R]):
-    """A task with options, as ``using`` returns it.
+    """A task with job options applied, returned by `Task.using` and `App.by_name`.
 
-    It has no ``__call__``, so that ``task.using(delay=60)(42)`` is an error and not a direct call.
+    It is not callable, so ``task.using(delay=60)(42)`` fails instead of silently running the function now.
     """
 
-    def __init__(self, definition: TaskDefinition, options: dict[str, Any]) -> None:
-        self._definition = definition
-        self._options = options
+    def __init__(self, registry: Registry, task: TaskReference, options: Mapping[str, Any]) -> None:
+        self._registry = registry
+        self._task = task
+        self._job_options: dict[str, Any] = {"queue": task.options.queue, "priority": task.options.priority, **options}
+        self._call_options = {name: self._job_options.pop(name) for name in _CALL_OPTIONS if name in options}
 
     @property
     def name(self) -> str:
-        """The name that is stored with each job."""
-        return self._definition.name
+        """The task name that is stored with each job."""
+        return self._task.name
 
     def using(
         self,
         *,
+        queue: str | None = None,
         group: str | None = None,
         delay: Duration | None = None,
         run_at: Instant | None = None,
@@ -207,12 +57,38 @@ class Enqueuer(Generic[P, R]):
         on_conflict: Literal["return", "replace", "raise"] | None = None,
         headers: Mapping[str, str] | None = None,
         tx: object = None,
+        **unknown: Never,
     ) -> Enqueuer[P, R]:
-        """Return the task with options for the jobs that are enqueued through the returned object.
+        """Set options for individual jobs. The task itself is unchanged.
 
-        They are those of ``queue.enqueue``. With ``tx=`` the job is stored if and when that transaction commits.
+        Args:
+            queue: Routes the job to another queue. Declare it with `App.queue` so that the worker serves it.
+            group: The tenant or entity that the job belongs to, for fair scheduling, ordering and per-group limits.
+            delay: Seconds until the job becomes ready.
+            run_at: When the job becomes ready, as an aware datetime or a POSIX timestamp.
+            priority: Jobs with higher values run first.
+            expires: Seconds after which an unfinished job is dead-lettered.
+            unique_key: Deduplicates jobs within the queue.
+            unique_for: How long the key stays taken, in seconds. See `Queue.enqueue`.
+            on_conflict: What to do if the key is taken: ``"return"`` the existing job (the default), ``"replace"`` it,
+                or ``"raise"`` `DuplicateJob`.
+            headers: String metadata to store with the job.
+            tx: An open transaction in the store's database. The job is stored if and when it commits.
+            **unknown: Always rejected, with the equivalent if it is a Celery option.
+
+        Returns:
+            An object with the task's `enqueue`, `aenqueue`, `item` and `using` methods.
+
+        Raises:
+            TypeError: If an option does not exist.
+
+        Example:
+            ```python
+            send_receipt.using(queue="urgent", delay=60).enqueue(42)
+            ```
         """
-        given = {
+        options = {
+            "queue": None if queue is None else validation.name(queue, "queue"),
             "group": group,
             "delay": delay,
             "run_at": run_at,
@@ -224,63 +100,95 @@ class Enqueuer(Generic[P, R]):
             "headers": headers,
             "tx": tx,
         }
-        return Enqueuer(
-            self._definition, self._options | {name: value for name, value in given.items() if value is not None}
-        )
+        hints.check_options("using()", unknown, options, hints.JOB_OPTIONS)
+        if queue is not None and isinstance(self._task, TaskDefinition):
+            self._registry.warn_if_undeclared(queue)
+        given = {name: value for name, value in options.items() if value is not None}
+        return Enqueuer(self._registry, self._task, self._job_options | self._call_options | given)
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Result[R]:
-        """Store a job that calls the function with these arguments.
+        """Store a job that calls the task with these arguments.
 
-        Raises ``TypeError`` for arguments that do not fit the function or cannot be stored. Contract: P5, P6.
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments. Job options go through `using`.
+
+        Returns:
+            A handle for the job.
+
+        Raises:
+            TypeError: If the arguments do not match the signature, or would not arrive unchanged.
+            PayloadTooLarge: If the arguments exceed the store's `max_payload_bytes`.
+            EngineUnavailable: If the store cannot be reached. Nothing was stored.
+            OutcomeUnknown: If the connection was lost and the job may have been stored.
         """
-        definition = self._definition
-        app = definition.registry.root
-        stored = enqueue(definition.handle(app), definition.parameters.dump(args, kwargs), **self._options)
-        return Result(app, definition.policy.queue, definition, stored)
+        registry = self._registry.root
+        enqueued = producer.enqueue(registry, [self._spec(args, kwargs)], **self._call_options)
+        return Result(registry, self._job_options["queue"], self._task, enqueued)
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Result[R]:
-        """Do what ``enqueue`` does, without blocking the event loop."""
-        definition = self._definition
-        app = definition.registry.root
-        payload, queue = definition.parameters.dump(args, kwargs), await definition.async_handle(app)
-        from rota.tasks.enqueueing_async import enqueue
-
-        stored = await enqueue(queue, payload, **self._options)
-        return Result(app, definition.policy.queue, definition, stored)
+        """Async version of `enqueue`."""
+        registry = self._registry.root
+        enqueued = await producer.aenqueue(registry, [self._spec(args, kwargs)], **self._call_options)
+        return Result(registry, self._job_options["queue"], self._task, enqueued)
 
     def item(self, /, *args: P.args, **kwargs: P.kwargs) -> JobSpec[R]:
-        """Return the job that ``enqueue`` would store, for ``app.enqueue_many`` and for comparisons in tests."""
-        from rota.client.options import JobSpec
+        """Describe the job that `enqueue` would store, without storing it.
 
-        for option in ("tx", "on_conflict"):
-            if option in self._options:
-                raise TypeError(f"an item cannot have {option}=, which belongs to the call that enqueues it")
-        definition = self._definition
-        return JobSpec(
-            _copy(definition.parameters.dump(args, kwargs)),
-            queue=definition.policy.queue,
-            max_attempts=definition.policy.max_attempts or math.inf,
-            backoff=definition.policy.backoff,
-            keep_done=definition.keep_done,
-            **self._options,
-        )
+        Args:
+            *args: The task's positional arguments.
+            **kwargs: The task's keyword arguments.
+
+        Returns:
+            A job spec for `App.enqueue_many`, `App.enqueue_batch`, `App.schedule` or an assertion in a test.
+
+        Raises:
+            TypeError: If the arguments are invalid, or if `using` was given `tx` or `on_conflict`.
+        """
+        if self._call_options:
+            raise TypeError(f"item() cannot be combined with {min(self._call_options)}=, which only enqueueing takes")
+        return self._spec(args, kwargs)
 
     def get_result(self, id: int) -> Result[R]:
-        """Return the result of a job that was enqueued earlier, for example in another request. Does no I/O."""
-        job_id = units.integer(id, "id")
-        return Result(self._definition.registry.root, self._definition.policy.queue, self._definition, job_id)
+        """Get a handle for a job that was enqueued earlier, for example in another request. This does no I/O.
+
+        Args:
+            id: The job ID. For a job that was routed to another queue, call this on ``task.using(queue=...)``.
+
+        Returns:
+            A handle for the job.
+        """
+        enqueued = EnqueueResult(units.integer(id, "id"), is_duplicate=False)
+        return Result(self._registry.root, self._job_options["queue"], self._task, [enqueued])
+
+    def _spec(self, args: Args, kwargs: Kwargs) -> JobSpec[R]:
+        task = self._task
+        return JobSpec(
+            task.signature.dump(args, kwargs),
+            name=task.name,
+            max_attempts=task.options.max_attempts or math.inf,
+            backoff=task.options.backoff,
+            keep_done=task.keep_done,
+            keep_dead=task.options.keep_dead,
+            **self._job_options,
+        )
+
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattr__(self, name: str) -> Any:
+            raise hints.missing_attribute(self, name, hints.TASK_ATTRIBUTES)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.name} of queue {self._definition.policy.queue!r}>"
+        return f"<{type(self).__name__} {self.name} of queue {self._job_options['queue']!r}>"
 
 
 class Task(Enqueuer[P, R], Generic[P, R, C]):
-    """A function that can be enqueued. A direct call runs the function at once, in the caller's process."""
+    """A function that can be enqueued, created by `App.task`. Calling it runs the function immediately."""
 
-    def __init__(self, definition: TaskDefinition) -> None:
-        super().__init__(definition, {"name": definition.name, "priority": definition.policy.priority})
-        function = definition.function
-        self.__wrapped__ = function
+    def __init__(self, registry: Registry, definition: TaskDefinition) -> None:
+        super().__init__(registry, definition, {})
+        self._definition = definition
+        function = self.__wrapped__ = definition.function
         self.__module__, self.__doc__ = function.__module__, function.__doc__
         self.__name__, self.__qualname__ = function.__name__, function.__qualname__
 
@@ -289,15 +197,14 @@ class Task(Enqueuer[P, R], Generic[P, R, C]):
         return value
 
     def __reduce__(self) -> str:
-        # As a function, it is found by its name in its module, also by another process.
+        # Pickle by reference, like a function.
         return self.__qualname__
 
 
 class AsyncTask(Task[P, R, Coroutine[Any, Any, R]]):
-    """The task of an ``async def``.
+    """A task for an async function.
 
-    Other libraries look at ``__call__`` to find out whether they have to await a call. Starlette's ``BackgroundTask``
-    would otherwise call it in a thread and forget the coroutine.
+    Libraries such as Starlette inspect ``__call__`` to decide whether to await an object's calls.
     """
 
     async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -306,7 +213,7 @@ class AsyncTask(Task[P, R, Coroutine[Any, Any, R]]):
 
 
 class TaskDecorator(Protocol):
-    """The return type of ``app.task(…)`` with options."""
+    """The decorator that ``app.task(...)`` returns."""
 
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...

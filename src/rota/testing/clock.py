@@ -1,4 +1,4 @@
-"""A clock that a test moves (C4)."""
+"""A manual clock for deterministic tests."""
 
 from __future__ import annotations
 
@@ -12,10 +12,22 @@ _START = 1_700_000_000
 
 
 class ManualClock:
-    """A clock that stands still until the test moves it. Then waiting calls look for jobs again.
+    """A clock that only moves when the test moves it, so that delays, retries and lease expiry need no sleeping.
 
-    With ``autojump=True``, a call with ``wait=`` does not wait. It moves the clock to the next instant at which a job
-    becomes claimable, or to the end of the wait.
+    Moving it wakes the calls that are waiting for jobs.
+
+    Args:
+        start: The initial time, as a POSIX timestamp or an aware datetime.
+        autojump: Instead of blocking, a call with ``wait=`` advances the clock until a job is ready or the wait ends.
+
+    Example:
+        ```python
+        clock = ManualClock()
+        queue = rota.open("memory://", clock=clock).queue("mail")
+        queue.enqueue("reminder", delay=3600)
+        clock.advance(3600)
+        assert queue.claim_one().payload == "reminder"
+        ```
     """
 
     def __init__(self, start: units.Instant = _START, *, autojump: bool = False) -> None:
@@ -33,7 +45,14 @@ class ManualClock:
         return self._now
 
     def advance(self, seconds: units.Duration) -> None:
-        """Move the clock forward, or back if ``seconds`` is negative."""
+        """Move the clock by a duration.
+
+        Args:
+            seconds: A number or a timedelta. A negative value moves the clock back.
+
+        Raises:
+            ValueError: If the new time is outside the range that engines can store.
+        """
         step = units.duration(seconds, "seconds")
         with self._lock:
             if abs(self._now + step) > units.LIMIT:
@@ -44,14 +63,18 @@ class ManualClock:
         self._notify()
 
     def set(self, instant: units.Instant) -> None:
-        """Move the clock to an instant, which may be in the past."""
+        """Set the time.
+
+        Args:
+            instant: A POSIX timestamp or an aware datetime, which may be in the past.
+        """
         target = units.instant(instant, "instant")
         with self._lock:
             self._now = target
         self._notify()
 
     def jump_to(self, microseconds: int) -> None:
-        """Move the clock forward to an instant in microseconds. If it is past it, nothing changes."""
+        """Advance to a timestamp in microseconds, unless it has passed. Stores call this for `autojump`."""
         with self._lock:
             if microseconds <= self._now:
                 return
@@ -59,7 +82,7 @@ class ManualClock:
         self._notify()
 
     def subscribe(self, callback: Callable[[], None]) -> None:
-        """Call a bound method after each move, until its object is deleted."""
+        """Call a bound method after each move, holding it weakly. Stores use this to wake their waiting calls."""
         with self._lock:
             self._callbacks.append(weakref.WeakMethod(callback))
 

@@ -12,7 +12,7 @@ from rota.core import units
 from rota.core.codecs import Codec
 from rota.tasks.context import running_job
 from rota.tasks.registry import JobHandler, Registry, first_options, running_app
-from rota.tasks.resources import Resource, opened, opened_async
+from rota.tasks.resources import Resource, open_resources, aopen_resources
 from rota.tasks.task import TaskDefinition
 from rota.worker import django
 from rota.worker.failures import ProcessError, check_return_value
@@ -62,7 +62,7 @@ class Handler:
         """Return whether another attempt is not worth it after this error."""
         if isinstance(error, ProcessError):
             return error.is_final
-        return self.task is not None and self.task.policy.is_final(error)
+        return self.task is not None and self.task.options.is_final(error)
 
 
 def _sync_call(
@@ -72,7 +72,7 @@ def _sync_call(
         running_job.set(job)
         if not arounds:
             return check(invoke(job))
-        with opened(arounds):
+        with open_resources(arounds):
             job.returned = check(invoke(job))
         return job.returned
 
@@ -88,7 +88,7 @@ def _async_call(
         return call_within(job) if arounds else invoke(job)
 
     async def call_within(job: Any) -> Any:
-        async with opened_async(arounds):
+        async with aopen_resources(arounds):
             job.returned = check(await invoke(job))
         return job.returned
 
@@ -100,25 +100,23 @@ def task_handler(task: TaskDefinition, app: Registry) -> Handler:
 
     Raises ``TypeError`` if its arguments cannot be stored.
     """
-    function, load = task.function, task.parameters.load
-    arounds = app.arounds if task.registry is app else [*app.arounds, *task.registry.arounds]
+    function, load = task.function, task.signature.decode
+    arounds = app.middleware(task)
 
     def invoke(job: Any) -> Any:
-        args, kwargs = load(job.payload)
+        args, kwargs = load(job.claim.payload, app.binding.codec)
         return function(*args, **kwargs)
 
-    handler = Handler(function, _run_by(app, invoke), arounds, timeout=task.policy.timeout)
-    handler.modules = app.modules_of_resources()
+    handler = Handler(function, _run_by(app, invoke), arounds, timeout=task.options.timeout)
+    handler.modules = app.setup_modules()
     handler.task, handler.name = task, task.name
-    if task.policy.processes:
+    if task.options.processes:
         handler.runs = "process"
     return handler
 
 
 def _run_by(app: Registry, invoke: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Return a function that notes which app runs the job, if that makes a difference, and calls ``invoke``."""
-    if not app.shares_library():
-        return invoke
 
     def note_and_invoke(job: Any) -> Any:
         running_app.set(app)
@@ -132,7 +130,7 @@ def _for_queue(handler: JobHandler, app: Registry) -> Handler:
     return Handler(
         function,
         _run_by(app, (lambda job: function(job.payload)) if handler.takes_payload else function),
-        app.arounds,
+        app.middleware(None),
         timeout=handler.timeout,
         codec=handler.codec,
         cancel_on_lost=handler.cancel_on_lost,
@@ -199,7 +197,7 @@ def find_handlers(registry: Registry, store: Store | None) -> list[QueueHandlers
     tasks = [task_handler(task, app) for task in registry.tasks()]
     queues = []
     for name in registry.queues():
-        of_queue = [handler for handler in tasks if handler.task is not None and handler.task.policy.queue == name]
+        of_queue = [handler for handler in tasks if handler.task is not None and handler.task.options.queue == name]
         others = [_for_queue(handler, app) for handler in registry.find_handlers(name)]
         queues.append(
             QueueHandlers(name, of_queue if of_queue or others else tasks, others, registry.queue_options(name), tasks)

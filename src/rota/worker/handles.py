@@ -26,7 +26,7 @@ class _TaskResults:
         self._task = task
 
     def encode(self, value: Any) -> str:
-        return self._codec.encode(self._task.parameters.dump_result(value))
+        return self._codec.encode(self._task.signature.dump_result(value))
 
 
 def queue_forms(store: Store, name: str, codec: Codec | None = None, task: TaskDefinition | None = None) -> list[Any]:
@@ -71,7 +71,7 @@ class HandledJob:
         tx = self.ended_in
         return tx is True or (isinstance(tx, TransactionState) and tx.committed is True)
 
-    def end_as_done(self, tx: Any) -> bool:
+    def complete(self, tx: Any) -> bool:
         """End the job with what the task has returned, from sync code, wherever the task runs."""
         return bool(self._queue.as_sync.ack(self, self.returned, tx=tx))
 
@@ -80,7 +80,7 @@ class HandledJob:
         self._progress = rules.encode_progress(done, text)
         self._queue.store_progress_soon()
 
-    async def end_as_done_async(self, tx: Any) -> bool:
+    async def acomplete(self, tx: Any) -> bool:
         """Do the same from async code."""
         return bool(await self._queue.as_async.ack(self, self.returned, tx=tx))
 

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from rota._legacy.codecs import find_refused
-from rota.core.conversion.values import name_of
+name_of = lambda kind: kind.__name__
 from rota.worker.failures import ProcessError, first_frame
 
 if TYPE_CHECKING:

@@ -27,8 +27,8 @@ from rota.core.clock import monotonic
 from rota.core.models import Claim
 from rota.tasks.binding import Binding
 from rota.tasks.outcomes import Fail, Retry, Snooze
-from rota.tasks.registry import Registry, running_app
-from rota.tasks.resources import opened, run_on_loop
+from rota.tasks.registry import Registry, registry_of, running_app
+from rota.tasks.resources import open_resources, run_on_loop
 from rota.tasks.task import Task, TaskDefinition
 from rota.worker import django
 from rota.worker.failures import CannotRun, ProcessError, cause_text, error_text, only_error, qualified_name
@@ -129,7 +129,7 @@ class Process:
     def handle(self, delivery: Delivery) -> Any:
         """Handle one job. Raises what the handler raised, or ``ProcessDied``."""
         try:
-            self._connection.send((delivery.claim._replace(payload=None), delivery.job.payload, delivery.queue.name))
+            self._connection.send((delivery.claim, delivery.job.payload, delivery.queue.name))
         except OSError:
             self._died()
         kind, *values = self._next_message(delivery)
@@ -252,7 +252,7 @@ def find_process(process: Process | None, delivery: Delivery) -> Process:
 def _pickled(handler: Handler) -> bytes:
     """Return the task of a handler for another process, which imports it."""
     assert handler.task is not None
-    return bytes(ForkingPickler.dumps(handler.task.task))
+    return bytes(ForkingPickler.dumps(handler.task))
 
 
 _started: weakref.WeakSet[Process] = weakref.WeakSet()
@@ -289,7 +289,7 @@ class _Job(WorkerJob):
 
     @property
     def _queue(self) -> Any:  # type: ignore[override]
-        return queue_forms(self._task.registry.binding.store, self.queue, task=self._task)[0]
+        return queue_forms(registry_of(self._task).binding.store, self.queue, task=self._task)[0]
 
     @property
     def queue(self) -> str:
@@ -331,16 +331,16 @@ def _main(
     task: Task[Any, Any, Any] = ForkingPickler.loads(pickled)
     for module in modules:
         import_module(module)
-    definition = task._definition
-    apps = definition.registry.roots()
-    app = next((app for app in apps if app.modules_of_resources() == modules), apps[0])
+    definition = task
+    apps = registry_of(definition).roots()
+    app = next((app for app in apps if app.setup_modules() == modules), apps[0])
     running_app.set(app)
     app.binding = _NoStore(None) if address is None else Binding(address[0], **address[1])
     handler = task_handler(definition, app)
     own_id = os.getpid()
     loop = asyncio.Runner()
     run_on_loop.set(loop.run)
-    with closing(loop), opened(app.all_resources()):
+    with closing(loop), open_resources(app.all_resources()):
         try:
             connection.send((True,))
             while True:
@@ -371,8 +371,8 @@ def _find_handler(pickled: bytes, app: Registry) -> Handler | None:
     a store and resources of its own.
     """
     try:
-        definition = ForkingPickler.loads(pickled)._definition
-        return task_handler(definition, app) if definition.registry.root is app else None
+        definition = ForkingPickler.loads(pickled)
+        return task_handler(definition, app) if registry_of(definition).root is app else None
     except BaseException:
         return None
 

@@ -13,7 +13,7 @@ from rota.client._sync.store import Store
 from rota.core import forks, units, validation
 from rota.core.units import Duration
 from rota.tasks.registry import Registry
-from rota.tasks.resources import opened_async
+from rota.tasks.resources import aopen_resources
 from rota.worker import loops
 from rota.worker.chores import make_chores
 from rota.worker.handlers import QueueHandlers, find_handlers
@@ -123,7 +123,7 @@ class Program:
                     if self._is_stopped:
                         return
                     self._give_up = give_up
-                async with opened_async(self._registry.all_resources()):
+                async with aopen_resources(self._registry.all_resources()):
                     runtime = Runtime(
                         queues, store, make_chores(self._registry, store), worker_id=self._worker_id, grace=grace
                     )

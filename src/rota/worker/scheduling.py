@@ -60,14 +60,14 @@ class Scheduler:
         if version != self._version:
             declarations = self._registry.schedules()
             for declaration in declarations:
-                queue = self._registry.queue_for(declaration.item)
+                queue = self._registry.queue_for(declaration.spec)
                 try:
-                    job = queue.context.new_job(declaration.item)
+                    job = queue.context.new_job(declaration.spec)
                 except (PayloadError, PayloadTooLarge) as error:
                     _warn(declaration.name, error)
                     continue
                 plan = plans.make_spec(declaration.when, job, **declaration.options)
-                self._store.schedules.put(declaration.name, declaration.when, declaration.item, **declaration.options, declared=True)
+                self._store.schedules.put(declaration.name, declaration.when, declaration.spec, **declaration.options, declared=True)
             self._declared = [declaration.name for declaration in declarations]
             self._version = version
 

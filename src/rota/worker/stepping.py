@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from rota.core.clock import monotonic
 from rota.tasks.outcomes import Retry, Snooze
 from rota.tasks.registry import Registry
-from rota.tasks.resources import opened, opened_async, run_on_loop
+from rota.tasks.resources import open_resources, aopen_resources, run_on_loop
 from rota.worker import plan
 from rota.worker.chores import make_chores
 from rota.worker.failures import advise_on_unknown_name, first_frame, only_error
@@ -91,7 +91,7 @@ class Stepper:
     def _resources(self) -> Iterator[None]:
         token = run_on_loop.set(self._run)
         try:
-            with opened(self._registry.all_resources()):
+            with open_resources(self._registry.all_resources()):
                 yield
         finally:
             run_on_loop.reset(token)
@@ -100,7 +100,7 @@ class Stepper:
     async def _async_resources(self) -> AsyncIterator[None]:
         token = run_on_loop.set(run_from_thread(asyncio.get_running_loop()))
         try:
-            async with opened_async(self._registry.all_resources()):
+            async with aopen_resources(self._registry.all_resources()):
                 yield
         finally:
             run_on_loop.reset(token)

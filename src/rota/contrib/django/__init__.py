@@ -1,8 +1,17 @@
-"""A backend for Django's tasks: ``TASKS = {"default": {"BACKEND": "rota.contrib.django.RotaBackend"}}``.
+"""Django integration: one app and one worker for both Rota tasks and ``django.tasks``.
 
-By default the tasks are stored in the project's own database, so that a task that is enqueued in
-``transaction.atomic()`` is committed or rolled back with it. With ``rota.contrib.django`` in ``INSTALLED_APPS``,
-``manage.py migrate`` creates Rota's tables, and ``manage.py rota_worker`` runs the tasks.
+Add ``rota.contrib.django`` to ``INSTALLED_APPS``, and define tasks in each application's ``tasks.py``:
+
+```python
+from rota.contrib.django import app
+
+
+@app.task(max_attempts=5)
+def send_receipt(order: int) -> None: ...
+```
+
+Enqueues join ``transaction.atomic()``. ``manage.py migrate`` creates Rota's tables, and ``manage.py rota_worker`` runs
+the tasks. `RotaBackend` documents the settings.
 """
 
 from __future__ import annotations
@@ -11,20 +20,24 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from rota.app import App
+    from rota.contrib.django.application import get_app
     from rota.contrib.django.backend import RotaBackend
-    from rota.contrib.django.databases import store
     from rota.contrib.django.results import TaskAborted
-    from rota.contrib.django.running import worker
 
-__all__ = ["RotaBackend", "TaskAborted", "store", "worker"]
+    app: App
+    """The project's app, configured from the settings."""
 
-# These are imported when they are first used, because Django imports this package before its settings are ready.
-_ON_DEMAND = {"RotaBackend": "backend", "TaskAborted": "results", "store": "databases", "worker": "running"}
+__all__ = ["RotaBackend", "TaskAborted", "app", "get_app"]
+
+# Django imports this package before its settings are ready, so the public names are loaded on first use.
+_MODULES = {"RotaBackend": "backend", "TaskAborted": "results", "app": "application", "get_app": "application"}
 
 
 def __getattr__(name: str) -> Any:
-    if name not in _ON_DEMAND:
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    # This one says what to install if Django or django-tasks is missing.
+    # This import explains what to install if Django or django-tasks is missing.
     import_module(f"{__name__}.framework")
-    return getattr(import_module(f"{__name__}.{_ON_DEMAND[name]}"), name)
+    module = import_module(f"{__name__}.{_MODULES[name]}")
+    return module.get_app() if name == "app" else getattr(module, name)

@@ -1,50 +1,49 @@
-"""The application, for ``INSTALLED_APPS``."""
+"""The Django application: task discovery and migrations."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
 from django.core import mail
+from django.core.exceptions import ImproperlyConfigured
 from django.db.models.signals import post_migrate
+from django.utils.module_loading import module_has_submodule
+
+import rota
+from rota.contrib.django.config import load_config, rota_aliases
+from rota.tasks.discovery import import_tree
 
 
 class RotaConfig(AppConfig):
-    """Lets ``manage.py migrate`` create Rota's tables, too."""
+    """Imports each application's ``tasks`` module, and lets ``manage.py migrate`` create Rota's tables."""
 
     name = "rota.contrib.django"
     label = "rota"
     verbose_name = "Rota"
 
     def ready(self) -> None:
-        """Connect the signals. The import also makes ``manage.py check`` read ``TASKS``."""
-        from rota.contrib.django import framework  # noqa: F401
+        """Discover tasks in every process, because producers need the hooks and queue options too."""
+        post_migrate.connect(migrate, sender=self)
+        for application in apps.get_app_configs():
+            if module_has_submodule(application.module, "tasks"):
+                import_tree(f"{application.name}.tasks")
 
-        post_migrate.connect(create_tables, sender=self, dispatch_uid="rota.contrib.django")
 
-
-def create_tables(using: str, verbosity: int = 1, stdout: Any = None, plan: Any = None, **kwargs: Any) -> None:
-    """Create Rota's tables in a database that was migrated, or bring them up to date.
-
-    ``TransactionTestCase`` ends each test with ``flush``, which sends this signal without a plan of migrations. It only
-    empties the tables of models, so delete what the test has enqueued here.
-    """
-    import rota
-    from rota.contrib.django.backend import RotaBackend
-    from rota.contrib.django.databases import InMemory
-    from rota.contrib.django.framework import task_backends
-
-    for backend in task_backends.all():
-        if not isinstance(backend, RotaBackend) or backend.database != using:
+def migrate(using: str, verbosity: int = 1, stdout: Any = None, plan: Any = None, **kwargs: Any) -> None:
+    """Create or upgrade Rota's tables in a database that Django has just migrated or flushed."""
+    # TransactionTestCase ends with a flush, which sends this signal without a plan. `mail.outbox` exists only in tests.
+    is_test_flush = plan is None and hasattr(mail, "outbox")
+    for config in map(load_config, rota_aliases()):
+        if config.database != using:
             continue
         try:
-            url = backend.url
-        except InMemory:
-            # A test that enqueues a task gets this error.
+            url = config.url
+        except ImproperlyConfigured:
+            # Typically an in-memory test database. The first use of the store reports it.
             continue
         if verbosity >= 1:
-            print(f"  Rota's tables for TASKS[{backend.alias!r}] in {using!r}", file=stdout)
-        with rota.open(url, migrate=True) as store:
-            # This attribute exists only in tests.
-            if plan is None and hasattr(mail, "outbox"):
+            print(f"  Migrating Rota's tables in {using!r}", file=stdout)
+        with rota.open(url, **config.store_options | {"migrate": True}) as store:
+            if is_test_flush:
                 store.session.engine.transfer.clear()

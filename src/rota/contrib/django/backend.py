@@ -1,7 +1,8 @@
-"""The backend: enqueues tasks, and reads their results."""
+"""The ``django.tasks`` backend."""
 
 from __future__ import annotations
 
+import math
 import re
 import sys
 from collections.abc import Iterator
@@ -12,38 +13,40 @@ from typing import Any
 from django.apps import apps
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.utils import timezone
 from django.utils.crypto import get_random_string
 
-from rota.client import options as arguments
-from rota.contrib.django import databases, results
+from rota.client.options import JobSpec
+from rota.client.records import JobRecord
+from rota.contrib.django import results
+from rota.contrib.django.application import get_app
+from rota.contrib.django.config import Config, InMemoryDatabase
 from rota.contrib.django.framework import (
     DEFAULT_TASK_QUEUE_NAME,
     BaseTaskBackend,
     InvalidTask,
-    InvalidTaskBackend,
     TaskResult,
     TaskResultDoesNotExist,
     TaskResultStatus,
     signals,
 )
-from rota.core import rules, units
+from rota.contrib.django.transactions import DjangoTransactions, atomic_connection
+from rota.core import units
 
-_DEFAULTS = {"max_attempts": 1, "backoff": 5, "keep_done": 86_400, "keep_dead": None}
-_OPTIONS = ("database", "url", "store", *_DEFAULTS)
+_RESULT_ID = re.compile(r"([0-9]{1,18})-([0-9A-Za-z]{24})")
 
 
 class RotaBackend(BaseTaskBackend):
-    """Stores tasks in a store of Rota, where a worker finds them (``manage.py rota_worker``).
+    """A ``django.tasks`` backend. Its entry in ``TASKS`` also configures `rota.contrib.django.app`.
 
-    ``OPTIONS``:
+    ``OPTIONS`` may contain:
 
-    - ``database``: the alias in ``DATABASES`` of the database that has the tasks (``"default"``).
-    - ``url``: another store instead, which takes no part in Django's transactions.
-    - ``store``: options of ``rota.open``, such as ``{"schema": "jobs"}``.
-    - ``max_attempts`` (1: a failure is final), ``backoff``, ``keep_done`` (a day) and ``keep_dead`` (for ever) of each
-      task, as in ``store.queue``.
+    - ``database``: the alias of the database that holds the jobs. Defaults to ``"default"``.
+    - ``url``: a separate store instead, such as Redis. Jobs are then enqueued when the transaction commits.
+    - ``store``: options of `rota.open`, such as ``{"schema": "jobs"}``.
+    - ``queues``: options of `App.queue` by queue name, such as ``{"mail": {"rate": "10/s"}}``.
+    - ``max_attempts``, ``backoff``, ``timeout``, ``keep_done``, ``keep_dead``, ``retry_on`` and ``fail_on``: defaults
+      for all tasks (see `App.task`). Unless set, ``django.tasks`` tasks get one attempt and keep results for a day.
     """
 
     supports_defer = True
@@ -52,129 +55,141 @@ class RotaBackend(BaseTaskBackend):
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        unknown = sorted(set(self.options) - set(_OPTIONS))
-        if unknown:
-            raise InvalidTaskBackend(f"TASKS[{alias!r}]: OPTIONS has no {unknown[0]!r}, only {', '.join(_OPTIONS)}")
-        if "url" in self.options and "database" in self.options:
-            raise InvalidTaskBackend(f"TASKS[{alias!r}]: OPTIONS has a url and a database: leave one of them out")
-        self.database: str | None = None if "url" in self.options else self.options.get("database", DEFAULT_DB_ALIAS)
-        """The database whose transactions include tasks. ``None``: the store has a URL of its own."""
-        self._job_options = {name: self.options.get(name, default) for name, default in _DEFAULTS.items()}
-        try:
-            arguments.job_options(rules.DEFAULT_JOB_OPTIONS, **self._job_options)
-        except (TypeError, ValueError) as error:
-            raise InvalidTaskBackend(f"TASKS[{alias!r}]: {error}") from None
-        self.supports_get_result = bool(self._job_options["keep_done"])
-
-    @property
-    def url(self) -> str:
-        """The URL of the store. Raises ``ImproperlyConfigured`` if the settings lead to none."""
-        options = self.options.get("store", {})
-        if self.database is None:
-            return databases.with_options(self.options["url"], options)
-        return databases.url_of(self.database, options)
+        self.rota_config = Config(alias, self.queues, self.options)
+        self.supports_get_result = bool(self.rota_config.django_task_options.keep_done)
+        self._transactions = DjangoTransactions(alias)
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
-        """Store a call of the task, in the transaction of this thread if there is one.
+        """Store a task call as part of the current transaction, if there is one.
 
-        Raises ``InvalidTask``, and ``TypeError``, ``ValueError`` or ``rota.PayloadError`` for arguments that are no
-        JSON, before anything is stored.
+        Args:
+            task: A ``django.tasks`` task.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+
+        Returns:
+            A ``TaskResult`` with the status ``READY``.
+
+        Raises:
+            InvalidTask: If a worker would not be able to import the task.
+            TypeError: If an argument is not JSON-serializable.
         """
         self.validate_task(task)
-        _check_path(task)
-        store = databases.open_store(self.url)
-        enqueued_at = units.seconds(store.session.engine.now())
-        payload = {
-            "args": results.to_json(list(args)),
-            "kwargs": results.to_json(dict(kwargs)),
-            "enqueued_at": enqueued_at,
-        }
-        run_at = task.run_after
-        if run_at is not None:
-            payload["run_after"] = run_at.isoformat()
-            run_at = timezone.make_aware(run_at) if timezone.is_naive(run_at) else run_at
-        connection = None if self.database is None else connections[self.database]
-        if connection is not None and connection.get_autocommit():
-            connection = None
-        secret = get_random_string(24)
-        job_id = store.queue(task.queue_name, **self._job_options).enqueue(
-            payload,
-            name=task.module_path,
-            priority=int(task.priority),
-            run_at=run_at,
-            headers={results.SECRET: secret},
-            tx=connection,
-        )
+        _check_importable(task)
+        app, token = get_app(self.alias), get_random_string(24)
+        joined = self._transactions.joinable_connection(app.store)
+        connection = joined or atomic_connection()
+        is_postponed = joined is None and connection is not None
+        spec = self._job_spec(task, args, kwargs, token, app.store.now())
+        if is_postponed:
+            _index_by_token(spec, token)
+        (job,) = app.enqueue_many([spec])
         result = TaskResult(
             task=task,
-            id=results.result_id(job_id, secret),
+            id=results.result_id(0 if is_postponed else job.id, token),
             status=TaskResultStatus.READY,
-            enqueued_at=results.moment(enqueued_at),
+            enqueued_at=results.to_datetime(spec.payload["enqueued_at"]),
             started_at=None,
             last_attempted_at=None,
             finished_at=None,
-            args=payload["args"],
-            kwargs=payload["kwargs"],
+            args=spec.payload["args"],
+            kwargs=spec.payload["kwargs"],
             backend=self.alias,
             errors=[],
             worker_ids=[],
         )
-        send = partial(signals.task_enqueued.send, type(self), task_result=result)
+        send_signal = partial(signals.task_enqueued.send, type(self), task_result=result)
         if connection is not None and connection.in_atomic_block:
-            transaction.on_commit(send, using=self.database, robust=True)
+            connection.on_commit(send_signal, robust=True)
         else:
-            send()
+            send_signal()
         return result
 
-    def get_result(self, result_id: str) -> Any:
-        """Return what became of a task.
+    def _job_spec(self, task: Any, args: Any, kwargs: Any, token: str, now: float) -> JobSpec[Any]:
+        options = self.rota_config.django_task_options
+        payload = {"args": results.to_json(list(args)), "kwargs": results.to_json(dict(kwargs)), "enqueued_at": now}
+        run_at = task.run_after
+        if run_at is not None:
+            payload["run_after"] = run_at.isoformat()
+            run_at = (timezone.make_aware(run_at) if timezone.is_naive(run_at) else run_at).timestamp()
+        return JobSpec(
+            payload,
+            queue=task.queue_name,
+            name=task.module_path,
+            priority=int(task.priority),
+            run_at=run_at,
+            max_attempts=options.max_attempts or math.inf,
+            backoff=options.backoff,
+            keep_done=options.keep_done,
+            keep_dead=options.keep_dead,
+            headers={results.TOKEN_HEADER: token},
+        )
 
-        Raises ``TaskResultDoesNotExist`` for a task that another transaction has not committed, that is no longer kept,
-        or that is of another backend, and ``InvalidTask`` if its function is not found.
+    def get_result(self, result_id: str) -> Any:
+        """Look up a task's status and return value.
+
+        Args:
+            result_id: The ID of a ``TaskResult`` from this backend.
+
+        Returns:
+            The current ``TaskResult``.
+
+        Raises:
+            TaskResultDoesNotExist: If the job is unknown, uncommitted or no longer kept.
+            InvalidTask: If the task's function cannot be imported.
         """
         if not self.supports_get_result:
             return super().get_result(result_id)
-        job_id, _, secret = str(result_id).partition("-")
-        if secret and re.fullmatch("[0-9]{1,19}", job_id):
-            for job in self._find_jobs(int(job_id)):
-                if job is not None and job.headers.get(results.SECRET) == secret:
-                    return results.read_job(job, self.alias)
+        if match := _RESULT_ID.fullmatch(str(result_id)):
+            job_id, token = int(match[1]), match[2]
+            for job in self._candidates(job_id, token):
+                if job is not None and job.headers.get(results.TOKEN_HEADER) == token:
+                    return results.from_job(job, self.alias)
         raise TaskResultDoesNotExist(result_id)
 
-    def _find_jobs(self, job_id: int) -> Iterator[Any]:
-        """Yield what has this id in each queue: first what is committed, then what the open transaction has stored."""
-        store = databases.open_store(self.url)
+    def _candidates(self, job_id: int, token: str) -> Iterator[JobRecord | None]:
+        """Look a job up in each queue: first among committed jobs, then in the open transaction."""
+        store = get_app(self.alias).store
         queues = [store.queue(name) for name in self.queues or {*store.queues(), DEFAULT_TASK_QUEUE_NAME}]
         for queue in queues:
-            yield queue.get_job(job_id)
-        connection = None if self.database is None else connections[self.database]
-        # Not with ``get_autocommit``, which connects, and that is refused on an event loop.
-        if connection is not None and connection.connection is not None and not connection.autocommit:
+            if candidate := job_id or queue.find_key(token):
+                yield queue.get_job(candidate)
+        if connection := self._transactions.joinable_connection(store):
             for queue in queues:
-                row = queue._scope(connection).queue.get(job_id)
-                yield None if row is None else queue._record(row)
+                yield queue.get_job(job_id, tx=connection)
 
     def check(self, **kwargs: Any) -> list[Any]:
-        """Return the problems that ``manage.py check`` reports."""
-        found = list(super().check(**kwargs))
-        where = f"TASKS[{self.alias!r}]"
+        """Return the configuration problems for ``manage.py check`` to report."""
+        messages = list(super().check(**kwargs))
+        setting = f"TASKS[{self.alias!r}]"
         try:
-            with suppress(databases.InMemory):
-                _ = self.url
+            with suppress(InMemoryDatabase):
+                _ = self.rota_config.url
         except ImproperlyConfigured as error:
-            found.append(checks.Error(f"{where}: {error}", id="rota.E001"))
-        if self.database is not None and not apps.is_installed("rota.contrib.django"):
-            hint = "With it, manage.py migrate creates Rota's tables, and manage.py rota_worker runs the tasks."
-            found.append(checks.Warning(f"{where}: rota.contrib.django is not in INSTALLED_APPS", hint, id="rota.W001"))
-        return found
+            messages.append(checks.Error(f"{setting}: {error}", id="rota.E001"))
+        if not apps.is_installed("rota.contrib.django"):
+            problem = f"{setting}: rota.contrib.django is not in INSTALLED_APPS"
+            hint = "It provides task discovery, Rota's migrations and the rota_worker command."
+            messages.append(checks.Warning(problem, hint, id="rota.W001"))
+        return messages
 
 
-def _check_path(task: Any) -> None:
-    """Raise ``InvalidTask`` if a worker would not find the task by its path."""
+def _index_by_token(spec: JobSpec[Any], token: str) -> None:
+    """Make a job findable without its ID, which it does not get until the transaction commits.
+
+    The unique key lasts while the job is unfinished, and until `keep_done` after it became ready.
+    """
+    now = spec.payload["enqueued_at"]
+    delay = max((spec.run_at or now) - now, 0)
+    spec.payload["on_commit"] = True
+    spec.unique_key = token
+    spec.unique_for = delay + units.seconds(units.duration(spec.keep_done or 0, "keep_done"))
+
+
+def _check_importable(task: Any) -> None:
     module = sys.modules.get(task.func.__module__)
-    found = getattr(module, task.func.__qualname__, None)
-    if getattr(found, "func", None) is not task.func or task.func.__module__ == "__main__":
+    imported = getattr(module, task.func.__qualname__, None)
+    if getattr(imported, "func", None) is not task.func or task.func.__module__ == "__main__":
         raise InvalidTask(
-            f"{task.module_path} does not lead to this task, so no worker would find it: decorate a function at the "
-            "top level of a module that can be imported"
+            f"a worker cannot import this task as {task.module_path}: define it at the top level of a module"
         )

@@ -1,4 +1,4 @@
-"""Django's tasks framework: ``django.tasks`` of Django 6, and the package django-tasks for older versions."""
+"""Imports from ``django.tasks``, or from its backport django-tasks before Django 6."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ else:
     try:
         from django_tasks.exceptions import InvalidTask, InvalidTaskBackend
     except ImportError:
-        # Their names until django-tasks 0.12.
+        # django-tasks 0.12 and older use these names.
         from django_tasks.exceptions import InvalidTaskBackendError as InvalidTaskBackend
         from django_tasks.exceptions import InvalidTaskError as InvalidTask
 

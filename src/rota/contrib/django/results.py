@@ -1,4 +1,4 @@
-"""Jobs as Django's ``TaskResult``."""
+"""Conversion of Rota's jobs to Django's ``TaskResult``."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from django.utils.module_loading import import_string
 from rota.contrib.django.framework import InvalidTask, Task, TaskError, TaskResult, TaskResultStatus, normalize_json
 from rota.worker.failures import error_text
 
-# The header with the random part of a result's id. It also distinguishes tasks from other jobs.
-SECRET = "django-task"
-# Stands for workers that crashed, and for those of all but the last five failures.
+# Holds the random part of a result ID, and marks a job as a django.tasks call.
+TOKEN_HEADER = "django-task"
+# Rota records no worker for attempts that crashed, and keeps only the last five failures.
 UNKNOWN_WORKER = "unknown"
 _STATUS = {
     "pending": TaskResultStatus.READY,
@@ -24,24 +24,25 @@ _STATUS = {
     "done": TaskResultStatus.SUCCESSFUL,
     "dead": TaskResultStatus.FAILED,
 }
-# The error of a task begins with a line that names the exception.
+# A stored error starts with a line that holds the exception's import path.
 _EXCEPTION = re.compile(r"(\S+\.\S+)\n")
 
 
 class TaskAborted(Exception):
-    """The exception in a result if the task itself raised none, because its worker crashed or an operator ended it."""
+    """The error in a ``TaskResult`` if the task raised nothing, for example because its worker crashed."""
 
 
-def read_job(job: Any, backend: str) -> Any:
-    """Return the result of a ``JobRecord``, or of a claimed job, which knows only the last of its failures.
+def from_job(job: Any, backend: str) -> Any:
+    """Build a ``TaskResult`` from a job record, or from a claimed job, which carries only its latest error.
 
-    Raises ``InvalidTask`` if the function of the task is not found.
+    Raises:
+        InvalidTask: If the task's function cannot be imported.
     """
     state, failures = getattr(job, "state", "processing"), getattr(job, "failures", [])
     try:
-        task = find_task(job.name)
+        task = import_task(job.name)
     except Exception as error:
-        raise InvalidTask(f"the function of task {job.id} ({_STATUS[state]}) is not found: {error}") from error
+        raise InvalidTask(f"cannot import the task of job {job.id} ({_STATUS[state]}): {error}") from error
     attempts = [(failure.at - failure.seconds, failure.worker_id) for failure in failures]
     errors = [failure.error for failure in failures] or ([job.last_error] if job.last_error else [])
     finished_at: float | None = None
@@ -54,9 +55,9 @@ def read_job(job: Any, backend: str) -> Any:
     elif state == "dead":
         finished_at = job.died_at
         if failures and failures[-1].at < finished_at:
-            # The worker of the last attempt crashed.
+            # The last attempt ended in a crash.
             errors.append(job.reason)
-    # A redriven job keeps its failures, but its attempts begin again.
+    # A redriven job keeps its failures, but its attempt count restarts.
     attempts = attempts[max(len(attempts) - job.attempts, 0) :]
     run_after = job.payload.get("run_after")
     result = TaskResult(
@@ -66,73 +67,64 @@ def read_job(job: Any, backend: str) -> Any:
             run_after=run_after and datetime.fromisoformat(run_after),
             backend=backend,
         ),
-        id=result_id(job.id, job.headers.get(SECRET, "")),
+        id=result_id(0 if "on_commit" in job.payload else job.id, job.headers.get(TOKEN_HEADER, "")),
         status=_STATUS[state],
-        enqueued_at=moment(job.payload.get("enqueued_at", job.enqueued_at)),
-        started_at=moment(attempts[0][0] if attempts else None),
-        last_attempted_at=moment(attempts[-1][0] if attempts else None),
-        finished_at=moment(finished_at),
+        enqueued_at=to_datetime(job.payload.get("enqueued_at", job.enqueued_at)),
+        started_at=to_datetime(attempts[0][0] if attempts else None),
+        last_attempted_at=to_datetime(attempts[-1][0] if attempts else None),
+        finished_at=to_datetime(finished_at),
         args=job.payload["args"],
         kwargs=job.payload["kwargs"],
         backend=backend,
-        errors=[read_error(error) for error in errors],
+        errors=[decode_error(error) for error in errors],
         worker_ids=[UNKNOWN_WORKER] * (job.attempts - len(attempts)) + [worker_id for _, worker_id in attempts],
     )
     update(result, _return_value=run.get("return_value"))
     return result
 
 
-def describe_run(job: Any, value: Any) -> dict[str, Any]:
-    """Return what is stored as the result of a job. Rota itself does not keep who ran a job that is done."""
-    return {"return_value": value, "started_at": job.claimed_at, "worker_id": job.worker_id}
-
-
 def update(result: Any, **values: Any) -> None:
-    """Change a result, which is frozen for everything but its backend."""
+    """Set fields of a frozen ``TaskResult``, as Django's own backends do."""
     for name, value in values.items():
         object.__setattr__(result, name, value)
 
 
-def result_id(job_id: int, secret: str) -> str:
-    """Return the id of a result. ``secret`` is random, so that the ids of others cannot be guessed."""
-    return f"{job_id}-{secret}"
+def result_id(job_id: int, token: str) -> str:
+    """Build a result ID. The random token makes it unguessable, and the job ID is 0 for an enqueue on commit."""
+    return f"{job_id}-{token}"
 
 
-def find_task(path: str | None) -> Any:
-    """Return the task at a path. Raises ``ImportError`` if there is none, and what its module raises."""
-    found = import_string(path or "")
-    if not isinstance(found, Task):
-        raise ImportError(f"{path} is not a task, but a {type(found).__name__}")
-    return found
+def import_task(path: str | None) -> Any:
+    """Import a task. Raise ImportError for any other object, so that a stored name cannot call arbitrary code."""
+    task = import_string(path or "")
+    if not isinstance(task, Task):
+        raise ImportError(f"{path} is a {type(task).__name__}, not a task")
+    return task
 
 
 def to_json(value: Any) -> Any:
-    """Return a value as JSON carries it, for example an enum's member as its value.
-
-    Raises ``TypeError`` or ``ValueError`` for other values, as Django's own backends do.
-    """
+    """Normalize a value to plain JSON data, raising TypeError or ValueError as Django's own backends do."""
     try:
         return json.loads(json.dumps(normalize_json(value), allow_nan=False))
     except RecursionError:
         raise ValueError("the value contains itself, or is nested too deeply") from None
 
 
-def describe_error(error: BaseException) -> str:
-    """Return the text that is stored for an exception."""
+def encode_error(error: BaseException) -> str:
+    """Format an exception for storage: its import path, then its traceback."""
     return f"{type(error).__module__}.{type(error).__qualname__}\n{error_text(error)}\n"
 
 
-def read_error(text: str) -> Any:
-    """Return the error with this text. The worker itself writes other texts, and operators do."""
-    found = _EXCEPTION.match(text)
-    if found:
-        return TaskError(exception_class_path=found[1], traceback=text[found.end() :])
+def decode_error(text: str) -> Any:
+    """Parse a stored error into a ``TaskError``. Errors from the worker or an operator have no import path."""
+    if match := _EXCEPTION.match(text):
+        return TaskError(exception_class_path=match[1], traceback=text[match.end() :])
     path = "builtins.TimeoutError" if text.startswith("timed out") else f"{__package__}.{TaskAborted.__name__}"
     return TaskError(exception_class_path=path, traceback=text)
 
 
-def moment(seconds: float | None) -> datetime | None:
-    """Return the same kind of ``datetime`` as Django's ``timezone.now``."""
+def to_datetime(seconds: float | None) -> datetime | None:
+    """Convert a POSIX timestamp to a datetime that is aware or naive according to ``USE_TZ``."""
     if seconds is None:
         return None
     aware = datetime.fromtimestamp(seconds, UTC)

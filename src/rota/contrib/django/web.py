@@ -1,4 +1,4 @@
-"""The web page of Rota as a Django view, under WSGI and ASGI."""
+"""The dashboard as a Django view, for WSGI and ASGI."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _REQUEST = "rota.django_request"
 
 
 def staff_reads(request: HttpRequest, action: str) -> bool:
-    """Allow staff to read."""
+    """Give active staff users read-only access."""
     user = getattr(request, "user", None)
     return action == "read" and user is not None and user.is_active and user.is_staff
 
@@ -34,46 +34,57 @@ def view(
     authorize: Callable[[HttpRequest, str], bool | Awaitable[bool]] = staff_reads,
     redact: Callable[[JobRecord], Any] | None = None,
 ) -> Callable[..., HttpResponse]:
-    """Return a view for ``re_path(r"^rota/(.*)", view())``. It works behind ``login_required`` and other decorators.
+    """Create a view that serves the dashboard. It works with ``login_required`` and other decorators.
 
-    ``store`` is an opened store, or a URL or a ``rota.App``. By default, it is that of ``TASKS["default"]``.
-    ``authorize(request, action)`` and ``redact(job)`` are those of ``rota.web.app``, with the request of Django. By
-    default, staff can read, and nothing can be changed.
+    Args:
+        store: A store URL, an open store or an app. Defaults to the project's app.
+        authorize: Decides whether Django's request may perform an action, as in `rota.web.app`. By default, staff
+            users have read-only access.
+        redact: Returns what to show in place of a job's payload, as in `rota.web.app`.
+
+    Returns:
+        A view that takes the rest of the path as its argument.
+
+    Example:
+        ```python
+        urlpatterns = [re_path(r"^rota/(.*)", view())]
+        ```
     """
     apps: dict[Any, Any] = {}
 
     async def allow(request: Request, action: str) -> Any:
-        # It may read the user from the database.
-        answer = await sync_to_async(authorize)(request.scope[_REQUEST], action)
-        return await answer if inspect.isawaitable(answer) else answer
+        # The callback may load the user from the database.
+        allowed = await sync_to_async(authorize)(request.scope[_REQUEST], action)
+        return await allowed if inspect.isawaitable(allowed) else allowed
 
-    def rota_page(request: HttpRequest, path: str = "") -> HttpResponse:
+    def dashboard(request: HttpRequest, path: str = "") -> HttpResponse:
         target = _default_store() if store is None else store
         if target not in apps:
             apps.clear()
             apps[target] = rota.web.app(target, authorize=allow, redact=redact)
-        response: HttpResponse = async_to_sync(_answer)(apps[target], request, path)
+        response: HttpResponse = async_to_sync(_call_asgi)(apps[target], request, path)
         return response
 
-    # The page refuses forged forms itself. With ATOMIC_REQUESTS, it would wait for Django's own transaction.
-    exempt: Callable[..., HttpResponse] = csrf_exempt(transaction.non_atomic_requests(rota_page))
+    # The dashboard has its own CSRF protection. Under ATOMIC_REQUESTS, its writes would wait for Django's transaction.
+    exempt: Callable[..., HttpResponse] = csrf_exempt(transaction.non_atomic_requests(dashboard))
     return exempt
 
 
 def _default_store() -> Store:
-    from rota.contrib.django import store
+    # A project that passes its own store does not need django.tasks.
+    from rota.contrib.django.application import get_app
 
-    return store()
+    return get_app().store
 
 
-async def _answer(app: Any, request: HttpRequest, path: str) -> HttpResponse:
+async def _call_asgi(app: Any, request: HttpRequest, path: str) -> HttpResponse:
     """Send a request to an ASGI app, and return its whole response."""
     head: dict[str, Any] = {}
     bodies, parts = [request.body], list[bytes]()
 
     async def receive() -> dict[str, Any]:
         if not bodies:
-            # The browser stays connected until the response is complete, which cancels this call.
+            # Never report a disconnect. The ASGI app cancels this call when its response is complete.
             await asyncio.Event().wait()
         return {"type": "http.request", "body": bodies.pop()}
 

@@ -1,52 +1,77 @@
-"""``python manage.py rota_worker``."""
+"""The ``manage.py rota_worker`` command."""
 
 from __future__ import annotations
 
 import sys
+import threading
 from argparse import ArgumentParser
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
+from django.utils import autoreload
 
-import rota
 from rota.cli.run import exit_code, set_up_logging
-from rota.contrib.django.databases import NO_TABLES
-from rota.contrib.django.framework import DEFAULT_TASK_BACKEND_ALIAS
-from rota.contrib.django.running import worker
+from rota.contrib.django.application import get_app
+from rota.contrib.django.framework import task_backends
+from rota.errors import RotaError
+
+_RUN_OPTIONS = ("queues", "concurrency", "burst", "max_jobs", "max_memory", "grace", "health", "worker_id")
 
 
 class Command(BaseCommand):
-    """The command."""
+    """Runs the project's worker, with the options of ``rota worker``."""
 
-    help = "Run the tasks of a rota.contrib.django.RotaBackend until a signal stops it."
+    help = "Run a worker for the project's Rota tasks, django.tasks tasks and schedules."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Add the options of the worker."""
-        parser.add_argument("--backend", default=DEFAULT_TASK_BACKEND_ALIAS, help="alias in TASKS (default: default)")
-        parser.add_argument("--queue", action="append", metavar="NAME", help="work only on this queue; can be repeated")
-        parser.add_argument("--concurrency", type=int, default=10, metavar="N", help="tasks of each queue at once (10)")
-        parser.add_argument("--timeout", type=float, metavar="SECONDS", help="cancel tasks that take longer")
-        parser.add_argument(
-            "--grace", type=float, default=25, metavar="SECONDS", help="when stopped, wait so long for tasks (25)"
-        )
-        parser.add_argument("--worker", metavar="ID", help="the worker id; default: host, process and a random part")
-        parser.add_argument("--health", metavar="[HOST:]PORT", help="serve /healthz, /readyz and /metrics over HTTP")
+        """Declare the worker's options."""
+        add = parser.add_argument
+        add("--backend", metavar="ALIAS", help="The entry in TASKS to use, if several are Rota backends.")
+        add("--queue", action="append", dest="queues", metavar="NAME", help="Serve only this queue. Repeatable.")
+        add("--concurrency", type=int, metavar="N", help="Number of jobs to run at once in each queue.")
+        add("--burst", action="store_true", help="Exit when no job is ready.")
+        add("--reload", action="store_true", help="Restart when a Python file changes. For development.")
+        add("--max-jobs", type=int, metavar="N", help="Recycle after this many jobs.")
+        add("--max-memory", metavar="SIZE", help="Recycle when memory use exceeds this size, such as 500MB.")
+        add("--grace", type=float, default=25, metavar="SECONDS", help="Graceful shutdown timeout (default: 25).")
+        add("--worker", dest="worker_id", metavar="ID", help="A unique worker ID (default: generated).")
+        add("--health", metavar="[HOST:]PORT", help="Serve /healthz, /readyz and /metrics.")
+        add("-q", "--quiet", action="store_true", help="Log only warnings and errors.")
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Run the worker."""
-        set_up_logging(verbose=options["verbosity"] > 1, quiet=options["verbosity"] == 0)
+        """Run the worker until it is stopped."""
+        set_up_logging(verbose=options["verbosity"] > 1, quiet=options["quiet"] or options["verbosity"] == 0)
+        if not options["reload"]:
+            self._run(options)
+        elif options["burst"]:
+            raise CommandError("--reload keeps the worker running, so it cannot be combined with --burst")
+        else:
+            self._run_with_reloader(options)
+
+    def _run_with_reloader(self, options: dict[str, Any]) -> None:
+        """Run the worker under runserver's reloader, which starts it in a daemon thread and exits on a change."""
+        running = threading.Lock()
+
+        def run() -> None:
+            with running:
+                self._run(options)
+
         try:
-            made = worker(
-                options["backend"],
-                queues=options["queue"],
-                concurrency=options["concurrency"],
-                timeout=options["timeout"],
-            )
-            made.run(health=options["health"], grace=options["grace"], worker_id=options["worker"])
-        except rota.SchemaMismatch as error:
-            raise CommandError(f"{error}\n{NO_TABLES}") from error
-        except (ImproperlyConfigured, rota.RotaError, TypeError, ValueError, OSError) as error:
-            raise CommandError(f"{type(error).__name__}: {error}") from error
-        if exit_code(made):
-            sys.exit(exit_code(made))
+            autoreload.run_with_reloader(run)
+        finally:
+            if running.locked():
+                get_app(options["backend"]).stop()
+                running.acquire()
+
+    def _run(self, options: dict[str, Any]) -> None:
+        try:
+            app = get_app(options["backend"])
+            if not task_backends[app.alias].queues:
+                # An empty QUEUES setting allows any queue name.
+                app.serve_django_tasks(options["queues"] or ())
+            app.run(**{name: options[name] for name in _RUN_OPTIONS})
+        except (ImproperlyConfigured, RotaError, RuntimeError, TypeError, ValueError, OSError) as error:
+            raise CommandError("\n".join([str(error), *getattr(error, "__notes__", ())])) from error
+        if exit_code(app):
+            sys.exit(exit_code(app))

@@ -1,4 +1,4 @@
-"""Enqueueing tasks: options, keys, transactions, many at once, and the names of tasks."""
+"""Enqueueing tasks: options, unique keys, transactions, bulk enqueues and task names."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def send(app: rota.App) -> Any:
     return send
 
 
-def test_the_policy_of_a_task_is_stored_with_each_job(jobs: Any, send: Any) -> None:
+def test_task_options_are_stored_with_each_job(jobs: Any, send: Any) -> None:
     send.enqueue(1)
     send.using(priority=9, group="ada", expires=60, headers={"a": "b"}).enqueue(2)
     first, second = jobs.records()
@@ -37,7 +37,7 @@ def test_the_policy_of_a_task_is_stored_with_each_job(jobs: Any, send: Any) -> N
     )
 
 
-def test_items_equal_the_jobs_that_they_become(jobs: Any, send: Any) -> None:
+def test_items_equal_their_stored_jobs(jobs: Any, send: Any) -> None:
     at = datetime.fromtimestamp(jobs.clock.now() + 90, UTC)
     items = [
         send.item(1),
@@ -50,7 +50,7 @@ def test_items_equal_the_jobs_that_they_become(jobs: Any, send: Any) -> None:
     send.using(run_at=at, group="ada").enqueue(3)
     send.using(expires=0.5).enqueue(4)
     assert jobs.enqueued() == items
-    # Among items, too, it does not matter how an option is written.
+    # Equivalent spellings of an option compare equal.
     assert [
         send.using(delay=60, unique_key="k").item(2),
         send.using(run_at=at.timestamp(), group="ada").item(3),
@@ -59,9 +59,7 @@ def test_items_equal_the_jobs_that_they_become(jobs: Any, send: Any) -> None:
     assert send.item(2) not in jobs.enqueued()
 
 
-def test_an_item_keeps_its_arguments(app: rota.App, jobs: Any) -> None:
-    """Also if the program collects the next ones in the same list."""
-
+def test_an_item_copies_its_arguments(app: rota.App, jobs: Any) -> None:
     @app.task
     def send_all(orders: list, labels: Any) -> None: ...  # type: ignore[type-arg]
 
@@ -80,7 +78,7 @@ def test_a_stored_job_prints_the_same_options_as_its_item(jobs: Any, send: Any) 
     assert repr(jobs.enqueued()) == repr([send.item(1)]).replace("priority=3", "delay=3600, priority=3")
 
 
-def test_a_key_that_is_taken(jobs: Any, send: Any) -> None:
+def test_unique_key_conflicts(jobs: Any, send: Any) -> None:
     first = send.using(unique_key="k").enqueue(1)
     again = send.using(unique_key="k").enqueue(2)
     assert (first.new, again.new, again.id) == (True, False, first.id)
@@ -90,7 +88,7 @@ def test_a_key_that_is_taken(jobs: Any, send: Any) -> None:
         send.using(unique_key="k", on_conflict="raise").enqueue(4)
 
 
-def test_many_at_once_or_none(app: rota.App, jobs: Any, send: Any) -> None:
+def test_enqueue_many_is_atomic(app: rota.App, jobs: Any, send: Any) -> None:
     @app.task
     def other(order: int) -> None: ...
 
@@ -102,13 +100,13 @@ def test_many_at_once_or_none(app: rota.App, jobs: Any, send: Any) -> None:
     assert {job.max_attempts for job in jobs.records()} == {None, 3}
     with pytest.raises(rota.PayloadTooLarge):
         app.enqueue_many([send.item(5), rota.JobSpec("x" * 2_000_000, queue="default")])
-    with pytest.raises(TypeError, match=r"takes items, as task.item\(…\) returns them, got 5"):
+    with pytest.raises(TypeError, match=r"task.item\(...\), got 5"):
         app.enqueue_many([send.item(5), 5])  # type: ignore[list-item]
     assert len(jobs.records()) == 4
 
 
 @pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
-def test_in_the_transaction_of_the_caller(jobs: Any, send: Any, sqlite_file: Path) -> None:
+def test_enqueue_joins_an_external_transaction(jobs: Any, send: Any, sqlite_file: Path) -> None:
     with closing(sqlite3.connect(sqlite_file)) as db:
         for end in (db.rollback, db.commit):
             db.execute("BEGIN IMMEDIATE")
@@ -149,9 +147,7 @@ def test_async_calls(app: rota.App, jobs: Any) -> None:
 # -- Names -------------------------------------------------------------------------------------------------------------
 
 
-def test_two_functions_with_one_name_are_refused_but_a_reload_is_not(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_duplicate_names_are_rejected_but_a_reload_is_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(tmp_path)
     (tmp_path / "shop_app.py").write_text("import rota\napp = rota.App()\n")
     text = "from shop_app import app\n@app.task\ndef send() -> None: ...\n"
@@ -167,7 +163,7 @@ def test_two_functions_with_one_name_are_refused_but_a_reload_is_not(
         del sys.modules[name]
 
 
-def test_functions_of_a_decorator_without_wraps_are_different_tasks(app: rota.App) -> None:
+def test_wrappers_without_wraps_are_distinct_tasks(app: rota.App) -> None:
     """Both are named "wrapper", and the second one must not run the jobs of the first."""
 
     def logged(function: Any) -> Any:
@@ -185,7 +181,7 @@ def test_functions_of_a_decorator_without_wraps_are_different_tasks(app: rota.Ap
         app.task(logged(logged(delete)))
 
 
-def test_one_function_in_a_loop_is_several_tasks(app: rota.App) -> None:
+def test_functions_from_a_factory_are_distinct_tasks(app: rota.App) -> None:
     """The second one must not run the jobs of the first. A notebook cell that is run again is compiled again."""
 
     def define(text: str, **options: Any) -> None:
@@ -203,7 +199,7 @@ def test_one_function_in_a_loop_is_several_tasks(app: rota.App) -> None:
         app.task(cell["notebook"])
 
 
-def test_functions_that_cannot_be_tasks(app: rota.App) -> None:
+def test_invalid_functions_and_options_are_rejected(app: rota.App) -> None:
     def generator() -> Any:
         yield
 
@@ -224,7 +220,7 @@ def test_functions_that_cannot_be_tasks(app: rota.App) -> None:
         ({"max_attempt": 1}, TypeError),
     ):
         with pytest.raises(error, match=min(options)):
-            app.task(**options)(test_functions_that_cannot_be_tasks)  # type: ignore[call-overload]
+            app.task(**options)(test_invalid_functions_and_options_are_rejected)  # type: ignore[call-overload]
 
 
 def test_a_library_uses_the_store_of_the_app_that_includes_it(app: rota.App, jobs: Any) -> None:
@@ -245,7 +241,7 @@ def test_a_library_uses_the_store_of_the_app_that_includes_it(app: rota.App, job
         app.include(rota)  # type: ignore[arg-type]
 
 
-def test_a_library_of_two_apps_uses_the_store_of_the_running_one(sqlite_file: Path) -> None:
+def test_a_shared_library_uses_the_running_apps_store(sqlite_file: Path) -> None:
     library, shop, admin = rota.App(), rota.App("memory://"), rota.App("memory://")
 
     @library.task
@@ -294,7 +290,7 @@ def test_two_threads_cannot_test_one_app(app: rota.App) -> None:
         pass
 
 
-def test_a_test_does_not_delete_the_jobs_of_a_database_in_use(app: rota.App, sqlite_file: Path) -> None:
+def test_testing_refuses_a_store_that_has_jobs(app: rota.App, sqlite_file: Path) -> None:
     url = f"sqlite:///{sqlite_file}"
     with rota.open(url) as store:
         id = store.queue("orders").enqueue(1)
@@ -303,14 +299,14 @@ def test_a_test_does_not_delete_the_jobs_of_a_database_in_use(app: rota.App, sql
         assert store.queue("orders").get_job(id) is not None
 
 
-def test_an_await_of_a_sync_call_stores_nothing_twice(app: rota.App, jobs: Any, send: Any) -> None:
-    """An error after the call would make the caller try again."""
+def test_awaiting_a_sync_call_only_warns(app: rota.App, jobs: Any, send: Any) -> None:
+    """An exception after the job is stored would make the caller retry and duplicate it."""
 
     async def main() -> None:
         with pytest.warns(RuntimeWarning, match=r"use task\.aenqueue") as warned:
             assert (await send.enqueue(1)).new
         assert warned[0].filename == __file__
-        with pytest.warns(RuntimeWarning, match=r"to_thread\(app\.enqueue_many, items\)"):
+        with pytest.warns(RuntimeWarning, match=r"app\.aenqueue_many"):
             assert len(await app.enqueue_many([send.item(2), send.item(3)])) == 2  # type: ignore[misc]
         with pytest.warns(RuntimeWarning, match=r"use app\.aenqueue_batch"):
             assert (await app.enqueue_batch([send.item(4)], then=send.item(5))).stats().total == 1  # type: ignore[misc]
@@ -326,7 +322,7 @@ def test_importing_an_app_opens_nothing(tmp_path: Path) -> None:
     )
     program = (
         "import sys, threading, shop\n"
-        "print(threading.active_count(), [name for name in sys.modules if name.startswith(('asyncio', 'rota.worker'))])"
+        "print(threading.active_count(), [m for m in sys.modules if m.startswith(('asyncio', 'rota.worker', 'pyd'))])"
     )
     done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=True)
     assert done.stdout == "1 []\n"

@@ -38,7 +38,7 @@ def in_process() -> str:
 """
 
 
-def test_tasks_find_the_models_without_a_call_of_setup(tmp_path: Path) -> None:
+def test_the_cli_sets_up_django_for_a_plain_app(tmp_path: Path) -> None:
     shop = tmp_path / "shop"
     shop.mkdir()
     (tmp_path / "settings.py").write_text(SETTINGS)
@@ -63,7 +63,7 @@ def test_tasks_find_the_models_without_a_call_of_setup(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("settings", ["", "settings", "elsewhere.settings"])
-def test_a_program_without_django_runs_whatever_the_environment_names(tmp_path: Path, settings: str) -> None:
+def test_missing_django_settings_do_not_break_other_apps(tmp_path: Path, settings: str) -> None:
     (tmp_path / "plain.py").write_text("import rota\napp = rota.App()")
     subprocess.run(
         [sys.executable, "-c", "from rota.cli.apps import load; load('plain')"],

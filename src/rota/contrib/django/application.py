@@ -1,0 +1,110 @@
+"""The project's `rota.App`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+from django.db.backends.base.base import NO_DB_ALIAS
+from django.db.backends.signals import connection_created
+
+from rota.app import App
+from rota.client._sync.store import Store
+from rota.contrib.django.config import load_config, rota_aliases
+from rota.contrib.django.handlers import adapt_hook, django_task_handlers
+from rota.contrib.django.transactions import DjangoTransactions
+from rota.errors import EngineBusy, SchemaMismatch
+from rota.tasks.binding import Binding
+from rota.tasks.hooks import Hook, HookName, check_hook
+
+MIGRATE_HINT = "Rota's tables are created by `manage.py migrate`, with rota.contrib.django in INSTALLED_APPS"
+
+# Django creates a backend object for each thread and asyncio task. They share one app, and so one connection pool.
+_apps: dict[str, DjangoApp] = {}
+
+
+def get_app(backend: str | None = None) -> DjangoApp:
+    """Get the app for a backend. Projects with a single backend can import `rota.contrib.django.app` instead.
+
+    Args:
+        backend: An alias in the ``TASKS`` setting. Defaults to ``"default"``, or else the first `RotaBackend`.
+
+    Returns:
+        The same `rota.App` on every call.
+
+    Raises:
+        ImproperlyConfigured: If the alias does not name a `RotaBackend`, or its options are invalid.
+    """
+    alias = backend or rota_aliases()[0]
+    if alias in _apps:
+        return _apps[alias]
+    if alias not in rota_aliases():
+        raise ImproperlyConfigured(f"TASKS has no RotaBackend {alias!r}: choose from {', '.join(rota_aliases())}")
+    return _apps.setdefault(alias, DjangoApp(alias))
+
+
+class DjangoApp(App):
+    """An app that is configured from the settings, joins Django's transactions, and also runs ``django.tasks``."""
+
+    def __init__(self, alias: str) -> None:
+        config = load_config(alias)
+        super().__init__(task_defaults=config.task_defaults)
+        self.alias = alias
+        self._registry.binding = _SettingsBinding(alias)
+        self._registry.transactions = DjangoTransactions(alias)
+        self._django_handlers = django_task_handlers(alias)
+        for name, options in config.queues.items():
+            try:
+                self.queue(name, **options)
+            except (TypeError, ValueError) as error:
+                raise ImproperlyConfigured(f"TASKS[{alias!r}], queue {name!r}: {error}") from None
+        self.serve_django_tasks(config.queues)
+
+    def serve_django_tasks(self, queues: Iterable[str]) -> None:
+        """Have the worker run the ``django.tasks`` tasks in these queues."""
+        for queue in queues:
+            for handler in self._django_handlers:
+                self._registry.add_handler(queue, handler)
+
+    def _add_hook(self, name: HookName, hook: Hook) -> None:
+        check_hook(name, hook)
+        super()._add_hook(name, hook if name == "on_enqueue" else adapt_hook(hook))
+
+
+class _SettingsBinding(Binding):
+    """Opens the store that the settings name, and follows them when a test run changes them."""
+
+    def __init__(self, alias: str) -> None:
+        super().__init__(None)
+        self._alias = alias
+        self._opened_for: object = None
+
+    @property
+    def store(self) -> Store:
+        config = load_config(self._alias)
+        database = connections.settings.get(config.database)
+        current = (database["NAME"] if database else config.url, config.database, config.store_options)
+        previous, self._opened_for = self._opened_for, current
+        if previous not in (None, current):
+            self.close()
+        try:
+            return super().store
+        except (EngineBusy, SchemaMismatch) as error:
+            error.add_note(MIGRATE_HINT)
+            raise
+
+    def _configured_address(self) -> tuple[Any, dict[str, Any]]:
+        config = load_config(self._alias)
+        return config.url, config.store_options
+
+
+def _close_stores(connection: Any, **kwargs: Any) -> None:
+    """Disconnect before the test runner copies or drops a database, which PostgreSQL refuses while it is in use."""
+    if connection.alias == NO_DB_ALIAS:
+        for app in _apps.values():
+            app.close()
+
+
+connection_created.connect(_close_stores)

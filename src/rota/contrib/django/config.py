@@ -1,0 +1,122 @@
+"""Rota's configuration, read from the ``TASKS`` and ``DATABASES`` settings."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Iterable
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
+from django.db import DEFAULT_DB_ALIAS, connections
+
+from rota.contrib.django.framework import (
+    DEFAULT_TASK_BACKEND_ALIAS,
+    DEFAULT_TASK_QUEUE_NAME,
+    InvalidTaskBackend,
+    task_backends,
+)
+from rota.tasks import hints
+from rota.tasks.options import TaskOptions
+
+_TASK_OPTIONS = ("max_attempts", "backoff", "timeout", "keep_done", "keep_dead", "retry_on", "fail_on")
+_OPTIONS = ("database", "url", "store", "queues", *_TASK_OPTIONS)
+# Code written for django.tasks expects no retries, and a result that it can read.
+_DJANGO_TASK_DEFAULTS = TaskOptions(max_attempts=1, keep_done=86_400)
+
+
+class InMemoryDatabase(ImproperlyConfigured):
+    """The database is in-memory SQLite. That is usual in test runs, and harmless until a test uses the store."""
+
+
+class Config:
+    """One validated entry of the ``TASKS`` setting.
+
+    Attributes:
+        database: The alias of the database that holds the jobs, or None if the store has its own URL.
+        queues: The options of `App.queue` for each queue.
+        task_defaults: The defaults for Rota tasks.
+        django_task_options: The options of all ``django.tasks`` tasks.
+    """
+
+    def __init__(self, alias: str, queues: Iterable[str], options: dict[str, Any]) -> None:
+        self.task_defaults = {name: options[name] for name in _TASK_OPTIONS if name in options}
+        try:
+            hints.check_options("OPTIONS", options, _OPTIONS, hints.TASK_OPTIONS)
+            self.django_task_options = _DJANGO_TASK_DEFAULTS.merge(self.task_defaults, "OPTIONS")
+        except (TypeError, ValueError) as error:
+            raise InvalidTaskBackend(f"TASKS[{alias!r}]: {error}") from None
+        if "url" in options and "database" in options:
+            raise InvalidTaskBackend(f"TASKS[{alias!r}]: OPTIONS has both a url and a database: remove one of them")
+        self.database: str | None = None if "url" in options else options.get("database", DEFAULT_DB_ALIAS)
+        self.store_options: dict[str, Any] = options.get("store", {})
+        self.queues: dict[str, dict[str, Any]] = {name: {} for name in sorted(queues) or [DEFAULT_TASK_QUEUE_NAME]}
+        self.queues.update(options.get("queues", {}))
+        self._url: str = options.get("url", "")
+
+    @property
+    def url(self) -> str:
+        """The store's URL. It is not cached, because Django's test runner renames the database.
+
+        Raises:
+            ImproperlyConfigured: If the database does not exist, or Rota cannot use it.
+        """
+        return self._url if self.database is None else _database_url(self.database)
+
+
+def rota_aliases() -> list[str]:
+    """Return the aliases of the Rota backends in ``TASKS``, the default one first. Without any, return the default."""
+    aliases = [alias for alias in task_backends if hasattr(task_backends[alias], "rota_config")]
+    return sorted(aliases, key=lambda alias: alias != DEFAULT_TASK_BACKEND_ALIAS) or [DEFAULT_TASK_BACKEND_ALIAS]
+
+
+@functools.cache
+def load_config(alias: str) -> Config:
+    """Return a backend's configuration. A project that only has Rota tasks needs no backend, and gets the defaults."""
+    backend = task_backends[alias] if alias in task_backends.settings else None
+    return getattr(backend, "rota_config", None) or Config(alias, (), {})
+
+
+def _reset_config(setting: str, **kwargs: Any) -> None:
+    if setting == "TASKS":
+        load_config.cache_clear()
+
+
+setting_changed.connect(_reset_config)
+
+
+def _database_url(alias: str) -> str:
+    if alias not in connections.settings:
+        raise ImproperlyConfigured(f"DATABASES has no {alias!r}: choose from {', '.join(sorted(connections.settings))}")
+    connection = connections[alias]
+    if connection.vendor == "postgresql":
+        return _postgres_url(connection.get_connection_params())
+    if connection.vendor != "sqlite":
+        raise ImproperlyConfigured(
+            f"database {alias!r} is {connection.vendor}, but Rota needs SQLite or PostgreSQL: name a separate store in "
+            'the OPTIONS of TASKS, such as {"url": "redis://localhost"}'
+        )
+    if connection.is_in_memory_db():
+        raise InMemoryDatabase(
+            f"database {alias!r} is in-memory SQLite, which Rota cannot connect to: in tests, use `with app.testing()` "
+            "or give it a file with TEST: {'NAME': ...}"
+        )
+    return f"sqlite:///{os.path.abspath(connection.settings_dict['NAME'])}"
+
+
+def _postgres_url(parameters: dict[str, Any]) -> str:
+    """Build a URL from the parameters that Django passes to psycopg."""
+    names = ("user", "password", "host", "port", "dbname")
+    user, password, host, port, database = (quote(str(parameters.pop(name, "")), safe="") for name in names)
+    credentials = f"{user}:{password}" if password else user
+    address = f"{host}:{port}" if port else host
+    authority = f"{credentials}@{address}" if credentials else address
+    # Keep libpq's parameters, and drop those that configure psycopg itself or Django's own connections.
+    libpq = {
+        name: value
+        for name, value in parameters.items()
+        if isinstance(value, str | int) and name not in ("client_encoding", "prepare_threshold")
+    }
+    return f"postgresql://{authority}/{database}?{urlencode(libpq, quote_via=quote)}".removesuffix("?")

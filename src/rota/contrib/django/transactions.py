@@ -1,0 +1,96 @@
+"""Ties enqueues to ``transaction.atomic()``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
+
+from asgiref.sync import sync_to_async
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+
+from rota.client._sync.store import Store
+from rota.contrib.django.config import load_config
+from rota.core.redaction import place_of
+
+T = TypeVar("T")
+
+
+class DjangoTransactions:
+    """Writes in the open transaction if the store is in its database, and otherwise when that transaction commits."""
+
+    def __init__(self, alias: str) -> None:
+        self._alias = alias
+
+    def submit(self, store: Store, write: Callable[[Any], T]) -> T:
+        """Call ``write(tx)`` now or on commit, and return its value or a proxy for it."""
+        if connection := self.joinable_connection(store):
+            return write(connection)
+        if connection := atomic_connection():
+            postponed = _Postponed(write)
+            connection.on_commit(postponed.run)
+            return cast(T, postponed)
+        return write(None)
+
+    async def asubmit(self, store: Store, write: Callable[[Any], T]) -> T:
+        """Call `submit` in the thread where Django runs this async task's queries."""
+        return await sync_to_async(lambda: self.submit(store, write))()
+
+    def joinable_connection(self, store: Store) -> Any:
+        """Return Django's connection to the store's database if it is in a transaction, otherwise None."""
+        config = load_config(self._alias)
+        if config.database is None or not _in_transaction(connection := connections[config.database]):
+            return None
+        # `app.testing()` and `app.bind()` replace the configured store.
+        target, _ = store.session.address
+        try:
+            return connection if isinstance(target, str) and place_of(target) == place_of(config.url) else None
+        except ImproperlyConfigured:
+            return None
+
+
+def atomic_connection() -> Any:
+    """Return a connection that is in an ``atomic`` block, or None.
+
+    The blocks that `TestCase` opens do not count: they never commit, and the tested code does not know about them.
+    """
+    for connection in connections.all(initialized_only=True):
+        if any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks):
+            return connection
+    return None
+
+
+def _in_transaction(connection: Any) -> bool:
+    # `get_autocommit` would connect, which Django refuses to do on an event loop.
+    autocommit = connection.settings_dict["AUTOCOMMIT"] if connection.connection is None else connection.autocommit
+    return bool(connection.in_atomic_block or not autocommit)
+
+
+class _Postponed:
+    """A proxy for the value of a write that waits for a commit. It is falsy until then."""
+
+    def __init__(self, write: Callable[[Any], Any]) -> None:
+        self._write = write
+        self._value: Any = None
+
+    def run(self) -> None:
+        self._value = self._write(None)
+
+    def _resolve(self) -> Any:
+        if self._value is None:
+            raise RuntimeError(
+                "the store is outside this transaction's database, so the job gets its ID only when the transaction "
+                "commits: use it after the atomic block, or in transaction.on_commit()"
+            )
+        return self._value
+
+    def __bool__(self) -> bool:
+        return self._value is not None
+
+    def __getitem__(self, index: int) -> Any:
+        return self._resolve()[index]
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self._resolve(), name)

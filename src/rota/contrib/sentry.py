@@ -1,0 +1,116 @@
+"""Sentry integration: one scope per job, and one event per dead letter."""
+
+from __future__ import annotations
+
+import multiprocessing
+import sys
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+try:
+    import sentry_sdk
+    from sentry_sdk.utils import event_from_exception
+except ImportError as error:
+    raise ImportError("rota.contrib.sentry needs the Sentry SDK: pip install 'rota[sentry]'") from error
+
+from rota.app import App
+from rota.tasks.context import CurrentJob, current_job
+from rota.tasks.outcomes import Fail, Retry, Snooze
+from rota.tasks.registry import running_app
+from rota.tasks.resources import Resource
+
+if TYPE_CHECKING:
+    from sentry_sdk.types import Event, Hint
+
+__all__ = ["install"]
+
+_FLUSH_TIMEOUT_SECONDS = 2
+# An attribute of reported exceptions. It is pickled with them on their way from a child process to the worker.
+_REPORTED = "_rota_reported"
+
+
+def install(app: App) -> None:
+    """Report an app's failed jobs to Sentry.
+
+    Each job runs in its own isolation scope, so users, tags and breadcrumbs never leak between jobs. A dead-lettered
+    job produces one event. Attempts that will be retried produce none.
+
+    Call this and ``sentry_sdk.init`` at import time, so that tasks with ``processes=True`` are covered too.
+
+    Args:
+        app: The app whose worker to instrument.
+
+    Example:
+        ```python
+        sentry_sdk.init(dsn=os.environ["SENTRY_DSN"])
+        rota.contrib.sentry.install(app)
+        ```
+    """
+    registry = app._registry
+    registry.add_outermost_middleware(_MIDDLEWARE)
+    registry.add_setup_module(sys._getframe(1).f_globals["__name__"])
+    sentry_sdk.get_global_scope().add_event_processor(_process_worker_log)
+
+
+def _job_scope() -> Iterator[None]:
+    job = current_job()
+    with sentry_sdk.isolation_scope() as scope:
+        scope.clear_breadcrumbs()
+        scope.set_new_propagation_context()
+        scope.set_transaction_name(job.name or job.queue or "", source="task")
+        scope.set_tags(_tags(job.id, job.name, job.queue))
+        scope.set_context("job", {"group": job.group, "attempts": job.attempts, "max_attempts": job.max_attempts})
+        try:
+            yield
+        except Exception as error:
+            _report_if_fatal(job, error)
+            raise
+
+
+_MIDDLEWARE = Resource[None](_job_scope, is_per_job=True)
+
+
+def _report_if_fatal(job: CurrentJob, error: BaseException) -> None:
+    """Capture the error where the task ran, which is the only place that has its scope and its stack frames."""
+    while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    if not _is_fatal(job, error):
+        return
+    cause = (error.__cause__ or error) if isinstance(error, Fail | Retry) else error
+    options = sentry_sdk.get_client().options
+    event, hint = event_from_exception(cause, options or None, mechanism={"type": "rota", "handled": False})
+    sentry_sdk.capture_event(event, hint)
+    vars(error)[_REPORTED] = vars(cause)[_REPORTED] = True
+    if multiprocessing.parent_process() is not None:
+        # A child process may be killed or recycled before the SDK's background thread has sent the event.
+        sentry_sdk.flush(_FLUSH_TIMEOUT_SECONDS)
+
+
+def _is_fatal(job: CurrentJob, error: BaseException) -> bool:
+    if job.is_lost or isinstance(error, Snooze):
+        return False
+    if isinstance(error, Fail) or job.attempts == job.max_attempts:
+        return True
+    registry = running_app.get()
+    task = None if registry is None else registry.find(job.name)
+    return task is not None and not isinstance(error, Retry) and task.options.is_final(error)
+
+
+def _process_worker_log(event: Event, hint: Hint) -> Event | None:
+    """Handle the worker's log record for a dead letter, which Sentry's logging integration turns into an event.
+
+    It is a duplicate if the middleware saw the error, and the only report after a timeout or a crash.
+    """
+    record = hint.get("log_record")
+    if record is None or not record.name.startswith("rota.") or getattr(record, "event", None) != "job_dead":
+        return event
+    if record.exc_info and hasattr(record.exc_info[1], _REPORTED):
+        return None
+    fields = vars(record)
+    event.setdefault("tags", {}).update(_tags(fields["job_id"], fields.get("job_name"), fields["queue"]))
+    return event
+
+
+def _tags(job_id: int, task: str | None, queue: str | None) -> dict[str, Any]:
+    tags = {"rota.job_id": str(job_id), "rota.task": task, "rota.queue": queue}
+    return {name: value for name, value in tags.items() if value is not None}

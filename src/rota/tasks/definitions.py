@@ -1,0 +1,148 @@
+"""The things an app defines: tasks, queue handlers and schedules."""
+
+from __future__ import annotations
+
+import inspect
+import pkgutil
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import cached_property
+from types import CodeType, FunctionType
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from rota.client.options import JobSpec
+from rota.core import validation
+from rota.core.codecs import Codec
+from rota.core.units import Duration
+from rota.tasks.arguments import Signature, UnknownSignature
+from rota.tasks.options import TaskOptions
+
+if TYPE_CHECKING:
+    from rota.tasks.signature import TaskSignature
+
+DEFAULT_KEEP_RESULT_SECONDS = 3600
+
+
+class TaskReference:
+    """A task's name and options, which is enough to enqueue it."""
+
+    def __init__(self, name: str, options: TaskOptions) -> None:
+        self.name = validation.name(name, "name")
+        self.options = options
+
+    @cached_property
+    def signature(self) -> Signature:
+        """The converter for arguments and results."""
+        return UnknownSignature(self.name)
+
+    @property
+    def keep_done(self) -> Duration:
+        """How long finished jobs and their results are kept."""
+        if self.options.keep_done is not None:
+            return self.options.keep_done
+        return DEFAULT_KEEP_RESULT_SECONDS if self.signature.returns_value else 0
+
+
+class TaskDefinition(TaskReference):
+    """A task together with the function that runs it. Like a function, it is pickled by reference."""
+
+    def __init__(self, function: Any, name: str | None, aliases: Iterable[str], options: TaskOptions) -> None:
+        _check_function(function, name, options)
+        if isinstance(aliases, str):
+            raise TypeError(f"aliases must be a list of names, got {aliases!r}: write [{aliases!r}]")
+        super().__init__(function.__name__ if name is None else name, options)
+        self.function: Callable[..., Any] = function
+        self.aliases = tuple(validation.name(alias, "aliases") for alias in aliases)
+        self.is_async = inspect.iscoroutinefunction(function)
+        self._functions = _with_closure(function)
+
+    @cached_property
+    def signature(self) -> TaskSignature:
+        """The converter for arguments and results. It is built on first use, when all annotations can be resolved."""
+        from rota.tasks.signature import TaskSignature
+
+        keep_done = self.options.keep_done
+        return TaskSignature(self.name, self.function, stores_result=keep_done is None or bool(keep_done))
+
+    @property
+    def location(self) -> str:
+        """The function's dotted path. For a decorator without `functools.wraps`, also that of the wrapped function."""
+        paths = (f"{function.__module__}.{function.__qualname__}" for function in self._functions)
+        return " of ".join(dict.fromkeys(paths))
+
+    def redefines(self, other: TaskDefinition) -> bool:
+        """Return whether this is a new version of the other task, from a reloaded module or a notebook cell.
+
+        Those are compiled again, whereas the functions that a loop or a factory creates share their code.
+        """
+        return self.location == other.location and any(
+            new is old or new.__code__ is not old.__code__
+            for new, old in zip(self._functions, other._functions, strict=False)
+        )
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return pkgutil.resolve_name, (f"{self.function.__module__}:{self.function.__qualname__}._definition",)
+
+
+class JobHandler(NamedTuple):
+    """A function that handles those jobs of a queue that no task matches."""
+
+    function: Callable[..., Any]
+    takes_payload: bool = False
+    """Whether the function receives the payload, as in an outbox, rather than the job."""
+    timeout: float | None = None
+    codec: Codec | None = None
+    cancel_on_lost: bool = True
+    accepts: Callable[[str | None], bool] | None = None
+    """Selects jobs by name. None accepts every job."""
+
+
+class ScheduleDefinition(NamedTuple):
+    """A schedule declared with `App.schedule`."""
+
+    name: str
+    when: str | Duration
+    spec: JobSpec[Any]
+    options: dict[str, Any]
+    module: str
+    code: CodeType
+    """The code that declared the schedule."""
+
+    def redefines(self, other: ScheduleDefinition) -> bool:
+        """Return whether this repeats the other schedule, or replaces it after a module reload."""
+        if (self.when, self.spec, self.options) == (other.when, other.spec, other.options):
+            return True
+        is_same_location = (self.module, self.code.co_qualname) == (other.module, other.code.co_qualname)
+        return is_same_location and self.code is not other.code
+
+
+def is_same_function(new: Any, old: Any) -> bool:
+    """Return whether two callables are equal, or are the same top-level function before and after a module reload."""
+    if inspect.isfunction(new) and inspect.isfunction(old) and "<" not in new.__qualname__:
+        return (new.__module__, new.__qualname__) == (old.__module__, old.__qualname__)
+    return bool(new == old)
+
+
+def _check_function(function: Any, name: str | None, options: TaskOptions) -> None:
+    is_generator = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+    if is_generator or not hasattr(function, "__code__"):
+        raise TypeError(f"a task must be a plain or async function that returns, got {function!r}")
+    if name is None and function.__name__ == "<lambda>":
+        raise TypeError("a lambda has no name to store with its jobs: use def, or pass name=")
+    if options.processes and (inspect.iscoroutinefunction(function) or "<" in function.__qualname__):
+        raise TypeError(
+            f"{function.__qualname__} cannot run with processes=True: define it with plain def at the top level of a "
+            "module, or set processes=False"
+        )
+
+
+def _with_closure(outermost: Any) -> list[Any]:
+    """Return a function and all functions that it closes over, which include the ones it decorates."""
+    functions = [outermost]
+    for function in functions:
+        for cell in function.__closure__ or ():
+            # The cell of a recursive local function is still empty.
+            with suppress(ValueError):
+                if isinstance(cell.cell_contents, FunctionType) and cell.cell_contents not in functions:
+                    functions.append(cell.cell_contents)
+    return functions

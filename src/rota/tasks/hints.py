@@ -1,0 +1,85 @@
+"""Error messages that name the Rota equivalent of a Celery attribute or option."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+APP_ATTRIBUTES = {
+    "add_periodic_task": "use app.schedule(when, task.item(...))",
+    "autodiscover_tasks": 'use app.discover("package")',
+    "conf": "use rota.App(task_defaults=...), app.queue(...) and app.schedule(...)",
+    "config_from_object": "use rota.App(task_defaults=...), app.queue(...) and app.schedule(...)",
+    "send_task": 'use app.by_name("task").enqueue(...)',
+}
+APP_OPTIONS = {
+    "backend": "results are kept in the same store as the jobs",
+    "broker": "pass the store's URL as the first argument",
+    "include": "use modules=",
+}
+TASK_ATTRIBUTES = {
+    "apply": "call the task directly, or use app.testing() and app.drain()",
+    "apply_async": "use .using(...).enqueue(...)",
+    "delay": "use .enqueue(...)",
+    "delay_on_commit": "use .enqueue(...), which joins the transaction with rota.contrib.django or .using(tx=...)",
+    "request": "use rota.current_job()",
+    "retry": "raise rota.Retry(delay=...)",
+    "s": "use .item(...)",
+    "si": "use .item(...)",
+    "signature": "use .item(...)",
+}
+TASK_OPTIONS = {
+    "acks_late": "remove it, jobs are always acknowledged after they have run",
+    "autoretry_for": "use retry_on=",
+    "base": "use task_defaults=, hooks such as @app.on_dead, or @app.around",
+    "bind": "call rota.current_job() in the task",
+    "default_retry_delay": "use backoff=",
+    "dont_autoretry_for": "use fail_on=",
+    "expires": "use .using(expires=...) when you enqueue",
+    "ignore_result": "use keep_done=0",
+    "max_retries": "use max_attempts=, which also counts the first attempt",
+    "rate_limit": "use app.queue(name, rate=...)",
+    "retry_backoff": "use backoff=",
+    "retry_jitter": "remove it, the backoff always has jitter",
+    "retry_kwargs": "use max_attempts= and backoff=",
+    "soft_time_limit": "use timeout=",
+    "time_limit": "use timeout=",
+}
+JOB_OPTIONS = {
+    "args": "pass the arguments directly to .enqueue(...)",
+    "countdown": "use .using(delay=...)",
+    "eta": "use .using(run_at=...)",
+    "kwargs": "pass the arguments directly to .enqueue(...)",
+    "link": "use app.enqueue_batch([...], then=...)",
+    "link_error": "use @app.on_dead",
+    "routing_key": "use .using(queue=...)",
+    "task_id": "use .using(unique_key=...) to deduplicate jobs",
+}
+RESULT_ATTRIBUTES = {
+    "failed": "use .record().state",
+    "ready": "use .record().state",
+    "result": "use .get(wait=...)",
+    "revoke": "use .cancel()",
+    "state": "use .record().state",
+    "status": "use .record().state",
+    "successful": "use .record().state",
+    "task_id": "use .id",
+}
+
+
+def missing_attribute(owner: object, name: str, hints: Mapping[str, str]) -> AttributeError:
+    """Build the error for an attribute that does not exist."""
+    hint = f": {hints[name]}" if name in hints else ""
+    return AttributeError(f"{type(owner).__name__!r} object has no attribute {name!r}{hint}")
+
+
+def check_options(owner: str, given: Collection[str], valid: Collection[str], hints: Mapping[str, str]) -> None:
+    """Raise TypeError for the first given option that is not valid."""
+    for name in given:
+        if name not in valid:
+            hint = hints.get(name, f"choose from {', '.join(valid)}")
+            raise TypeError(f"{owner} has no option {name!r}: {hint}")
+
+
+def argument_hint(name: str) -> str:
+    """Return advice for an unexpected keyword argument, which is often a job option in the wrong place."""
+    return f"Instead of {name}=, {JOB_OPTIONS[name]}" if name in JOB_OPTIONS else "Job options go through .using()"

@@ -1,0 +1,125 @@
+"""The enqueue path that all of an app's jobs take: run the hooks, validate every job, then write."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from rota.client._sync.batch import Batch
+from rota.client._sync.queue import Queue
+from rota.client.options import JobSpec
+from rota.core.models import EnqueueResult, NewJob, OnConflict, When
+from rota.tasks.hooks import arun_enqueue_hooks
+from rota.tasks.registry import Registry
+
+if TYPE_CHECKING:
+    from rota.client._async.batch import AsyncBatch
+    from rota.client._async.queue import AsyncQueue
+
+T = TypeVar("T")
+Specs = Sequence[JobSpec[Any]]
+
+
+def enqueue(
+    registry: Registry, specs: Specs, tx: Any = None, on_conflict: OnConflict = "return"
+) -> Sequence[EnqueueResult]:
+    """Store all jobs or none, and return one result for each spec."""
+    jobs = _Jobs(registry, [registry.prepare(spec) for spec in specs], on_conflict)
+    return _submit(registry, jobs.write, tx)
+
+
+async def aenqueue(
+    registry: Registry, specs: Specs, tx: Any = None, on_conflict: OnConflict = "return"
+) -> Sequence[EnqueueResult]:
+    """Async version of `enqueue`."""
+    store = await registry.binding.open()
+    jobs = _Jobs(registry, [await _aprepare(registry, spec) for spec in specs], on_conflict)
+    if tx is None and registry.transactions is not None:
+        return await registry.transactions.asubmit(store, jobs.write)
+    return await jobs.awrite(tx)
+
+
+def enqueue_batch(registry: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None, tx: Any) -> Batch:
+    """Store a batch with its callback."""
+    batch = _Batch(registry, [registry.prepare(spec) for spec in specs], registry.prepare(then), when, name)
+    return _submit(registry, batch.write, tx)
+
+
+async def aenqueue_batch(
+    registry: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None, tx: Any
+) -> AsyncBatch:
+    """Async version of `enqueue_batch`."""
+    store = await registry.binding.open()
+    members = [await _aprepare(registry, spec) for spec in specs]
+    batch = _Batch(registry, members, await _aprepare(registry, then), when, name)
+    if tx is None and registry.transactions is not None:
+        return await registry.transactions.asubmit(store, lambda ambient: batch.as_async(batch.write(ambient)))
+    return await batch.awrite(tx)
+
+
+class _Jobs:
+    """Validated jobs, grouped by queue."""
+
+    def __init__(self, registry: Registry, specs: Specs, on_conflict: OnConflict = "return") -> None:
+        self._store = registry.binding.store
+        self._queues = [registry.queue_for(spec) for spec in specs]
+        self.by_queue: dict[Queue, list[NewJob]] = {}
+        for queue, spec in zip(self._queues, specs, strict=True):
+            self.by_queue.setdefault(queue, []).append(queue.context.new_job(spec, on_conflict))
+
+    def write(self, tx: Any) -> list[EnqueueResult]:
+        if tx is None and len(self.by_queue) > 1:
+            with self._store.transaction() as own:
+                return self.write(own)
+        results = {queue: iter(queue.submit(jobs, tx=tx)) for queue, jobs in self.by_queue.items()}
+        return [next(results[queue]) for queue in self._queues]
+
+    async def awrite(self, tx: Any) -> list[EnqueueResult]:
+        if tx is None and len(self.by_queue) > 1:
+            async with self._store.as_async().transaction() as own:
+                return await self.awrite(own)
+        results = {queue: iter(await _as_async(queue).submit(jobs, tx=tx)) for queue, jobs in self.by_queue.items()}
+        return [next(results[queue]) for queue in self._queues]
+
+
+class _Batch:
+    """The validated members and callback of a batch."""
+
+    def __init__(self, registry: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None) -> None:
+        callback_queue = registry.queue_for(then)
+        by_queue = _Jobs(registry, specs).by_queue or {callback_queue: []}
+        if len(by_queue) > 1:
+            names = " and ".join(repr(queue.name) for queue in by_queue)
+            raise ValueError(
+                f"the jobs of a batch must share a queue, got items for {names}: route them with .using(queue=...)"
+            )
+        self._queue, self._jobs = by_queue.popitem()
+        self._batch = callback_queue.context.new_batch(then, when, name)
+
+    def write(self, tx: Any) -> Batch:
+        return self._queue.submit_batch(self._jobs, self._batch, tx=tx)
+
+    async def awrite(self, tx: Any) -> AsyncBatch:
+        return await _as_async(self._queue).submit_batch(self._jobs, self._batch, tx=tx)
+
+    def as_async(self, batch: Batch) -> AsyncBatch:
+        from rota.client._async.batch import AsyncBatch
+
+        return AsyncBatch(self._queue.context.session, batch.id, batch.queue, batch.name)
+
+
+def _submit(registry: Registry, write: Callable[[Any], T], tx: Any) -> T:
+    if tx is None and registry.transactions is not None:
+        return registry.transactions.submit(registry.binding.store, write)
+    return write(tx)
+
+
+async def _aprepare(registry: Registry, spec: JobSpec[Any]) -> JobSpec[Any]:
+    return await arun_enqueue_hooks(registry.hooks("on_enqueue", registry.find(spec.name)), spec)
+
+
+def _as_async(queue: Queue) -> AsyncQueue:
+    # Imported on first use, so that sync programs do not load asyncio.
+    from rota.client._async.queue import AsyncQueue
+
+    return AsyncQueue(queue.context)

@@ -1,0 +1,211 @@
+"""Conversion of a task's arguments and result, driven by its annotations. Importing this module imports pydantic."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable, Collection, Iterable
+from inspect import Parameter
+from types import SimpleNamespace
+from typing import (
+    Any,
+    Never,
+    NoReturn,
+    NotRequired,
+    ParamSpecArgs,
+    ParamSpecKwargs,
+    Unpack,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+from typing_extensions import TypedDict
+
+from rota.core.codecs import Codec, from_text
+from rota.core.serialization import Serializer, ValidationError
+from rota.errors import PayloadError
+from rota.tasks.arguments import Args, Kwargs, PayloadMismatch
+from rota.tasks.hints import argument_hint
+
+_VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+_NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
+# A decorator can tell `f(1)` from `f(order=1)`, so a decorated task's payload lists what was passed by keyword.
+_KEYWORDS = "__keywords__"
+
+
+class TaskSignature:
+    """Converts a call to a payload, a JSON object with one member per given argument, and back.
+
+    Args:
+        task: The task's name, for messages.
+        function: The task's function.
+        stores_result: Whether the return type has to be storable.
+
+    Raises:
+        TypeError: If required parameters or the result cannot be stored. The message lists all of them.
+    """
+
+    def __init__(self, task: str, function: Callable[..., Any], *, stores_result: bool) -> None:
+        self._task = task
+        self._function = function
+        self._wrapper = _read_signature(function, follow_wrapped=False) if hasattr(function, "__wrapped__") else None
+        self._unstorable: dict[str, str] = {}
+
+        declared = _read_signature(function)
+        fields = {name: self._field_type(parameter) for name, parameter in declared.parameters.items()}
+        never_passed = [name for name in self._unstorable if _is_required(declared.parameters[name])]
+        # A decorator may supply such a parameter, for example a database session.
+        problems = [] if self._wrapper else [self._unstorable[name] for name in never_passed]
+        try:
+            returns = self._resolve(declared.return_annotation) if stores_result else Any
+            is_annotated = declared.return_annotation is not Parameter.empty
+            self.returns_value = is_annotated and returns not in (type(None), NoReturn, Never)
+            self._result = Serializer(returns if self.returns_value else Any)
+        except TypeError as error:
+            problems.append(f"result: {error}. To discard the result, set keep_done=0")
+        if problems:
+            raise TypeError("\n".join(f"{task}: {problem}" for problem in problems))
+
+        parameters = [parameter for name, parameter in declared.parameters.items() if name not in never_passed]
+        self._signature = inspect.Signature([parameter.replace(annotation=Parameter.empty) for parameter in parameters])
+        self._is_called_by_keyword = not self._wrapper and all(parameter.kind in _NAMED for parameter in parameters)
+        fields[_KEYWORDS] = NotRequired[list[str]]
+        self._arguments = Serializer(TypedDict("Arguments", fields))  # type: ignore[operator]
+
+    def dump(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
+        """Return the payload for a call.
+
+        Raises:
+            TypeError: If the arguments do not match the signature or cannot be stored.
+        """
+        arguments = self._bind(args, kwargs)
+        for name, problem in self._unstorable.items():
+            if arguments.get(name) is not None:
+                raise TypeError(f"{self._task}: {problem}")
+        if keywords := self._keywords_to_record(args, kwargs):
+            arguments[_KEYWORDS] = keywords
+        try:
+            payload: dict[str, Any] = self._arguments.dump(arguments)
+        except ValidationError as error:
+            raise TypeError(f"{self._task}: {error}") from None
+        return payload
+
+    def decode(self, text: str, codec: Codec | None = None) -> tuple[Args, Kwargs]:
+        """Return the positional and keyword arguments in a stored payload.
+
+        Args:
+            text: The payload as stored.
+            codec: The store's custom codec, if it has one.
+
+        Raises:
+            PayloadError: If the text cannot be decoded at all.
+            PayloadMismatch: If the payload does not match this version of the function.
+        """
+        try:
+            arguments = self._arguments.decode(text) if codec is None else self._arguments.load(_decode(codec, text))
+        except ValidationError as error:
+            raise PayloadMismatch(f"the payload does not match {self._task}{self._signature}: {error}") from None
+        keywords = arguments.pop(_KEYWORDS, ())
+        if self._is_called_by_keyword:
+            return (), arguments
+        by_keyword = {name: arguments.pop(name) for name in keywords if name in arguments}
+        bound = inspect.BoundArguments(self._signature, arguments)
+        return bound.args, by_keyword | bound.kwargs
+
+    def dump_result(self, value: Any) -> Any:
+        """Convert a return value to plain JSON data. Raise TypeError if it does not match the annotation."""
+        try:
+            return self._result.dump(value)
+        except ValidationError as error:
+            raise TypeError(f"{self._task}: {error.describe('result')}") from None
+
+    def load_result(self, data: Any) -> Any:
+        """Convert a stored result to the return type. Raise TypeError if it does not match the annotation."""
+        try:
+            return self._result.load(data)
+        except ValidationError as error:
+            raise TypeError(f"{self._task}: {error.describe('result')}") from None
+
+    def _bind(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
+        try:
+            return self._signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            hints = [argument_hint(name) for name in kwargs if name not in self._signature.parameters]
+            sentences = [f"{self._task}{self._signature}: {error}", *hints[:1], *self._unstorable.values()]
+            raise TypeError(". ".join(sentences)) from None
+
+    def _keywords_to_record(self, args: Args, kwargs: Kwargs) -> list[str]:
+        if self._wrapper is None:
+            return []
+        try:
+            self._wrapper.bind(*args, **kwargs)
+        except TypeError:
+            # The wrapper has its own names for the parameters, so only a positional call reaches them.
+            return []
+        return [
+            name
+            for name, parameter in self._signature.parameters.items()
+            if name in kwargs and parameter.kind is Parameter.POSITIONAL_OR_KEYWORD
+        ]
+
+    def _field_type(self, parameter: Parameter) -> Any:
+        """Return the type of a parameter's payload member, and record the parameter if it cannot be stored."""
+        try:
+            annotation = _stored_type(parameter, self._resolve(parameter.annotation))
+            Serializer(annotation)
+        except TypeError as error:
+            self._unstorable[parameter.name] = f"{parameter.name}: {error}"
+            return NotRequired[None]
+        return annotation if _is_required(parameter) else NotRequired[annotation]
+
+    def _resolve(self, annotation: Any) -> Any:
+        """Evaluate a single annotation, so that an undefined name affects only its own parameter."""
+        if annotation is Parameter.empty:
+            return Any
+        function = inspect.unwrap(self._function)
+        type_parameters = {parameter.__name__: parameter for parameter in getattr(function, "__type_params__", ())}
+        holder = SimpleNamespace(__annotations__={"value": annotation})
+        try:
+            hints = get_type_hints(holder, getattr(function, "__globals__", {}), type_parameters, include_extras=True)
+        except Exception as error:
+            raise TypeError(
+                f"the annotation cannot be resolved ({error}): define the type at the top level of a module, and "
+                "import it outside `if TYPE_CHECKING:`"
+            ) from error
+        hint = hints["value"]
+        if (get_origin(hint) or hint) in (Iterable, Collection):
+            # pydantic would deliver a single-use iterator.
+            return list[get_args(hint) or Any]  # type: ignore[misc]
+        return hint
+
+
+def _read_signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
+
+
+def _is_required(parameter: Parameter) -> bool:
+    return parameter.default is Parameter.empty and parameter.kind not in _VARIADIC
+
+
+def _stored_type(parameter: Parameter, hint: Any) -> Any:
+    """Return the type of a parameter's bound value: ``*args`` is a tuple, and ``**kwargs`` is a dict."""
+    if isinstance(hint, ParamSpecArgs | ParamSpecKwargs):
+        hint = Any
+    is_unpacked = get_origin(hint) is Unpack or getattr(hint, "__unpacked__", False)
+    if parameter.kind is Parameter.VAR_POSITIONAL:
+        return tuple[Any, ...] if is_unpacked else tuple[hint, ...]
+    if parameter.kind is Parameter.VAR_KEYWORD:
+        return get_args(hint)[0] if is_unpacked else dict[str, hint]
+    return hint
+
+
+def _decode(codec: Codec, text: str) -> Any:
+    payload = from_text(codec, text)
+    if isinstance(payload, PayloadError):
+        raise payload
+    return payload

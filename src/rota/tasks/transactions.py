@@ -1,0 +1,26 @@
+"""The extension point through which enqueues join a web framework's transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol, TypeVar
+
+from rota.client._sync.store import Store
+
+T = TypeVar("T")
+
+
+class AmbientTransactions(Protocol):
+    """Ties writes to the transaction that the calling code has open, without an explicit `tx=`."""
+
+    def submit(self, store: Store, write: Callable[[Any], T]) -> T:
+        """Call ``write(tx)`` in the open transaction, after its commit, or at once if there is none.
+
+        Returns:
+            The return value of `write`, or a proxy for it if the call is postponed.
+        """
+        ...
+
+    async def asubmit(self, store: Store, write: Callable[[Any], T]) -> T:
+        """Call `submit` in the thread that owns the framework's connection."""
+        ...

@@ -1,0 +1,130 @@
+"""Rota tasks and django.tasks tasks in the project's single app."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.db import transaction
+
+import rota
+from support.scripts import run_python, write_files
+
+from .project import Project
+
+
+def enqueue_in_every_way(site: Project, task: Any) -> list[Any]:
+    """Enqueue seven jobs and two batch callbacks, and return the handles."""
+    return [
+        site.jobs.add.enqueue(1),
+        task.enqueue(),
+        async_to_sync(task.aenqueue)(),
+        *site.app.enqueue_many([task.item(), task.using(queue="mails").item()]),
+        site.app.enqueue_batch([task.item()], then=task.item()),
+        async_to_sync(site.app.aenqueue_batch)([task.item()], then=task.item()),
+    ]
+
+
+@pytest.mark.parametrize("options", [{}, {"url": "memory://"}], ids=["same-database", "separate-store"])
+def test_every_enqueue_follows_the_transaction(make: Callable[..., Project], options: dict[str, str]) -> None:
+    site = make(**options)
+    task = site.app.task(lambda: 5, name="five", keep_done=60)
+
+    with transaction.atomic(using=site.alias):
+        enqueue_in_every_way(site, task)
+        transaction.set_rollback(True, using=site.alias)
+    assert site.drain() == 0
+
+    with transaction.atomic(using=site.alias):
+        django_result, *results, batch, async_batch = enqueue_in_every_way(site, task)
+        saved_id = django_result.id
+        with transaction.atomic(using=site.alias):
+            task.enqueue()
+            transaction.set_rollback(True, using=site.alias)
+        assert site.store.queue("default").stats().pending == 0
+
+    assert site.drain() == 9
+    assert [result.get(wait=0) for result in results] == [5] * 4
+    assert batch.stats().done == asyncio.run(async_batch.stats()).done == 1
+    loaded = site.jobs.add.get_result(saved_id)
+    assert (loaded.id, loaded.return_value) == (saved_id, 1)
+
+
+def test_a_postponed_job_is_validated_immediately_but_has_no_id_yet(site: Project) -> None:
+    task = site.app.task(lambda text: None, name="send")
+
+    with site.app.testing() as jobs:
+        with transaction.atomic(using=site.alias):
+            with pytest.raises(rota.PayloadTooLarge):
+                task.enqueue("x" * 2_000_000)
+            result = task.enqueue("hello")
+            assert "uncommitted" in repr(result)
+            with pytest.raises(RuntimeError, match="on_commit"):
+                _ = result.id
+
+        assert [job.id for job in jobs.records()] == [result.id]
+
+
+def test_defaults_and_hooks_apply_to_both_kinds_of_task(make: Callable[..., Project]) -> None:
+    site, calls = make(max_attempts=2), []
+    site.app.on_enqueue(lambda spec: spec.headers.update(tenant="ada"))
+    site.app.on_success(lambda job, result: calls.append((job.headers["tenant"], job.max_attempts, result)))
+    site.app.on_retry(lambda job, error: calls.append(("retry", type(error))))
+
+    @site.app.on_dead
+    async def record(job: rota.CurrentJob, error: BaseException) -> None:
+        calls.append(("dead", type(error)))
+
+    site.app.task(lambda: 5, name="five").enqueue()
+    site.jobs.add.enqueue(1, 2)
+    site.jobs.refuse.enqueue("no")
+    site.drain(advance=True)
+
+    assert calls == [("ada", 2, 5), ("ada", 2, 3), ("retry", site.jobs.Refused), ("dead", site.jobs.Refused)]
+
+
+PROJECT = {
+    "settings.py": """
+INSTALLED_APPS = ["rota.contrib.django", "shop"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}
+""",
+    "shop/__init__.py": "",
+    "shop/tasks/__init__.py": "",
+    "shop/tasks/orders.py": """
+from django.db import transaction
+from rota.contrib.django import app
+
+@app.task(processes=True)
+def place(order: int) -> None:
+    with transaction.atomic():
+        assert confirm.enqueue(order).id
+        transaction.set_rollback(order == 1)
+
+@app.task(queue="mail")
+def confirm(order: int) -> None:
+    print("confirmed", order)
+""",
+}
+MAIN = """
+import os, django
+from django.core.management import call_command
+os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
+django.setup()
+from rota.contrib.django import app
+
+call_command("migrate", verbosity=0)
+app.enqueue_many(app.by_name("place").item(order) for order in (1, 2))
+call_command("rota_worker", "--burst", "--quiet", "--queue", "default", "--concurrency", "1")
+print("placed")
+call_command("rota_worker", "--burst", "--quiet")
+"""
+
+
+def test_the_worker_command_runs_discovered_tasks_without_further_settings(tmp_path: Path) -> None:
+    write_files(tmp_path, PROJECT)
+
+    assert run_python(tmp_path, "-c", MAIN) == "placed\nconfirmed 2\n"

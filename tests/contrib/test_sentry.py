@@ -1,0 +1,109 @@
+"""The Sentry integration, with the real SDK and a real worker."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from support.scripts import run_python, write_files
+
+# Not imported by the tasks' module, so child processes have to find it by themselves.
+MONITORING = """
+import json
+import rota.contrib.sentry, sentry_sdk
+from shop import app
+
+class FileTransport(sentry_sdk.transport.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            with open("events.jsonl", "a") as file:
+                file.write(json.dumps(event) + "\\n")
+
+sentry_sdk.init("http://key@127.0.0.1/1", transport=FileTransport, auto_enabling_integrations=False)
+rota.contrib.sentry.install(app)
+"""
+SHOP = """
+import asyncio, os, threading, time
+import rota, sentry_sdk
+
+app = rota.App("sqlite:///shop.db", task_defaults={"max_attempts": 2, "backoff": 0, "fail_on": PermissionError})
+app.queue("default", concurrency=1)
+
+def work(what):
+    sentry_sdk.add_breadcrumb(category="shop", message=what)
+    if what != "anonymous":
+        sentry_sdk.set_user({"id": what})
+    errors = {
+        "anonymous": KeyError("missing"),
+        "fail_on": PermissionError("denied"),
+        "fail": rota.Fail("invalid"),
+        "unpicklable": ValueError(threading.Lock()),
+    }
+    if what in errors:
+        raise errors[what]
+    if what == "recovers" and rota.current_job().attempts == 1:
+        raise ConnectionError
+
+@app.task
+def in_thread(what): work(what)
+
+@app.task
+async def on_loop(what): work(what)
+
+@app.task(processes=True)
+def in_process(what): work(what)
+
+@app.task
+def drained(what): work(what)
+
+@app.task(timeout=0.05, max_attempts=1)
+async def hangs(): await asyncio.sleep(60)
+
+@app.task(processes=True, max_attempts=1)
+def crashes(): os._exit(1)
+
+def main():
+    kinds = ["ada", "anonymous", "recovers", "fail_on", "fail", "unpicklable"]
+    app.enqueue_many(drained.item(what) for what in kinds)
+    app.drain(raises=False)
+    app.enqueue_many(task.item(what) for task in (in_thread, on_loop, in_process) for what in kinds)
+    app.enqueue_many([hangs.item(), crashes.using(priority=-1).item()])
+    app.run(burst=True)
+"""
+
+
+@pytest.fixture(scope="module")
+def events(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[Any]]:
+    """The events of one worker run, by task."""
+    directory: Path = tmp_path_factory.mktemp("sentry")
+    write_files(directory, {"shop.py": SHOP, "monitoring.py": MONITORING})
+    run_python(directory, "-c", "import monitoring, shop; shop.main()")
+    by_task: dict[str, list[Any]] = {}
+    for event in map(json.loads, (directory / "events.jsonl").read_text().splitlines()):
+        by_task.setdefault(event["tags"]["rota.task"], []).append(event)
+    return by_task
+
+
+def summary(event: Any) -> tuple[str, str | None, list[str]]:
+    crumbs = [crumb["message"] for crumb in event["breadcrumbs"]["values"] if crumb.get("category") == "shop"]
+    return event["exception"]["values"][-1]["type"], event.get("user", {}).get("id"), crumbs
+
+
+@pytest.mark.parametrize("task", ["in_thread", "on_loop", "in_process", "drained"])
+def test_each_dead_letter_is_reported_once_with_only_its_own_data(events: dict[str, list[Any]], task: str) -> None:
+    assert sorted(map(summary, events[task]), key=str) == [
+        ("Fail", "fail", ["fail"]),
+        ("KeyError", None, ["anonymous"]),
+        ("PermissionError", "fail_on", ["fail_on"]),
+        ("ValueError", "unpicklable", ["unpicklable"]),
+    ]
+    for event in events[task]:
+        assert event["exception"]["values"][-1]["stacktrace"]["frames"][-1]["function"] == "work"
+
+
+@pytest.mark.parametrize(("task", "error"), [("hangs", "TimeoutError"), ("crashes", "WorkerLost")])
+def test_timeouts_and_crashes_are_reported(events: dict[str, list[Any]], task: str, error: str) -> None:
+    assert [summary(event) for event in events[task]] == [(error, None, [])]

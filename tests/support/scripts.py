@@ -1,0 +1,25 @@
+"""Writing small Python projects and running them in a fresh interpreter."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from support.wait import PATIENCE
+
+
+def write_files(directory: Path, files: dict[str, str]) -> None:
+    """Write files, given by their relative paths."""
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text, encoding="utf-8")
+
+
+def run_python(directory: Path, *arguments: str) -> str:
+    """Run Python in a directory, assert that it succeeds, and return its standard output."""
+    process = subprocess.run(
+        [sys.executable, *arguments], cwd=directory, capture_output=True, text=True, timeout=PATIENCE, check=False
+    )
+    assert process.returncode == 0, process.stdout + process.stderr
+    return process.stdout
