@@ -1,43 +1,58 @@
-"""A store that runs for months needs no more memory than its jobs."""
-
-from __future__ import annotations
+"""A long-running store retains nothing from jobs that are gone (L8)."""
 
 import gc
-from typing import Any
+import tracemalloc
+import weakref
+
+import pytest
 
 import rota
 from rota.testing import ManualClock
 
 
-def test_jobs_that_have_ended_leave_nothing() -> None:
-    """The clock of the test stands still, so nothing is cleaned because time passes. Contract: C8, L8."""
-    with rota.open("memory://", clock=ManualClock()) as store:
-        queue = store.queue("mail", max_running_per_group=2)
-        work(queue, 500)
-        before = count_objects()
+@pytest.mark.parametrize("elapsed", [0, 2], ids=["frozen clock", "running clock"])
+def test_memory_use_does_not_grow_with_throughput(store: rota.Store, clock: ManualClock, elapsed: int) -> None:
+    queue = store.queue("mail", rate_per_group="10/s burst 5" if elapsed else None, keep_dead=10**6)
+    # This job's timer stays at the root of the heap, so stale timers behind it are only freed by compaction.
+    queue.enqueue("scheduled", delay=10**5)
 
-        work(queue, 2000)
+    def memory_after(numbers: range) -> int:
+        for n in numbers:
+            name, outcome = str(n), ("ack", "fail", "cancel")[n % 3]
+            queue.enqueue(n, group=name, unique_key=name, unique_for=elapsed, priority=n)
+            assert queue.claim_one(visibility=10**6).retry(delay=0)
+            job = queue.claim_one()
+            assert queue.cancel(job.id) if outcome == "cancel" else getattr(job, outcome)()
+            queue.pause(name, until=clock.now() + elapsed)
+            queue.purge("dead")
+            clock.advance(elapsed)
+        gc.collect()
+        snapshot = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*/rota/engines/*")])
+        return sum(trace.size for trace in snapshot.traces)
 
-        assert count_objects() - before < 1000
+    tracemalloc.start()
+    try:
+        before = memory_after(range(100))
+        assert memory_after(range(100, 1000)) - before < 10_000
+    finally:
+        tracemalloc.stop()
 
 
-def work(queue: Any, rounds: int) -> None:
-    """End jobs in several ways, each with a group, a key and often a priority of its own."""
-    for number in range(rounds):
-        for end in ("ack", "fail", "cancel"):
-            id = queue.enqueue(
-                end, group=f"{end} {number}", unique_key=f"{end} {number}", unique_for=0, priority=number % 500
-            )
-            if end != "cancel":
-                job = queue.claim_one("worker")
-                assert job.heartbeat(number + 1)
-                assert job.retry(delay=0)
-                assert getattr(queue.claim_one("worker"), end)()
-            else:
-                assert queue.cancel(id)
-    assert queue.purge() == rounds
+def test_ack_releases_the_published_object(store: rota.Store) -> None:
+    """Contract: T6."""
 
+    class Event:
+        pass
 
-def count_objects() -> int:
+    transport, event = store.transport("events"), Event()
+    transport.publish("a", event)
+    transport.publish("a", "next")
+    lease = transport.claim()
+    assert lease.event is event
+    reference = weakref.ref(event)
+
+    assert transport.ack(lease)
+
+    del event, lease
     gc.collect()
-    return len(gc.get_objects())
+    assert reference() is None

@@ -1,105 +1,78 @@
-"""Stores that the process shares by name, closing and forks."""
+"""Sharing a store by name, closing it, and forking."""
 
-from __future__ import annotations
-
-import itertools
 import os
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from rota.core.models import JobFilter, NewJob, Settlement
-from rota.core.rules import DEFAULT_JOB_OPTIONS
-from rota.engines import open_engine
-from rota.engines.protocol import Engine, QueueEngine
-from rota.errors import StoreClosed
+import rota
 from rota.testing import ManualClock
 
-_names = itertools.count()
+URL = "memory://shared"
 
 
-@pytest.fixture
-def url() -> str:
-    """A name that no other test uses."""
-    return f"memory://sharing-{next(_names)}"
+def test_unnamed_stores_are_private(queue: rota.Queue) -> None:
+    queue.enqueue("x")
+
+    with rota.open("memory://") as other:
+        assert other.queues() == []
 
 
-def job(payload: object = 1, **values: object) -> NewJob:
-    return NewJob(payload, DEFAULT_JOB_OPTIONS, **values)  # type: ignore[arg-type]
+def test_named_store_exists_until_its_last_user_closes_it() -> None:
+    with rota.open(URL) as second:
+        with rota.open(URL) as first:
+            queue = first.queue("mail")
+            queue.enqueue("shared")
+        with pytest.raises(rota.StoreClosed):
+            queue.stats()
+        assert second.queue("mail").claim_one().payload == "shared"
+
+    with rota.open(URL) as third:
+        assert third.queues() == []
 
 
-def test_stores_with_the_same_name_have_the_same_jobs(url: str) -> None:
-    first, second = open_engine(url, {}, None), open_engine(url, {}, None)
-
-    first.queue("mail", {}).enqueue(job("shared"))
-
-    assert [claim.payload for claim in second.queue("mail", {}).claim("worker", 9, None, None)] == ["shared"]
-    assert first.place == second.place
-    first.close()
-    second.close()
+def test_shared_store_requires_the_same_clock(clock: ManualClock) -> None:
+    with rota.open(URL, clock=clock), rota.open(URL, clock=clock), pytest.raises(ValueError, match="another clock"):
+        rota.open(URL)
 
 
-def test_private_stores_have_jobs_of_their_own(engine: Engine, queue: QueueEngine) -> None:
-    queue.enqueue(job())
-    other = open_engine("memory://", {}, None)
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_forked_child_gets_a_consistent_unlocked_copy() -> None:
+    """Another thread has an open transaction, and is in the middle of an operation."""
+    is_slow, entered, forked = threading.Event(), threading.Event(), threading.Event()
 
-    assert other.queues() == []
-    assert other.place != engine.store_id
+    class SlowClock:
+        def now(self) -> float:
+            if is_slow.is_set():
+                is_slow.clear()
+                entered.set()
+                time.sleep(0.1)
+            return 1000
 
+    def hold_locks() -> None:
+        with store.transaction() as tx:
+            is_slow.set()
+            job.ack(tx=tx)
+            forked.wait(60)
+            tx.rollback()
 
-def test_each_store_is_closed_alone_and_the_last_one_takes_the_jobs_with_it(url: str) -> None:
-    first, second = open_engine(url, {}, None), open_engine(url, {}, None)
-    queue, other = first.queue("mail", {}), second.queue("mail", {})
-    queue.enqueue(job())
+    with rota.open("memory://", clock=SlowClock()) as store, ThreadPoolExecutor(1) as pool:
+        queue = store.queue("mail")
+        queue.enqueue("x")
+        job = queue.claim_one()
+        holder = pool.submit(hold_locks)
+        assert entered.wait(60)
 
-    first.close()
-    first.close()
-    for operation in (
-        lambda: queue.enqueue(job()),
-        lambda: queue.claim("worker", 1, None, None),
-        queue.stats,
-        first.queues,
-    ):
-        with pytest.raises(StoreClosed, match="closed"):
-            operation()
-    assert other.stats().pending == 1
+        child = os.fork()
+        if not child:
+            try:
+                os._exit(0 if queue.cancel(job.id) else 1)
+            finally:
+                os._exit(2)
+        forked.set()
+        holder.result(60)
 
-    second.close()
-    third = open_engine(url, {}, None)
-    assert third.queues() == []
-    third.close()
-
-
-def test_stores_with_the_same_name_need_the_same_clock(url: str) -> None:
-    clock = ManualClock(5)
-    first = open_engine(url, {}, clock.now_microseconds)
-    second = open_engine(url, {}, clock.now_microseconds)
-
-    with pytest.raises(ValueError, match="another clock"):
-        open_engine(url, {}, None)
-    first.close()
-    second.close()
-
-
-def test_a_forked_child_goes_on_with_a_copy(engine: Engine, queue: QueueEngine) -> None:
-    """Also if another thread was in the middle of an operation, or has an open transaction."""
-    queue.enqueue_many([job("settled in a transaction"), job("free")])
-    (claim,) = queue.claim("worker", 1, None, None)
-    transaction = engine.begin()
-    transaction.queue(queue).settle([Settlement(claim, "ack")], strict=True)
-    lock: threading.Lock = engine.data.lock  # type: ignore[attr-defined]
-
-    lock.acquire()
-    child = os.fork()
-    if not child:
-        # No test framework here, and no exception may get out.
-        try:
-            settled = queue.settle([Settlement(claim, "ack")])
-            left = [row.payload for row in queue.jobs(JobFilter(), 9, None)]
-            os._exit(0 if (settled, left) == ([True], ["free"]) else 1)
-        finally:
-            os._exit(2)
-    lock.release()
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-    transaction.rollback()
-    assert queue.stats().processing == 1
+        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+        assert queue.stats().processing == 1

@@ -1,62 +1,59 @@
-"""Transactions of the memory engine are atomic and isolated, as on the other engines (X1, X2, X3)."""
+"""Locks held by open transactions (X2, Q15)."""
 
-from __future__ import annotations
-
-import threading
-from concurrent.futures import ThreadPoolExecutor
+import asyncio
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
+from contextvars import Context
 
 import pytest
 
-from rota.core.models import Claim, NewJob, Settlement
-from rota.core.rules import DEFAULT_JOB_OPTIONS
-from rota.engines.protocol import Engine, QueueEngine
-from rota.errors import EngineBusy
-from support.wait import PATIENCE
+import rota
 
 
-def job(payload: str, **values: object) -> NewJob:
-    return NewJob(payload, DEFAULT_JOB_OPTIONS, **values)  # type: ignore[arg-type]
+def test_blocked_call_proceeds_after_the_commit(store: rota.Store, queue: rota.Queue) -> None:
+    queue.enqueue("x")
+    job = queue.claim_one()
+
+    with ThreadPoolExecutor(1) as pool:
+        with store.transaction() as tx:
+            job.retry(delay=0, tx=tx)
+            cancelled = pool.submit(queue.cancel, job.id)
+            assert not wait([cancelled], timeout=0.02).done
+        assert cancelled.result(60)
 
 
-@pytest.fixture
-def claim(queue: QueueEngine) -> Claim:
-    """A claimed job, with another one that waits."""
-    queue.enqueue_many([job("claimed"), job("waiting", unique_key="k")])
-    (claim,) = queue.claim("worker", 1, None, None)
-    return claim
+def test_blocked_call_times_out(store: rota.Store, queue: rota.Queue) -> None:
+    with ThreadPoolExecutor(1) as pool, store.transaction() as tx:
+        queue.enqueue("first", unique_key="k", tx=tx)
+
+        with pytest.raises(rota.EngineBusy, match="'k'"):
+            pool.submit(queue.enqueue, "second", unique_key="k").result(60)
 
 
-def test_a_call_waits_for_a_transaction_that_ends_soon(engine: Engine, queue: QueueEngine, claim: Claim) -> None:
-    """X2"""
-    tx = engine.begin()
-    tx.queue(queue).settle([Settlement(claim, "retry", 0)], strict=True)
-    began = threading.Event()
+def test_blocked_call_yields_to_the_event_loop() -> None:
+    async def main() -> None:
+        async with rota.aopen("memory://") as store:
+            queue = store.queue("mail")
+            async with store.transaction() as tx:
+                job_id = await queue.enqueue("first", unique_key="k", tx=tx)
+                duplicate = asyncio.create_task(queue.enqueue("second", unique_key="k"), context=Context())
+                await asyncio.sleep(0)
+                assert not duplicate.done()
+            assert await duplicate == job_id
 
-    def cancel() -> bool:
-        began.set()
-        return queue.cancel(claim.id)
-
-    with ThreadPoolExecutor(1) as other_thread:
-        cancelled = other_thread.submit(cancel)
-        assert began.wait(PATIENCE)
-        tx.commit(lambda: None)
-        assert cancelled.result(30)
+    asyncio.run(main())
 
 
-def test_a_transaction_sees_its_own_keys(engine: Engine, queue: QueueEngine, claim: Claim) -> None:
-    """Q15"""
-    tx = engine.begin()
-    inside = tx.queue(queue)
-    new = inside.enqueue(job("new", unique_key="n"))
+def test_savepoint_rollback_releases_only_its_own_locks(store: rota.Store, queue: rota.Queue) -> None:
+    specs = [rota.JobSpec(key, unique_key=key) for key in ("outer", "inner")]
+    queue.enqueue_many(specs)
 
-    assert inside.enqueue(job("newer", unique_key="n", on_conflict="replace")) == -new
-    with pytest.raises(EngineBusy, match="'n'"):
-        queue.enqueue(job("other", unique_key="n"))
-    waiting = -inside.enqueue(job("same key", unique_key="k"))
-    # Its run must see what the transaction changes.
-    assert queue.claim("other", 9, None, None) == []
-    tx.commit(lambda: None)
-    assert {claim.id: claim.payload for claim in queue.claim("other", 9, None, None)} == {
-        waiting: "waiting",
-        new: "newer",
-    }
+    with ThreadPoolExecutor(1) as pool, store.transaction() as tx:
+        queue.enqueue_many(specs[:1], tx=tx)
+        with suppress(ZeroDivisionError), tx.savepoint():
+            queue.enqueue_many(specs, tx=tx)
+            raise ZeroDivisionError
+
+        assert [job.payload for job in pool.submit(queue.claim_batch, "worker", 2).result(60)] == ["inner"]
+
+    assert queue.claim_one().payload == "outer"

@@ -2,8 +2,10 @@
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar, TypeVarTuple
 
+from rota.core import forks
 from rota.errors import EngineBusy
 
 T = TypeVar("T")
@@ -45,3 +47,16 @@ class Mutex:
                 self._lock.release()
             except RuntimeError:
                 pass  # This thread never acquired the lock.
+
+    def before_fork(self, deadline: float) -> None:
+        """Hold the lock across a fork, so that the child does not inherit a half-finished operation."""
+        self._lock.acquire(timeout=forks.left(deadline))
+
+    def after_fork(self, *, child: bool) -> None:
+        """Release the lock in the parent, and replace it in the child."""
+        if child:
+            self._lock = threading.RLock()
+            self._is_running = False
+        else:
+            with suppress(RuntimeError):  # `before_fork` timed out.
+                self._lock.release()

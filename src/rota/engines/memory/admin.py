@@ -1,110 +1,111 @@
-"""Changes that people make to the jobs and to the line (L7, L9, Q10)."""
+"""Administrative operations: cancel, purge, pause, sweep and redrive."""
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
+from itertools import zip_longest
 
 from rota.core import rules
-from rota.core.models import JobFilter
-from rota.engines.memory.jobs import Job
-from rota.engines.memory.limits import adapt, check_known
-from rota.engines.memory.line import Line
-from rota.engines.memory.queries import find
-from rota.engines.memory.undoing import Refused
+from rota.core.models import JobFilter, Position, RedriveRow
+from rota.engines.memory import batches, queries
+from rota.engines.memory.models import Job
+from rota.engines.memory.settle import dead_letter
+from rota.engines.memory.state import QueueState, StoreState
+from rota.engines.memory.writes import check_unlocked
 
 
-def cancel(line: Line, now: int, job_id: int) -> bool:
-    """Delete a pending or processing job."""
-    if line.locked:
-        line.check_unlocked([job_id])
-    job = line.jobs.get(job_id)
-    if job is not None:
-        delete(line, now, job)
-    return job is not None
-
-
-def delete(line: Line, now: int, job: Job) -> None:
-    """Delete a live job and free its key."""
-    line.leave(job, now)
-    line.keys.free(job)
-    if job.batch is not None:
-        job.batch.leave(line, job.id)
-
-
-def purge(line: Line, now: int, selected: JobFilter) -> int:
-    """Delete the selected jobs, also running ones."""
-    ids = find(line, now, selected, len(line.jobs) + len(line.ended), None)
-    if line.locked:
-        line.check_unlocked(ids)
-    for number in ids:
-        if number in line.jobs:
-            delete(line, now, line.jobs[number])
-        else:
-            line.forget(number)
-    return len(ids)
-
-
-def run_now(line: Line, now: int, job_id: int) -> bool:
-    """Make a job ready that is delayed or backs off."""
-    job = line.jobs.get(job_id)
-    if job is None or not job.is_waiting_for_time(now) or rules.is_expired(job.expires_at, now):
+def cancel(store: StoreState, queue: QueueState, job_id: int) -> bool:
+    """Delete a live job."""
+    job = queue.jobs.get(job_id)
+    if job is None or job.finished_at is not None:
         return False
-    if line.locked:
-        line.check_unlocked([job_id])
-    line.take_out(job)
-    job.note(line.undo)
-    job.run_at, job.parked_until = now, None
-    line.place(job, now)
+    _delete(store, queue, [job])
     return True
 
 
-def pause(line: Line, now: int, group: str | None, reason: str | None, until: int | None) -> bool:
-    """Hand out no more jobs of a group or of the queue."""
-    return line.pause(group, reason, until, now)
+def purge(store: StoreState, queue: QueueState, where: JobFilter) -> int:
+    """Delete the matching jobs, even running ones."""
+    jobs = [job for job in queries.scan(queue, where) if queries.matches(job, where)]
+    _delete(store, queue, jobs)
+    return len(jobs)
 
 
-def resume(line: Line, now: int, group: str | None) -> bool:
-    """End a suspension."""
-    present = line.suspension(group, now)
-    if group in line.suspensions:
-        line.undo.note_item(line.suspensions, group)
-        del line.suspensions[group]
-        if group is not None and group in line.groups:
-            line.arrange(line.groups[group], now)
-    return present is not None
+def _delete(store: StoreState, queue: QueueState, jobs: list[Job]) -> None:
+    for job in jobs:
+        check_unlocked(store, ("job", queue.name, job.id))
+    for job in jobs:
+        queue.remove(job)
+        if job.finished_at is None:
+            queue.release_key(job)
+        batches.member_deleted(store, job)
 
 
-def configure(line: Line, now: int, changes: dict[str, Any]) -> None:
-    """Change options of the line. ``None`` means the default."""
-    stored = {name: value for name, value in (line.stored | changes).items() if value is not None}
-    store_options(line, now, stored)
+def run_now(store: StoreState, queue: QueueState, job_id: int) -> bool:
+    """Make a scheduled or retrying job due."""
+    job = queue.jobs.get(job_id)
+    if job is None or not job.is_delayed(queue.now) or job.is_expired(queue.now):
+        return False
+    check_unlocked(store, ("job", queue.name, job.id))
+    job.run_at, job.parked_until = queue.now, None
+    queue.reindex(job)
+    return True
 
 
-def join(line: Line, now: int, options: dict[str, Any], lines: dict[str, Line]) -> None:
-    """Store the options that a handle names (L9), and the queue itself if it is new."""
-    line = lines.get(line.name, line)
-    try:
-        stored = rules.merge_options(line.name, line.stored, options)
-    except ValueError as error:
-        raise Refused(error) from None
-    store_options(line, now, stored)
-    line.undo.note_item(lines, line.name)
-    lines[line.name] = line
+def pause(store: StoreState, queue: QueueState, group: str | None, reason: str | None, until: int | None) -> bool:
+    """Pause a group or the queue. Return False if it was already paused."""
+    was_paused = group in queue.pauses
+    queue.pause(group, reason, until, store.now)
+    return not was_paused
 
 
-def store_options(line: Line, now: int, stored: dict[str, Any]) -> None:
-    """Replace the options that were named."""
-    if stored == line.stored:
-        return
-    try:
-        rules.resolve_options(stored)
-    except ValueError as error:
-        raise Refused(error) from None
-    check_known(line, stored)
-    refusal = rules.find_refusal(line.name, line.stored, stored)
-    if refusal is not None and line.jobs:
-        raise Refused(refusal)
-    line.undo.note(line.apply_options, line.stored)
-    line.apply_options(stored)
-    adapt(line, now)
-    line.rebuild(now)
+def resume(store: StoreState, queue: QueueState, group: str | None) -> bool:
+    """Resume a group or the queue. Return whether it was paused."""
+    was_paused = queue.pauses.pop(group, None) is not None
+    queue.refresh(group)
+    return was_paused
+
+
+def sweep(store: StoreState, queue: QueueState) -> int:
+    """Dead-letter expired jobs and return their count, then delete jobs and keys past their retention."""
+    expired_ids = sorted(job.id for job in queue.expired if job.id not in queue.locked)
+    for job_id in expired_ids:
+        dead_letter(store, queue, queue.jobs[job_id], rules.EXPIRED, queue.now)
+    for job in queue.job_retention.pop_until(queue.now):
+        if not batches.retains(store, job):
+            queue.remove(job)
+    queue.prune_keys()
+    return len(expired_ids)
+
+
+def redrive(
+    store: StoreState, queue: QueueState, ids: Sequence[int], position: Position, times: Sequence[int]
+) -> list[RedriveRow]:
+    """Requeue the dead jobs among `ids`, to run at `times` or else now."""
+    dead = [
+        (job, run_at)
+        for job_id, run_at in zip_longest(ids, times, fillvalue=queue.now)
+        if (job := queue.jobs.get(job_id)) and job.state == "dead"
+    ]
+    for job, _ in dead:
+        if job.unique_key is not None:
+            check_unlocked(store, ("unique key", queue.name, job.unique_key))
+    return [_redrive_job(queue, job, store.next_id() if position == "tail" else job.id, run_at) for job, run_at in dead]
+
+
+def _redrive_job(queue: QueueState, job: Job, new_id: int, run_at: int) -> RedriveRow:
+    row = RedriveRow(
+        id=new_id,
+        old_id=job.id,
+        group=job.group,
+        group_paused=job.group is not None and job.group in queue.pauses,
+        unique_key=job.unique_key,
+        key_taken=job.unique_key is not None and queue.key_holder(job.unique_key) not in (None, job.id),
+    )
+    queue.remove(job)
+    job.id, job.state, job.attempts, job.run_at = new_id, "pending", 0, run_at
+    job.expires_at = job.finished_at = job.reason = job.cause = job.progress = None
+    if row.key_taken:
+        job.unique_key = None
+    queue.insert(job)
+    queue.acquire_key(job)
+    return row

@@ -1,201 +1,168 @@
-"""Batches (section B). Each batch has the ids of its live and dead jobs, and each of these jobs has its batch."""
+"""Batches and their callbacks."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from itertools import islice
-from typing import TYPE_CHECKING
+import heapq
+import json
+from collections.abc import Sequence
 
 from rota.core import rules
 from rota.core.models import BatchRow, NewBatch, NewJob
-from rota.engines.memory import admin
-from rota.engines.memory.changes import Changes
-from rota.engines.memory.enqueue import enqueue_one
-from rota.engines.memory.line import Line
-from rota.engines.memory.undoing import Refused
-
-if TYPE_CHECKING:
-    from rota.engines.memory.data import Data
-    from rota.engines.memory.engine import MemoryEngine
-
-
-class Batch:
-    """Jobs that were enqueued together."""
-
-    __slots__ = ("_data", "callback_id", "dead", "enqueued_at", "finished_at", "id", "live", "new", "queue", "total")
-
-    def __init__(self, data: Data, number: int, queue: str, now: int, new: NewBatch) -> None:
-        self._data = data
-        self.id = number
-        self.queue = queue
-        self.enqueued_at = now
-        self.new = new
-        self.total = 0
-        self.live: set[int] = set()
-        self.dead: set[int] = set()
-        self.finished_at: int | None = None
-        """When the callback was enqueued or cancelled."""
-        self.callback_id: int | None = None
-
-    @property
-    def keeps_dead(self) -> bool:
-        """Whether its dead jobs hold back the callback, and so must be kept (B1)."""
-        return self.new.when == "done" and self.finished_at is None
-
-    def start(self, line: Line, ids: Iterable[int]) -> None:
-        """Begin with these jobs, which have just been stored."""
-        line.undo.note_item(self._data.batches, self.id)
-        self._data.batches[self.id] = self
-        self.live.update(ids)
-        self.total = len(self.live)
-        for number in self.live:
-            job = line.jobs[number]
-            job.batch = self
-            job.is_special = True
-        self.callback_if_ended(line)
-
-    def leave(self, line: Line, job_id: int, *, is_dead: bool = False) -> None:
-        """Note that a job is not live any more, or was deleted after it had died."""
-        self._sort(line, self.live, job_id, belongs=False)
-        self._sort(line, self.dead, job_id, belongs=is_dead)
-        self.callback_if_ended(line)
-
-    def revive(self, line: Line, old_id: int, job_id: int) -> None:
-        """Note that a dead job is live again."""
-        self._sort(line, self.dead, old_id, belongs=False)
-        self._sort(line, self.live, job_id, belongs=True)
-
-    def _sort(self, line: Line, ids: set[int], job_id: int, *, belongs: bool) -> None:
-        if belongs != (job_id in ids):
-            line.undo.note(ids.discard if belongs else ids.add, job_id)
-            (ids.add if belongs else ids.discard)(job_id)
-
-    def callback_if_ended(self, line: Line) -> None:
-        """Enqueue the callback if nothing holds it back any more."""
-        if self.live or self.finished_at is not None or (self.keeps_dead and self.dead):
-            return
-        now = line.latest
-        target = self.callback_line(line)
-        new = self.new.callback
-        if target.transport and new.group is None:
-            new = new._replace(group=str(self.id))
-        line.undo.note(setattr, self, "finished_at", None)
-        self.finished_at = now
-        self.callback_id = enqueue_one(target, now, new, None)
-
-    def callback_line(self, line: Line) -> Line:
-        """Return the queue of the callback, ready for changes by the present operation of another queue."""
-        now, target = line.latest, self._data.lines[self.new.queue]
-        if target is not line:
-            line.undo.note(target.recover)
-            while not target.latest <= now <= target.quiet_until:
-                target.catch_up(now)
-        return target
-
-    def row(self) -> BatchRow:
-        """Return all that is known of the batch."""
-        return BatchRow(
-            id=self.id,
-            name=self.new.name,
-            queue=self.queue,
-            when=self.new.when,
-            enqueued_at=self.enqueued_at,
-            total=self.total,
-            open=len(self.live),
-            dead=len(self.dead),
-            callback_queue=self.new.queue,
-            callback_id=self.callback_id,
-            finished_at=self.finished_at,
-        )
-
-
-def enqueue_batch(
-    line: Line, now: int, data: Data, jobs: Sequence[NewJob], new: NewBatch, changes: Changes | None
-) -> int:
-    """Store all jobs and their batch, or nothing."""
-    admin.join(data.line(new.queue), now, new.options, data.lines)
-    number = next(line.numbers)
-    planned = Changes() if changes is None else changes
-    try:
-        ids = [enqueue_one(line, now, job, planned) for job in jobs]
-    except Refused:
-        if changes is None:
-            planned.cut(now, 0, 0)
-        raise
-    # The others have taken keys, so these jobs do not belong to the batch.
-    planned.add(Batch(data, number, line.name, now, new).start, line, [id for id in ids if id > 0])
-    if changes is None:
-        planned.make(now)
-    return number
-
-
-def cancel(line: Line, now: int, batch: Batch) -> int:
-    """Delete the pending jobs of a batch and its callback."""
-    pending = [number for number in sorted(batch.live) if line.jobs[number].claim is None]
-    line.check_unlocked(pending)
-    target = line if batch.callback_id is None else batch.callback_line(line)
-    callback = target.jobs.get(batch.callback_id or 0)
-    if callback is not None and callback.claim is None:
-        target.check_unlocked([callback.id])
-        admin.delete(target, now, callback)
-    if batch.finished_at is None:
-        line.undo.note(setattr, batch, "finished_at", None)
-        batch.finished_at = now
-        for number in batch.dead:
-            line.keep(number, line.ended[number])
-    for number in pending:
-        admin.delete(line, now, line.jobs[number])
-    return len(pending)
-
-
-def forget(line: Line, now: int, batches: dict[int, Batch]) -> int | None:
-    """Forget old batches. The callbacks need no look, because each settlement decides on them."""
-    for batch in list(islice(batches.values(), rules.CLEANUP_LIMIT)):
-        if batch.finished_at is not None and batch.finished_at + rules.BATCH_RETENTION <= now:
-            line.undo.note_item(batches, batch.id)
-            del batches[batch.id]
-    return now + rules.BATCH_CLEANUP_INTERVAL if batches else None
-
-
-def get(line: Line, now: int, batches: dict[int, Batch], batch_id: int) -> BatchRow | None:
-    """Return a batch."""
-    batch = batches.get(batch_id)
-    return None if batch is None else batch.row()
-
-
-def find(
-    line: Line, now: int, batches: dict[int, Batch], name: str | None, limit: int, before: int | None
-) -> list[BatchRow]:
-    """Return batches, newest first."""
-    found = (
-        batch.row()
-        for batch in sorted(batches.values(), key=lambda batch: -batch.id)
-        if (name is None or batch.new.name == name) and (before is None or batch.id < before)
-    )
-    return [*islice(found, limit)]
+from rota.engines.memory import options
+from rota.engines.memory.connection import Connection
+from rota.engines.memory.enqueue import create_job, enqueue
+from rota.engines.memory.models import Batch, Job
+from rota.engines.memory.state import QueueState, StoreState
+from rota.engines.memory.writes import WriteSet, check_unlocked
 
 
 class MemoryBatches:
-    """``rota.engines.protocol.BatchEngine`` in memory."""
+    """The in-memory `BatchEngine`."""
 
-    __slots__ = ("_engine",)
-
-    def __init__(self, engine: MemoryEngine) -> None:
-        self._engine = engine
+    def __init__(self, connection: Connection) -> None:
+        self._run = connection.run
 
     def get(self, batch_id: int) -> BatchRow | None:
-        data = self._engine.data
-        return data.run_for_store(get, data.batches, batch_id)
+        return self._run(_get, batch_id)
 
     def find(self, name: str | None, limit: int, before: int | None) -> list[BatchRow]:
-        data = self._engine.data
-        return data.run_for_store(find, data.batches, name, limit, before)
+        return self._run(_find, name, limit, before)
 
     def cancel(self, batch_id: int) -> int:
-        data = self._engine.data
-        batch = data.batches.get(batch_id)
-        return 0 if batch is None else data.run(data.lines[batch.queue], cancel, batch)
+        return self._run(_cancel, batch_id)
 
-    def look(self) -> int | None:
-        data = self._engine.data
-        return data.run_for_store(forget, data.batches)
+    def maintain(self) -> int | None:
+        return self._run(_prune)
+
+
+def enqueue_batch(writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], new: NewBatch) -> int:
+    """Stage a batch and its members, and return its ID."""
+    store = writes.store
+    batch = Batch(store.next_id(), new.name, queue.name, new.when, store.now, len(jobs), new.queue, new.callback)
+    enqueue(writes, queue, [job._replace(on_conflict="raise") for job in jobs], batch.id)
+    options.declare(store, store.queue(new.queue, create=True), new.options)
+    writes.defer(insert, store, batch)
+    return batch.id
+
+
+def insert(store: StoreState, batch: Batch) -> None:
+    """Store a batch whose members are already stored."""
+    store.batches[batch.id] = batch
+    if batch.finished_at is None:
+        _check_completion(store, batch)
+    else:
+        store.batch_retention.push(batch, batch.finished_at + rules.BATCH_RETENTION)
+
+
+def member_finished(store: StoreState, job: Job) -> None:
+    """Update a job's batch, if it has one, after the job succeeded or died."""
+    if job.batch in store.batches:
+        _check_completion(store, store.batches[job.batch])
+
+
+def member_deleted(store: StoreState, job: Job) -> None:
+    """Update a job's batch, if it has one, after the job was cancelled or purged."""
+    if job.batch in store.batches and job.state != "done":
+        batch = store.batches[job.batch]
+        if batch.when == "done":
+            _finish(store, batch)
+        else:
+            _check_completion(store, batch)
+
+
+def retains(store: StoreState, job: Job) -> bool:
+    """Whether a dead job must outlive `keep_dead`, because it blocks a callback or the callback may count it."""
+    if job.state != "dead" or job.batch not in store.batches:
+        return False
+    batch = store.batches[job.batch]
+    return batch.finished_at is None or batch.callback_id is not None
+
+
+def _members(store: StoreState, batch: Batch, *, dead: bool) -> set[Job]:
+    return store.queue(batch.queue).by_batch.get((batch.id, dead), set())
+
+
+def _check_completion(store: StoreState, batch: Batch) -> None:
+    """Enqueue the callback if nothing blocks it any longer."""
+    if batch.callback is None or _members(store, batch, dead=False):
+        return
+    if batch.when == "done" and _members(store, batch, dead=True):
+        return
+    queue = store.queue(batch.callback_queue, create=True)
+    job = create_job(store.next_id(), batch.callback, store.now)
+    job.headers = json.dumps(json.loads(job.headers or "{}") | {rules.BATCH_HEADER: str(batch.id)})
+    if queue.options.transport and job.group is None:
+        job.group = str(batch.id)
+    queue.insert(job)
+    batch.callback_id = job.id
+    _finish(store, batch)
+
+
+def _finish(store: StoreState, batch: Batch) -> None:
+    """Close a batch, which cancels its callback unless that was already enqueued."""
+    if batch.finished_at is None:
+        batch.callback, batch.finished_at = None, store.now
+        store.batch_retention.push(batch, store.now + rules.BATCH_RETENTION)
+        _reschedule_retention(store, batch)
+
+
+def _reschedule_retention(store: StoreState, batch: Batch) -> None:
+    """Let the sweep reconsider the dead members that it skipped because of `retains`."""
+    queue = store.queue(batch.queue)
+    for job in _members(store, batch, dead=True):
+        queue.reindex(job)
+
+
+def _cancel(store: StoreState, batch_id: int) -> int:
+    batch = store.batches.get(batch_id)
+    if batch is None:
+        return 0
+    member_queue, callback_queue = store.queue(batch.queue), store.queue(batch.callback_queue)
+    pending = [(member_queue, job) for job in _members(store, batch, dead=False) if job.state == "pending"]
+    count = len(pending)
+    if batch.callback_id in callback_queue.jobs and callback_queue.jobs[batch.callback_id].state == "pending":
+        pending.append((callback_queue, callback_queue.jobs[batch.callback_id]))
+    for queue, job in pending:
+        check_unlocked(store, ("job", queue.name, job.id))
+
+    _finish(store, batch)
+    for queue, job in pending:
+        queue.remove(job)
+        queue.release_key(job)
+    return count
+
+
+def _prune(store: StoreState) -> int | None:
+    for batch in store.batch_retention.pop_until(store.now):
+        del store.batches[batch.id]
+        _reschedule_retention(store, batch)
+    return store.now + rules.BATCH_CLEANUP_INTERVAL if store.batches else None
+
+
+def _get(store: StoreState, batch_id: int) -> BatchRow | None:
+    return _to_row(store, store.batches[batch_id]) if batch_id in store.batches else None
+
+
+def _find(store: StoreState, name: str | None, limit: int, before: int | None) -> list[BatchRow]:
+    ids = (
+        batch.id
+        for batch in store.batches.values()
+        if name in (None, batch.name) and (before is None or batch.id < before)
+    )
+    return [_to_row(store, store.batches[batch_id]) for batch_id in heapq.nlargest(limit, ids)]
+
+
+def _to_row(store: StoreState, batch: Batch) -> BatchRow:
+    return BatchRow(
+        id=batch.id,
+        name=batch.name,
+        queue=batch.queue,
+        when=batch.when,
+        enqueued_at=batch.enqueued_at,
+        total=batch.total,
+        open=len(_members(store, batch, dead=False)),
+        dead=len(_members(store, batch, dead=True)),
+        callback_queue=batch.callback_queue,
+        callback_id=batch.callback_id,
+        finished_at=batch.finished_at,
+    )

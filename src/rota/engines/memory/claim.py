@@ -1,152 +1,126 @@
-"""Hands out jobs from the front of the line (section L, Q3, Q4)."""
+"""Claiming jobs, and predicting what a claim will get and when."""
 
 from __future__ import annotations
 
-from itertools import islice
-from time import time_ns
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from rota.core import rules
-from rota.core.clock import wall_clock
-from rota.core.models import Claim
-from rota.engines.base.interrupts import wait_for
-from rota.engines.memory.data import patience
-from rota.engines.memory.jobs import HOLDS_PLACE, Group, Job
-from rota.engines.memory.line import Line
-
-if TYPE_CHECKING:
-    from rota.engines.memory.queue import MemoryQueue
-
-new_tuple = tuple.__new__
+from rota.core.models import Claim, ClaimResult, JobRow, NextDue
+from rota.engines.memory import limits
+from rota.engines.memory.indexes import Heap
+from rota.engines.memory.models import Group, Job, LastClaim, SortKey
+from rota.engines.memory.settle import dead_letter
+from rota.engines.memory.state import QueueState, StoreState
 
 
-def claim(queue: MemoryQueue, worker_id: str, n: int, visibility: int | None, min_priority: int | None) -> list[Claim]:
-    """Hand out up to ``n`` jobs. This is ``MemoryQueue.claim``.
+def claim(
+    store: StoreState,
+    queue: QueueState,
+    worker_id: str,
+    n: int,
+    visibility: int | None,
+    min_priority: int | None,
+    prefetch: int,
+) -> ClaimResult:
+    """Dead-letter exhausted jobs, then lease up to `n + prefetch` ready jobs in queue order."""
+    dead_ids = sorted(job.id for job in queue.exhausted)
+    queue.exhausted.clear()
+    for job_id in dead_ids:
+        dead_letter(store, queue, queue.jobs[job_id], rules.MAX_ATTEMPTS, queue.now)
 
-    It runs as ``Data.run`` runs the other operations, but calls few functions, because each call costs as much as a
-    tenth of a claim. Most claims need no steps in ``undo``: all are committed by the assignment of ``last_token``.
-    """
-    while True:
-        data = queue.engine.data
-        line = queue.line or queue.join()
-        lock = data.lock
-        if not lock.acquire(False):
-            wait_for(lock, patience())
-        try:
-            now = time_ns() // 1000 if data.now is wall_clock else data.now()
-            if data.changing is None and line.latest <= now <= line.quiet_until and not line.exhausted:
-                data.changing = line
-                line.latest = now
-                claims: list[Claim] = []
-                if line.suspensions and line.suspension(None, now):
-                    n = 0
-                while n > 0:
-                    level = line.only_level
-                    if level is None or level.early or min_priority is not None:
-                        member = line.pop_first(min_priority)
-                        if member is None:
-                            break
-                    elif level.in_order:
-                        # ``pop_first`` in the usual case.
-                        entry = level.in_order.popleft()
-                        member = entry[2]
-                        if member.entry is not entry:
-                            continue
-                        member.entry = None
-                    else:
-                        break
-                    if type(member) is Group:
-                        group: Any = member
-                        name = group.name
-                        if group.early:
-                            job: Job = group.pop()
-                        else:
-                            # ``pop`` in the usual case.
-                            job = group.first
-                            group.first = after = job.next
-                            if after is None:
-                                group.last = None
-                            else:
-                                after.previous = job.next = None
-                    else:
-                        job = member
-                        group = name = None
-                    if job.is_special:
-                        prepare_special(line, job)
-                    lasts, max_attempts, backoff, _, _ = job.stamp
-                    if visibility is not None:
-                        lasts = visibility
-                    number = job.id
-                    token = next(line.numbers)
-                    deadline = now + lasts
-                    # In the order of the fields, because ``Claim(id=…)`` takes four times as long.
-                    fields = (
-                        number,
-                        token,
-                        name,
-                        job.name,
-                        job.payload,
-                        job.headers,
-                        job.priority,
-                        job.attempts + 1,
-                        max_attempts,
-                        job.releases,
-                        job.run_at,
-                        job.enqueued_at,
-                        job.expires_at,
-                        worker_id,
-                        now,
-                        deadline,
-                        job.last_error,
-                        lasts,
-                        backoff,
-                    )
-                    job.claim = new = new_tuple(Claim, fields)
-                    job.entry = HOLDS_PLACE
-                    claims.append(new)
-                    line.new_claims.append(number)
-                    if deadline < line.first_deadline:
-                        line.note_deadline(deadline)
-                    if group is not None:
-                        if line.transport:
-                            group.running = 1
-                            group.claimed_at = now
-                            group.token = token
-                        else:
-                            group.begin_claim(job.priority, now, token)
-                            if group.running < line.limit:
-                                line.arrange(group, now)
-                    n -= 1
-                if claims:
-                    line.last_token = token
-                    if token > line.next_tidying:
-                        line.find_new_claims()
-                if data.undo.steps:
-                    data.undo.steps.clear()
-                data.changing = None
-                return claims
-        finally:
-            lock.release()
-        # Otherwise ``wait_for`` would take this function for an operation that has the lock.
-        del lock
-        data.run(line, bury_exhausted)
+    capacity = limits.capacity(store, queue, n + prefetch)
+    claims: list[Claim] = []
+    while len(claims) < capacity and (job := queue.first_ready(min_priority)):
+        # If the worker crashed, a job prefetched on its last attempt would die without ever having started.
+        if len(claims) >= n and rules.is_exhausted(job.attempts + 1, job.options.max_attempts):
+            break
+        claims.append(_lease(queue, job, store.next_id(), worker_id, visibility or job.options.visibility))
+    limits.consume(queue, len(claims))
+    return ClaimResult(claims, dead_ids)
 
 
-def bury_exhausted(line: Line, now: int) -> None:
-    """Bury up to 1,000 lapsed jobs without attempts (Q4, C8)."""
-    for number in sorted(islice(line.exhausted, rules.CLEANUP_LIMIT)):
-        line.bury(line.exhausted[number], rules.MAX_ATTEMPTS, now)
+def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: int) -> Claim:
+    if job.unique_until is None:
+        queue.release_key(job)
+        job.unique_key = None
+    if group := queue.group_of(job):
+        group.last_claims[job.priority] = LastClaim(queue.now, token)
+        limits.consume_group_rate(queue, group.name)
+    job.state = "processing"
+    job.attempts += 1
+    job.parked_until = None
+    job.claim = Claim(
+        id=job.id,
+        token=token,
+        group=job.group,
+        name=job.name,
+        payload=job.payload,
+        headers=job.headers,
+        priority=job.priority,
+        attempts=job.attempts,
+        max_attempts=job.options.max_attempts,
+        releases=job.releases,
+        run_at=job.run_at,
+        enqueued_at=job.enqueued_at,
+        expires_at=job.expires_at,
+        worker_id=worker_id,
+        claimed_at=queue.now,
+        claim_expires_at=queue.now + visibility,
+        last_error=job.last_error,
+        visibility=visibility,
+        backoff=job.options.backoff,
+    )
+    queue.reindex(job)
+    return job.claim
 
 
-def prepare_special(line: Line, job: Job) -> None:
-    """Forget what only a job has that was claimed before, or that has a key."""
-    line.undo.note(setattr, line, "last_token", line.last_token)
-    job.note(line.undo)
-    if job.claim is not None:
-        # It has lapsed, and its attempt counts.
-        line.remove_claim(job)
-        job.attempts, job.claim = job.claim.attempts, None
-    if job.key is not None and job.key_until is None:
-        # The key was taken until the first claim (Q15).
-        line.keys.free(job)
-        job.key = None
+def peek(store: StoreState, queue: QueueState, n: int) -> list[JobRow]:
+    """Return the jobs that a claim would get, by replaying the round robin on a scratch heap."""
+    n = limits.capacity(store, queue, n)
+    # A claim would pause these groups when it dead-letters their exhausted jobs.
+    paused = {job.group for job in queue.exhausted if job.group and queue.options.on_dead == "pause"}
+    ready: Heap[Job, SortKey] = Heap()
+    for heap in queue.ready.values():
+        for job in heap.smallest(n + len(paused)):
+            if job.group not in paused:
+                ready.push(job, heap.get(job, ()))
+
+    rows: list[JobRow] = []
+    successors: dict[Group, Iterator[Job]] = {}
+    while ready and len(rows) < n:
+        _, job = ready.pop()
+        rows.append(job.to_row())
+        group = queue.group_of(job)
+        if group is None:
+            continue
+        if group not in successors:
+            waiting = group.waiting.smallest(min(n, queue.group_capacity(group)))
+            successors[group] = takewhile(queue.is_available, waiting[1:])
+        if successor := next(successors[group], None):
+            last_claims = group.last_claims | {job.priority: LastClaim(queue.now, store.last_id + len(rows))}
+            ready.push(successor, queue.sort_key(successor, last_claims.get(successor.priority)))
+    return rows
+
+
+def next_due(store: StoreState, queue: QueueState, elapsed: int = 0) -> NextDue:
+    """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
+    next_timer = queue.timers.first()[0] if queue.timers else None
+    due_at = queue.pauses[None].until if queue.is_paused else next_timer
+    has_ready = bool(queue.ready) and not queue.is_paused
+    rates = [(limit.full_at, limit.rate) for limit in queue.limits]
+    starts_at = rules.next_allowed_start(rates, queue.now, queue.now - elapsed)
+    has_running_limit = any(limit.max_running is not None for limit in queue.limits)
+    return rules.next_due(queue.now, due_at, has_ready, None, starts_at, has_running_limit)
+
+
+def poll(store: StoreState, names: Sequence[str]) -> dict[str, NextDue]:
+    """Return when each of the non-empty queues may have work for a claim."""
+    result = {}
+    for name in names:
+        if name in store.queues and store.queues[name].live_count:
+            queue = store.queue(name)
+            due = next_due(store, queue)
+            has_work = queue.exhausted or (queue.ready and limits.capacity(store, queue, 1))
+            result[name] = due._replace(due_at=store.now) if has_work else due
+    return result

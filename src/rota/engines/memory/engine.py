@@ -1,101 +1,99 @@
-"""The opened memory engine."""
+"""Opening and closing memory stores."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, ParamSpec, TypeVar, cast
+import threading
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import Any, TypeVar
 
-from rota.core.clock import monotonic
-from rota.core.models import LimitRow
+from rota.core import forks
+from rota.core.models import LimitRow, NextDue
 from rota.core.notifier import ChannelQueue
-from rota.engines.memory import limits
+from rota.engines.memory import claim, limits
 from rota.engines.memory.batches import MemoryBatches
-from rota.engines.memory.data import Data
-from rota.engines.memory.monitoring import MemoryWatching
+from rota.engines.memory.connection import Connection, Database, call_async
+from rota.engines.memory.dump import MemoryDump
+from rota.engines.memory.monitoring import MemoryMonitoring
 from rota.engines.memory.queue import MemoryQueue
 from rota.engines.memory.schedules import MemorySchedules
+from rota.engines.memory.state import StoreState
 from rota.engines.memory.transaction import MemoryTransaction
-from rota.engines.protocol import DumpEngine, EngineTransaction
-from rota.errors import EngineBusy, StoreClosed
+from rota.engines.protocol import Engine, EngineTransaction
 
-P = ParamSpec("P")
 T = TypeVar("T")
 
-# So long an operation on an event loop waits for locks. Each try takes a moment, and the loop runs between them.
-_ASYNC_PATIENCE = 5.0
-_ASYNC_PAUSE = 0.01
+_registry: dict[str, Database] = {}
+_registry_lock = forks.ProcessLocal(threading.RLock)
+_engine_ids = count(1)
 
 
-class ClosedData:
-    """Takes the place of the data of an engine that was closed."""
+def open_memory(name: str | None, *, url: str, now: Callable[[], int]) -> Engine:
+    """Open a memory store.
 
-    def __init__(self, url: str) -> None:
-        self._url = url
+    Args:
+        name: Shares the store within this process until its last engine is closed. `None` opens a private store.
+        url: The URL to show in messages.
+        now: Returns the current time in microseconds since the Unix epoch.
 
-    def __getattr__(self, name: str) -> Any:
-        raise StoreClosed(f"{self._url} is closed: open the store again")
+    Returns:
+        A new engine, which is closed independently of others with the same name.
+
+    Raises:
+        ValueError: If the store is already open with another clock.
+    """
+    if name is None:
+        return MemoryEngine(Database(None, now), url)
+    with _registry_lock.get():
+        if name not in _registry:
+            _registry[name] = Database(name, now)
+        if _registry[name].clock != now:
+            raise ValueError(f"{url} is already open with another clock: pass the same clock object every time")
+        return MemoryEngine(_registry[name], url)
 
 
 class MemoryEngine:
-    """``rota.engines.protocol.Engine`` in the memory of this process. It starts no thread."""
+    """The in-memory `Engine`."""
 
-    def __init__(self, url: str, data: Data, close: Callable[[], None]) -> None:
+    durable = False
+    call_async = staticmethod(call_async)
+
+    def __init__(self, database: Database, url: str) -> None:
+        self._database = database
+        self._connection = Connection(database, url, next(_engine_ids))
+        database.open_engines.add(self._connection.engine_id)
         self.url = url
-        self.place = data.place
-        self.durable = False
-        self.now = data.now
-        self.notifier = data.notifier
-        self.data = data
-        self._close = close
-        data.engines.add(self)
+        self.store_id = f"memory:{database.id}"
+        self.now = database.clock
+        self.notifier = database.notifier
+        self.batches = MemoryBatches(self._connection)
+        self.schedules = MemorySchedules(self._connection)
+        self.monitoring = MemoryMonitoring(self._connection)
+        self.transfer = MemoryDump(self._connection)
 
     def queue(self, name: str, options: dict[str, Any]) -> MemoryQueue:
-        return MemoryQueue(self, name, options)
-
-    @property
-    def batches(self) -> MemoryBatches:
-        return MemoryBatches(self)
-
-    @property
-    def schedules(self) -> MemorySchedules:
-        return MemorySchedules(self)
-
-    @property
-    def monitoring(self) -> MemoryWatching:
-        return MemoryWatching(self.data)
-
-    @property
-    def moving(self) -> DumpEngine:
-        # It is imported here, because most programs never move a store.
-        from rota.engines.memory.dump import MemoryMoving
-
-        return MemoryMoving(self.data)
+        return MemoryQueue(self._connection, name, dict(options))
 
     def queues(self) -> list[str]:
-        return self.data.find_queues()
+        return self._connection.run(lambda store: [queue.name for queue in store.queues_in_use()])
 
-    # -- Limits --------------------------------------------------------------------------------------------------------
+    def poll(self, queues: Sequence[str]) -> dict[str, NextDue]:
+        return self._connection.run(claim.poll, queues)
 
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> None:
-        self.data.run_for_store(limits.define, name, max_running, rate)
+        self._connection.run(limits.define, name, max_running, rate)
 
     def limits(self) -> list[LimitRow]:
-        return self.data.run_for_store(limits.list_shared)
-
-    # -- Channels ------------------------------------------------------------------------------------------------------
+        return self._connection.run(limits.list_shared)
 
     def notify(self, channel: str, payload: str | None) -> None:
-        for queue in list(self.data.channels):
-            if queue.channel == channel:
-                queue.put(payload)
+        self._connection.run(lambda _: self._database.notify(channel, payload))
 
     def subscribe(self, channel: str) -> ChannelQueue:
-        return ChannelQueue(channel, self.data.channels)
-
-    # -- Transactions --------------------------------------------------------------------------------------------------
+        return self._connection.run(lambda _: ChannelQueue(channel, self._database.subscriptions))
 
     def begin(self) -> EngineTransaction:
-        return MemoryTransaction(self)
+        return MemoryTransaction(self._connection)
 
     async def begin_async(self) -> EngineTransaction:
         return self.begin()
@@ -103,44 +101,27 @@ class MemoryEngine:
     def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
         raise TypeError(
             f"tx= must be a transaction of {self.url}, from store.transaction(), got {type(connection).__name__}. "
-            "A test that uses another database names it: app.testing(url)"
+            "To test with your own database, pass its URL: app.testing(url)"
         )
 
-    # -- Event loops ---------------------------------------------------------------------------------------------------
-
-    async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run an operation at once, because it takes no longer than a switch to another thread."""
-        # Sync programs do not pay for the import of asyncio.
-        from asyncio import sleep
-
-        end = monotonic() + _ASYNC_PATIENCE
-        while True:
-            try:
-                return operation(*args, **kwargs)
-            except EngineBusy:
-                if monotonic() >= end:
-                    raise
-            await sleep(_ASYNC_PAUSE)
-
     async def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> T:
-        """Run a claim like ``call_async``. No task is cancelled in the middle of it, so nothing is ever released."""
-        return await self.call_async(claim, *args)
-
-    # -- The engine ----------------------------------------------------------------------------------------------------
+        # The claim never yields to the event loop, so cancellation cannot leave anything to release.
+        return await call_async(claim, *args)
 
     def diagnostics(self) -> dict[str, Any]:
-        data = self.data
         return {
             "engine": "memory",
             "durability": "none: everything is lost when the process ends or the store is closed",
-            "shared as": data.name,
+            "shared as": self._database.name,
             "queues": len(self.queues()),
         }
 
     def close(self) -> None:
-        data = self.data
-        if isinstance(data, Data):
-            # An attribute that may be ``None`` would cost each operation a check.
-            self.data = cast(Data, ClosedData(self.url))
-            data.engines.discard(self)
-            self._close()
+        database = self._database
+        with _registry_lock.get():
+            database.open_engines.discard(self._connection.engine_id)
+            if database.open_engines:
+                return
+            database.state = StoreState()  # Free the jobs even if the application keeps a handle.
+            if database.name is not None and _registry.get(database.name) is database:
+                del _registry[database.name]

@@ -1,142 +1,84 @@
-"""Stores new jobs (Q1, Q2, Q15). With ``changes``, it only prepares them for the commit of a transaction."""
+"""Enqueueing and deduplication."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from time import time_ns
-from typing import TYPE_CHECKING
 
 from rota.core import rules
-from rota.core.clock import wall_clock
-from rota.core.models import NewJob
-from rota.engines.memory.changes import Changes
-from rota.engines.memory.jobs import Job
-from rota.engines.memory.line import Line
-from rota.engines.memory.undoing import Refused
+from rota.core.models import EnqueueResult, NewJob
+from rota.engines.memory.models import Job, KeyHolder
+from rota.engines.memory.state import QueueState
+from rota.engines.memory.writes import WriteSet
 from rota.errors import DuplicateJob
 
-if TYPE_CHECKING:
-    from rota.engines.memory.queue import MemoryQueue
+
+def enqueue(
+    writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], batch: int | None = None
+) -> list[EnqueueResult]:
+    """Stage jobs for insertion, deduplicating them by unique key."""
+    results = []
+    for new in jobs:
+        if new.group is None and queue.options.transport:
+            raise rules.missing_group(queue.name)
+        if new.unique_key is not None and (holder_id := _deduplicate(writes, queue, new, new.unique_key)):
+            results.append(EnqueueResult(holder_id, is_duplicate=True))
+            continue
+        job = create_job(writes.store.next_id(), new, queue.now, batch)
+        writes.defer(queue.insert, job)
+        if job.unique_key is not None:
+            writes.versions["unique key", queue.name, job.unique_key] = job
+            writes.defer(queue.acquire_key, job)
+        results.append(EnqueueResult(job.id))
+    return results
 
 
-def enqueue(queue: MemoryQueue, new: NewJob) -> int:
-    """Store a job, and return its id or minus the id of the job that has its key. This is ``MemoryQueue.enqueue``.
-
-    For a job without a key it does the same as ``enqueue_one``, but calls few functions, as ``claiming.claim`` does.
-    """
-    data = queue.engine.data
-    line = queue.line or queue.join()
-    lock = data.lock
-    if new.key is None and (new.group is not None or not line.transport) and lock.acquire(False):
-        try:
-            now = time_ns() // 1000 if data.now is wall_clock else data.now()
-            if data.changing is None and line.latest <= now <= line.quiet_until:
-                data.changing = line
-                line.latest = now
-                # The job is stored completely or not at all, because one assignment adds it to ``line.jobs``.
-                job = Job(next(line.numbers), now, *new)
-                line.arrive(job, new.group, now)
-                data.changing = None
-                return job.id
-        finally:
-            lock.release()
-    # Otherwise ``wait_for`` would take this function for an operation that has the lock.
-    del lock
-    return data.run(line, enqueue_one, new, None)
+def create_job(job_id: int, new: NewJob, now: int, batch: int | None = None) -> Job:
+    """Build a pending job, resolving its durations to absolute times."""
+    return Job(
+        id=job_id,
+        payload=new.payload,
+        options=new.options,
+        group=new.group,
+        name=new.name,
+        headers=new.headers,
+        priority=new.priority,
+        enqueued_at=now,
+        run_at=rules.ready_time(now, new.delay, new.run_at),
+        expires_at=None if new.expires is None else now + new.expires,
+        unique_key=new.unique_key,
+        unique_until=None if new.unique_key is None or new.unique_for is None else now + new.unique_for,
+        batch=batch,
+    )
 
 
-def enqueue_one(line: Line, now: int, new: NewJob, changes: Changes | None) -> int:
-    """Store any job, also in a transaction."""
-    if new.group is None and line.transport:
-        raise Refused(rules.missing_group(line.name))
-    if new.key is not None:
-        holder = find_holder(line, now, new.key, changes)
-        if holder is not None:
-            use_holder(line, now, new, new.key, holder, changes)
-            return -holder
-    job = Job(next(line.numbers), now, *new)
-    if changes is None:
-        store(line, now, job, new.group)
+def _deduplicate(writes: WriteSet, queue: QueueState, new: NewJob, key: str) -> int | None:
+    """If the key is taken, apply `on_conflict` and return the holder's ID."""
+    job: Job | None = writes.read(("unique key", queue.name, key), None)
+    if job is not None:
+        holder = KeyHolder(job.id, job.unique_until)
+    elif queue.key_holder(key) is not None:
+        holder = queue.unique_keys[key]
+        job = queue.jobs.get(holder.job_id)
     else:
-        if new.key is not None:
-            changes.reserve(line, new.key, job)
-        changes.add(store, line, now, job, new.group)
-    return job.id
+        return None
+
+    if job is None or (version := writes.read_job(queue, job)).is_finished or job.is_expired(queue.now):
+        if not holder.is_retained(queue.now):
+            return None
+    elif version.claim is None:
+        # Lock the pending job, so that it runs after the commit and sees the transaction's other writes.
+        writes.write_job(queue, job, version)
+        # Replacing a batch member would let its batch succeed without the member's work being done.
+        if new.on_conflict == "replace" and job.name == new.name and job.batch is None:
+            writes.defer(_replace, queue, job, new, queue.now)
+            return job.id
+
+    if new.on_conflict != "return":
+        raise DuplicateJob(queue.name, key, holder.job_id)
+    return holder.job_id
 
 
-def enqueue_many(line: Line, now: int, jobs: Sequence[NewJob], changes: Changes | None) -> list[int]:
-    """Store all jobs or none."""
-    if changes is None and any(new.key is not None or (new.group is None and line.transport) for new in jobs):
-        # One of the jobs may be refused, so all are checked first.
-        planned = Changes()
-        try:
-            ids = [enqueue_one(line, now, new, planned) for new in jobs]
-        except Refused:
-            planned.cut(now, 0, 0)
-            raise
-        planned.make(now)
-        return ids
-    return [enqueue_one(line, now, new, changes) for new in jobs]
-
-
-def store(line: Line, now: int, job: Job, group: str | None) -> None:
-    """Add a new job to the line."""
-    line.undo.steps.append((line.jobs.pop, job.id, None))
-    line.arrive(job, group, now)
-    if job.key is not None:
-        line.keys.take(job, now)
-
-
-# -- Keys that are taken -----------------------------------------------------------------------------------------------
-
-
-def find_holder(line: Line, now: int, key: str, changes: Changes | None) -> int | None:
-    """Return the id of the job that has the key. A transaction sees its own changes (Q15)."""
-    reserved = line.keys.reserved.get(key)
-    if reserved is not None:
-        if reserved.owner is not changes:
-            raise line.busy(f"key {key!r}")
-        job, until = reserved.job, reserved.job.key_until
-        is_taken = not rules.is_expired(job.expires_at, now) or (until is not None and until > now)
-        return job.id if is_taken else None
-    holder = line.keys.holder(key, now)
-    lock = None if holder is None else line.locked.get(holder)
-    if lock is None:
-        return holder
-    if lock.owner is not changes:
-        raise line.busy(f"job {holder}")
-    until = line.keys.taken[key].until
-    return holder if not lock.has_ended or (until is not None and until > now) else None
-
-
-def use_holder(line: Line, now: int, new: NewJob, key: str, holder: int, changes: Changes | None) -> None:
-    """Do what ``on_conflict`` says, because another job has the key."""
-    reserved = line.keys.reserved.get(key)
-    job = line.jobs.get(holder) if reserved is None else reserved.job
-    waits = job is not None and is_waiting(line, now, job)
-    if job is not None and waits and changes is not None and reserved is None and holder not in line.locked:
-        # No worker can claim it before this transaction ends, so its run sees what the transaction changes.
-        changes.lock(line, now, job)
-    if new.on_conflict == "return":
-        return
-    if new.on_conflict == "raise" or job is None or not waits or job.name != new.name:
-        raise Refused(DuplicateJob(line.name, key, holder))
-    if changes is None:
-        replace(line, now, job, new)
-    else:
-        changes.add(replace, line, now, job, new)
-
-
-def is_waiting(line: Line, now: int, job: Job) -> bool:
-    """Return whether a job is pending, as its own transaction sees it."""
-    lock = line.locked.get(job.id)
-    claim, has_ended = (job.claim, False) if lock is None else (lock.claim, lock.has_ended)
-    return claim is None and not has_ended and not rules.is_expired(job.expires_at, now)
-
-
-def replace(line: Line, now: int, job: Job, new: NewJob) -> None:
-    """Give a waiting job another payload and ready time."""
-    line.take_out(job)
-    job.note(line.undo)
-    job.payload, job.run_at = new.payload, rules.ready_time(now, new.delay, new.run_at)
-    line.place(job, now)
+def _replace(queue: QueueState, job: Job, new: NewJob, at: int) -> None:
+    job.payload = new.payload
+    job.run_at = rules.ready_time(at, new.delay, new.run_at)
+    queue.reindex(job)

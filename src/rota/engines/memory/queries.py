@@ -1,215 +1,158 @@
-"""Shows jobs, groups and counts (Q11, Q14)."""
+"""Read-only queries on a queue."""
 
 from __future__ import annotations
 
-from bisect import bisect_right
+import heapq
+from collections import defaultdict
 from collections.abc import Iterator
-from heapq import nsmallest
 from itertools import islice
-from typing import Any
+from typing import get_args
 
 from rota.core import explain, rules
-from rota.core.models import ExplainInput, GroupRow, JobFilter, JobRow, NextDue, StatsRow
+from rota.core.models import ErrorGroupRow, ExplainInput, GroupRow, JobFilter, JobRow, StatsRow
 from rota.engines.memory import limits
-from rota.engines.memory.jobs import HOLDS_PLACE, Ended, Group, Job, row
-from rota.engines.memory.levels import Level
-from rota.engines.memory.line import Line
+from rota.engines.memory.claim import next_due
+from rota.engines.memory.indexes import IdSet
+from rota.engines.memory.models import Category, Group, Job
+from rota.engines.memory.state import QueueState, StoreState
 
 
-def get(line: Line, now: int, job_id: int) -> JobRow | None:
+def get(store: StoreState, queue: QueueState, job_id: int) -> JobRow | None:
     """Return a job in any state."""
-    job = line.jobs.get(job_id)
-    if job is not None:
-        return row(job)
-    ended = line.ended.get(job_id)
-    return None if ended is None else row(ended.job, ended)
+    return queue.jobs[job_id].to_row() if job_id in queue.jobs else None
 
 
-def jobs(line: Line, now: int, selected: JobFilter, limit: int, after: int | None) -> list[JobRow]:
-    """Return the selected jobs with an id above ``after``, lowest first."""
-    rows = (get(line, now, number) for number in find(line, now, selected, limit, after))
-    return [found for found in rows if found is not None]
+def list_jobs(
+    store: StoreState, queue: QueueState, where: JobFilter, limit: int, after: int | None, newest_first: bool
+) -> tuple[list[JobRow], int | None]:
+    """Return a page of matching jobs, and the cursor of the next page."""
+    rows = []
+    for examined, job in enumerate(scan(queue, where, after, newest_first), start=1):
+        if matches(job, where):
+            rows.append(job.to_row())
+        if len(rows) == limit or examined == rules.SEARCH_LIMIT:
+            return rows, job.id
+    return rows, None
 
 
-def find(line: Line, now: int, selected: JobFilter, limit: int, after: int | None) -> list[int]:
-    """Return the ids of the selected jobs, lowest first."""
-    ids = sorted([*line.jobs, *line.ended])
-    if after is not None:
-        ids = ids[bisect_right(ids, after) :]
-    if selected == JobFilter():
-        return ids[: max(limit, 0)]
-    return list(islice((number for number in ids if is_selected(line, number, selected)), max(limit, 0)))
+def scan(queue: QueueState, where: JobFilter, after: int | None = None, reverse: bool = False) -> Iterator[Job]:
+    """Yield the candidates for a filter in ID order. The caller checks them with `matches`."""
+    if where.ids is None:
+        indexes = [queue.by_category[category] for category in _categories(where)]
+    else:
+        indexes = [IdSet(job_id for job_id in where.ids if job_id in queue.jobs)]
+    for job_id in heapq.merge(*(index.scan(after, reverse) for index in indexes), reverse=reverse):
+        yield queue.jobs[job_id]
 
 
-def horizon(line: Line, now: int, after: int | None) -> int | None:
-    """Return the id at which a search that no index helps has to end."""
-    ids = find(line, now, JobFilter(), rules.SEARCH_LIMIT, after)
-    return ids[-1] if len(ids) == rules.SEARCH_LIMIT else None
+def _categories(where: JobFilter) -> tuple[Category, ...]:
+    if where.waiting is not None:
+        return (where.waiting,)
+    if where.state == "pending":
+        return "due", "scheduled", "retrying"
+    return get_args(Category) if where.state is None else (where.state,)
 
 
-def is_selected(line: Line, number: int, selected: JobFilter) -> bool:
-    ended = line.ended.get(number)
-    job = line.jobs[number] if ended is None else ended.job
-    state = ended.state if ended else "pending" if job.claim is None else "processing"
+def matches(job: Job, where: JobFilter) -> bool:
+    """Whether a job satisfies a filter, apart from its `ids`."""
     return (
-        selected.state in (None, state)
-        and (selected.last is None or number <= selected.last)
-        and selected.name in (None, job.name)
-        and (selected.group is None or (job.group is not None and job.group.name == selected.group))
-        and (ended is None or is_selected_death(ended, selected))
+        where.state in (None, job.state)
+        and where.waiting in (None, job.category)
+        and where.group in (None, job.group)
+        and where.name in (None, job.name)
+        and where.batch in (None, job.batch)
+        and where.reason in (None, job.reason)
+        and where.cause in (None, job.cause)
+        and (where.since is None or where.since <= _died_at(job))
+        and (where.until is None or _died_at(job) < where.until)
+        and (where.error is None or where.error in (job.last_error or "") or where.error in (job.cause or ""))
     )
 
 
-def is_selected_death(ended: Ended, selected: JobFilter) -> bool:
-    return (
-        selected.reason in (None, ended.reason)
-        and selected.cause in (None, ended.cause)
-        and (selected.since is None or selected.since <= ended.at)
-        and (selected.until is None or ended.at < selected.until)
-        and (selected.error is None or selected.error in f"{ended.job.last_error}\0{ended.cause}")
+def _died_at(job: Job) -> int:
+    return job.finished_at or 0
+
+
+def failures(store: StoreState, queue: QueueState, where: JobFilter, limit: int) -> list[ErrorGroupRow]:
+    """Group the matching dead jobs by cause, most frequent first."""
+    by_cause = defaultdict(list)
+    for job in scan(queue, JobFilter("dead")):
+        if job.cause is not None and matches(job, where):
+            by_cause[job.cause].append(job)
+    rows = [_error_group(cause, by_cause[cause], store.now) for cause in sorted(by_cause)[: rules.CAUSE_LIMIT]]
+    return sorted(rows, key=lambda row: -row.jobs)[:limit]
+
+
+def _error_group(cause: str, jobs: list[Job], now: int) -> ErrorGroupRow:
+    jobs = sorted(jobs, key=_died_at)
+    capped = len(jobs) > rules.COUNT_LIMIT
+    return ErrorGroupRow(
+        cause=cause,
+        jobs=min(len(jobs), rules.COUNT_LIMIT),
+        capped=capped,
+        first_at=_died_at(jobs[0]),
+        last_at=_died_at(jobs[-1]),
+        example=jobs[-1].id,
+        last_error=jobs[-1].last_error or cause,
+        minutes=rules.count_minutes(map(_died_at, jobs), now, capped=capped),
     )
 
 
-def find_key(line: Line, now: int, key: str) -> int | None:
-    """Return the job that has a key."""
-    return line.keys.holder(key, now)
+def groups(store: StoreState, queue: QueueState, limit: int, after: str | None, paused: bool) -> list[GroupRow]:
+    """Return a page of groups, or of paused groups, sorted by name."""
+    names = queue.pauses.keys() if paused else queue.pauses.keys() | queue.groups.keys()
+    page = heapq.nsmallest(limit, (name for name in names if name is not None and (after is None or name > after)))
+    return [_group_row(queue, queue.groups.get(name) or Group(name, priority=0)) for name in page]
 
 
-def peek(line: Line, now: int, n: int) -> list[JobRow]:
-    """Return the first jobs of the line, one of each group."""
-    if line.suspension(None, now):
-        return []
-    n = rules.count_room(limits.rows(line, now), now, n)
-    taken: list[tuple[Level, tuple[int, int, Any]]] = []
-    while len(taken) < n and (level := line.first_level(None)) is not None:
-        taken.append((level, level.pop()))
-    for level, entry in taken:
-        level.add(entry)
-    members = [entry[2] for _, entry in taken]
-    found = [member if isinstance(member, Job) else member.next() for member in members]
-    return [row(job) for job in found if job is not None and job.id not in line.exhausted]
-
-
-def groups(line: Line, now: int, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
-    """Return the groups with a name above ``after``, ordered by name."""
-    names = {name for name in line.suspensions if name is not None and line.suspension(name, now)}
-    if not paused:
-        names |= line.groups.keys()
-    members: dict[str, list[Job]] = {
-        name: [] for name in nsmallest(limit, names if after is None else filter(after.__lt__, names))
-    }
-    # Jobs are in the order of their arrival, so the oldest ones are among the first.
-    for job in islice(line.jobs.values(), rules.COUNT_LIMIT):
-        if job.group is not None and job.group.name in members:
-            members[job.group.name].append(job)
-    return [group_row(line, now, name, jobs) for name, jobs in members.items()]
-
-
-def group_row(line: Line, now: int, name: str, jobs: list[Job]) -> GroupRow:
-    group = line.groups.get(name)
-    first = None if group is None else group.next()
-    if first is not None:
-        jobs.append(first)
-    running = 0 if group is None or group.parked else group.running
+def _group_row(queue: QueueState, group: Group) -> GroupRow:
+    jobs = list(islice(group.jobs.values(), rules.GROUP_COUNT_LIMIT))
     return GroupRow(
-        name=name,
-        jobs=0 if group is None else min(group.size, rules.GROUP_COUNT_LIMIT),
-        running=running,
+        name=group.name,
+        jobs=len(jobs),
+        running=len(group.running),
         priority=max((job.priority for job in jobs), default=0),
         oldest_at=min((job.enqueued_at for job in jobs), default=None),
-        last_claimed_at=group.claimed_at if group is not None and group.token else None,
-        suspension=line.suspension(name, now),
-        held_back=explain.explain_group_limits(line.options, running, _group_start(line, now, name)),
+        last_claimed_at=max((claim.at for claim in group.last_claims.values()), default=None),
+        pause=queue.pauses.get(group.name),
+        held_back=explain.explain_group_limits(queue.options, len(group.running), queue.throttled_until(group.name)),
     )
 
 
-def _group_start(line: Line, now: int, group: str) -> int | None:
-    """Return when the rate of a group allows its next job, or ``None`` for now."""
-    starts_at = limits.next_start(line, group, now)
-    return starts_at if starts_at > now else None
-
-
-def explain_input(line: Line, now: int, job_id: int | None, group: str | None) -> ExplainInput:
-    """Return what decides whether a job, or the next job of a group, can run."""
-    asked = None if job_id is None else get(line, now, job_id)
-    name = group if asked is None else asked.group
-    members = None if name is None else line.groups.get(name)
-    first = None if members is None else members.parked or members.next()
+def explain_input(store: StoreState, queue: QueueState, job_id: int | None, group_name: str | None) -> ExplainInput:
+    """Return the state that decides whether a job, or a group's next job, can be claimed."""
+    job = None if job_id is None else get(store, queue, job_id)
+    if job is not None:
+        group_name = job.group
+    group = None if group_name is None else queue.groups.get(group_name)
+    next_job = group.next_job.to_row() if group and group.next_job else None
+    running = islice(group.running.values(), queue.options.max_running_per_group or 1) if group else ()
     return ExplainInput(
-        now=now,
-        options=line.options,
-        queue_suspension=line.suspension(None, now),
-        group_suspension=None if name is None else line.suspension(name, now),
-        job=asked if job_id is not None or first is None else row(first),
-        ahead=None if first is None or job_id in (None, first.id) else row(first),
-        running=() if members is None or members.parked else tuple(find_running(line, members)),
-        limits=limits.rows(line, now),
-        group_starts_at=None if name is None else _group_start(line, now, name),
+        now=store.now,
+        options=queue.options,
+        queue_pause=queue.pauses.get(None),
+        group_pause=None if group_name is None else queue.pauses.get(group_name),
+        job=next_job if job_id is None else job,
+        ahead=next_job if job and next_job and next_job.id != job.id else None,
+        running=tuple(map(Job.to_row, running)),
+        limits=[limits.to_row(store, limit) for limit in queue.limits],
+        group_starts_at=queue.throttled_until(group_name),
     )
 
 
-def find_running(line: Line, group: Group) -> Iterator[JobRow]:
-    """Return the running jobs of a group, at most as many as may run."""
-    most = min(group.running, line.options.max_running_per_group or 1)
-    if most:
-        claimed = [line.jobs[number] for number in sorted([*line.old_claims, *line.find_new_claims()])]
-        yield from islice((row(job) for job in claimed if job.group is group and job.entry is HOLDS_PLACE), most)
-
-
-def find_ready(line: Line, now: int) -> tuple[int, int | None]:
-    """Count the ready jobs up to the limit, and return since when the oldest of them waits (W3)."""
-    # Jobs are in the order of their arrival, so the oldest one is among the first.
-    first = islice(line.jobs.values(), 10 * rules.COUNT_LIMIT)
-    ready = (
-        job.run_at
-        for job in first
-        if job.claim is None and job.run_at <= now and not rules.is_expired(job.expires_at, now)
-    )
-    found = list(islice(ready, rules.COUNT_LIMIT))
-    return len(found), min(found, default=None)
-
-
-def stats(line: Line, now: int) -> StatsRow:
-    """Count the jobs."""
-    # So that the next due time is exact.
-    line.sort_claims()
-    dead = sum(ended.state == "dead" for ended in line.ended.values())
-    ready, oldest_ready_at = find_ready(line, now)
-    processing = len(line.old_claims)
-    counts, capped = rules.cap([len(line.jobs) - processing, processing, len(line.ended) - dead, dead])
+def stats(store: StoreState, queue: QueueState) -> StatsRow:
+    """Count the queue's jobs."""
+    count = {category: len(queue.by_category[category]) for category in get_args(Category)}
+    pending = count["due"] + count["scheduled"] + count["retrying"]
+    counts, capped = rules.cap_counts([pending, count["processing"], count["done"], count["dead"]])
     return StatsRow(
         *counts,
-        ready=ready,
         capped=capped,
-        oldest_ready_at=oldest_ready_at,
-        next_due_at=next_due(line, now).due_at,
-        suspension=line.suspension(None, now),
-        now=now,
-        limits=limits.rows(line, now),
+        ready=min(len(queue.backlog), rules.COUNT_LIMIT),
+        retrying=min(count["retrying"], rules.COUNT_LIMIT),
+        oldest_ready_at=queue.backlog.first()[0] if queue.backlog else None,
+        next_due_at=next_due(store, queue).due_at,
+        pause=queue.pauses.get(None),
+        now=store.now,
+        limits=[limits.to_row(store, limit) for limit in queue.limits],
     )
-
-
-def next_due(line: Line, now: int, elapsed: int = 0) -> NextDue:
-    """Return when a claim that found nothing may find a job."""
-    due_at = _next_due(line, now)
-    if not line.limits:
-        return NextDue(now, due_at)
-    has_ready = not line.suspension(None, now) and line.first_level(None) is not None
-    starts_at = rules.find_start([(limit.full_at, limit.rate) for limit in line.limits], now, now - elapsed)
-    ends_count = any(limit.max_running is not None for limit in line.limits)
-    return rules.next_due(now, due_at, has_ready, None, starts_at, ends_count)
-
-
-def _next_due(line: Line, now: int) -> int | None:
-    """Return the next instant after now at which a job may come into the line without any call."""
-    suspension = line.suspension(None, now)
-    if suspension is not None:
-        return suspension.until
-    while (first := line.agenda.first()) is not None and not line.is_on_agenda(first):
-        line.agenda.pop()
-    ends = line.resuming.first()
-    instants = [entry[0] for entry in (first, ends) if entry is not None]
-    if line.new_claims:
-        # The claim with this deadline may have been acked. Then a worker looks once too often.
-        instants.append(line.first_deadline)
-    return min(instants) + 1 if instants else None

@@ -1,117 +1,144 @@
-"""One queue of the memory engine. Each operation is a function of ``Line`` and the time, which ``Data.run`` calls."""
+"""The queue protocol, mapped onto the operation modules."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, TypeVarTuple
+from typing import Any, TypeVar, TypeVarTuple
 
-from rota.core import rules
-from rota.core.models import Claim, NewBatch, NewJob, Settlement
-from rota.engines.memory import admin, batches, causes, dead, queries, settle
-from rota.engines.memory import claim as claiming
-from rota.engines.memory import enqueue as enqueueing
-from rota.engines.memory.line import Line
+from rota.core.models import (
+    Claim,
+    ClaimResult,
+    EnqueueResult,
+    ErrorGroupRow,
+    ExplainInput,
+    GroupRow,
+    JobFilter,
+    JobRow,
+    NewBatch,
+    NewJob,
+    NextDue,
+    Position,
+    QueueOptions,
+    RedriveRow,
+    Settlement,
+    StatsRow,
+)
+from rota.engines.memory import admin, batches, claim, enqueue, options, queries, settle
+from rota.engines.memory.connection import Connection
+from rota.engines.memory.state import QueueState, StoreState
+from rota.engines.memory.writes import WriteSet
 
-if TYPE_CHECKING:
-    from rota.engines.memory.engine import MemoryEngine
-
-P = ParamSpec("P")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
-def writing(operation: Callable[Concatenate[Line, int, P], T]) -> Callable[Concatenate[MemoryQueue, P], T]:
-    """Return a method that runs an operation which may write."""
-
-    def run(queue: MemoryQueue, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return queue._write(lambda line, now: operation(line, now, *args, **kwargs))
-
-    return run
-
-
-def reading(operation: Callable[Concatenate[Line, int, P], T]) -> Callable[Concatenate[MemoryQueue, P], T]:
-    """Return a method that runs an operation which only reads."""
-
-    def run(queue: MemoryQueue, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        data = queue.engine.data
-        line = queue.line or data.line(queue.name)
-        return data.run(line, lambda line, now: operation(line, now, *args, **kwargs))
-
-    return run
-
-
 class MemoryQueue:
-    """``rota.engines.protocol.QueueEngine`` in memory."""
+    """The in-memory `QueueEngine`."""
 
-    __slots__ = ("engine", "line", "name", "options")
-
-    def __init__(self, engine: MemoryEngine, name: str, options: dict[str, Any]) -> None:
+    def __init__(self, connection: Connection, name: str, unsaved_options: dict[str, Any]) -> None:
         self.name = name
-        self.engine = engine
-        self.options = options
-        self.line: Line | None = None
-        """The data, as soon as the options of this handle are stored."""
+        self._connection = connection
+        self._unsaved_options = unsaved_options
 
-    def join(self) -> Line:
-        """Store the options that this handle names, and return the data (L9)."""
-        data = self.engine.data
-        data.run(data.line(self.name), admin.join, self.options, data.lines)
-        self.line = data.lines[self.name]
-        return self.line
+    def bind(self, connection: Connection) -> MemoryQueue:
+        """Return this handle on a transaction's connection. The two share their options, which are saved only once."""
+        return MemoryQueue(connection, self.name, self._unsaved_options)
 
-    # These are called most, so they run themselves.
-    enqueue = enqueueing.enqueue
-    claim = claiming.claim
-    ack = settle.ack
-    ack_many = settle.ack_many
-
-    cancel = writing(admin.cancel)
-    run_now = writing(admin.run_now)
-    pause = writing(admin.pause)
-    resume = writing(admin.resume)
-    redrive = writing(dead.redrive)
-    plan = writing(dead.plan)
-    purge = writing(admin.purge)
-    configure = writing(admin.configure)
-    get = watch = reading(queries.get)
-    peek = reading(queries.peek)
-    jobs = reading(queries.jobs)
-    horizon = reading(queries.horizon)
-    find = reading(queries.find)
-    find_key = reading(queries.find_key)
-    failures = reading(causes.failures)
-    foresee = reading(dead.foresee)
-    groups = reading(queries.groups)
-    explain_input = reading(queries.explain_input)
-    stats = reading(queries.stats)
-    next_due = reading(queries.next_due)
-
-    def sweep(self) -> int:
-        buried = 0
-        while count := self._write(dead.sweep):
-            buried += count
-            if count < rules.CLEANUP_LIMIT:
-                break
-        return buried
-
-    # -- What a transaction does in another way ------------------------------------------------------------------------
-
-    def enqueue_many(self, jobs: Sequence[NewJob]) -> list[int]:
-        return self._write(enqueueing.enqueue_many, jobs, None) if jobs else []
+    def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
+        return self._stage(enqueue.enqueue, jobs) if jobs else []
 
     def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> int:
-        return self._write(batches.enqueue_batch, self.engine.data, jobs, batch, None)
+        return self._stage(batches.enqueue_batch, jobs, batch)
+
+    def claim(
+        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+    ) -> ClaimResult:
+        if n + prefetch <= 0:
+            return ClaimResult([])
+        return self._write(claim.claim, worker_id, n, visibility, min_priority, prefetch)
 
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
-        return self._write(settle.settle_all, settlements, strict, None)
-
-    def ack_ids(self, ids: Sequence[int], worker_id: str, *, strict: bool = False) -> int:
-        return self._write(settle.ack_ids, ids, worker_id, strict, None)
+        return self._stage(settle.settle, settlements, strict)
 
     def heartbeat(
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> list[int | None]:
-        return self._write(settle.heartbeat, claims, extend, progress, None)
+        return self._stage(settle.heartbeat, claims, extend, progress)
 
-    def _write(self, operation: Callable[[Line, int, *Ts], T], *arguments: *Ts) -> T:
-        return self.engine.data.run(self.line or self.join(), operation, *arguments)
+    def cancel(self, job_id: int) -> bool:
+        return self._write(admin.cancel, job_id)
+
+    def run_now(self, job_id: int) -> bool:
+        return self._write(admin.run_now, job_id)
+
+    def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
+        return self._write(admin.pause, group, reason, until)
+
+    def resume(self, group: str | None) -> bool:
+        return self._write(admin.resume, group)
+
+    def sweep(self) -> int:
+        return self._write(admin.sweep)
+
+    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> list[RedriveRow]:
+        return self._write(admin.redrive, ids, position, times)
+
+    def purge(self, where: JobFilter) -> int:
+        return self._write(admin.purge, where)
+
+    def configure(self, changes: dict[str, Any]) -> None:
+        self._write(options.configure, changes)
+
+    def options(self) -> QueueOptions:
+        return self._read(lambda _, queue: queue.options)
+
+    def get(self, job_id: int) -> JobRow | None:
+        return self._read(queries.get, job_id)
+
+    def watch(self, job_id: int) -> JobRow | None:
+        # All waiters are in this process, where the client wakes them.
+        return self.get(job_id)
+
+    def peek(self, n: int) -> list[JobRow]:
+        return self._read(claim.peek, n)
+
+    def list_jobs(
+        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+    ) -> tuple[list[JobRow], int | None]:
+        return self._read(queries.list_jobs, where, limit, after, newest_first)
+
+    def find_key(self, unique_key: str) -> int | None:
+        return self._read(lambda _, queue: queue.key_holder(unique_key))
+
+    def failures(self, where: JobFilter, limit: int) -> list[ErrorGroupRow]:
+        return self._read(queries.failures, where, limit)
+
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
+        return self._read(queries.groups, limit, after, paused)
+
+    def explain_input(self, job_id: int | None, group: str | None) -> ExplainInput:
+        return self._read(queries.explain_input, job_id, group)
+
+    def stats(self) -> StatsRow:
+        return self._read(queries.stats)
+
+    def next_due(self, elapsed: int = 0) -> NextDue:
+        return self._read(claim.next_due, elapsed)
+
+    def _read(self, operation: Callable[[StoreState, QueueState, *Ts], T], *args: *Ts) -> T:
+        return self._connection.run(lambda store: operation(store, store.queue(self.name), *args))
+
+    def _write(self, operation: Callable[[StoreState, QueueState, *Ts], T], *args: *Ts) -> T:
+        """Run an operation that modifies the store directly, and so can only fail before its first change."""
+        return self._connection.run(lambda store: operation(store, self._open_for_write(store), *args))
+
+    def _stage(self, operation: Callable[[WriteSet, QueueState, *Ts], T], *args: *Ts) -> T:
+        """Run an operation that stages its changes, and so can be part of a transaction."""
+        return self._connection.stage(lambda writes: operation(writes, self._open_for_write(writes.store), *args))
+
+    def _open_for_write(self, store: StoreState) -> QueueState:
+        queue = store.queue(self.name, create=True)
+        if self._unsaved_options:
+            options.declare(store, queue, self._unsaved_options)
+            self._unsaved_options.clear()
+        return queue

@@ -1,0 +1,111 @@
+"""Staged writes, which make operations and transactions atomic.
+
+An operation that can fail halfway does not modify the store. It records its changes in a `WriteSet`, which is dropped
+on error and otherwise applied. Within a transaction it is merged into the transaction's write set instead, and the
+resources it touched stay locked until that is applied or dropped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple, TypeVar, TypeVarTuple
+
+from rota.core.models import Claim
+from rota.engines.memory.models import Job, Resource
+from rota.engines.memory.state import QueueState, StoreState
+from rota.errors import EngineBusy
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+
+class JobVersion(NamedTuple):
+    """The part of a job's staged state that later operations in the same transaction depend on."""
+
+    claim: Claim | None
+    is_finished: bool = False
+
+
+@dataclass(slots=True)
+class WriteSet:
+    """The uncommitted changes of an operation, savepoint or transaction."""
+
+    store: StoreState
+    parent: WriteSet | None = None
+    steps: list[Callable[[], object]] = field(default_factory=list)
+    versions: dict[Resource, Any] = field(default_factory=dict)
+    """Staged values, which let a transaction read its own writes."""
+
+    def defer(self, step: Callable[[*Ts], object], *args: *Ts) -> None:
+        """Call `step(*args)` on commit. It must not fail."""
+        self.steps.append(partial(step, *args))
+
+    def read(self, resource: Resource, committed: T) -> T:
+        """Return a resource's staged value, or `committed` if there is none.
+
+        Raises:
+            EngineBusy: If another transaction has locked the resource.
+        """
+        if resource in self.versions:
+            staged: T = self.versions[resource]
+            return staged
+        if self.parent:
+            return self.parent.read(resource, committed)
+        check_unlocked(self.store, resource)
+        return committed
+
+    def read_job(self, queue: QueueState, job: Job) -> JobVersion:
+        """Like `read`, for a job."""
+        return self.read(("job", queue.name, job.id), JobVersion(job.claim, job.finished_at is not None))
+
+    def write_job(self, queue: QueueState, job: Job, version: JobVersion) -> None:
+        """Stage a new version of a job."""
+        self.versions["job", queue.name, job.id] = version
+
+    def commit(self) -> None:
+        """Merge the changes into the parent, or apply them if there is none."""
+        if self.parent:
+            self.parent.steps += self.steps
+            self.parent.versions |= self.versions
+            _set_locked(self.store, self.versions, True)
+        else:
+            unlock(self.store, self.versions)
+            for step in self.steps:
+                step()
+
+    def rollback(self) -> None:
+        """Release the locks that no enclosing write set holds."""
+        resources, ancestor = list(self.versions), self.parent
+        while ancestor:
+            resources = [resource for resource in resources if resource not in ancestor.versions]
+            ancestor = ancestor.parent
+        unlock(self.store, resources)
+
+
+def check_unlocked(store: StoreState, resource: Resource) -> None:
+    """Raise `EngineBusy` if an open transaction has locked a resource."""
+    if resource in store.locks:
+        kind, queue, name = resource
+        subject = f"{kind} {name!r} of queue {queue!r}" if queue else f"{kind} {name!r}"
+        raise EngineBusy(
+            f"an open transaction has locked {subject}, so nothing was changed: try again later", pinned=True
+        )
+
+
+def unlock(store: StoreState, resources: Iterable[Resource]) -> None:
+    """Release any locks on the resources."""
+    _set_locked(store, store.locks.intersection(resources), False)
+
+
+def _set_locked(store: StoreState, resources: Iterable[Resource], is_locked: bool) -> None:
+    update = set.add if is_locked else set.discard
+    for resource in resources:
+        update(store.locks, resource)
+        match resource:
+            case "job", queue_name, int(job_id):
+                queue = store.queue(queue_name)
+                update(queue.locked, job_id)
+                if job_id in queue.jobs:
+                    queue.reindex(queue.jobs[job_id])
