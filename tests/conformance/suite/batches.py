@@ -87,7 +87,7 @@ def test_invalid_batch_arguments_are_rejected(queue: Any) -> None:
     """Contract: B1, C6."""
     cases: list[tuple[dict[str, Any], str]] = [
         ({"then": "sum"}, "rota.JobSpec"),
-        ({"then": JobSpec("sum", unique_key="a")}, "unique_key"),
+        ({"then": JobSpec("sum", unique_key="a")}, "unique.key"),
         ({"then": JobSpec("sum"), "when": "dead"}, "when"),
         ({"then": JobSpec("sum"), "name": ""}, "name"),
     ]

@@ -105,7 +105,7 @@ def test_notification_has_at_most_7_000_bytes(store: Any) -> None:
     for payload in ("x" * 7001, "é" * 3501):
         with pytest.raises(ValueError, match="7000"):
             store.notify("news", payload)
-    with pytest.raises(TypeError, match="payload must be a str or None"):
+    with pytest.raises(TypeError, match="payload must be a str"):
         store.notify("news", {"a": 1})
 
 

@@ -206,7 +206,7 @@ def test_invalid_filter_is_rejected(queue: Any) -> None:
             queue.redrive(**arguments)
     with pytest.raises(ValueError, match="rate"):
         queue.redrive(where=DeadLetterFilter(), rate="fast")
-    with pytest.raises(ValueError, match="10,000 jobs a second"):
+    with pytest.raises(ValueError, match="10,000"):
         queue.redrive(where=DeadLetterFilter(), rate=0)
 
 

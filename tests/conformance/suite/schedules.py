@@ -282,7 +282,7 @@ def test_invalid_schedule_is_rejected(store: Any) -> None:
 @pytest.mark.parametrize("item", ["x", JobSpec("x", run_at=5)])
 def test_schedule_requires_a_spec_without_run_at(store: Any, item: Any) -> None:
     """Contract: S6."""
-    with pytest.raises((TypeError, ValueError), match="item"):
+    with pytest.raises((TypeError, ValueError), match=r"JobSpec|run_at"):
         store.schedules.put("invalid", 60, item)
 
 

@@ -235,7 +235,7 @@ def test_invalid_tx_is_rejected(open_store: Callable[..., Any], store: Any, queu
     with pytest.raises(TransactionError, match="has not begun"):
         queue.enqueue("x", tx=store.transaction())
     other = open_store()
-    with other.transaction() as tx, pytest.raises(TransactionError, match="tx= is a transaction of"):
+    with other.transaction() as tx, pytest.raises(TransactionError, match="another store"):
         queue.enqueue("x", tx=tx)
 
     assert queue.jobs() == []

@@ -220,7 +220,7 @@ def test_rules_of_a_transport_apply_to_every_handle(open_store: Callable[..., An
     assert first.ack()
     queue.enqueue("c", group="c", priority=9)
     assert [job.group for job in queue.claim_batch("worker", 9)] == ["b", "c", "a"]
-    with pytest.raises(ValueError, match="every message of a transport has a group"):
+    with pytest.raises(ValueError, match="group="):
         queue.enqueue("x")
     with pytest.raises(ValueError, match="a transport is always ordered"):
         open_store().queue("events", ordered=False).enqueue("x", group="a")

@@ -56,7 +56,6 @@ class MemoryEngine:
     """The in-memory `Engine`."""
 
     durable = False
-    call_async = staticmethod(call_async)
 
     def __init__(self, database: Database, url: str) -> None:
         self._database = database
@@ -68,6 +67,7 @@ class MemoryEngine:
         self.notifier = database.notifier
         self.batches = MemoryBatches(self._connection)
         self.schedules = MemorySchedules(self._connection)
+        self.call_async = call_async
         self.monitoring = MemoryMonitoring(self._connection)
         self.transfer = MemoryDump(self._connection)
 

@@ -20,11 +20,11 @@ class MemoryTransaction:
     """
 
     connection = None
-    call_async = staticmethod(call_async)
 
     def __init__(self, connection: Connection) -> None:
         self._connection = replace(connection, transaction=connection.run(WriteSet))
         self.schedules = MemorySchedules(self._connection)
+        self.call_async = call_async
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
         assert isinstance(queue, MemoryQueue)
