@@ -1,174 +1,200 @@
-"""Changes that people make to the jobs and to the line (L7, L9, Q10)."""
+"""Administration: queue options, pausing, purging, sweeping and redriving."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import JobFilter, QueueOptions
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey.jobs import to_id
-from rota.engines.valkey.limits import gap_and_burst
-from rota.engines.valkey.partitions import GET, key_prefix, list_prefixes
-from rota.engines.valkey.queries import write_filter
+from rota.core.models import JobFilter, Position, QueueOptions, RedriveRow
+from rota.engines.base.statements import Steps
+from rota.engines.valkey import partitions
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.limits import encode_rate
+from rota.engines.valkey.records import NEVER, decode_options, decode_text, encode_filter, without_none
+from rota.engines.valkey.replies import check_reply, next_step
 
-NAMES = Statement("SMEMBERS")
-IS_USED = Statement("is_used")
-ADD_NAME = Statement("SADD")
-STORE_OPTIONS = Statement("store_options")
-ARRANGE_GROUPS = Statement("arrange_groups")
-CANCEL = Statement("cancel")
-RUN_NOW = Statement("run_now")
-PAUSE = Statement("pause")
-RESUME = Statement("resume")
-PURGE = Statement("purge")
-
-QUEUES = "rota:{store}:queues"
-"""The names of all queues. On a cluster it lies elsewhere, so it is written before the queue and may name too many."""
-WHOLE_QUEUE = ""
-"""The whole queue among the suspensions. No group has this name, because names are not empty (P4)."""
-
-_NO_LIMIT = 2**32 - 1
+ExplicitOptions = dict[str, Any]
 
 
-def list_queues(now: int | None) -> Steps[list[str]]:
-    """Return the names of the queues that have jobs, options or a suspension, in order."""
-    found = []
-    for name in sorted(name.decode() for name in (yield NAMES, (QUEUES,))):
-        if (yield IS_USED, (key_prefix(name), now)):
-            found.append(name)
-    return found
+def pause(
+    keyspace: Keyspace, queue: str, prefixes: list[str], group: str | None, reason: str | None, until: int | None
+) -> Steps[bool]:
+    """Pause a group or the whole queue. Return False if it was already paused."""
+    changed = False
+    for prefix in prefixes if group is None else [partitions.for_name(prefixes, group)]:
+        with next_step("pause", has_changes=changed):
+            reply = yield keyspace.call("pause", prefix, group=group, reason=reason, ends_at=until)
+        changed |= bool(check_reply(queue, reply))
+    return changed
 
 
-def cancel(now: int | None, prefix: str, job_id: int) -> Steps[bool]:
-    return bool((yield CANCEL, (prefix, now, to_id(job_id))))
+def resume(keyspace: Keyspace, prefixes: list[str], group: str | None) -> Steps[bool]:
+    """Resume a group or the whole queue. Return whether it was paused."""
+    changed = False
+    for prefix in prefixes if group is None else [partitions.for_name(prefixes, group)]:
+        with next_step("resume", has_changes=changed):
+            changed |= bool((yield keyspace.call("resume", prefix, group=group)))
+    return changed
 
 
-def run_now(now: int | None, prefix: str, job_id: int) -> Steps[bool]:
-    return bool((yield RUN_NOW, (prefix, now, to_id(job_id))))
+def purge(keyspace: Keyspace, prefixes: list[str], where: JobFilter) -> Steps[int]:
+    """Delete the matching jobs page by page, and return their count."""
+    total = 0
+    for prefix in prefixes:
+        after, max_id = 0, None
+        while after is not None:
+            with next_step("purge", has_changes=total > 0):
+                count, after, max_id = yield keyspace.call(
+                    "purge", prefix, filter=encode_filter(where), after=after, max_id=max_id
+                )
+            total += count
+    return total
 
 
-def purge(now: int | None, prefix: str, selected: JobFilter) -> Steps[int]:
-    """Delete in rounds. Jobs that come meanwhile stay, such as the callback of a batch that ends here."""
-    purged, last = 0, to_id(0)
-    while last:
-        last, count, newest = yield PURGE, (prefix, now, *write_filter(selected), last)
-        purged += count
-        selected = selected._replace(last=selected.last or int(newest))
-    return purged
+def sweep(keyspace: Keyspace, prefixes: list[str]) -> Steps[int]:
+    """Dead-letter expired jobs and delete data past its retention. Return the number of expired jobs."""
+    total = 0
+    for prefix in prefixes:
+        has_more = True
+        while has_more:
+            with next_step("the sweep", has_changes=total > 0):
+                count, has_more = yield keyspace.call("sweep", prefix)
+            total += count
+    return total
 
 
-def pause(now: int | None, prefix: str, group: str | None, reason: str | None, until: int | None) -> Steps[bool | None]:
-    """Return whether it was not paused, or ``None`` if there is no queue."""
-    values = group or WHOLE_QUEUE, int(reason is not None), reason, until
-    changed: int | None = yield PAUSE, (prefix, now, *values)
-    return None if changed is None else bool(changed)
-
-
-def resume(now: int | None, prefix: str, group: str | None) -> Steps[bool]:
-    return bool((yield RESUME, (prefix, now, group or WHOLE_QUEUE)))
-
-
-# -- Options -----------------------------------------------------------------------------------------------------------
-
-
-def store_options(now: int | None, queue: str, given: dict[str, Any]) -> Steps[list[str]]:
-    """Create the queue, and store the options that a handle names. Returns the prefixes of its partitions.
-
-    Raises ``ValueError`` if others are stored (L9).
-    """
-    return (yield from _change_options(now, queue, lambda stored: rules.merge_options(queue, stored, given)))
-
-
-def configure(now: int | None, queue: str, changes: dict[str, Any]) -> Steps[list[str]]:
-    """Change options, where ``None`` means the default."""
-    return (
-        yield from _change_options(
-            now,
-            queue,
-            lambda stored: {name: value for name, value in (stored | changes).items() if value is not None},
+def redrive(
+    keyspace: Keyspace, prefixes: list[str], ids: Sequence[int], position: Position, times: Sequence[int]
+) -> Steps[list[RedriveRow]]:
+    """Requeue the dead jobs among `ids`."""
+    rows: list[RedriveRow] = []
+    for prefix, indexes in partitions.split_ids(prefixes, ids).items():
+        with next_step("redrive", has_changes=bool(rows)):
+            reply = yield keyspace.call(
+                "redrive",
+                prefix,
+                ids=[ids[index] for index in indexes],
+                times=[times[index] for index in indexes] if times else [],
+                to_tail=position == "tail",
+            )
+        rows += (
+            RedriveRow(job_id, old_id, decode_text(group), bool(is_paused), decode_text(key), bool(is_key_taken))
+            for job_id, old_id, group, is_paused, key, is_key_taken in reply
         )
-    )
+    return sorted(rows, key=lambda row: row.old_id)
 
 
-def _change_options(
-    now: int | None, queue: str, change: Callable[[dict[str, Any]], dict[str, Any]]
+def create_queue(keyspace: Keyspace, queue: str, options: ExplicitOptions) -> Steps[list[str]]:
+    """Create a queue if necessary, add `options` to the stored ones, and return its partitions.
+
+    Raises:
+        ValueError: If an option conflicts with the stored value.
+    """
+    return _update_options(keyspace, queue, lambda stored: rules.merge_options(queue, stored, options))
+
+
+def configure(keyspace: Keyspace, queue: str, changes: ExplicitOptions) -> Steps[None]:
+    """Change a queue's options. `None` restores an option's default."""
+    yield from _update_options(keyspace, queue, lambda stored: without_none(**stored | changes))
+
+
+def _update_options(
+    keyspace: Keyspace, queue: str, update: Callable[[ExplicitOptions], ExplicitOptions]
 ) -> Steps[list[str]]:
-    """Write the options, also to each partition. The first place decides if several callers change them."""
-    first = key_prefix(queue)
+    """Update the primary copy of the options by compare-and-swap, then copy it to any partitions."""
+    primary = keyspace.queue_prefix(queue)
     while True:
-        before = yield GET, (f"{first}options",)
-        stored = json.loads(before or "{}")
-        wanted = change(stored)
+        stored = yield from keyspace.read_options(primary)
+        wanted = update(json.loads(stored or "{}"))
         options = rules.resolve_options(wanted)
-        if before is not None:
-            _check_partitions(queue, rules.resolve_options(stored), options)
-        if (before is None or wanted != stored) and not (
-            yield from _write_options(now, first, queue, before, stored, wanted)
-        ):
-            continue
-        prefixes = list_prefixes(queue, options.partitions)
-        if prefixes == [first]:
-            return prefixes
-        for prefix in prefixes:
-            before = yield GET, (f"{prefix}options",)
-            stored = json.loads(before or "{}")
-            if (before is None or wanted != stored) and not (
-                yield from _write_options(now, prefix, queue, before, stored, wanted)
-            ):
-                break
-        else:
-            if json.loads((yield GET, (f"{first}options",)) or "{}") == wanted:
-                return prefixes
+        if stored is not None:
+            _check_partitions(queue, decode_options(stored), options)
+        if (yield from _swap_options(keyspace, queue, primary, None, stored, wanted)):
+            break
+    prefixes = keyspace.partition_prefixes(queue, options.partitions)
+    if options.partitions > 1:
+        with next_step("changing the queue's options", has_changes=wanted != json.loads(stored or "{}")):
+            for index, prefix in enumerate(prefixes):
+                yield from _copy_options(keyspace, queue, prefix, index)
+    keyspace.known_queues[queue] = prefixes
+    return prefixes
+
+
+def _copy_options(keyspace: Keyspace, queue: str, prefix: str, partition: int) -> Steps[None]:
+    """Repeat until a partition has the primary's options, which another client may be changing."""
+    while True:
+        stored = yield from keyspace.read_options(prefix)
+        wanted = yield from keyspace.read_options(keyspace.queue_prefix(queue))
+        if wanted is None or wanted == stored:
+            return
+        yield from _swap_options(keyspace, queue, prefix, partition, stored, json.loads(wanted))
 
 
 def _check_partitions(queue: str, stored: QueueOptions, wanted: QueueOptions) -> None:
-    """Refuse what would need all partitions to be empty at the same moment."""
+    """Reject changes that would need all partitions to be empty at the same moment."""
     if wanted.partitions != stored.partitions:
         raise ValueError(
-            f"queue {queue!r} has partitions={stored.partitions}, which cannot become {wanted.partitions}: other "
-            "processes use them, so let a queue with another name take the new jobs"
+            f"queue {queue!r} has partitions={stored.partitions}, which cannot become {wanted.partitions}: send new "
+            "jobs to a queue with another name"
         )
     if stored.partitions > 1 and wanted.ordered != stored.ordered:
         raise ValueError(
-            f"queue {queue!r} has ordered={stored.ordered} and partitions={stored.partitions}: with partitions, this "
-            "cannot change"
+            f"queue {queue!r} has partitions={stored.partitions}, so ordered={stored.ordered} cannot be changed: send "
+            "new jobs to a queue with another name"
         )
 
 
-def _write_options(
-    now: int | None, prefix: str, queue: str, before: bytes | None, stored: dict[str, Any], wanted: dict[str, Any]
+def _swap_options(
+    keyspace: Keyspace, queue: str, prefix: str, partition: int | None, expected: str | None, wanted: ExplicitOptions
 ) -> Steps[bool]:
-    """Return whether the stored options were still the expected ones."""
+    """Replace the options under one prefix. Return False if they are no longer the expected ones."""
+    encoded = json.dumps(wanted, sort_keys=True)
+    if encoded == expected:
+        return True
     options = rules.resolve_options(wanted)
-    refusal = rules.find_refusal(queue, stored, wanted)
-    if before is None:
-        yield ADD_NAME, (QUEUES, queue)
-    # fmt: off
-    answer = yield STORE_OPTIONS, (
-        prefix, now, before, json.dumps(wanted, sort_keys=True), int(refusal is not None), *_numbers(options),
-        *options.limits,
+    error_if_not_empty = rules.nonempty_queue_error(queue, json.loads(expected or "{}"), wanted)
+    reply = yield keyspace.call(
+        "set_options",
+        prefix,
+        expected=expected,
+        options=encoded,
+        config=_encode_config(queue, partition, options),
+        partitions=options.partitions,
+        must_be_empty=error_if_not_empty is not None,
     )
-    # fmt: on
-    if answer == b"has jobs" and refusal is not None:
-        raise refusal
-    if answer.startswith(b"unknown "):
-        raise rules.unknown_limit(queue, [answer.removeprefix(b"unknown ").decode()])
-    if answer == b"stored" and before is not None:
-        position = b""
-        while position != b"0":
-            position = yield ARRANGE_GROUPS, (prefix, now, position or b"0")
-    return bool(answer == b"stored")
+    match reply:
+        case [b"conflict"]:
+            return False
+        case [b"not empty"] if error_if_not_empty is not None:
+            raise error_if_not_empty
+        case [b"unknown limit", name]:
+            raise rules.unknown_limit(queue, [name.decode()])
+    if expected is not None:
+        with next_step("changing the queue's options", has_changes=True):
+            yield from _refresh_groups(keyspace, prefix)
+    return True
 
 
-def _numbers(options: QueueOptions) -> tuple[int, ...]:
-    """Return the options as the functions store them."""
-    mode = 2 if options.transport else int(options.ordered)
-    # fmt: off
-    return (
-        options.max_running_per_group or _NO_LIMIT, mode, int(options.on_dead == "pause"), options.max_running or 0,
-        *gap_and_burst(options.rate), *gap_and_burst(options.rate_per_group),
+def _refresh_groups(keyspace: Keyspace, prefix: str) -> Steps[None]:
+    cursor = None
+    while cursor != "0":
+        cursor = (yield keyspace.call("refresh_groups", prefix, cursor=cursor or "0")).decode()
+
+
+def _encode_config(queue: str, partition: int | None, options: QueueOptions) -> str:
+    """Return the resolved options that the Lua code reads as `queue.config`."""
+    config = without_none(
+        name=queue,
+        partition=partition,
+        ordered=options.ordered,
+        transport=options.transport,
+        pause_on_dead=options.on_dead == "pause",
+        max_running=options.max_running,
+        max_running_per_group=options.max_running_per_group or NEVER,
+        rate=encode_rate(options.rate),
+        group_rate=encode_rate(options.rate_per_group),
+        shared_limits=options.limits,
     )
-    # fmt: on
+    return json.dumps(config)

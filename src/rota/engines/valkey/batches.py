@@ -1,4 +1,4 @@
-"""Batches (section B)."""
+"""Batches."""
 
 from __future__ import annotations
 
@@ -7,46 +7,21 @@ from typing import Any
 
 from rota.core import rules
 from rota.core.models import BatchRow, NewBatch, NewJob
-from rota.engines.base.operations import operation, read_operation
-from rota.engines.base.server import ServerPart
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey.admin import store_options
-from rota.engines.valkey.diagnostics import read_clock
-from rota.engines.valkey.enqueue import check_stored, write_jobs
-from rota.engines.valkey.jobs import to_id, write_job
-from rota.engines.valkey.limits import STORE
-from rota.engines.valkey.partitions import queue_name, split_jobs
-
-ENQUEUE = Statement("enqueue_batch")
-LIST = Statement("list_batches")
-CANCEL = Statement("cancel_batch")
-FORGET = Statement("forget_batches")
-
-_LAST = 2**53
+from rota.engines.base.operations import Executor, operation, read_operation
+from rota.engines.base.statements import Steps
+from rota.engines.valkey import admin, partitions
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.records import decode_named, encode_spec, without_none
+from rota.engines.valkey.replies import check_reply
+from rota.errors import TransactionError
 
 
-def create_target(now: int | None, batch: NewBatch) -> Steps[str]:
-    """Create the queue of the callback, and return the partition to which it will go."""
-    prefixes = yield from store_options(now, batch.queue, batch.options)
-    return next(iter(split_jobs(prefixes, [batch.callback])))
+class ValkeyBatches:
+    """Implements `BatchEngine`."""
 
-
-def enqueue(
-    now: int | None, prefix: str, queue: str, jobs: Sequence[NewJob], batch: NewBatch, target: str
-) -> Steps[int | None]:
-    """Store jobs and their batch, and return its id. ``None``: there is no queue."""
-    reply = yield ENQUEUE, (prefix, now, *write_batch(batch, target), *write_jobs(jobs, batch=1))
-    return None if reply is None else check_stored(queue, reply)[0]
-
-
-def write_batch(batch: NewBatch, target: str) -> tuple[str | int | bytes, ...]:
-    """Return a batch as the functions take it."""
-    callback = write_job(batch.callback)
-    return batch.name or "", int(batch.when == "done"), batch.queue, target, *callback
-
-
-class ValkeyBatches(ServerPart):
-    """``rota.engines.protocol.BatchEngine`` on a Valkey server."""
+    def __init__(self, executor: Executor, keyspace: Keyspace) -> None:
+        self.executor = executor
+        self._keyspace = keyspace
 
     @read_operation
     def get(self, batch_id: int) -> Steps[BatchRow | None]:
@@ -55,43 +30,61 @@ class ValkeyBatches(ServerPart):
 
     @read_operation
     def find(self, name: str | None, limit: int, before: int | None) -> Steps[list[BatchRow]]:
-        found: list[BatchRow] = []
-        last = _LAST if before is None else before - 1
-        while len(found) < limit and (rows := (yield from self._list(last, rules.CLEANUP_LIMIT if name else limit))):
-            found += (row for row in rows if name in (None, row.name))
-            last = rows[-1].id - 1
-        return found[:limit]
-
-    def _list(self, last: int, count: int) -> Steps[list[BatchRow]]:
-        return [_read(values) for values in (yield LIST, (STORE, self._now(), to_id(last), count))]
+        matches: list[BatchRow] = []
+        max_id = None if before is None else before - 1
+        page_size = rules.CLEANUP_LIMIT if name else min(limit, rules.CLEANUP_LIMIT)
+        while len(matches) < limit and (rows := (yield from self._list(max_id, page_size))):
+            matches += (row for row in rows if name in (None, row.name))
+            max_id = rows[-1].id - 1
+        return matches[:limit]
 
     @operation
     def cancel(self, batch_id: int) -> Steps[int]:
-        cancelled: int = yield CANCEL, (STORE, self._now(), to_id(batch_id))
-        return cancelled
+        return int((yield self._keyspace.call("cancel_batch", id=batch_id)))
 
     @operation
-    def look(self) -> Steps[int | None]:
-        """Forget old batches. The callbacks need no look, because each settlement decides on them."""
-        now = self._now()
-        left = yield FORGET, (STORE, now, rules.BATCH_RETENTION)
-        if not left:
-            return None
-        return (yield from read_clock(now)) + rules.BATCH_CLEANUP_INTERVAL
+    def maintain(self) -> Steps[int | None]:
+        # No callback is ever left undecided here, so this only deletes old batches.
+        has_more = True
+        while has_more:
+            now, has_more, has_batches = yield self._keyspace.call("prune_batches", retention=rules.BATCH_RETENTION)
+        return now + rules.BATCH_CLEANUP_INTERVAL if has_batches else None
+
+    def _list(self, max_id: int | None, limit: int) -> Steps[list[BatchRow]]:
+        replies = yield self._keyspace.call("list_batches", max_id=max_id, limit=limit)
+        return [BatchRow._make(map(decode_named(reply).get, BatchRow._fields)) for reply in replies]
 
 
-def _read(values: list[Any]) -> BatchRow:
-    batch_id, name, prefix, needs_all, enqueued_at, total, live, dead, queue, callback_id, finished_at = values
-    return BatchRow(
-        id=batch_id,
-        name=name.decode() or None,
-        queue=queue_name(prefix.decode()),
-        when="done" if needs_all else "settled",
-        enqueued_at=enqueued_at,
-        total=total,
-        open=live,
-        dead=dead,
-        callback_queue=queue.decode(),
-        callback_id=callback_id or None,
-        finished_at=finished_at or None,
+def enqueue(keyspace: Keyspace, queue: str, prefixes: list[str], jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
+    """Store a batch with its jobs and return its ID."""
+    record = yield from prepare(keyspace, queue, prefixes, jobs, batch)
+    specs = [encode_spec(job._replace(on_conflict="raise")) for job in jobs]
+    reply = yield keyspace.call(
+        "enqueue_batch", record["prefix"], batch=record, callback=encode_spec(batch.callback), specs=specs
+    )
+    return int(check_reply(queue, reply))
+
+
+def prepare(
+    keyspace: Keyspace, queue: str, prefixes: list[str], jobs: Sequence[NewJob], batch: NewBatch
+) -> Steps[dict[str, Any]]:
+    """Create the callback's queue, choose the partitions, and return the batch for lua/batches.lua."""
+    prefix, *others = partitions.split_jobs(prefixes, jobs)
+    if others:
+        raise TransactionError(
+            f"a batch must be in one partition, but the groups or unique keys of these jobs belong to partitions "
+            f"{prefixes.index(prefix)} and {prefixes.index(others[0])} of queue {queue!r}, so nothing was stored: "
+            "enqueue one batch per group, or use a queue without partitions"
+        )
+    callback_prefixes = yield from admin.create_queue(keyspace, batch.queue, batch.options)
+    callback_prefix = partitions.for_job(callback_prefixes, batch.callback)
+    keyspace.require_same_slot([keyspace.store_prefix, prefix, callback_prefix], "a batch")
+    return without_none(
+        name=batch.name,
+        queue=queue,
+        prefix=prefix,
+        when=batch.when,
+        total=len(jobs),
+        callback_queue=batch.queue,
+        callback_prefix=callback_prefix,
     )

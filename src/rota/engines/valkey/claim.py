@@ -1,41 +1,88 @@
-"""Claiming (L, Q3 to Q5)."""
+"""Claiming, peeking and polling."""
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Sequence
+from itertools import islice
 
 from rota.core import rules
-from rota.core.models import Claim, NextDue
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey import merging
-from rota.engines.valkey.jobs import read_claims, write_request
-from rota.engines.valkey.queries import read_outlook
-
-CLAIM = Statement("claim")
+from rota.core.models import Claim, ClaimResult, JobRow, NextDue
+from rota.engines.base.statements import Steps
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.queries import earliest_due
+from rota.engines.valkey.records import decode_claim, decode_job
+from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, RotaError
 
 
 def claim(
-    now: int | None,
-    prefixes: Sequence[str],
+    keyspace: Keyspace,
+    prefixes: list[str],
     worker_id: str,
     n: int,
     visibility: int | None,
     min_priority: int | None,
-    waits: bool,
-) -> Steps[tuple[list[Claim], NextDue | None]]:
-    """Hand out up to ``n`` jobs of partitions that lie on one server, the first ones first.
-
-    ``waits``: the caller will wait for a wake-up if there are fewer, and gets the next_due then.
-    """
-    first, *others = prefixes
+    prefetch: int,
+) -> Steps[ClaimResult]:
+    """Claim from the partitions in the given order, in calls of bounded size, until there are enough jobs."""
     claims: list[Claim] = []
-    while len(claims) < n:
-        wanted = min(n - len(claims), rules.CLEANUP_LIMIT)
-        request = write_request(worker_id, wanted, visibility, min_priority, waits)
-        reply = yield CLAIM, (first, now, request, *others)
-        jobs, *outlooks = reply if isinstance(reply, list) else [reply]
-        found = read_claims(worker_id, jobs)
-        claims += found
-        if jobs[:1] == b"0" and len(found) < wanted:
-            return claims, merging.outlooks([read_outlook(values, 0) for values in outlooks]) if outlooks else None
-    return claims, None
+    dead_ids: list[int] = []
+    errors: list[RotaError] = []
+    slots = keyspace.group_by_slot(prefixes)
+    for slot in slots:
+        while (wanted := min(n + prefetch - len(claims), rules.CLEANUP_LIMIT)) > 0:
+            required = min(max(n - len(claims), 0), wanted)
+            try:
+                records, payloads, last_errors, dead, has_more = yield keyspace.call(
+                    "claim",
+                    slot[0],
+                    prefixes=slot,
+                    worker=worker_id,
+                    n=required,
+                    prefetch=wanted - required,
+                    visibility=visibility,
+                    min_priority=min_priority,
+                )
+            except (EngineBusy, EngineUnavailable, OutcomeUnknown) as error:
+                # Jobs that are already leased must reach the caller, and other cluster nodes may still be up.
+                errors.append(error)
+                break
+            claims += map(decode_claim, records, payloads, last_errors)
+            dead_ids += dead
+            if len(records) < wanted and not has_more:
+                break
+    if len(errors) == len(slots) and not claims and not dead_ids:
+        raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
+    return ClaimResult(claims, dead_ids)
+
+
+def peek(keyspace: Keyspace, prefixes: list[str], n: int) -> Steps[list[JobRow]]:
+    """Return the jobs that a claim would get. Across partitions, the order is an approximation."""
+    pages = []
+    for prefix in prefixes:
+        rows = None
+        while rows is None:  # The call only ran overdue timers.
+            rows = yield keyspace.call("peek", prefix, n=n)
+        pages.append([decode_job(row) for row in rows])
+    return list(islice(heapq.merge(*pages, key=lambda job: (-job.priority, job.run_at)), max(n, 0)))
+
+
+def poll(keyspace: Keyspace, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:
+    """Return when each non-empty queue may have work."""
+    owners = _owners_by_prefix(keyspace, queues)
+    slots = keyspace.group_by_slot([keyspace.store_prefix, *owners])
+    replies = yield from keyspace.read_available([keyspace.call("poll", slot[0], prefixes=slot) for slot in slots])
+    for _, _, partitioned_queues in replies:
+        keyspace.remember_queues(partitioned_queues or ())
+    if owners != _owners_by_prefix(keyspace, queues):
+        return (yield from poll(keyspace, queues))
+
+    due: dict[str, list[NextDue]] = {}
+    for now, rows, _ in replies:
+        for prefix, due_at, has_running_limit in rows:
+            due.setdefault(owners[prefix.decode()], []).append(NextDue(now, due_at, bool(has_running_limit)))
+    return {queue: earliest_due(partitions) for queue, partitions in due.items()}
+
+
+def _owners_by_prefix(keyspace: Keyspace, queues: Sequence[str]) -> dict[str, str]:
+    return {prefix: queue for queue in queues for prefix in keyspace.cached_partitions(queue)}

@@ -1,11 +1,11 @@
-"""The Valkey engine: one database of one server."""
+"""The Valkey and Redis engine. README.md explains its design."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, cast
 
-from rota.core.models import LimitRow
+from rota.core.models import LimitRow, NextDue
 from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerEngine
 from rota.engines.base.statements import Statement, Steps
@@ -17,19 +17,19 @@ from rota.engines.protocol import (
     QueueEngine,
     ScheduleEngine,
 )
-from rota.engines.valkey import diagnostics, limits
-from rota.engines.valkey.admin import list_queues
+from rota.engines.valkey import claim, diagnostics, limits
 from rota.engines.valkey.batches import ValkeyBatches
 from rota.engines.valkey.config import Config
-from rota.engines.valkey.dump import ValkeyMoving
+from rota.engines.valkey.dump import ValkeyDump
 from rota.engines.valkey.errors import ValkeyErrors
 from rota.engines.valkey.executor import ValkeyExecutor
 from rota.engines.valkey.functions import Functions
-from rota.engines.valkey.monitoring import ValkeyWatching
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.monitoring import ValkeyMonitoring, memory_usage
 from rota.engines.valkey.notifier import ValkeyNotifier
 from rota.engines.valkey.queue import ValkeyQueue
 from rota.engines.valkey.schedules import ValkeySchedules
-from rota.engines.valkey.transaction import Pins, ValkeyTransaction
+from rota.engines.valkey.transaction import LockRenewer, ValkeyTransaction
 
 _PUBLISH = Statement("PUBLISH")
 
@@ -44,19 +44,18 @@ class ValkeyEngine(ServerEngine):
         """Connect and check the server."""
         super().__init__(now)
         self.url = config.url
-        self.place = config.store_id
-        self.prefix = config.prefix
+        self.store_id = config.store_id
         self.database = config.endpoint.database
-        self.is_cluster = config.is_cluster
-        self.known_partitions: dict[str, list[str]] = {}
+        self.keyspace = Keyspace(config.prefix, self.injected_now, is_cluster=config.is_cluster)
         errors = ValkeyErrors(config.url, config.secrets)
         functions = Functions(as_scripts=not config.functions, is_cluster=config.is_cluster)
         self.executor = ValkeyExecutor(config, errors, functions)
         self.notifier = ValkeyNotifier(config, errors, self.executor)
-        self.pins = Pins(self.executor)
+        self._renewer = LockRenewer()
         try:
             self._server_time()  # Connect first, so that the handshake does not skew the clock offset.
             self.clock.synchronize(self._server_time)
+            self._check_store()
         except BaseException:
             self.close()
             raise
@@ -65,83 +64,74 @@ class ValkeyEngine(ServerEngine):
     def _server_time(self) -> Steps[int]:
         return (yield from diagnostics.read_clock(None))
 
-    # -- Operations --------------------------------------------------------------------------------------------------
+    @read_operation
+    def _check_store(self) -> Steps[None]:
+        return self.keyspace.check(self.url)
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
-        """Return the operations of a queue."""
-        return cast(QueueEngine, ValkeyQueue(self, name, options))
+        return cast(QueueEngine, ValkeyQueue(self.executor, self.keyspace, name, options))
 
     @property
     def batches(self) -> BatchEngine:
-        """The batches of the store."""
-        return cast(BatchEngine, ValkeyBatches(self))
+        return cast(BatchEngine, ValkeyBatches(self.executor, self.keyspace))
 
     @property
     def schedules(self) -> ScheduleEngine:
-        """The schedules of the store."""
-        return cast(ScheduleEngine, ValkeySchedules(self))
+        return cast(ScheduleEngine, ValkeySchedules(self.executor, self.keyspace))
 
     @property
     def monitoring(self) -> MonitoringEngine:
-        """What operators see of the store."""
-        return cast(MonitoringEngine, ValkeyWatching(self))
+        return cast(MonitoringEngine, ValkeyMonitoring(self.executor, self.keyspace))
 
     @property
-    def moving(self) -> DumpEngine:
-        """The contents of the store, for another one."""
-        return cast(DumpEngine, ValkeyMoving(self))
+    def transfer(self) -> DumpEngine:
+        return cast(DumpEngine, ValkeyDump(self.executor, self.keyspace))
 
     @read_operation
     def queues(self) -> Steps[list[str]]:
-        """Return the names of the queues that have jobs, options or a suspension, in order."""
-        return (yield from list_queues(self.injected_now()))
+        return self.keyspace.list_queues()
+
+    @read_operation
+    def poll(self, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:
+        return claim.poll(self.keyspace, queues)
 
     @operation
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> Steps[None]:
-        """Define a limit that queues share, or change it."""
-        yield from limits.define(self.injected_now(), name, max_running, rate)
+        return limits.define(self.keyspace, name, max_running, rate)
 
     @read_operation
     def limits(self) -> Steps[list[LimitRow]]:
-        """Return the limits that queues can share, by name."""
-        return (yield from limits.list_shared(self.injected_now()))
+        return limits.list_shared(self.keyspace)
 
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:
-        """Notify the listeners of a channel."""
         yield _PUBLISH, self.notifier.notification(channel, payload)
 
-    # -- Transactions ------------------------------------------------------------------------------------------------
-
     def begin(self) -> EngineTransaction:
-        """Begin a transaction. The server does not know it before it changes something."""
         self.executor.check_open()
-        return cast(EngineTransaction, ValkeyTransaction(self))
+        transaction = ValkeyTransaction(self.executor, self.keyspace, self._renewer, self.notifier.notification)
+        return cast(EngineTransaction, transaction)
 
     async def begin_async(self) -> EngineTransaction:
-        """Begin a transaction on an event loop."""
-        return self.begin()
+        return self.begin()  # It does no I/O.
 
     def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
-        """Refuse a connection: no other database can commit together with this server (X4)."""
         raise TypeError(
             f"{self.url} cannot join your database's transaction, got {type(connection).__name__}: write to an outbox "
             "there, or pass a transaction from store.transaction()"
         )
 
-    # -- End ---------------------------------------------------------------------------------------------------------
-
     @read_operation
     def diagnostics(self) -> Steps[dict[str, Any]]:
-        """Return what ``rota doctor`` shows of this engine."""
-        found = yield from diagnostics.gather()
-        return found | {
-            "place": self.place,
+        server = yield from diagnostics.gather()
+        if limit := server["memory_limit_bytes"]:
+            server["memory_usage"] = yield from memory_usage(self.keyspace, server["memory_bytes"], limit)
+        return server | {
+            "store_id": self.store_id,
             "clock_ahead_seconds": self.clock.offset_seconds,
             "notifications": self.notifier.state,
         }
 
     def close(self) -> None:
-        """Wait for running operations, then close all connections."""
-        self.pins.end()
+        self._renewer.close()
         super().close()

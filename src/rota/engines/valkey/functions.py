@@ -1,8 +1,7 @@
-"""The functions that the server runs (``functions/*.lua``), as a library or as scripts.
+"""Assembles `lua/*.lua` and loads it into the server, as a function library or as scripts.
 
-The name of the library has a hash of its text. So the releases that run during a deployment have their own functions,
-and each finds those that it was tested with. A release that stores its functions deletes those that nobody has called
-for a week. A process that still needs them stores them again.
+The library's name includes a hash of its source, so different versions of Rota can run side by side during a
+deployment. Loading a version deletes those that have been idle for a week; a client that still needs one reloads it.
 """
 
 from __future__ import annotations
@@ -17,100 +16,88 @@ from typing import Any
 
 from redis import ResponseError
 
-# These make the data grow. With the memory full, the server refuses them, and everything that makes room goes on.
-GROWING = frozenset(
-    {"enqueue", "enqueue_plain", "enqueue_batch", "enqueue_spread", "replace_schedule", "commit", "write_records"}
-)
-
-UNUSED = 7 * 86_400  # Seconds.
-
-_ALSO_WHEN_FULL = "'allow-oom'"
-# Lua allows 200 local names. Those of these files end with them.
-_OWN_NAMES = (
-    "08_claim.lua",
-    "12_dead.lua",
-    "13_inspect.lua",
-    "15_watching.lua",
-    "16_transactions.lua",
-    "17_moving.lua",
-    "18_partitions.lua",
-)
-
-
-@cache
-def source() -> str:
-    """Return the text of all functions, in the order of their files."""
-    texts = []
-    for file in sorted((files(__package__) / "functions").iterdir(), key=lambda file: file.name):
-        text = file.read_text("utf-8")
-        texts.append(f"do\n{text}end\n" if file.name in _OWN_NAMES else text)
-    return "".join(texts)
-
-
-@cache
-def library() -> str:
-    """Return the name of the library."""
-    return f"rota_{blake2b(source().encode(), digest_size=5).hexdigest()}"
-
-
-def _register() -> str:
-    """Return the end of the library, which gives each function its name. Lua has no loops over tables there."""
-    # fmt: off
-    return "".join(
-        f"redis.register_function{{function_name = '{library()}_{name}', callback = functions.{name}, "
-        f"flags = {{{'' if name in GROWING else _ALSO_WHEN_FULL}}}}}\n"
-        for name in re.findall(r"^function functions\.(\w+)", source(), re.MULTILINE)
-    )
-    # fmt: on
+# A server that is out of memory refuses only these functions, so that workers can still drain the queues.
+DENY_OOM = frozenset({"enqueue", "enqueue_batch", "replace_schedule", "commit", "load"})
+MAX_IDLE_SECONDS = 7 * 86_400
 
 
 class Functions:
-    """Calls the functions on connections of one server."""
+    """Builds the commands that load and call the Lua functions.
+
+    Args:
+        as_scripts: Use `EVALSHA`, for servers without `FUNCTION`. It is slower, because each call redefines everything.
+        is_cluster: Whether the server is part of a cluster.
+    """
 
     def __init__(self, *, as_scripts: bool, is_cluster: bool) -> None:
-        """``as_scripts``: the server allows no functions. A script costs it several times as much."""
         self._as_scripts = as_scripts
         self._is_cluster = is_cluster
 
     def command(self, name: str, values: Sequence[Any]) -> list[Any]:
-        """Return the command that calls a function. The first values are the prefix of a queue's keys, and the time."""
-        key, now, *others = values
-        if now is not None:
-            key = f"{key}@{now}"
-        keys = [1, key]
-        if self._is_cluster:
-            # The second key never exists. So while a slot moves key by key, the servers refuse each call (TRYAGAIN).
-            # Otherwise they would run it with the keys that are there, and break the queue.
-            keys = [2, key, f"{key}nothing"]
-        others = [b"" if value is None else value for value in others]
+        """Return the command that calls a function. `values` are a key prefix and the arguments."""
+        prefix, *arguments = values
+        # A function must not run while its slot is migrating, because it would see only some of its keys. Declaring
+        # two keys that never exist makes both nodes refuse it until the migration is complete.
+        keys = [prefix, f"{prefix}absent"] if self._is_cluster else [prefix]
         if self._as_scripts:
-            return ["EVALSHA", _script(name in GROWING)[1], *keys, name, *others]
-        return ["FCALL", f"{library()}_{name}", *keys, *others]
+            return ["EVALSHA", _script_digest(name in DENY_OOM), len(keys), *keys, *arguments, name]
+        return ["FCALL", f"{library_name()}_{name}", len(keys), *keys, *arguments]
 
     def load(self, send: Callable[..., Any]) -> None:
         """Load the functions into a server. Other processes may be doing the same."""
         if self._as_scripts:
-            for grows in (True, False):
-                send("SCRIPT", "LOAD", _script(grows)[0])
+            for deny_oom in (True, False):
+                send("SCRIPT", "LOAD", _script(deny_oom))
             return
         try:
-            send("FUNCTION", "LOAD", f"#!lua name={library()}\n{source()}{_register()}")
+            send("FUNCTION", "LOAD", _library())
         except ResponseError as error:
             if "already exists" not in str(error):
                 raise
         with suppress(ResponseError):  # The ACL may deny this cleanup.
-            self._delete_unused(send)
-
-    def _delete_unused(self, send: Callable[..., Any]) -> None:
-        for _, name, *_ in send("FUNCTION", "LIST", "LIBRARYNAME", "rota_*"):
-            with suppress(ResponseError):  # Another process has deleted it, or it is not Rota's.
-                if name.decode() != library() and send("FCALL", name + b"_idle", 0) > UNUSED:
-                    send("FUNCTION", "DELETE", name)
+            _delete_idle_libraries(send)
 
 
 @cache
-def _script(grows: bool) -> tuple[str, str]:
-    """Return a script with all functions, and its name. One of the two runs also while the memory is full."""
-    flags = "" if grows else " flags=allow-oom"
-    text = f"#!lua{flags}\n{source()}\nreturn functions[table.remove(ARGV, 1)](KEYS, ARGV)\n"
-    return text, sha1(text.encode()).hexdigest()
+def library_name() -> str:
+    """Return the name of this version's library."""
+    return f"rota_{blake2b(_source().encode(), digest_size=5).hexdigest()}"
+
+
+@cache
+def _source() -> str:
+    directory = files(__package__) / "lua"
+    modules = {file.name: file.read_text("utf-8") for file in directory.iterdir() if file.name.endswith(".lua")}
+    prelude = modules.pop("prelude.lua")
+    return prelude + "".join(f"do\n{modules[name]}end\n" for name in sorted(modules))
+
+
+def _library() -> str:
+    library = library_name()
+    lines = [f"#!lua name={library}", _source(), f"redis.register_function('{library}_idle', idle_seconds)"]
+    # Lua cannot iterate over `api` itself, because `pairs` is not available while a library loads.
+    for name in re.findall(r"^function api\.(\w+)", _source(), re.MULTILINE):
+        flags = "" if name in DENY_OOM else "'allow-oom'"
+        lines.append(
+            f"redis.register_function{{function_name = '{library}_{name}', flags = {{{flags}}}, "
+            f"callback = function(keys, args) return dispatch('{name}', keys, args) end}}"
+        )
+    return "\n".join(lines)
+
+
+def _delete_idle_libraries(send: Callable[..., Any]) -> None:
+    for _, name, *_ in send("FUNCTION", "LIST", "LIBRARYNAME", "rota_*"):
+        with suppress(ResponseError):  # Another process has deleted it, or it is not Rota's.
+            if name.decode() != library_name() and send("FCALL", name + b"_idle", 0) > MAX_IDLE_SECONDS:
+                send("FUNCTION", "DELETE", name)
+
+
+def _script(deny_oom: bool) -> str:
+    """Return a script that runs the function named by its last argument."""
+    flags = "" if deny_oom else " flags=allow-oom"
+    return f"#!lua{flags}\n{_source()}\nreturn dispatch(ARGV[#ARGV], KEYS, ARGV)\n"
+
+
+@cache
+def _script_digest(deny_oom: bool) -> str:
+    return sha1(_script(deny_oom).encode(), usedforsecurity=False).hexdigest()

@@ -1,4 +1,4 @@
-"""Limits and rates (section R)."""
+"""Concurrency limits and rate limits."""
 
 from __future__ import annotations
 
@@ -6,37 +6,31 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rates
-from rota.core.models import LimitRow, QueueOptions
-from rota.engines.base.statements import Statement, Steps
-
-DEFINE = Statement("define_limit")
-LIST = Statement("list_limits")
-STORE = "rota:{store}:"
-"""The prefix of keys that belong to no queue."""
+from rota.core.models import LimitRow
+from rota.engines.base.statements import Steps
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.records import decode_text
 
 
-def define(now: int | None, name: str, max_running: int | None, rate: str | None) -> Steps[None]:
-    yield DEFINE, (STORE, now, name, max_running or 0, *gap_and_burst(rate), rate)
+def define(keyspace: Keyspace, name: str, max_running: int | None, rate: str | None) -> Steps[None]:
+    """Create or replace a shared limit."""
+    yield keyspace.call("define_limit", name=name, max_running=max_running, rate=encode_rate(rate))
 
 
-def gap_and_burst(rate: str | None) -> tuple[int, int]:
-    """Return a rate as the functions take it. Without one, both numbers are 0."""
-    parsed = None if rate is None else rates.parse(rate)
-    return (0, 0) if parsed is None else (parsed.gap, parsed.burst)
+def list_shared(keyspace: Keyspace) -> Steps[list[LimitRow]]:
+    """Return the shared limits, sorted by name."""
+    return sorted(map(decode_limit, (yield keyspace.call("list_limits"))))
 
 
-def list_shared(now: int | None) -> Steps[list[LimitRow]]:
-    return sorted(read((yield LIST, (STORE, now)), QueueOptions()), key=lambda limit: limit.name or "")
+def encode_rate(text: str | None) -> dict[str, Any] | None:
+    """Return a rate for lua/limits.lua."""
+    if text is None:
+        return None
+    rate = rates.parse(text)
+    return {"interval": rate.gap, "burst": rate.burst, "text": text}
 
 
-def read(rows: Sequence[Any], options: QueueOptions) -> list[LimitRow]:
-    """Return limits. The rate of the queue's own limit stands in its options."""
-    found = []
-    for name, max_running, rate, running, starts_at in rows:
-        text = rate.decode() if name else options.rate
-        found.append(
-            LimitRow(
-                name.decode() or None, max_running or None, text or None, running, starts_at if starts_at else None
-            )
-        )
-    return found
+def decode_limit(reply: Sequence[Any]) -> LimitRow:
+    """Decode one result of `limits.describe_all`."""
+    name, max_running, rate, running, next_start_at = reply
+    return LimitRow(decode_text(name), max_running, decode_text(rate), running, next_start_at)

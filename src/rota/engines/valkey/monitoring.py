@@ -1,148 +1,135 @@
-"""What operators see (section W)."""
+"""Worker reports, metrics and the audit log."""
 
 from __future__ import annotations
 
 import json
-from struct import Struct
+from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import AuditRow, BacklogRow, MemoryRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
-from rota.engines.base.operations import operation, read_operation
-from rota.engines.base.server import ServerPart
+from rota.core.metrics import INTERVALS, RETENTION
+from rota.core.models import AuditRow, MetricRow, OverviewRow, Resolution, WorkerReport, WorkerRow
+from rota.core.units import MICROSECONDS
+from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey.admin import list_queues
-from rota.engines.valkey.diagnostics import read_info
-from rota.engines.valkey.limits import STORE
-from rota.engines.valkey.partitions import read_prefixes
-from rota.engines.valkey.queries import find_key, get, read_stats
+from rota.engines.valkey import queries
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.records import decode_named, without_none
 
-REPORT = Statement("report")
-LIST_WORKERS = Statement("list_workers")
-LIST_MINUTES = Statement("list_minutes")
-LOG_ACTION = Statement("log_action")
-LIST_ACTIONS = Statement("list_actions")
-STATS = Statement("stats")
-IS_GROUP = Statement("is_group")
-
-_WORKER = Struct(">qq")
-_TALLY = Struct(">qqqq")
-_ACTION = Struct(">qq")
+RESOLUTIONS = [{"name": name, "length": length, "retention": RETENTION[name]} for name, length in INTERVALS.items()]
 
 
-class ValkeyWatching(ServerPart):
-    """``rota.engines.protocol.MonitoringEngine`` on a Valkey server."""
+class ValkeyMonitoring:
+    """Implements `MonitoringEngine`."""
+
+    def __init__(self, executor: Executor, keyspace: Keyspace) -> None:
+        self.executor = executor
+        self._keyspace = keyspace
 
     @operation
-    def report(self, report: WorkerReport) -> Steps[list[BacklogRow]]:
-        queues: list[str | int] = []
+    def report(self, report: WorkerReport) -> Steps[dict[str, int]]:
+        keyspace = self._keyspace
+        partitioned = yield from keyspace.list_queues(min_partitions=2)
+        queues: list[dict[str, Any]] = []
         for name in report.queues:
-            prefixes = yield from read_prefixes(name)
-            ready = 0
-            for prefix in prefixes if len(prefixes) > 1 else ():
-                ready += (yield STATS, (prefix, self._now()))[4]
-            queues += name, prefixes[0] if len(prefixes) == 1 else ready
-        tallies = [
-            value
-            for queue, name, done, failed, retried, duration in report.tallies
-            for value in (f"{queue}\0{name or ''}", done, failed, retried, duration)
-        ]
-        about = report.about or ""
-        values = report.worker_id, about, rules.REPORT_RETENTION, len(report.queues), *queues, *tallies
-        minute, *counted = yield REPORT, (STORE, self._now(), *values)
-        return [
-            BacklogRow(minute, queue.decode(), ready) for queue, ready in zip(counted[::2], counted[1::2], strict=True)
-        ]
+            if name in partitioned:
+                parts = yield from queries.partition_stats(keyspace, keyspace.cached_partitions(name))
+                queues.append({"name": name, "ready": sum(part["ready"] for part in parts)})
+            else:
+                queues.append({"name": name, "prefix": keyspace.queue_prefix(name)})
+        reply = yield keyspace.call(
+            "report",
+            worker=report.worker_id,
+            about=report.about,
+            queues=queues,
+            metrics=[without_none(**metric._asdict()) for metric in report.metrics],
+            resolutions=RESOLUTIONS,
+            retention=rules.REPORT_RETENTION,
+            count_limit=rules.COUNT_LIMIT,
+        )
+        return decode_named(reply)
 
     @read_operation
     def workers(self) -> Steps[tuple[int, list[WorkerRow]]]:
-        now, found = yield LIST_WORKERS, (STORE, self._now())
-        rows = []
-        for worker_id, record in zip(found[::2], found[1::2], strict=True):
-            started_at, seen_at = _WORKER.unpack_from(record)
-            rows.append(WorkerRow(worker_id.decode(), started_at, seen_at, record[_WORKER.size :].decode()))
-        return now, sorted(rows)
+        now, rows = yield self._keyspace.call("list_workers")
+        return now, sorted(
+            WorkerRow(worker_id.decode(), started_at, seen_at, about.decode())
+            for worker_id, started_at, seen_at, about in rows
+        )
 
     @read_operation
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
-        rows = []
-        for at, name, record in (yield from self._list_minutes("tallies", minutes)):
-            of, _, task = name.partition("\0")
-            if queue in (None, of):
-                rows.append(MetricRow(at, of, task or None, *_TALLY.unpack(record)))
-        rows.sort(key=lambda row: (row.at, row.queue, row.name or ""))
-        return rows if by_task else rules.add_up(rows)
-
-    @read_operation
-    def backlogs(self, queue: str | None, minutes: int) -> Steps[list[BacklogRow]]:
-        found = yield from self._list_minutes("backlogs", minutes)
-        rows = (BacklogRow(at, name, min(int(ready), rules.COUNT_LIMIT)) for at, name, ready in found)
-        return sorted(row for row in rows if queue in (None, row.queue))
-
-    def _list_minutes(self, kind: str, minutes: int) -> Steps[list[tuple[int, str, Any]]]:
-        found = yield LIST_MINUTES, (STORE, self._now(), kind, minutes)
-        return [
-            (at, name.decode(), value)
-            for at, values in zip(found[::2], found[1::2], strict=True)
-            for name, value in zip(values[::2], values[1::2], strict=True)
-        ]
+    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> Steps[list[MetricRow]]:
+        rows = yield self._keyspace.call(
+            "list_metrics", queue=queue, since=since, resolution=resolution, by_task=by_task
+        )
+        return [_decode_metric(*row) for row in sorted(rows)]
 
     @read_operation
     def overview(self) -> Steps[tuple[int, list[OverviewRow]]]:
-        now, _ = yield LIST_WORKERS, (STORE, self._now())
-        rows = []
-        for name in (yield from list_queues(self._now())):
-            replies = []
-            for prefix in (yield from read_prefixes(name)):
-                replies.append((yield STATS, (prefix, self._now())))
-            stats = read_stats(replies, [])
-            rows.append(
-                OverviewRow(
-                    name=name,
-                    ready=stats.ready,
-                    running=stats.processing,
-                    oldest_ready_at=stats.oldest_ready_at,
-                    has_dead=stats.dead > 0,
-                    has_paused_groups=any(reply[7] for reply in replies),
-                    suspension=stats.suspension,
-                )
-            )
-        return now, rows
-
-    @read_operation
-    def memory(self) -> Steps[MemoryRow | None]:
-        info = yield from read_info()
-        used, limit = int(info.get("used_memory", 0)), int(info.get("maxmemory", 0))
-        if not limit:
-            return None
-        # Workers note it once a minute.
-        noted = yield from self._list_minutes("memory", rules.REPORT_RETENTION // rules.MINUTE)
-        if not noted:
-            return MemoryRow(used, limit, None)
-        (first_at, _, first), (last_at, _, last) = noted[0], noted[-1]
-        grown = int(last) - int(first)
-        return MemoryRow(used, limit, max(limit - used, 0) * (last_at - first_at) // grown if grown > 0 else None)
-
-    @read_operation
-    def search(self, text: str, job_id: int) -> Steps[list[SearchRow]]:
-        found = []
-        now = self._now()
-        for name in (yield from list_queues(now)):
-            for prefix in (yield from read_prefixes(name)):
-                jobs = {job_id, (yield from find_key(now, prefix, text))} - {None}
-                for one in sorted(id for id in jobs if id):
-                    if (yield from get(now, prefix, one)) is not None:
-                        found.append(SearchRow(name, one))
-                if (yield IS_GROUP, (prefix, now, text)):
-                    found.append(SearchRow(name, None))
-        return found
+        keyspace = self._keyspace
+        queues = {name: keyspace.cached_partitions(name) for name in (yield from keyspace.list_queues())}
+        prefixes = [prefix for partitions in queues.values() for prefix in partitions]
+        stats = dict(zip(prefixes, (yield from queries.partition_stats(keyspace, prefixes)), strict=True))
+        now = yield keyspace.call("now")
+        return now, [_summarize(name, [stats[prefix] for prefix in partitions]) for name, partitions in queues.items()]
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:
-        text = json.dumps([who, command, queue, outcome, ids])
-        yield LOG_ACTION, (STORE, self._now(), rules.MAX_AUDIT_ENTRIES, text)
+        return append_audit(self._keyspace, [{"fields": json.dumps([who, command, queue, outcome, ids])}])
 
     @read_operation
     def audit_log(self, limit: int, before: int | None) -> Steps[list[AuditRow]]:
-        records = yield LIST_ACTIONS, (STORE, self._now(), limit, before)
-        return [AuditRow(*_ACTION.unpack_from(record), *json.loads(record[_ACTION.size :])) for record in records]
+        return list_audit(self._keyspace, limit, before)
+
+
+def append_audit(keyspace: Keyspace, entries: list[dict[str, Any]]) -> Steps[None]:
+    """Append entries to the audit log, and drop the oldest if it is full."""
+    yield keyspace.call("append_audit", entries=entries, max_entries=rules.MAX_AUDIT_ENTRIES)
+
+
+def list_audit(keyspace: Keyspace, limit: int, before: int | None) -> Steps[list[AuditRow]]:
+    """Return audit entries with IDs below `before`, newest first."""
+    rows = yield keyspace.call("list_audit", limit=min(limit, rules.MAX_AUDIT_ENTRIES), before=before)
+    return [AuditRow(entry_id, at, *json.loads(fields)) for entry_id, at, fields in rows]
+
+
+def memory_usage(keyspace: Keyspace, used: int, limit: int) -> Steps[dict[str, Any]]:
+    """Return the `memory_usage` diagnostic, extrapolating from the samples that worker reports have taken."""
+    samples = yield Statement("ZRANGE"), (f"{keyspace.store_prefix}memory_samples", 0, -1)
+    full_in_seconds = None
+    if samples:
+        first_at, first_used = map(int, samples[0].split(b":"))
+        last_at, last_used = map(int, samples[-1].split(b":"))
+        if last_used > first_used:
+            full_in_seconds = max(limit - used, 0) * (last_at - first_at) / (last_used - first_used) / MICROSECONDS
+    return {"used": used, "limit": limit, "full_in_seconds": full_in_seconds}
+
+
+def _decode_metric(at: int, field: bytes, encoded: bytes) -> MetricRow:
+    queue, _, task = field.decode().partition("\0")
+    row = json.loads(encoded)
+    return MetricRow(
+        at=at,
+        queue=queue,
+        name=task or None,
+        done=row["done"],
+        failed=row["failed"],
+        retried=row["retried"],
+        duration=int(row["duration"]),  # Lua writes numbers above 1e14 as floats.
+        histogram={int(bucket): count for bucket, count in row["histogram"].items()},
+        ready=row.get("ready"),
+    )
+
+
+def _summarize(name: str, parts: Sequence[dict[str, Any]]) -> OverviewRow:
+    stats = queries.combine_stats(parts)
+    return OverviewRow(
+        name=name,
+        ready=stats.ready,
+        running=stats.processing,
+        oldest_ready_at=stats.oldest_ready_at,
+        has_dead=stats.dead > 0,
+        has_paused_groups=any(part["paused_groups"] for part in parts),
+        pause=stats.pause,
+        retrying=stats.retrying,
+    )

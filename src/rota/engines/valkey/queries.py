@@ -1,201 +1,259 @@
-"""Inspection (Q11, Q14)."""
+"""Queries about jobs, groups and queues, combined across partitions."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
-from typing import Any
+from math import inf
+from typing import Any, NamedTuple
 
 from rota.core import explain, rules
-from rota.core.models import ExplainInput, GroupRow, JobFilter, JobRow, LimitRow, NextDue, QueueOptions, StatsRow
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey import limits, merging
-from rota.engines.valkey.jobs import read_job, read_suspension, to_id
+from rota.core.models import ErrorGroupRow, ExplainInput, GroupRow, JobFilter, JobRow, NextDue, StatsRow
+from rota.engines.base.statements import Steps
+from rota.engines.valkey import partitions
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.limits import decode_limit
+from rota.engines.valkey.records import decode_job, decode_named, decode_options, decode_pause, encode_filter
 
-SHOW = Statement("get")
-FIND_KEY = Statement("find_key")
-SELECT = Statement("select")
-SKIP_JOBS = Statement("skip_jobs")
-PEEK = Statement("peek")
-STATS = Statement("stats")
-OUTLOOKS = Statement("outlooks")
-SITUATION = Statement("explain_input")
-LIST_GROUPS = Statement("list_groups")
-LIST_PAUSED = Statement("list_paused")
-SHOW_GROUPS = Statement("show_groups")
-LOOK_FOR_MEMBERS = Statement("look_for_members")
-_SLACK = 5_000
-OPTIONS = Statement("GET")
+# Allows for the varying latency of two successive calls, in microseconds.
+LATENCY_MARGIN = 5_000
 
 
-def get(now: int | None, prefix: str, job_id: int, *, awaits: bool = False) -> Steps[JobRow | None]:
-    """Return a job. ``awaits``: a call waits for its next change."""
-    values = yield SHOW, (prefix, now, to_id(job_id), int(awaits))
-    return None if values is None else read_job(values)
+def get_job(keyspace: Keyspace, prefix: str, job_id: int, *, watch: bool = False) -> Steps[JobRow | None]:
+    """Return a job. With `watch`, its next change publishes a wake-up."""
+    reply = yield keyspace.call("get_job", prefix, id=job_id, watch=watch)
+    return None if reply is None else decode_job(reply)
 
 
-def find_key(now: int | None, prefix: str, key: str) -> Steps[int | None]:
-    return (yield FIND_KEY, (prefix, now, key)) or None
+def find_key(keyspace: Keyspace, prefixes: list[str], key: str) -> Steps[int | None]:
+    """Return the ID of the job that holds a unique key."""
+    holders = yield from keyspace.read_many([keyspace.call("find_key", prefix, key=key) for prefix in prefixes])
+    return next((job_id for job_id in holders if job_id is not None), None)
 
 
-def write_filter(selected: JobFilter) -> tuple[Any, ...]:
-    """Return a filter as the functions take it."""
-    return tuple(selected)
+def list_jobs(
+    keyspace: Keyspace, prefixes: list[str], where: JobFilter, limit: int, after: int | None, newest_first: bool
+) -> Steps[tuple[list[JobRow], int | None]]:
+    """Return a page of matching jobs in ID order, and the next page's cursor."""
+    direction = -1 if newest_first else 1
+    jobs: list[JobRow] = []
+    max_steps = (rules.SEARCH_LIMIT + limit) // rules.CLEANUP_LIMIT // len(prefixes)
+    for _ in range(max(max_steps, 1)):
+        request = {"filter": encode_filter(where), "limit": limit - len(jobs), "descending": newest_first}
+        replies = yield from keyspace.read_many(
+            [keyspace.call("list_jobs", prefix, after=after, **request) for prefix in prefixes]
+        )
+        # The result is complete only up to the partition that has advanced the least.
+        cursors = [cursor for _, cursor in replies if cursor is not None]
+        after = min(cursors, key=lambda cursor: cursor * direction, default=None)
+        page = sorted((decode_job(row) for rows, _ in replies for row in rows), key=lambda job: job.id * direction)
+        jobs += [job for job in page if after is None or job.id * direction <= after * direction]
+        if after is None or len(jobs) >= limit:
+            break
+    return (jobs[:limit], jobs[limit - 1].id) if len(jobs) > limit else (jobs, after)
 
 
-def _select(prefix: str, selected: JobFilter, limit: int, after: int | None, is_whole: bool) -> Steps[list[Any]]:
-    """Look for jobs in rounds, so that other calls do not wait long."""
-    found: list[Any] = []
-    last = to_id(max(after or 0, 0))
-    while last and len(found) < limit:
-        wanted = min(limit - len(found), rules.CLEANUP_LIMIT)
-        last, *some = yield SELECT, (prefix, None, *write_filter(selected), wanted, last, int(is_whole))
-        found += some
-    return found
+# -- Counts and due times ----------------------------------------------------------------------------------------------
 
 
-def jobs(prefix: str, selected: JobFilter, limit: int, after: int | None) -> Steps[list[JobRow]]:
-    return [read_job(values) for values in (yield from _select(prefix, selected, limit, after, True))]
+def partition_stats(keyspace: Keyspace, prefixes: Sequence[str]) -> Steps[list[dict[str, Any]]]:
+    """Return the raw counts of each partition."""
+    replies = yield from keyspace.read_many([keyspace.call("stats", prefix) for prefix in prefixes])
+    return [decode_named(reply) for reply in replies]
 
 
-def find(prefix: str, selected: JobFilter, limit: int, after: int | None) -> Steps[list[int]]:
-    return (yield from _select(prefix, selected, limit, after, False))
+def combine_stats(parts: Sequence[dict[str, Any]]) -> StatsRow:
+    """Add up the counts of a queue's partitions."""
 
+    def total(name: str) -> int:
+        return sum(part[name] for part in parts)
 
-def horizon(prefix: str, after: int | None) -> Steps[int | None]:
-    """Return the id at which a search has looked at enough jobs."""
-    last: int | None = max(after or 0, 0)
-    for _ in range(rules.SEARCH_LIMIT // rules.CLEANUP_LIMIT):
-        last = (yield SKIP_JOBS, (prefix, None, to_id(last or 0), rules.CLEANUP_LIMIT)) or None
-        if last is None:
-            return None
-    return last
-
-
-def peek(now: int | None, prefix: str, n: int) -> Steps[list[JobRow]]:
-    return [read_job(values) for values in (yield PEEK, (prefix, now, n))]
-
-
-def stats(now: int | None, prefixes: Sequence[str]) -> Steps[StatsRow]:
-    replies = []
-    for prefix in prefixes:
-        replies.append((yield STATS, (prefix, now)))
-    return read_stats(replies, limits.read(replies[0][-1][3], (yield from _options(prefixes[0]))))
-
-
-def read_stats(replies: Sequence[list[Any]], found: Sequence[LimitRow]) -> StatsRow:
-    """Return the counts of a queue, from those of its partitions."""
-    *counts, ready = [sum(counts) for counts in zip(*(reply[:5] for reply in replies), strict=True)]
-    numbers, capped = rules.cap(counts)
-    oldest_ready_at = min((reply[5] for reply in replies if reply[5]), default=0)
-    suspension = replies[0][6]
-    next_due = merging.outlooks([read_outlook(reply[8], 0) for reply in replies])
+    counts, capped = rules.cap_counts(map(total, ("pending", "processing", "done", "dead")))
+    due = earliest_due([_decode_next_due(part["next_due"], 0) for part in parts])
+    *_, limits = parts[0]["next_due"]
+    ready_times = [part["oldest_ready_at"] for part in parts if part["oldest_ready_at"] is not None]
     return StatsRow(
-        *numbers,
-        min(ready, rules.COUNT_LIMIT),
-        capped,
-        oldest_ready_at or None,
-        next_due.due_at,
-        read_suspension(suspension),
-        next_due.now,
-        found,
+        *counts,
+        ready=min(total("ready"), rules.COUNT_LIMIT),
+        capped=capped,
+        oldest_ready_at=min(ready_times, default=None),
+        next_due_at=due.due_at,
+        pause=decode_pause(parts[0]["pause"]),
+        now=due.now,
+        limits=[decode_limit(limit) for limit in limits],
+        retrying=min(total("retrying"), rules.COUNT_LIMIT),
     )
 
 
-def outlooks(now: int | None, prefixes: Sequence[str], elapsed: int) -> Steps[list[NextDue]]:
-    """Return the next_due of each partition. They lie on one server."""
-    # No two calls take the same time to reach the server.
-    elapsed += _SLACK if now is None else 0
-    first, *others = prefixes
-    return [read_outlook(values, elapsed) for values in (yield OUTLOOKS, (first, now, elapsed, *others))]
-
-
-def read_outlook(values: list[Any], elapsed: int) -> NextDue:
-    """Return when a claim that found nothing may find a job."""
-    now, due_at, ready, rows = values
-    if not rows:
-        return NextDue(now, due_at or None)
-    found = limits.read(rows, QueueOptions())
-    starts_at = max((one.next_start_at or 0 for one in found), default=0)
-    ends_count = any(one.max_running is not None for one in found)
-    return rules.next_due(
-        now, due_at or None, bool(ready), None, starts_at if starts_at > now - elapsed else None, ends_count
+def next_due(keyspace: Keyspace, prefixes: list[str], elapsed: int) -> Steps[NextDue]:
+    """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
+    if keyspace.now() is None:
+        elapsed += LATENCY_MARGIN
+    slots = keyspace.group_by_slot(prefixes)
+    replies = yield from keyspace.read_available(
+        [keyspace.call("next_due", slot[0], prefixes=slot, elapsed=elapsed) for slot in slots]
     )
+    return earliest_due([_decode_next_due(row, elapsed) for reply in replies for row in reply])
 
 
-def _options(prefix: str) -> Steps[QueueOptions]:
-    return rules.resolve_options(json.loads((yield OPTIONS, (f"{prefix}options",)) or "{}"))
+def earliest_due(parts: Sequence[NextDue]) -> NextDue:
+    """Return the partition with the shortest wait. Cluster nodes have different clocks, so times do not compare."""
+    return min(parts, key=lambda part: inf if part.due_at is None else part.due_at - part.now)
+
+
+def _decode_next_due(reply: Sequence[Any], elapsed: int) -> NextDue:
+    now, due_at, has_ready, rows = reply
+    limits = [decode_limit(row) for row in rows]
+    starts = [limit.next_start_at for limit in limits if limit.next_start_at is not None]
+    starts_at = max((start for start in starts if start > now - elapsed), default=None)
+    has_running_limit = any(limit.max_running is not None for limit in limits)
+    return rules.next_due(now, due_at, bool(has_ready), None, starts_at, has_running_limit)
 
 
 # -- Groups ------------------------------------------------------------------------------------------------------------
 
 
-def groups(now: int | None, prefix: str, limit: int, after: str | None, paused: bool) -> Steps[list[GroupRow]]:
-    names = {name.decode() for name in (yield LIST_PAUSED, (prefix, now))} - {""}
-    position = b"" if paused else b"0"
-    while position:
-        position, *some = yield LIST_GROUPS, (prefix, now, position)
-        names.update(name.decode() for name in some)
-        position = b"" if position == b"0" else position
-    chosen = sorted(name for name in names if after is None or name > after)[:limit]
-    if not chosen:
-        return []
-    options = yield from _options(prefix)
-    shown = yield SHOW_GROUPS, (prefix, now, *chosen)
-    members = yield from _look_for_members(now, prefix, chosen, sum(live for live, *_ in shown))
+class GroupMember(NamedTuple):
+    """A sampled job of a group."""
+
+    priority: int
+    enqueued_at: int
+    is_parked: bool
+
+
+def groups(
+    keyspace: Keyspace, prefixes: list[str], limit: int, after: str | None, paused: bool
+) -> Steps[list[GroupRow]]:
+    """Return a page of groups, or of paused groups, by name."""
+    rows: list[GroupRow] = []
+    for prefix in prefixes:
+        names = yield from _scan_group_names(keyspace, prefix, "pauses")
+        if not paused:
+            names |= yield from _scan_group_names(keyspace, prefix, "groups")
+        # This also drops "", the name under which the whole queue is paused.
+        if page := sorted(name for name in names if name > (after or ""))[:limit]:
+            rows += yield from _describe_groups(keyspace, prefix, page)
+    return sorted(rows, key=lambda row: row.name)[:limit]
+
+
+def _scan_group_names(keyspace: Keyspace, prefix: str, source: str) -> Steps[set[str]]:
+    names: set[str] = set()
+    cursor = b"0"
+    while True:
+        cursor, page = yield keyspace.call("list_group_names", prefix, source=source, cursor=cursor.decode())
+        names.update(name.decode() for name in page)
+        if cursor == b"0":
+            return names
+
+
+def _describe_groups(keyspace: Keyspace, prefix: str, names: list[str]) -> Steps[list[GroupRow]]:
+    options = decode_options((yield from keyspace.read_options(prefix)))
+    states = [decode_named(reply) for reply in (yield keyspace.call("describe_groups", prefix, names=names))]
+    samples = yield from _sample_groups(keyspace, prefix, names, sum(state["size"] for state in states))
     rows = []
-    for name, (live, running, last, suspension, starts_at), (priority, oldest_at, parked) in zip(
-        chosen, shown, members, strict=True
-    ):
-        row = GroupRow(
-            name=name,
-            jobs=min(live, rules.GROUP_COUNT_LIMIT),
-            running=running - parked,
-            priority=priority,
-            oldest_at=oldest_at,
-            last_claimed_at=last or None,
-            suspension=read_suspension(suspension),
-            held_back=explain.explain_group_limits(options, running - parked, starts_at or None),
+    for name, state in zip(names, states, strict=True):
+        members = samples[name]
+        running = state["running"] - sum(member.is_parked for member in members)
+        rows.append(
+            GroupRow(
+                name=name,
+                jobs=min(state["size"], rules.GROUP_COUNT_LIMIT),
+                running=running,
+                priority=max((member.priority for member in members), default=0),
+                oldest_at=min((member.enqueued_at for member in members), default=None),
+                last_claimed_at=state["last_claimed_at"],
+                pause=decode_pause(state["pause"]),
+                held_back=explain.explain_group_limits(options, running, state["starts_at"]),
+            )
         )
-        rows.append(row)
     return rows
 
 
-def _look_for_members(
-    now: int | None, prefix: str, names: list[str], live: int
-) -> Steps[list[tuple[int, int | None, int]]]:
-    """Return the highest priority, the first enqueue and the number of parked jobs of groups, among the oldest jobs."""
-    found: list[tuple[int, int | None, int]] = [(0, None, 0)] * len(names)
-    last, looks = to_id(0), 0
-    while last and live > 0 and looks < rules.COUNT_LIMIT // rules.CLEANUP_LIMIT:
-        last, *some = yield LOOK_FOR_MEMBERS, (prefix, now, last, *names)
-        looks += 1
-        for place, (seen, priority, oldest_at, parked) in enumerate(some):
-            if seen:
-                known = found[place]
-                highest = priority if known[1] is None else max(known[0], priority)
-                oldest = oldest_at if known[1] is None else min(known[1], oldest_at)
-                found[place] = highest, oldest, known[2] + parked
-                live -= seen
-    return found
+def _sample_groups(keyspace: Keyspace, prefix: str, names: list[str], size: int) -> Steps[dict[str, list[GroupMember]]]:
+    """Search the queue's oldest jobs for the `size` members of some groups."""
+    samples: dict[str, list[GroupMember]] = {name: [] for name in names}
+    for offset in range(0, rules.COUNT_LIMIT, rules.CLEANUP_LIMIT):
+        if size <= 0:
+            break
+        rows = yield keyspace.call("sample_groups", prefix, names=names, offset=offset, limit=rules.CLEANUP_LIMIT)
+        for name, priority, enqueued_at, is_parked in rows:
+            samples[name.decode()].append(GroupMember(priority, enqueued_at, bool(is_parked)))
+        size -= len(rows)
+    return samples
 
 
-def explain_input(now: int | None, prefix: str, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
-    asked = None if job_id is None else to_id(job_id)
-    read_at, options, *suspensions, job, ahead, running, limit_rows, group_starts_at = yield (
-        SITUATION,
-        (prefix, now, asked, group),
-    )
-    found = [read_job(values) if values else None for values in (job, ahead)]
-    line = rules.resolve_options(json.loads(options or "{}"))
+def explain_input(
+    keyspace: Keyspace, prefixes: list[str], job_id: int | None, group: str | None
+) -> Steps[ExplainInput]:
+    """Return the state that decides whether a job, or a group's next job, can be claimed."""
+    prefix = partitions.for_name(prefixes, group or "") if job_id is None else partitions.for_id(prefixes, job_id)
+    reply = decode_named((yield keyspace.call("explain_input", prefix, id=job_id, group=group)))
+    job, next_job = (decode_job(reply[name]) if reply.get(name) else None for name in ("job", "next_job"))
     return ExplainInput(
-        now=read_at,
-        options=line,
-        queue_suspension=read_suspension(suspensions[0]),
-        group_suspension=read_suspension(suspensions[1]),
-        job=found[1] if job_id is None else found[0],
-        ahead=None if found[1] is None or job_id in (None, found[1].id) else found[1],
-        running=tuple(read_job(values) for values in running),
-        limits=limits.read(limit_rows, line),
-        group_starts_at=group_starts_at or None,
+        now=reply["now"],
+        options=decode_options(reply["options"]),
+        queue_pause=decode_pause(reply["queue_pause"]),
+        group_pause=decode_pause(reply.get("group_pause")),
+        job=next_job if job_id is None else job,
+        ahead=None if next_job is None or job_id in (None, next_job.id) else next_job,
+        running=tuple(decode_job(row) for row in reply.get("running", ())),
+        limits=[decode_limit(row) for row in reply["limits"]],
+        group_starts_at=reply.get("group_starts_at"),
+    )
+
+
+# -- Dead letters by cause ---------------------------------------------------------------------------------------------
+
+
+def failures(keyspace: Keyspace, prefixes: list[str], where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
+    """Group the matching dead jobs by cause, most frequent first."""
+    rows: dict[str, ErrorGroupRow] = {}
+    for prefix in prefixes:
+        now, causes = yield keyspace.call("list_causes", prefix, limit=rules.CAUSE_LIMIT)
+        for cause, first_at in causes:
+            row = yield from _describe_cause(keyspace, prefix, where, cause.decode(), first_at, now)
+            if row is not None:
+                rows[row.cause] = _merge_error_groups(rows[row.cause], row) if row.cause in rows else row
+    return sorted(rows.values(), key=lambda row: (-row.jobs, row.cause))[:limit]
+
+
+def _describe_cause(
+    keyspace: Keyspace, prefix: str, where: JobFilter, cause: str, first_at: int, now: int
+) -> Steps[ErrorGroupRow | None]:
+    if where.cause not in (None, cause):
+        return None
+    # The index answers these two conditions. If there are no others, the server need not load any job.
+    conditions = encode_filter(where._replace(state=None, cause=None))
+    deaths: list[tuple[int, int]] = []
+    cursor, scanned = None, 0
+    while scanned <= rules.COUNT_LIMIT:
+        page, count, cursor = yield keyspace.call("list_deaths", prefix, cause=cause, filter=conditions, cursor=cursor)
+        deaths += page
+        scanned += count
+        if cursor is None:
+            break
+    if not deaths:
+        return None
+    capped = scanned > rules.COUNT_LIMIT
+    last_at, example_id = deaths[0]
+    example = yield from get_job(keyspace, prefix, example_id)
+    return ErrorGroupRow(
+        cause=cause,
+        jobs=min(len(deaths), rules.COUNT_LIMIT),
+        capped=capped,
+        first_at=first_at if capped else deaths[-1][0],
+        last_at=last_at,
+        example=example_id,
+        last_error=(example and example.last_error) or cause,
+        minutes=rules.count_minutes([died_at for died_at, _ in deaths], now, capped=capped),
+    )
+
+
+def _merge_error_groups(first: ErrorGroupRow, second: ErrorGroupRow) -> ErrorGroupRow:
+    latest = max(first, second, key=lambda row: (row.last_at, row.example))
+    jobs = first.jobs + second.jobs
+    return latest._replace(
+        jobs=min(jobs, rules.COUNT_LIMIT),
+        capped=first.capped or second.capped or jobs > rules.COUNT_LIMIT,
+        first_at=min(first.first_at, second.first_at),
+        minutes=[sum(pair) for pair in zip(first.minutes, second.minutes, strict=True)],
     )

@@ -1,53 +1,35 @@
-"""Schedules (section S)."""
+"""Schedule storage."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from struct import Struct
-from typing import Any, Protocol
+from typing import Any
 
-from rota.core.models import NewJob, ScheduleRow
-from rota.engines.base.operations import operation, read_operation
-from rota.engines.base.server import PartOwner, ServerPart
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey import admin
-from rota.engines.valkey.enqueue import check_stored, write_jobs
-from rota.engines.valkey.limits import STORE
-from rota.engines.valkey.partitions import check_together, key_prefix, read_prefixes, split_jobs
-
-READ = Statement("read_schedule")
-LIST = Statement("list_schedules")
-REPLACE = Statement("replace_schedule")
-
-_RECORD = Struct(">qq")
+from rota.core.models import EnqueueResult, NewJob, ScheduleRow
+from rota.engines.base.operations import Executor, operation, read_operation
+from rota.engines.base.statements import Steps
+from rota.engines.valkey import admin, partitions
+from rota.engines.valkey.enqueue import decode_results
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.records import encode_spec, without_none
 
 
-class Owner(PartOwner, Protocol):
-    """What schedules need of the engine."""
+class ValkeySchedules:
+    """Implements `ScheduleEngine`."""
 
-    is_cluster: bool
-
-
-class ValkeySchedules(ServerPart):
-    """``rota.engines.protocol.ScheduleEngine`` on a Valkey server."""
-
-    def __init__(self, owner: Owner) -> None:
-        super().__init__(owner)
-        self._is_cluster = owner.is_cluster
+    def __init__(self, executor: Executor, keyspace: Keyspace) -> None:
+        self.executor = executor
+        self._keyspace = keyspace
 
     @read_operation
     def read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
-        return (yield from self._read(name))
-
-    def _read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
-        now, record = yield READ, (STORE, self._now(), name)
-        return now, read_schedule(record) if record else None
+        return self._read(name)
 
     @read_operation
     def page(self, limit: int, after: str | None) -> Steps[list[ScheduleRow]]:
         _, rows = yield from self._list()
-        return sorted(row for row in rows if after is None or row.name > after)[:limit]
+        return [row for row in rows if after is None or row.name > after][:limit]
 
     @read_operation
     def upcoming(self, declared: Sequence[str], limit: int) -> Steps[tuple[int, list[ScheduleRow]]]:
@@ -55,36 +37,49 @@ class ValkeySchedules(ServerPart):
         active = [row for row in rows if row.paused_at is None and (not row.declared or row.name in declared)]
         return now, sorted(active, key=lambda row: row.next_at)[:limit]
 
-    def _list(self) -> Steps[tuple[int, list[ScheduleRow]]]:
-        now, records = yield LIST, (STORE, self._now())
-        return now, [read_schedule(record) for record in records]
-
-    def _check(self, new: ScheduleRow | None) -> Steps[None]:
-        """Refuse a schedule that could not change together with its queue."""
-        if new is not None and self._is_cluster:
-            check_together([STORE, *(yield from read_prefixes(new.queue))], "a schedule")
-
     @operation
     def replace(
         self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], *, wait: bool = True
-    ) -> Steps[list[int] | None]:
-        queue = (old or new).queue if new is None else new.queue  # type: ignore[union-attr]
-        prefix, now = key_prefix(queue), self._now()
-        yield from self._check(new)
+    ) -> Steps[list[EnqueueResult] | None]:
+        # `wait` has no effect: transactions do not lock schedules, but check their versions at commit.
+        keyspace = self._keyspace
+        if new is not None and keyspace.is_cluster:
+            prefixes = yield from keyspace.partitions(new.queue)
+            keyspace.require_same_slot([keyspace.store_prefix, *prefixes], "a schedule")
+        row = new or old
+        assert row is not None
+        return (yield from self._replace(name, row.queue, old.version if old else 0, new, jobs))
+
+    def _replace(
+        self, name: str, queue: str, expected_version: int, new: ScheduleRow | None, jobs: Sequence[NewJob]
+    ) -> Steps[list[EnqueueResult] | None]:
+        prefix = None
         if jobs:
-            # The jobs of a schedule have the same group and key.
-            prefix = next(iter(split_jobs((yield from admin.store_options(now, queue, {})), jobs)))
-        reply = yield REPLACE, (prefix, now, name, old.version if old else 0, *write_schedule(new), *write_jobs(jobs))
-        return None if reply == [b"changed"] else check_stored(queue, reply)
+            # All jobs of a schedule have the same group and unique key.
+            prefix = partitions.for_job((yield from admin.create_queue(self._keyspace, queue, {})), jobs[0])
+        reply = yield self._keyspace.call(
+            "replace_schedule",
+            prefix,
+            change=encode_change(name, new),
+            expected_version=expected_version,
+            specs=[encode_spec(job) for job in jobs],
+        )
+        return None if reply == [b"conflict"] else decode_results(queue, reply)
+
+    def _read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
+        now, reply = yield self._keyspace.call("get_schedule", name=name)
+        return now, reply and _decode_schedule(reply)
+
+    def _list(self) -> Steps[tuple[int, list[ScheduleRow]]]:
+        now, replies = yield self._keyspace.call("list_schedules")
+        return now, sorted(map(_decode_schedule, replies))
 
 
-def write_schedule(new: ScheduleRow | None) -> tuple[str, int]:
-    """Return the text of a schedule, and its last job, as the functions take them."""
-    return ("", 0) if new is None else (json.dumps(new), new.last_job or 0)
+def encode_change(name: str, new: ScheduleRow | None) -> dict[str, Any]:
+    """Return a change for lua/schedules.lua. `None` deletes the schedule."""
+    return {"name": name} if new is None else without_none(name=name, row=json.dumps(new), last_job=new.last_job)
 
 
-def read_schedule(record: bytes) -> ScheduleRow:
-    """Return a stored schedule."""
-    version, last_job = _RECORD.unpack_from(record)
-    values: list[Any] = json.loads(record[_RECORD.size :])
-    return ScheduleRow(*values)._replace(version=version, last_job=last_job or None)
+def _decode_schedule(reply: Sequence[Any]) -> ScheduleRow:
+    version, last_job, row = reply
+    return ScheduleRow(*json.loads(row))._replace(version=version, last_job=last_job)

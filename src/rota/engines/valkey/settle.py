@@ -1,77 +1,78 @@
-"""Settling and renewing claims (Q6, Q7, Q9)."""
+"""Settling and renewing leases."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Literal
 
-from rota.core import rules
 from rota.core.models import Claim, Settlement
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey.jobs import to_claim, to_id
-from rota.errors import LeaseLost
-
-ACK = Statement("ack")
-ACK_IDS = Statement("ack_ids")
-SETTLE = Statement("settle")
-HEARTBEAT = Statement("heartbeat")
-
-# Lua passes at most 8,000 values to a command.
-_MANY = 4_000
-# How many values a settlement has.
-VALUES = 7
+from rota.core.tracebacks import error_cause
+from rota.engines.base.statements import Steps
+from rota.engines.valkey import partitions
+from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.records import without_none
+from rota.engines.valkey.replies import lease_lost, next_step
 
 
-def settle(
-    now: int | None, prefix: str, queue: str, settlements: Sequence[Settlement], strict: bool
-) -> Steps[list[bool]]:
-    if not strict and all(one.outcome == "ack" and one.result is None for one in settlements):
-        valid: list[bool] = []
-        for first in range(0, len(settlements), _MANY):
-            some = settlements[first : first + _MANY]
-            reply = yield ACK, (prefix, now, b"".join(to_claim(one.claim) for one in some))
-            valid += (one == b"1"[0] for one in reply)
-        return valid
-    reply = yield SETTLE, (prefix, now, int(strict), *write_settlements(settlements))
-    if strict and not reply:
+def settle(keyspace: Keyspace, queue: str, settlements: Sequence[Settlement], *, strict: bool) -> Steps[list[bool]]:
+    """Apply the settlements in one call per cluster slot, and return which leases were valid."""
+    prefixes = yield from keyspace.partitions(queue)
+    split = partitions.split_ids(prefixes, [settlement.claim.id for settlement in settlements])
+    if strict:
+        keyspace.require_same_slot(split, "settling these jobs")
+    valid: list[bool] = []
+    for slot in keyspace.group_by_slot(split):
+        parts = [_encode_partition(prefix, [settlements[index] for index in split[prefix]]) for prefix in slot]
+        with next_step("settling these jobs", has_changes=any(valid)):
+            valid += map(bool, (yield keyspace.call("settle", slot[0], partitions=parts, strict=strict)))
+    if strict and not all(valid):
         raise lease_lost(queue, len(settlements))
-    return [bool(one) for one in reply or [0] * len(settlements)]
+    return partitions.restore_order(split, valid)
 
 
-def write_settlements(settlements: Sequence[Settlement]) -> list[Any]:
-    """Return settlements as the functions take them."""
-    values: list[Any] = []
-    for claim, outcome, delay, error, result, pause in settlements:
-        cause = rules.find_cause(error) if error else ""
-        values += (
-            to_claim(claim),
-            outcome,
-            "" if delay is None else delay,
-            error or "",
-            cause,
-            result or "",
-            pause or "",
-        )
-    return values
+def _encode_partition(prefix: str, settlements: Sequence[Settlement]) -> dict[str, Any]:
+    return {
+        "prefix": prefix,
+        "ids": [settlement.claim.id for settlement in settlements],
+        "tokens": [settlement.claim.token for settlement in settlements],
+        "settlements": [encode_settlement(settlement) for settlement in settlements],
+    }
 
 
-def lease_lost(queue: str, count: int) -> LeaseLost:
-    """Return the error for claims of which one is not valid (X3)."""
-    return LeaseLost(f"one of {count} claims of queue {queue!r} is no longer valid, so nothing changed")
-
-
-def ack_ids(now: int | None, prefix: str, queue: str, ids: Sequence[int], worker_id: str, strict: bool) -> Steps[int]:
-    count: int = yield ACK_IDS, (prefix, now, worker_id, int(strict), *map(to_id, ids))
-    if count < 0:
-        raise LeaseLost(f"worker {worker_id!r} has no valid claim of one of {len(ids)} jobs, so nothing changed")
-    return count
+def encode_settlement(settlement: Settlement) -> dict[str, Any] | Literal[False]:
+    """Return a settlement for lua/settle.lua, where `false` is short for an ack without a result."""
+    if settlement.outcome == "ack" and settlement.result is None:
+        return False
+    return without_none(
+        outcome=settlement.outcome,
+        delay=settlement.delay,
+        error=settlement.error,
+        cause=settlement.error and error_cause(settlement.error),
+        result=settlement.result,
+        pause=settlement.pause,
+    )
 
 
 def heartbeat(
-    now: int | None, prefix: str, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
+    keyspace: Keyspace, queue: str, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
 ) -> Steps[list[int | None]]:
-    values: list[Any] = []
-    for claim, text in zip(claims, progress or [None] * len(claims), strict=True):
-        values += to_claim(claim), claim.visibility if extend is None else extend, text or ""
-    deadlines = yield HEARTBEAT, (prefix, now, *values)
-    return [deadline or None for deadline in deadlines]
+    """Renew leases and return their deadlines, with `None` for each lost lease."""
+    renewals = encode_renewals(claims, extend, progress)
+    split = partitions.split_ids((yield from keyspace.partitions(queue)), [claim.id for claim in claims])
+    deadlines: list[int | None] = []
+    for prefix, indexes in split.items():
+        with next_step("the heartbeat", has_changes=any(deadlines)):
+            deadlines += yield keyspace.call("heartbeat", prefix, renewals=[renewals[index] for index in indexes])
+    return partitions.restore_order(split, deadlines)
+
+
+def encode_renewals(
+    claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
+) -> list[dict[str, Any]]:
+    """Return the arguments of a heartbeat for lua/settle.lua."""
+    return [
+        without_none(
+            id=claim.id, token=claim.token, visibility=claim.visibility if extend is None else extend, progress=text
+        )
+        for claim, text in zip(claims, progress or [None] * len(claims), strict=True)
+    ]

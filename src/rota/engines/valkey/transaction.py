@@ -1,430 +1,424 @@
-"""Transactions of the store (X1 to X3): a log that the server applies in one call.
+"""Transactions.
 
-A settlement is judged at once, and pins its job, so that nobody else can take or end it. A thread keeps the pins while
-the transaction is open.
+`MULTI` cannot return results before `EXEC`, but an enqueue must return its ID and an ack whether its lease is valid. So
+each operation locks what it depends on (lua/locks.lua) and appends its change to a client-side log, and the commit
+applies that log in one call. Locks expire if the process dies, and a thread renews them until then.
 """
 
 from __future__ import annotations
 
 import secrets
-import weakref
-from collections.abc import Callable, Sequence
-from copy import copy
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from collections import ChainMap
+from collections.abc import Callable, MutableMapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import count
+from typing import Any, NamedTuple, ParamSpec, TypeVar, cast
+from weakref import WeakKeyDictionary
 
-from rota.core.models import Claim, NewBatch, NewJob, ScheduleRow, Settlement
-from rota.core.rules import is_exhausted, missing_group
-from rota.engines.base.operations import Executor, operation, read_operation
-from rota.engines.base.statements import Statement, Steps
+from rota.core import rules
+from rota.core.forks import ProcessLocal
+from rota.core.models import Claim, EnqueueResult, NewBatch, NewJob, ScheduleRow, Settlement
+from rota.engines.base.operations import operation
+from rota.engines.base.statements import Steps
 from rota.engines.base.threads import BackgroundThread
 from rota.engines.protocol import QueueEngine, ScheduleEngine
-from rota.engines.valkey import batches, settle
-from rota.engines.valkey.jobs import to_claim, to_id, write_job
-from rota.engines.valkey.limits import STORE
-from rota.engines.valkey.partitions import check_together, key_prefix, only, split_jobs
+from rota.engines.valkey import batches, partitions
+from rota.engines.valkey.executor import ValkeyExecutor
+from rota.engines.valkey.keyspace import Call, Keyspace
 from rota.engines.valkey.queue import ValkeyQueue
-from rota.engines.valkey.schedules import ValkeySchedules, write_schedule
-from rota.errors import DuplicateJob, TransactionAborted
+from rota.engines.valkey.records import decode_named, encode_spec, without_none
+from rota.engines.valkey.replies import check_reply, lease_lost
+from rota.engines.valkey.schedules import ValkeySchedules, encode_change
+from rota.engines.valkey.settle import encode_renewals, encode_settlement
+from rota.errors import DuplicateJob, RotaError, TransactionAborted
 
-if TYPE_CHECKING:
-    from rota.engines.valkey.engine import ValkeyEngine
-
+P = ParamSpec("P")
 T = TypeVar("T")
 
-PIN = Statement("pin")
-MOVE_PINS = Statement("move_pins")
-FIND_CLAIMS = Statement("find_claims")
-PREPARE = Statement("prepare")
-COMMIT = Statement("commit")
-END = Statement("end_transaction")
+LOCK_RENEWAL_SECONDS = 4.0  # Well below LOCK_TTL in lua/locks.lua.
 
-# So long the pins of a process last that has died, in milliseconds. They are renewed much earlier, in seconds.
-_PINNED_FOR = 15_000
-_RENEW_EVERY = 4.0
-_TAKEN_KEY = b"\xff"
-# What the server says of a job that has a key.
-_WAITS, _OUTLASTS_JOB = 1, 2
+LogEntry = dict[str, Any]
 
 
-class Reserved(NamedTuple):
-    """A key that this transaction has taken."""
+class KeyHolder(NamedTuple):
+    """The job that holds a unique key, as a transaction sees it."""
 
-    job: int
-    waits: bool
+    id: int
     name: str | None
+    is_replaceable: bool
 
 
+@dataclass
 class Changes:
-    """What a transaction has done so far. A savepoint is a copy."""
+    """The uncommitted state of a transaction. A savepoint is a copy of it."""
 
-    def __init__(self) -> None:
-        self.log: tuple[tuple[Any, ...], ...] = ()
-        self.queues: dict[str, None] = {}
-        """Prefixes of the queues in which this transaction may have pins."""
-        self.pins: dict[tuple[str, bytes], None] = {}
-        """Prefix of the queue, and id with the owner."""
-        self.keys: dict[tuple[str, str], Reserved] = {}
-        self.settled: dict[int, bool] = {}
-        """Jobs that were settled, and whether that ends them."""
-        self.renewed: dict[bytes, int] = {}
-        """The deadlines of claims that were renewed."""
-        self.schedules: dict[str, ScheduleRow | None] = {}
+    log: list[LogEntry] = field(default_factory=list)
+    notifications: list[tuple[str, str]] = field(default_factory=list)
+    locks: dict[str, set[str]] = field(default_factory=dict)
+    """The names of the locks in each prefix that the transaction has touched."""
+    keys: dict[tuple[str, str], KeyHolder] = field(default_factory=dict)
+    """The new jobs with a unique key, by prefix and key."""
+    settled: dict[tuple[str, int], bool] = field(default_factory=dict)
+    """Whether each settled job is finished rather than pending again, by prefix and ID."""
+    deadlines: dict[tuple[str, int], int] = field(default_factory=dict)
+    """The deadlines of renewed leases, by prefix and ID."""
+    schedules: dict[str, ScheduleRow | None] = field(default_factory=dict)
 
     def copy(self) -> Changes:
-        """Return the present state."""
-        changes = copy(self)
-        changes.queues, changes.pins = {**self.queues}, {**self.pins}
-        changes.keys, changes.schedules, changes.settled = {**self.keys}, {**self.schedules}, {**self.settled}
-        changes.renewed = {**self.renewed}
-        return changes
+        """Return an independent copy."""
+        return Changes(
+            log=self.log.copy(),
+            notifications=self.notifications.copy(),
+            locks={prefix: names.copy() for prefix, names in self.locks.items()},
+            keys=self.keys.copy(),
+            settled=self.settled.copy(),
+            deadlines=self.deadlines.copy(),
+            schedules=self.schedules.copy(),
+        )
 
-    def add(self, prefix: str, now: int, kind: str, *values: Any) -> None:
-        """Add an entry to the log."""
-        self.log = (*self.log, (prefix, now, len(values), kind, *values))
+
+class LockRenewer:
+    """Renews the locks of open transactions, in a thread that runs only while there are any."""
+
+    def __init__(self) -> None:
+        # Weak, so that the locks of an abandoned transaction expire. Unlike a WeakSet, this has an atomic snapshot.
+        self._transactions: ProcessLocal[WeakKeyDictionary[ValkeyTransaction, None]] = ProcessLocal(WeakKeyDictionary)
+        self._thread = BackgroundThread("rota-valkey-locks", self._renew, lambda: bool(self._transactions.get()))
+
+    def add(self, transaction: ValkeyTransaction) -> None:
+        """Start renewing a transaction's locks."""
+        self._transactions.get()[transaction] = None
+        self._thread.start()
+
+    def discard(self, transaction: ValkeyTransaction) -> None:
+        """Stop renewing a transaction's locks."""
+        self._transactions.get().pop(transaction, None)
+
+    def close(self) -> None:
+        """Stop the thread."""
+        self._thread.stop()
+
+    def _renew(self) -> None:
+        self._thread.sleep(LOCK_RENEWAL_SECONDS)
+        for reference in self._transactions.get().keyrefs():
+            if transaction := reference():
+                with suppress(RotaError):  # The commit checks whether the locks have survived.
+                    transaction.renew_locks()
 
 
 class ValkeyTransaction:
-    """``rota.engines.protocol.EngineTransaction`` on a Valkey server."""
+    """Implements `EngineTransaction`.
+
+    Args:
+        executor: Runs the calls.
+        keyspace: The store's keys.
+        renewer: Keeps the locks alive.
+        notification: Turns a channel and a payload into the arguments of `PUBLISH`.
+    """
 
     connection = None
 
-    def __init__(self, engine: ValkeyEngine) -> None:
-        self.engine = engine
-        # An interrupted operation may keep the last connection of the others (C11).
-        self.executor = engine.pins.executor
-        self.owner = secrets.token_bytes(8)
+    def __init__(
+        self,
+        executor: ValkeyExecutor,
+        keyspace: Keyspace,
+        renewer: LockRenewer,
+        notification: Callable[[str, str | None], tuple[str, str]],
+    ) -> None:
+        self.executor = executor
+        self.keyspace = keyspace
         self.changes = Changes()
+        self._id = secrets.token_hex(8)
+        self._renewer = renewer
+        self._notification = notification
         self._savepoints: dict[str, Changes] = {}
-        engine.pins.watch(self)
-
-    async def call_async(self, operation: Callable[..., T], *args: Any, **kwargs: Any) -> T:
-        return await self.engine.executor.threads.run_shielded(lambda: operation(*args, **kwargs))
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
-        """Return the same queue with operations that belong to this transaction."""
-        assert isinstance(queue, ValkeyQueue)
-        bound: Any = TransactionQueue(self, queue)
-        result: QueueEngine = bound
-        return result
+        return cast(QueueEngine, TransactionQueue(self, cast(ValkeyQueue, queue)))
 
     @property
     def schedules(self) -> ScheduleEngine:
-        """The schedules of the store, with operations that belong to this transaction."""
-        schedules: Any = TransactionSchedules(self)
-        result: ScheduleEngine = schedules
-        return result
-
-    def enter(self, prefix: str) -> None:
-        """Note that this transaction changes something in a queue."""
-        if self.engine.is_cluster:
-            check_together([*self.changes.queues, prefix], "a transaction")
-        self.changes.queues[prefix] = None
+        return cast(ScheduleEngine, TransactionSchedules(self))
 
     def notify(self, channel: str, payload: str | None) -> None:
-        """Notify the listeners of a channel when the transaction commits."""
-        self.changes.add(STORE, self.engine.now(), "notify", *self.engine.notifier.notification(channel, payload))
+        self.changes.notifications.append(self._notification(channel, payload))
 
     def savepoint(self, name: str) -> None:
-        """Begin a part of the transaction that can be undone alone."""
         self._savepoints[name] = self.changes.copy()
 
     def release(self, name: str) -> None:
-        """End a savepoint and keep its changes."""
         del self._savepoints[name]
 
     @operation
     def rollback_to(self, name: str) -> Steps[None]:
-        """Undo what was done since the savepoint, and end it."""
-        later, self.changes = self.changes, self._savepoints.pop(name)
-        yield from move_pins(self.engine.injected_now(), later.pins.keys() - self.changes.pins.keys(), 0)
-        self.changes.queues |= later.queues
+        return self._revert_to(self._savepoints.pop(name))
 
     @operation
     def commit(self, then: Callable[[], None]) -> Steps[None]:
-        """Apply the log, then call ``then``."""
-        changes, self.changes = self.changes, Changes()
-        if changes.log or changes.pins:
-            # On a cluster, all queues of the transaction are on one server. Messages can come from any.
-            place = next(iter(changes.queues), STORE)
-            log = [(place, *entry[1:]) if entry[3] == "notify" else entry for entry in changes.log]
-            pins = [value for pin in changes.pins for value in pin]
-            entries = [value for entry in log for value in entry]
-            reply = yield COMMIT, (place, self.engine.injected_now(), self.owner, len(changes.pins), *pins, *entries)
-            if reply:
-                yield from self._end(changes)
-                raise TransactionAborted(f"{self.engine.url}: {reply.decode()}, so nothing was changed: run it again")
+        try:
+            yield from self._apply()
+        except RotaError:
+            with suppress(RotaError):  # The locks then expire by themselves.
+                yield from self._revert_to(Changes())
+            raise
+        finally:
+            self._renewer.discard(self)
+        self.changes = Changes()
         then()
 
     @operation
     def rollback(self) -> Steps[None]:
-        """Undo everything. Does nothing if the transaction has ended."""
-        changes, self.changes = self.changes, Changes()
-        yield from self._end(changes)
+        self._renewer.discard(self)
+        return self._revert_to(Changes())
 
-    def _end(self, changes: Changes) -> Steps[None]:
-        """End all pins, also those of a call that was interrupted."""
-        for prefix in changes.queues:
-            yield END, (prefix, self.engine.injected_now(), self.owner)
+    async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        return await self.executor.threads.run_shielded(partial(operation, *args, **kwargs))
 
     def on_commit(self, action: Callable[[], None]) -> None:
-        """Do nothing: the store knows when it commits."""
+        """Do nothing, because this engine has no external transactions."""
 
+    def call(self, function: str, prefix: str, /, **request: Any) -> Call:
+        """Return a call of a Lua function on behalf of this transaction."""
+        return self.keyspace.call(function, prefix, transaction=self._id, **request)
 
-def move_pins(now: int | None, pins: Any, milliseconds: int) -> Steps[None]:
-    """Keep pins for another time, or end them for 0."""
-    members: dict[str, list[bytes]] = {}
-    for prefix, member in pins:
-        members.setdefault(prefix, []).append(member)
-    for prefix, some in members.items():
-        yield MOVE_PINS, (prefix, now, milliseconds, *some)
+    def touch(self, *prefixes: str) -> None:
+        """Add prefixes to the transaction, or raise `TransactionError` if one commit could not reach them all."""
+        self.keyspace.require_same_slot([*self.changes.locks, *prefixes], "a transaction")
+        for prefix in prefixes:
+            self.changes.locks.setdefault(prefix, set())
 
-
-class Pins:
-    """Keeps the pins of open transactions, in a thread that runs while there are any."""
-
-    def __init__(self, executor: Executor) -> None:
-        self.executor = executor
-        self._open: weakref.WeakSet[ValkeyTransaction] = weakref.WeakSet()
-        self._thread = BackgroundThread("rota-valkey-pins", self._keep, self._are_needed)
-        self.end = self._thread.stop
-
-    def watch(self, transaction: ValkeyTransaction) -> None:
-        """Keep the pins of a transaction, until nothing refers to it any more."""
-        self._open.add(transaction)
-
-    def start(self) -> None:
-        """Start the thread, because a job was pinned."""
-        self._thread.start()
-
-    def _are_needed(self) -> bool:
-        return any(transaction.changes.pins for transaction in list(self._open))
-
-    def _keep(self) -> None:
-        while self._are_needed() and not self._thread.is_stopping:
-            self._thread.sleep(_RENEW_EVERY)
-            try:
-                self._renew()
-            except Exception:
-                # The commit finds out whether the pins have lasted.
-                continue
+    def record_locks(self, prefix: str, names: Sequence[str]) -> None:
+        """Record the locks that a call has taken."""
+        if names:
+            self.changes.locks[prefix].update(names)
+            self._renewer.add(self)
 
     @operation
-    def _renew(self) -> Steps[None]:
-        for transaction in list(self._open):
-            yield from move_pins(transaction.engine.injected_now(), list(transaction.changes.pins), _PINNED_FOR)
+    def renew_locks(self) -> Steps[None]:
+        """Extend the locks. This runs in the renewer's thread."""
+        for prefix, names in self.changes.locks.copy().items():
+            yield self.call("renew_locks", prefix, names=list(names))
+
+    def _apply(self) -> Steps[None]:
+        changes = self.changes
+        if not changes.locks and not changes.notifications:
+            return
+        conflict = yield self.call(
+            "commit",
+            next(iter(changes.locks), self.keyspace.store_prefix),
+            locks={prefix: list(names) for prefix, names in changes.locks.items()},
+            log=changes.log,
+            notifications=changes.notifications,
+        )
+        if conflict is not None:
+            raise TransactionAborted(f"{conflict.decode()}, so nothing was changed: run the transaction again")
+
+    def _revert_to(self, earlier: Changes) -> Steps[None]:
+        touched, self.changes = self.changes.locks, earlier
+        for prefix in touched:
+            yield self.call("release_locks", prefix, keep=list(earlier.locks.get(prefix, ())))
 
 
-class TransactionQueue(ValkeyQueue):
-    """A queue whose changes belong to a transaction. It reads what is committed."""
+class Reservation(NamedTuple):
+    """What the server has set aside for the new jobs of one partition."""
+
+    prefix: str
+    now: int
+    ids: count[int]
+    keys: dict[str, dict[str, Any]]
+    """The committed state of each unique key. See `reserve_key` in lua/transaction.lua."""
+
+
+class TransactionQueue:
+    """The queue operations that can join a transaction. Reads see committed data only."""
 
     def __init__(self, transaction: ValkeyTransaction, queue: ValkeyQueue) -> None:
-        super().__init__(transaction.engine, queue.name, queue.options)
+        self.executor = transaction.executor
+        self.name = queue.name
+        self.get = queue.get
+        self.options = queue.options
         self._transaction = transaction
         self._queue = queue
-        self._has_stored_options = queue._has_stored_options
 
-    def _create(self) -> Steps[list[str]]:
-        """Let the handle store its options, because it does so only once (L9)."""
-        self._has_stored_options = True
-        return (yield from self._queue._create())
-
-    @property
-    def _changes(self) -> Changes:
-        return self._transaction.changes
-
-    # -- New jobs ------------------------------------------------------------------------------------------------------
-
-    def _enqueue(self, jobs: Sequence[NewJob]) -> Steps[list[int]]:
-        log, keys = self._changes.log, self._changes.keys
-        ids = [0] * len(jobs)
-        try:
-            for prefix, places in split_jobs((yield from self._created()), jobs).items():
-                some, _ = yield from self._plan(prefix, [jobs[place] for place in places], 0)
-                for place, job_id in zip(places, some, strict=True):
-                    ids[place] = job_id
-        except BaseException:
-            self._changes.log, self._changes.keys = log, keys
-            raise
-        return ids
-
-    def _plan(
-        self, prefix: str, jobs: Sequence[NewJob], more: int, batch: int = 0
-    ) -> Steps[tuple[list[int], list[int]]]:
-        """Add jobs to the log. Returns what ``enqueue_many`` does, and ``more`` other ids that are lower."""
-        keys = list(dict.fromkeys(job.key for job in jobs if job.key is not None))
-        values = self._transaction.owner, _PINNED_FOR, len(jobs) + more, *keys
-        self._transaction.enter(prefix)
-        now, needs_group, numbers, found = yield from self._creating(lambda _: _prepare(prefix, self._now(), values))
-        if needs_group and any(job.group is None for job in jobs):
-            raise missing_group(self.name)
-        holders = dict(zip(keys, found, strict=True))
-        for key, (job_id, waits, _) in holders.items():
-            if waits == _WAITS:
-                self._pin(prefix, to_id(job_id))
-            elif not job_id:
-                self._changes.pins[prefix, _TAKEN_KEY + self._transaction.owner + key.encode()] = None
-                self._transaction.engine.pins.start()
-        others, numbers = numbers[:more], numbers[more:]
-        changes = self._changes.copy()
-        ids = [
-            _add(changes, prefix, self.name, now, job, number, holders, others[0] if batch else 0)
-            for job, number in zip(jobs, numbers, strict=True)
-        ]
-        self._changes.log, self._changes.keys = changes.log, changes.keys
-        return ids, others
+    @operation
+    def enqueue(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
+        return self.stage_jobs(jobs)
 
     @operation
     def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
-        prefix = only(self.name, split_jobs((yield from self._created()), jobs))
-        target = yield from batches.create_target(self._now(), batch)
-        self._check_together((STORE, prefix, target), "a batch")
-        ids, (batch_id,) = yield from self._plan(prefix, jobs, 1, batch=1)
-        own = [job_id for job_id in ids if job_id > 0]
-        values = to_id(batch_id), *batches.write_batch(batch, target), len(own), max([batch_id, *own])
-        self._changes.add(prefix, self._changes.log[-1][1] if ids else self._transaction.engine.now(), "batch", *values)
-        return batch_id
+        def stage(prefixes: list[str]) -> Steps[int]:
+            record = yield from batches.prepare(self._transaction.keyspace, self.name, prefixes, jobs, batch)
+            reservation = yield from self._reserve(record["prefix"], jobs, len(jobs) + 1)
+            batch_id = next(reservation.ids)
+            self._log_jobs([(reservation, job._replace(on_conflict="raise")) for job in jobs], batch_id)
+            fields = {"id": batch_id, "batch": record, "callback": encode_spec(batch.callback)}
+            self._transaction.changes.log.append(_entry("batch", reservation.prefix, reservation.now, **fields))
+            return batch_id
 
-    # -- Claims --------------------------------------------------------------------------------------------------------
+        return self._queue.write(stage)
 
-    def _settle_in(self, prefix: str, settlements: Sequence[Settlement], strict: bool) -> Steps[list[bool]]:
-        claims = [to_claim(one.claim) for one in settlements]
-        now, valid = yield from self._judge(prefix, claims, strict=strict)
-        values = settle.write_settlements(settlements)
-        for place, is_valid in enumerate(valid):
-            if is_valid:
-                self._changes.add(prefix, now, "settle", *values[place * settle.VALUES :][: settle.VALUES])
-                claim, outcome = settlements[place][:2]
-                is_last = is_exhausted(claim.attempts, claim.max_attempts)
-                self._changes.settled[claim.id] = outcome in ("ack", "fail") or (outcome == "retry" and is_last)
-        return valid
+    @operation
+    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Steps[list[bool]]:
+        locked = yield from self._lock_leases([settlement.claim for settlement in settlements], strict=strict)
+        changes = self._transaction.changes
+        for index, (prefix, now) in locked.items():
+            settlement = settlements[index]
+            job_id = settlement.claim.id
+            changes.log.append(_entry("settle", prefix, now, id=job_id, settlement=encode_settlement(settlement)))
+            changes.settled[prefix, job_id] = _finishes_job(settlement)
+        return [index in locked for index in range(len(settlements))]
 
-    def _ack_ids_in(self, prefix: str, ids: Sequence[int], worker_id: str, strict: bool) -> Steps[int]:
-        known = [to_id(job_id) for job_id in dict.fromkeys(ids) if job_id not in self._changes.settled]
-        claims = yield FIND_CLAIMS, (prefix, self._now(), worker_id, *known)
-        if strict and len(claims) < len(ids):
-            raise settle.lease_lost(self.name, len(ids))
-        now, valid = yield from self._judge(prefix, claims, strict=strict)
-        # Since the server has found them, some claims may have lapsed.
-        kept = [claim for claim, is_valid in zip(claims, valid, strict=True) if is_valid]
-        for claim in kept:
-            self._changes.add(prefix, now, "settle", claim, "ack", "", "", "", "", "")
-            self._changes.settled[int.from_bytes(claim[:7], "big")] = True
-        return len(kept)
-
-    def _renew_in(
-        self, prefix: str, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
+    @operation
+    def heartbeat(
+        self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
-        now, valid = yield from self._judge(prefix, [to_claim(claim) for claim in claims], renews=True)
-        deadlines: list[int | None] = []
-        for claim, text, is_valid in zip(claims, progress, valid, strict=True):
-            visibility = claim.visibility if extend is None else extend
-            if is_valid:
-                self._changes.add(prefix, now, "heartbeat", to_claim(claim), visibility, text or "")
-                self._changes.renewed[to_claim(claim)] = now + visibility
-            deadlines.append(now + visibility if is_valid else None)
-        return deadlines
+        locked = yield from self._lock_leases(claims, is_renewal=True)
+        changes = self._transaction.changes
+        renewals = encode_renewals(claims, extend, progress)
+        deadlines: dict[int, int] = {}
+        for index, (prefix, now) in locked.items():
+            claim, renewal = claims[index], renewals[index]
+            changes.log.append(_entry("heartbeat", prefix, now, renewal=renewal))
+            deadlines[claim.token] = changes.deadlines[prefix, claim.id] = now + renewal["visibility"]
+        return [deadlines.get(claim.token) for claim in claims]
 
-    def _judge(
-        self, prefix: str, claims: list[bytes], *, strict: bool = False, renews: bool = False
-    ) -> Steps[tuple[int, list[bool]]]:
-        """Pin the jobs of valid claims, and return the time and which ones these are."""
-        settled = self._changes.settled
-        spent = [
-            int.from_bytes(claim[:7], "big") in settled or claim in claims[:place] for place, claim in enumerate(claims)
-        ]
-        if strict and any(spent):
-            raise settle.lease_lost(self.name, len(claims))
-        deadlines = [value for claim in claims for value in (claim, self._changes.renewed.get(claim, ""))]
-        values = self._transaction.owner, _PINNED_FOR, int(strict), int(renews), *deadlines
-        self._transaction.enter(prefix)
-        now, *found = yield PIN, (prefix, self._now(), *values)
-        if strict and claims and not found:
-            raise settle.lease_lost(self.name, len(claims))
-        valid = [bool(one) and not used for one, used in zip(found, spent, strict=True)]
-        for claim, is_valid in zip(claims, valid, strict=True):
-            if is_valid:
-                self._pin(prefix, claim[:7])
-        return now, valid
+    def stage_jobs(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
+        """Add new jobs to the transaction."""
 
-    def _pin(self, prefix: str, name: bytes) -> None:
-        self._changes.pins[prefix, name + self._transaction.owner] = None
-        self._transaction.engine.pins.start()
+        def stage(prefixes: list[str]) -> Steps[list[EnqueueResult]]:
+            split = partitions.split_jobs(prefixes, jobs)
+            self._transaction.touch(*split)
+            reserved: list[tuple[Reservation, NewJob]] = []
+            for prefix, indexes in split.items():
+                members = [jobs[index] for index in indexes]
+                reservation = yield from self._reserve(prefix, members, len(members))
+                reserved += [(reservation, job) for job in members]
+            return partitions.restore_order(split, self._log_jobs(reserved, None))
 
+        return (yield from self._queue.write(stage)) if jobs else []
 
-def _prepare(prefix: str, now: int | None, values: tuple[Any, ...]) -> Steps[Any]:
-    return (yield PREPARE, (prefix, now, *values))
+    def _reserve(self, prefix: str, jobs: Sequence[NewJob], id_count: int) -> Steps[Reservation]:
+        keys = list(dict.fromkeys(job.unique_key for job in jobs if job.unique_key is not None))
+        has_ungrouped_jobs = any(job.group is None for job in jobs)
+        self._transaction.touch(prefix)
+        reply = yield self._transaction.call(
+            "prepare_enqueue", prefix, count=id_count, keys=keys, has_ungrouped_jobs=has_ungrouped_jobs
+        )
+        now, first_id, step, rows = check_reply(self.name, reply)
+        states = dict(zip(keys, map(decode_named, rows), strict=True))
+        self._transaction.record_locks(prefix, [state["lock"] for state in states.values() if state["lock"]])
+        return Reservation(prefix, now, count(first_id, step), states)
 
+    def _log_jobs(self, jobs: Sequence[tuple[Reservation, NewJob]], batch_id: int | None) -> list[EnqueueResult]:
+        """Log all of the jobs, or raise `DuplicateJob` and log none."""
+        changes = self._transaction.changes
+        keys = ChainMap({}, changes.keys)
+        planned = [self._plan_job(reservation, job, batch_id, keys) for reservation, job in jobs]
+        changes.log += [entry for _, entry in planned if entry is not None]
+        changes.keys.update(keys.maps[0])
+        return [result for result, _ in planned]
 
-def _add(
-    changes: Changes,
-    prefix: str,
-    queue: str,
-    now: int,
-    job: NewJob,
-    number: int,
-    holders: dict[str, tuple[int, int, bytes]],
-    batch: int,
-) -> int:
-    """Add a new job to the log, or do what ``on_conflict`` says."""
-    when, text = write_job(job, batch)
-    expected = 0
-    if job.key is not None:
-        holder, waits, name = holders[job.key]
-        reserved = changes.keys.get((prefix, job.key))
-        has_ended = changes.settled.get(holder)
-        if reserved is None and holder and (not has_ended or waits == _OUTLASTS_JOB):
-            # A job that was retried or released waits again.
-            reserved = Reserved(holder, waits == _WAITS or has_ended is False, name.decode() or None)
-        if reserved is not None:
-            can_replace = reserved.waits and reserved.name == job.name
-            if job.on_conflict == "raise" or (job.on_conflict == "replace" and not can_replace):
-                raise DuplicateJob(queue, job.key, reserved.job)
-            if job.on_conflict == "replace":
-                changes.add(prefix, now, "replace", to_id(reserved.job), when, text)
-            return -reserved.job
-        expected = holder
-        if job.expires is None or job.expires > 0 or (job.unique_for or 0) > 0:
-            changes.keys[prefix, job.key] = Reserved(number, job.expires is None or job.expires > 0, job.name)
-    changes.add(prefix, now, "enqueue", to_id(number), when, text, batch, expected)
-    return number
+    def _plan_job(
+        self,
+        reservation: Reservation,
+        job: NewJob,
+        batch_id: int | None,
+        keys: MutableMapping[tuple[str, str], KeyHolder],
+    ) -> tuple[EnqueueResult, LogEntry | None]:
+        prefix, key, job_id = reservation.prefix, job.unique_key, next(reservation.ids)
+        entry = partial(_entry, prefix=prefix, at=reservation.now, spec=encode_spec(job, batch_id))
+        if key is None:
+            return EnqueueResult(job_id), entry("enqueue", id=job_id)
+
+        state = reservation.keys[key]
+        holder = keys.get((prefix, key)) or self._committed_holder(prefix, state)
+        if holder is None:
+            is_expired = job.expires is not None and job.expires <= 0
+            if not is_expired or job.unique_for:
+                keys[prefix, key] = KeyHolder(job_id, job.name, is_replaceable=not is_expired and batch_id is None)
+            return EnqueueResult(job_id), entry("enqueue", id=job_id, previous_holder=state.get("holder"))
+        if job.on_conflict == "return":
+            return EnqueueResult(holder.id, is_duplicate=True), None
+        if job.on_conflict == "replace" and holder.is_replaceable and holder.name == job.name:
+            return EnqueueResult(holder.id, is_duplicate=True), entry("replace", id=holder.id)
+        raise DuplicateJob(self.name, key, holder.id)
+
+    def _committed_holder(self, prefix: str, state: dict[str, Any]) -> KeyHolder | None:
+        """Return the committed job that holds a key, taking this transaction's settlements into account."""
+        if "holder" not in state:
+            return None
+        is_finished = self._transaction.changes.settled.get((prefix, state["holder"]))
+        if is_finished and not state["outlives_job"]:
+            return None
+        is_waiting = state["is_waiting"] or is_finished is False
+        return KeyHolder(state["holder"], state["name"], is_replaceable=is_waiting and not state["is_in_batch"])
+
+    def _lock_leases(
+        self, claims: Sequence[Claim], *, strict: bool = False, is_renewal: bool = False
+    ) -> Steps[dict[int, tuple[str, int]]]:
+        """Lock the jobs of the valid claims. Return the prefix and the time for each, by its index in `claims`."""
+        transaction, changes = self._transaction, self._transaction.changes
+        prefixes = yield from transaction.keyspace.partitions(self.name)
+        split = partitions.split_ids(prefixes, [claim.id for claim in claims])
+        transaction.touch(*split)
+        locked: dict[int, tuple[str, int]] = {}
+        for prefix, indexes in split.items():
+            members = [claims[index] for index in indexes]
+            now, names = yield transaction.call(
+                "lock_leases",
+                prefix,
+                ids=[claim.id for claim in members],
+                # The server does not know yet that this transaction has already spent some tokens.
+                tokens=[False if (prefix, claim.id) in changes.settled else claim.token for claim in members],
+                deadlines=[changes.deadlines.get((prefix, claim.id), False) for claim in members],
+                strict=strict,
+                is_renewal=is_renewal,
+            )
+            if strict and not all(names):
+                raise lease_lost(self.name, len(claims))
+            transaction.record_locks(prefix, [name.decode() for name in names if name])
+            locked |= {index: (prefix, now) for index, name in zip(indexes, names, strict=True) if name}
+        return locked
 
 
 class TransactionSchedules(ValkeySchedules):
-    """The schedules as a transaction sees them."""
+    """Schedule storage that sees and logs a transaction's own changes."""
 
     def __init__(self, transaction: ValkeyTransaction) -> None:
-        super().__init__(transaction.engine)
+        super().__init__(transaction.executor, transaction.keyspace)
         self._transaction = transaction
 
-    @read_operation
-    def read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
-        now, row = yield from self._read(name)
-        return now, self._transaction.changes.schedules.get(name, row)
+    def _read(self, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
+        now, committed = yield from super()._read(name)
+        return now, self._transaction.changes.schedules.get(name, committed)
 
-    @operation
-    def replace(
-        self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], *, wait: bool = True
-    ) -> Steps[list[int] | None]:
-        changes = self._transaction.changes
-        now, stored = yield from self._read(name)
-        present = changes.schedules.get(name, stored)
-        if (present and present.version) != (old and old.version):
+    def _replace(
+        self, name: str, queue: str, expected_version: int, new: ScheduleRow | None, jobs: Sequence[NewJob]
+    ) -> Steps[list[EnqueueResult] | None]:
+        now, current = yield from self._read(name)
+        if (current.version if current else 0) != expected_version:
             return None
-        yield from self._check(new)
-        ids: list[int] = []
-        if jobs and new is not None:
-            ids = yield from TransactionQueue(
-                self._transaction, ValkeyQueue(self._transaction.engine, new.queue, {})
-            )._enqueue(jobs)
-        # Only the first change must find the version that is stored.
-        expected = "" if name in changes.schedules else stored.version if stored else 0
+        changes, prefix = self._transaction.changes, self._keyspace.store_prefix
+        self._transaction.touch(prefix)
+        target = TransactionQueue(self._transaction, ValkeyQueue(self.executor, self._keyspace, queue, {}))
+        results = yield from target.stage_jobs(jobs)
         if new is not None:
-            # The stored version will be a number of the server.
-            last_job = abs(ids[-1]) if ids else new.last_job
-            new = new._replace(version=-1 - len(changes.log), last_job=last_job)
-        place = key_prefix(new.queue) if new else STORE
-        self._transaction.enter(place)
+            # A placeholder version that no stored schedule has. The commit assigns the real one.
+            new = new._replace(version=-1 - len(changes.log), last_job=results[-1].id if results else new.last_job)
+        # Only the first change of a schedule is checked against the stored version.
+        version = None if name in changes.schedules else expected_version
+        changes.log.append(_entry("schedule", prefix, now, change=encode_change(name, new), expected_version=version))
         changes.schedules[name] = new
-        text, last = write_schedule(new)
-        changes.add(place, now, "schedule", name, expected, text, last)
-        return ids
+        return results
+
+
+def _entry(kind: str, prefix: str, at: int, **fields: Any) -> LogEntry:
+    return without_none(kind=kind, prefix=prefix, at=at, **fields)
+
+
+def _finishes_job(settlement: Settlement) -> bool:
+    if settlement.outcome == "retry":
+        return rules.is_exhausted(settlement.claim.attempts, settlement.claim.max_attempts)
+    return settlement.outcome != "release"

@@ -1,0 +1,181 @@
+-- Batches. Counting members is exact here, because a job and its batch always change in the same call.
+--
+-- A batch is {id, name?, queue, prefix, when, enqueued_at, total, open, dead, callback_queue, callback_prefix,
+-- callback_id?, finished_at?}. Its callback is stored separately, as a spec that contains its payload.
+
+local BATCH_HEADER = 'rota-batch'
+
+function batches.get(id)
+    return id ~= 0 and db.get_table(db.store_key('batches'), util.to_ref(id))
+end
+
+function batches.get_callback(batch)
+    return db.get_table(db.store_key('batch_callbacks'), util.to_ref(batch.id))
+end
+
+function batches.load_members(queue, batch)
+    local batch_ref = util.to_ref(batch.id)
+    local members = db.call('ZRANGEBYLEX', queue.keys.batch_members, '[' .. batch_ref, '(' .. batch_ref .. '\255')
+    return jobs.load_many(queue, util.map(members, function(member) return member:sub(#batch_ref + 1) end))
+end
+
+local function finish(batch, time)
+    batch.finished_at = time
+    db.write('ZADD', db.store_key('finished_batches'), time, util.to_ref(batch.id))
+    db.write('HDEL', db.store_key('batch_callbacks'), util.to_ref(batch.id))
+end
+
+local function enqueue_callback(batch)
+    local queue, spec = queues.open(batch.callback_prefix), batches.get_callback(batch)
+    local headers = cjson.decode(spec.headers or '{}')
+    headers[BATCH_HEADER] = util.format_int(batch.id)
+    spec.headers = cjson.encode(headers)
+    if queue.config.transport and not spec.group then
+        spec.group = util.format_int(batch.id)
+    end
+    batch.callback_id = queues.allocate_ids(queue, 1)
+    enqueue.insert(queue, spec, batch.callback_id, spec.payload)
+    finish(batch, now)
+end
+
+-- Makes the sweep reconsider the dead members that it skipped because of batches.retains().
+local function release_dead_members(batch)
+    if batch.dead > 0 then
+        local queue = queues.open(batch.prefix)
+        for _, job in ipairs(batches.load_members(queue, batch)) do
+            if jobs.is_dead(job) then
+                lifecycle.schedule_deletion(queue, job)
+            end
+        end
+    end
+end
+
+local function cancel_callback(batch)
+    finish(batch, now)
+    release_dead_members(batch)
+end
+
+-- Saves a batch, after enqueueing its callback if that is due.
+local function update(batch)
+    if not batch.finished_at and batch.open == 0 and (batch.dead == 0 or batch.when == 'settled') then
+        enqueue_callback(batch)
+    end
+    db.set_table(db.store_key('batches'), util.to_ref(batch.id), batch)
+end
+
+-- Stores a batch whose members are already stored. "callback" is a spec from the request.
+function batches.insert(batch, callback)
+    db.write('ZADD', db.store_key('batch_ids'), batch.id, util.to_ref(batch.id))
+    if batch.finished_at then
+        finish(batch, batch.finished_at)
+    else
+        callback.payload = util.attachment(callback.payload)
+        db.set_table(db.store_key('batch_callbacks'), util.to_ref(batch.id), callback)
+    end
+    update(batch)
+end
+
+function batches.start(batch, callback, id)
+    batch.id, batch.enqueued_at, batch.open, batch.dead = id, now, batch.total, 0
+    batches.insert(batch, callback)
+end
+
+function batches.on_finished(job)
+    local batch = batches.get(job.batch)
+    if batch then
+        batch.open, batch.dead = batch.open - 1, batch.dead + (jobs.is_dead(job) and 1 or 0)
+        update(batch)
+    end
+end
+
+function batches.on_redriven(job)
+    local batch = batches.get(job.batch)
+    if batch then
+        batch.open, batch.dead = batch.open + 1, batch.dead - 1
+        update(batch)
+    end
+end
+
+-- A deleted member can no longer succeed.
+function batches.on_deleted(job)
+    local batch = job.state ~= DONE and batches.get(job.batch)
+    if not batch then
+        return
+    elseif jobs.is_dead(job) then
+        batch.dead = batch.dead - 1
+    else
+        batch.open = batch.open - 1
+    end
+    if batch.when == 'done' and not batch.finished_at then
+        cancel_callback(batch)
+    end
+    update(batch)
+end
+
+-- Returns whether a job must outlive its keep_dead, because it blocks a callback or the callback may count it.
+function batches.retains(job)
+    local batch = jobs.is_dead(job) and batches.get(job.batch)
+    return batch and (not batch.finished_at or batch.callback_id ~= nil)
+end
+
+-- Request: batch, callback, specs (all with on_conflict "raise")
+function api.enqueue_batch(queue, request)
+    local rejection = enqueue.validate(queue, request.specs)
+    if rejection then
+        return rejection
+    end
+    local id = queues.allocate_ids(queue, 1)
+    for _, spec in ipairs(request.specs) do
+        spec.batch = id
+    end
+    enqueue.apply(queue, request.specs)
+    batches.start(request.batch, request.callback, id)
+    return {'ok', id}
+end
+
+-- Returns batches, newest first.
+-- Request: max_id?, limit
+function api.list_batches(_, request)
+    local max_id = request.max_id or '+inf'
+    local refs = db.call('ZREVRANGEBYSCORE', db.store_key('batch_ids'), max_id, '-inf', 'LIMIT', 0, request.limit)
+    return util.map(refs, function(ref) return util.named_reply(batches.get(util.to_id(ref))) end)
+end
+
+-- Deletes the pending members and the callback, and returns the number of members.
+-- Request: id
+function api.cancel_batch(_, request)
+    local batch = batches.get(request.id)
+    if not batch then
+        return 0
+    end
+    local queue, callback_queue, pending = queues.open(batch.prefix), queues.open(batch.callback_prefix), {}
+    for _, job in ipairs(batches.load_members(queue, batch)) do
+        if jobs.is_pending(job) then
+            locks.check_job(queue, job)
+            pending[#pending + 1] = job
+        end
+    end
+    local callback = batch.callback_id and jobs.find(callback_queue, batch.callback_id)
+    if callback and jobs.is_pending(callback) then
+        lifecycle.delete(callback_queue, callback)
+    elseif not batch.finished_at then
+        cancel_callback(batch)
+        update(batch)
+    end
+    for _, job in ipairs(pending) do
+        lifecycle.delete(queue, job)
+    end
+    return #pending
+end
+
+-- Deletes old batches. Returns the time, whether more are due, and whether any batch is left.
+-- Request: retention
+function api.prune_batches(_, request)
+    local refs = db.pop_by_score(db.store_key('finished_batches'), '-inf', now - request.retention, SCAN_LIMIT)
+    for _, ref in ipairs(refs) do
+        release_dead_members(batches.get(util.to_id(ref)))
+        db.write('HDEL', db.store_key('batches'), ref)
+        db.write('ZREM', db.store_key('batch_ids'), ref)
+    end
+    return {now, #refs == SCAN_LIMIT, db.exists(db.store_key('batches'))}
+end

@@ -1,0 +1,191 @@
+-- Claiming, and predicting what a claim would do.
+
+-- Leases a job that has left the ready set, and returns its new record.
+local function lease(queue, job, token, request)
+    if job.state == PROCESSING then
+        db.write('ZREM', queue.keys.abandoned, job.ref)
+    elseif job.attempts > 0 then
+        db.write('ZREM', queue.keys.retrying, job.ref)
+    end
+    if job.unique_key and job.unique_until == unique.UNTIL_CLAIMED then
+        unique.release(queue, job)
+        job.unique_key = false
+    end
+    job.state, job.attempts, job.token, job.worker = PROCESSING, job.attempts + 1, token, request.worker
+    job.claimed_at, job.deadline = now, now + (request.visibility or job.visibility)
+    lifecycle.acquire_slot(queue, job)
+    timers.track_lease(queue, job)
+    if job.group then
+        local group = groups.load(queue, job.group)
+        group.head, group.entry = false, false
+        groups.record_claim(group, job.priority, token)
+        limits.record_group_start(queue, group)
+        groups.advance(queue, group)
+    end
+    return jobs.save(queue, job)
+end
+
+-- Inserts an entry into the sorted candidates, at or after position "low".
+local function insert_candidate(queue, candidates, low, entry)
+    local high = #candidates + 1
+    while low < high do
+        local middle = math.floor((low + high) / 2)
+        if ready.precedes(queue, entry, candidates[middle]) then
+            high = middle
+        else
+            low = middle + 1
+        end
+    end
+    table.insert(candidates, low, entry)
+end
+
+-- Leases up to "count" jobs in queue order, and adds them to "claim". Returns false if it stopped at a job that must
+-- not be prefetched.
+local function lease_ready_jobs(queue, count, request, claim)
+    local window = count + claim.lookahead
+    local candidates = ready.first(queue, window, request.min_priority)
+    if #candidates == 0 then
+        return true
+    end
+    local refs = util.map(candidates, ready.ref_of)
+    jobs.load_many(queue, refs)
+    local token, step = queues.allocate_ids(queue, count)
+    local leased, records = claim.jobs, claim.records
+    local target = #leased + count
+    for position = 1, window do
+        local entry = candidates[position]
+        if not entry or #leased == target then
+            break
+        end
+        local job = jobs.load(queue, ready.ref_of(entry))
+        local group = job.group and groups.load(queue, job.group)
+        if jobs.is_expired(job) then
+            -- Its timer is among those that have not run yet.
+            lifecycle.expire(queue, job)
+            claim.has_more = true
+        elseif group and (group.is_blocked or not groups.has_free_slot(queue, group)) then
+            -- The group's limit was lowered, or a lock took its last slot.
+            groups.demote_head(queue, group)
+            claim.has_more = true
+        elseif #leased >= request.n and jobs.attempts_left(job) <= 1 then
+            return false
+        else
+            ready.remove(queue, entry)
+            local index = #leased + 1
+            leased[index], records[index], token = job, lease(queue, job, token, request), token + step
+        end
+        -- The group's new head competes with the remaining candidates.
+        if group and group.entry and position < window and group.head.priority >= (request.min_priority or -NEVER) then
+            insert_candidate(queue, candidates, position + 1, group.entry)
+        end
+    end
+    return true
+end
+
+local function capacity(queue, count)
+    return pauses.is_paused(queue, pauses.QUEUE) and 0 or limits.capacity(queue, count)
+end
+
+-- Returns jobs whose lease expired on their last attempt.
+local function list_exhausted(queue, limit)
+    return jobs.load_many(queue, db.call('ZRANGEBYLEX', queue.keys.exhausted, '-', '+', 'LIMIT', 0, limit))
+end
+
+-- Claims from one partition. Returns whether the claim may continue with the next one.
+local function claim_from(queue, request, claim)
+    local has_more_timers = timers.run(queue)
+    local exhausted = list_exhausted(queue, CLEANUP_LIMIT)
+    for _, job in ipairs(exhausted) do
+        lifecycle.dead_letter(queue, job, EXHAUSTED)
+        table.insert(claim.dead_ids, job.id)
+    end
+    claim.has_more = has_more_timers or #exhausted == CLEANUP_LIMIT
+    if claim.has_more and (db.exists(queue.keys.exhausted) or db.lowest_score(queue.keys.leases) < now) then
+        -- Dead-lettering can pause groups, so it has to finish before any job is leased.
+        return false
+    end
+
+    local before, wanted = #claim.jobs, request.n + request.prefetch
+    local may_continue = lease_ready_jobs(queue, capacity(queue, wanted - before), request, claim)
+    local refs = {}
+    for i = before + 1, #claim.jobs do
+        refs[i - before] = claim.jobs[i].ref
+        claim.errors[i] = jobs.get_detail(queue, claim.jobs[i], 'error')
+    end
+    util.extend(claim.payloads, db.get_many(queue.keys.payloads, refs))
+    limits.record_starts(queue, #refs)
+    if not may_continue or #claim.jobs == wanted then
+        claim.has_more = false
+        return false
+    end
+    queues.add_waiter(queue)
+    return not claim.has_more
+end
+
+local function new_claim()
+    return {
+        jobs = {}, records = {}, payloads = {}, errors = {}, dead_ids = {},
+        has_more = false,   -- cleanup is unfinished, so another call may find more jobs
+        lookahead = 0,      -- extra candidates to read, because some are known to be skipped
+    }
+end
+
+-- Request: prefixes (the partitions to visit, in order), worker, n, prefetch, visibility?, min_priority?
+function api.claim(_, request)
+    local claim = new_claim()
+    for _, prefix in ipairs(request.prefixes) do
+        local queue = queues.open(prefix)
+        if queue.exists and not claim_from(queue, request, claim) then
+            break
+        end
+    end
+    return {claim.records, claim.payloads, claim.errors, claim.dead_ids, claim.has_more}
+end
+
+-- Returns the jobs that a claim would get, by making a dry run of one. Returns false while timers are overdue.
+-- Request: n
+function api.peek(queue, request)
+    if timers.run(queue) then
+        return false
+    end
+    queues.begin_dry_run()
+    local claim = new_claim()
+    for _, job in ipairs(queue.config.pause_on_dead and list_exhausted(queue, SCAN_LIMIT) or {}) do
+        if job.group then
+            -- A real claim would dead-letter the job first, and thereby pause its group.
+            groups.load(queue, job.group).is_blocked = true
+            claim.lookahead = claim.lookahead + 1
+        end
+    end
+    lease_ready_jobs(queue, capacity(queue, math.min(request.n, db.call('ZCARD', queue.keys.live))), request, claim)
+    return jobs.describe_all(queue, claim.jobs)
+end
+
+-- Returns when a claim may next have work (or false), and whether a concurrency limit applies.
+local function poll(queue)
+    local keys = queue.keys
+    local ready_at = db.exists(keys.ready) and not pauses.is_paused(queue, pauses.QUEUE) and now or NEVER
+    local has_running_limit = false
+    for _, limit in ipairs(limits.describe_all(queue, limits.of_queue(queue))) do
+        local _, max_running, _, running, starts_at = unpack(limit)
+        has_running_limit = has_running_limit or max_running ~= false
+        ready_at = max_running and running >= max_running and NEVER or math.max(ready_at, starts_at or now)
+    end
+    local needs_cleanup = db.exists(keys.exhausted) or #locks.list_expired(queue) > 0
+        or timers.has_stale_throttle(queue) or limits.has_stale_rate(queue)
+    local due_at = needs_cleanup and now or math.min(ready_at, timers.next_time(queue))
+    return due_at < NEVER and due_at, has_running_limit
+end
+
+-- Returns the time, and {prefix, due_at, has_running_limit} for each non-empty queue. Writes nothing.
+-- A call on the store also lists the partitioned queues, in case the client does not know them yet.
+-- Request: prefixes
+function api.poll(target, request)
+    local rows = {}
+    for _, prefix in ipairs(request.prefixes) do
+        if db.exists(prefix .. 'live') then
+            rows[#rows + 1] = {prefix, poll(queues.open(prefix))}
+        end
+    end
+    return {now, rows, target.keys.prefix == db.store_key('') and api.list_queues(target, {min_partitions = 2})}
+end

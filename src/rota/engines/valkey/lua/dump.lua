@@ -1,0 +1,189 @@
+-- Offline dump and load. Dumping runs no timers, so that it never modifies the store.
+
+-- Each function returns a page of rows, and the next cursor or false.
+local DUMP = {}
+
+-- A group without a head is either blocked by the job that holds its slot, or has only delayed jobs.
+local function is_next_in_group(group, job)
+    if group.head then
+        return group.head.id == job.id
+    end
+    return job.holds_slot or group.running == 0
+end
+
+function DUMP.job(queue, cursor, limit)
+    local selected, next_cursor = queries.scan(queue, {}, limit, cursor)
+    return util.map(selected, function(job)
+        local group = job.group and jobs.is_live(job) and groups.load(queue, job.group)
+        local history = group and is_next_in_group(group, job) and group.history or {}
+        if queue.config.transport and history[1] then
+            history = {{0, history[1][2], history[1][3]}}
+        end
+        local unique_until = job.unique_key and job.unique_until ~= unique.UNTIL_CLAIMED and job.unique_until
+        return {jobs.describe(queue, job), unique_until, job.state == PARKED and job.run_at, history}
+    end), next_cursor
+end
+
+-- Maps one page of a hash's fields to rows, leaving out those for which "describe" returns nothing.
+local function dump_hash(key, cursor, describe)
+    local next_cursor, fields = db.scan_fields(key, cursor or '0')
+    local rows = {}
+    for _, field in ipairs(fields) do
+        rows[#rows + 1] = describe(field)
+    end
+    return rows, next_cursor ~= '0' and next_cursor
+end
+
+function DUMP.key(queue, cursor)
+    return dump_hash(queue.keys.unique_keys, cursor, function(key)
+        local record = unique.get(queue, key)
+        local job = record.id and jobs.find(queue, record.id)
+        if job and jobs.is_live(job) or record.id and record.ends_at > now then
+            return {key, record.id, record.ends_at ~= unique.UNTIL_CLAIMED and record.ends_at}
+        end
+    end)
+end
+
+function DUMP.pause(queue, cursor)
+    return dump_hash(queue.keys.pauses, cursor, function(name)
+        if (pauses.get(queue, name).ends_at or NEVER) > now then
+            return {name, pauses.describe(queue, name)}
+        end
+    end)
+end
+
+local function describe_rate(name, full_at)
+    if full_at and limits.is_in_effect(full_at) then
+        return {name, full_at}
+    end
+end
+
+-- The store has the rates of shared limits. A queue has those of its groups, and its own under the name "".
+function DUMP.rate(queue, cursor)
+    if queue.keys.prefix == db.store_key('') then
+        return dump_hash(db.store_key('shared_limits'), cursor, function(name)
+            return describe_rate(name, limits.get_shared(name).full_at)
+        end)
+    end
+    local rows, next_cursor = dump_hash(queue.keys.group_rates, cursor, function(name)
+        return describe_rate(name, tonumber(db.call('HGET', queue.keys.group_rates, name)))
+    end)
+    if not cursor then
+        rows[#rows + 1] = describe_rate('', tonumber(db.call('HGET', queue.keys.meta, 'full_at')))
+    end
+    return rows, next_cursor
+end
+
+function DUMP.batch(_, cursor, limit)
+    local refs = db.call('ZRANGEBYSCORE', db.store_key('batch_ids'), (cursor or 0) + 1, '+inf', 'LIMIT', 0, limit)
+    return util.map(refs, function(ref)
+        local batch = batches.get(util.to_id(ref))
+        local callback = batches.get_callback(batch)
+        return {util.named_reply(batch), callback and util.named_reply(callback)}
+    end), #refs == limit and util.to_id(refs[limit])
+end
+
+-- Request: kind, cursor?, limit
+function api.dump(queue, request)
+    return {DUMP[request.kind](queue, request.cursor, request.limit)}
+end
+
+-- Loading -------------------------------------------------------------------------------------------------------------
+
+local LOAD = {}
+
+-- A record is {spec, fields (which override those of a new job), details, history}.
+function LOAD.job(queue, record)
+    local job = enqueue.build_job(record.spec, record.fields.id)
+    for name, value in pairs(record.fields) do
+        job[name] = value
+    end
+    jobs.create(queue, job, util.attachment(record.spec.payload))
+    for name, value in pairs(record.details) do
+        jobs.set_detail(queue, job, name, value)
+    end
+    if not jobs.is_live(job) then
+        lifecycle.archive(queue, job)
+        return
+    end
+    lifecycle.activate(queue, job)
+    if #record.history > 0 then
+        local group = groups.load(queue, job.group)
+        group.history = record.history
+        groups.refresh(queue, group)
+    end
+end
+
+function LOAD.key(queue, record)
+    unique.acquire(queue, record.key, record.id, record.ends_at or unique.UNTIL_CLAIMED)
+    timers.retain(queue, record.ends_at or now, 'key', record.key)
+end
+
+function LOAD.pause(queue, record)
+    pauses.set(queue, record.name, record.pause)
+end
+
+function LOAD.rate(queue, record)
+    if record.group then
+        local group = groups.load(queue, record.group)
+        limits.set_group_full_at(queue, group, record.full_at)
+        groups.refresh(queue, group)
+    else
+        local limit = record.limit and limits.get_shared(record.limit) or {}
+        limit.full_at = record.full_at
+        limits.save(queue, limit)
+    end
+end
+
+function LOAD.batch(queue, record)
+    local batch = record.batch
+    batch.open, batch.dead = 0, 0
+    for _, job in ipairs(batches.load_members(queue, batch)) do
+        batch.open = batch.open + (jobs.is_live(job) and 1 or 0)
+        batch.dead = batch.dead + (jobs.is_dead(job) and 1 or 0)
+    end
+    batches.insert(batch, record.callback)
+end
+
+-- Request: kind, records
+function api.load(queue, request)
+    for _, record in ipairs(request.records) do
+        LOAD[request.kind](queue, record)
+    end
+end
+
+-- Request: last_id
+function api.advance_sequence(queue, request)
+    local key = queues.sequence_key(queue)
+    db.call('SET', key, util.format_int(math.max(tonumber(db.call('GET', key)) or 0, request.last_id)))
+end
+
+-- Clearing ------------------------------------------------------------------------------------------------------------
+
+-- Every key except "id_sequence" and "incomplete", which survive.
+local QUEUE_KEYS = {
+    'abandoned', 'backlog', 'batch_members', 'causes', 'dead', 'delayed', 'details', 'done', 'exhausted', 'expired',
+    'group_rates', 'groups', 'jobs', 'leases', 'live', 'locks', 'meta', 'pauses', 'payloads', 'ready', 'retention',
+    'retrying', 'throttled', 'timers', 'unique_keys',
+}
+local STORE_KEYS = {
+    'audit_log', 'batch_callbacks', 'batch_ids', 'batches', 'finished_batches', 'memory_samples', 'queue_names',
+    'schedule_rows', 'shared_limits', 'worker_rows', 'workers_seen',
+}
+
+function api.clear_queue(queue)
+    for _, name in ipairs(QUEUE_KEYS) do
+        db.call('UNLINK', queue.keys[name])
+    end
+end
+
+function api.clear_store()
+    for _, limit in ipairs(limits.list_shared()) do
+        db.call('UNLINK', limits.members_key(limit.name))
+    end
+    monitoring.delete_metrics('minute', '+inf')
+    monitoring.delete_metrics('hour', '+inf')
+    for _, name in ipairs(STORE_KEYS) do
+        db.call('UNLINK', db.store_key(name))
+    end
+end

@@ -1,0 +1,131 @@
+-- Enqueueing. A "spec" is a new job as records.encode_spec() sends it.
+
+local function ready_time(spec)
+    return spec.delay and now + spec.delay or spec.run_at or now
+end
+
+-- Returns a pending job that is not stored yet.
+function enqueue.build_job(spec, id)
+    return {
+        id = id,
+        ref = util.to_ref(id),
+        state = PENDING,
+        priority = spec.priority,
+        attempts = 0,
+        max_attempts = spec.max_attempts or 0,
+        releases = 0,
+        enqueued_at = now,
+        run_at = ready_time(spec),
+        expires_at = spec.expires and now + spec.expires or NEVER,
+        token = 0,
+        claimed_at = 0,
+        deadline = 0,
+        visibility = spec.visibility,
+        backoff = spec.backoff,
+        keep_done = spec.keep_done,
+        keep_dead = spec.keep_dead or NEVER,
+        batch = spec.batch or 0,
+        unique_until = spec.unique_for and now + spec.unique_for or unique.UNTIL_CLAIMED,
+        group = spec.group,
+        name = spec.name,
+        unique_key = spec.unique_key,
+        headers = spec.headers,
+    }
+end
+
+function enqueue.insert(queue, spec, id, payload)
+    local job = enqueue.build_job(spec, id)
+    jobs.create(queue, job, payload)
+    if job.unique_key then
+        unique.acquire(queue, job.unique_key, id, job.unique_until)
+    end
+    lifecycle.activate(queue, job)
+end
+
+-- Gives a pending job the payload and ready time of a duplicate.
+function enqueue.replace(queue, spec, id)
+    local job = jobs.find(queue, id)
+    lifecycle.detach(queue, job)
+    job.state, job.run_at = PENDING, ready_time(spec)
+    db.write('HSET', queue.keys.payloads, job.ref, util.attachment(spec.payload))
+    lifecycle.requeue(queue, job)
+end
+
+function enqueue.is_waiting(job)
+    return job and job.state == PENDING and not jobs.is_expired(job)
+end
+
+-- Returns a rejection if a spec's unique key is taken and its on_conflict does not allow that. "earlier" has the jobs
+-- of the same request that will hold a key.
+local function check_unique_key(queue, spec, earlier)
+    local key = spec.unique_key
+    locks.check_key(queue, key)
+    local holder_id = earlier[key] and 0 or unique.holder(queue, key)
+    if not holder_id then
+        local job = enqueue.build_job(spec, 0)
+        earlier[key] = (not jobs.is_expired(job) or job.unique_until > now) and job
+        return nil
+    elseif spec.on_conflict == 'return' then
+        return nil
+    end
+    local holder = earlier[key] or jobs.find(queue, holder_id)
+    local is_replaceable = enqueue.is_waiting(holder) and holder.batch == 0 and (holder.name or nil) == spec.name
+    if spec.on_conflict == 'raise' or not is_replaceable then
+        return {'duplicate', holder_id, key}
+    end
+    locks.check_job(queue, holder)
+end
+
+-- Returns why the specs cannot be enqueued, for check_reply() in replies.py, or nil if they can.
+function enqueue.validate(queue, specs)
+    if not queue.exists then
+        return {'no queue'}
+    elseif queue.config.transport then
+        timers.run(queue)
+    end
+    local earlier = {}
+    for _, spec in ipairs(specs) do
+        if queue.config.transport and not spec.group then
+            return {'no group'}
+        end
+        local rejection = spec.unique_key and check_unique_key(queue, spec, earlier)
+        if rejection then
+            return rejection
+        end
+    end
+end
+
+-- Enqueues validated specs, and returns {ID, is_duplicate} for each.
+function enqueue.apply(queue, specs)
+    local results = {}
+    local id, step = queues.allocate_ids(queue, #specs)
+    for i, spec in ipairs(specs) do
+        local holder_id = spec.unique_key and unique.holder(queue, spec.unique_key)
+        if holder_id then
+            if spec.on_conflict == 'replace' then
+                enqueue.replace(queue, spec, holder_id)
+            end
+            results[i] = {holder_id, true}
+        else
+            enqueue.insert(queue, spec, id, util.attachment(spec.payload))
+            results[i], id = {id, false}, id + step
+        end
+    end
+    return results
+end
+
+-- Enqueues into one or more partitions, all or nothing.
+-- Request: partitions = list of {prefix, specs}
+function api.enqueue(_, request)
+    for _, partition in ipairs(request.partitions) do
+        local rejection = enqueue.validate(queues.open(partition.prefix), partition.specs)
+        if rejection then
+            return rejection
+        end
+    end
+    local results = {}
+    for _, partition in ipairs(request.partitions) do
+        util.extend(results, enqueue.apply(queues.open(partition.prefix), partition.specs))
+    end
+    return {'ok', results}
+end

@@ -1,0 +1,229 @@
+-- Groups: round-robin scheduling, ordering and per-group concurrency.
+--
+-- Only a group's next job, its head, can be in the ready set. The others wait in the "backlog" sorted set, whose
+-- members are the group's name followed by a sort key. A group has these fields:
+--
+--   size      number of live jobs
+--   running   number of jobs that hold a slot
+--   waiting   number of jobs in the backlog
+--   priority  priority of the first job, which all messages of a transport inherit
+--   head      summary of the next job, or false
+--   entry     the head's entry in the ready set, or false while a pause, delay or rate limit holds it back
+--   history   {priority, time, token} of the last claim at each priority, newest first
+
+-- A summary has what is needed to schedule a job without loading it: ID, priority, run_at and enqueued_at.
+local SUMMARY, SUMMARY_SIZE = '>I7ii8i8', 27
+local MAX_PRIORITY = 2 ^ 31 - 1
+-- Bounds the history of applications that use timestamps as priorities.
+local MAX_HISTORY = 32
+
+local function encode_summary(job)
+    return struct.pack(SUMMARY, job.id, job.priority, job.run_at, job.enqueued_at)
+end
+
+local function decode_summary(encoded)
+    local id, priority, run_at, enqueued_at = struct.unpack(SUMMARY, encoded)
+    return {id = id, priority = priority, run_at = run_at, enqueued_at = enqueued_at}
+end
+
+-- Returns a group, which is empty if it does not exist. Changes are saved at the end of the call.
+function groups.load(queue, name)
+    if queue.groups[name] then
+        return queue.groups[name]
+    end
+    local record = db.call('HGET', queue.keys.groups, name)
+    local group = {name = name, record = record, size = 0, running = 0, waiting = 0, priority = 0, head = false,
+        entry = false, history = {}}
+    if record then
+        group.size, group.running, group.waiting, group.priority, group.head, group.entry, group.history =
+            cmsgpack.unpack(record)
+        group.head = group.head and decode_summary(group.head)
+    end
+    queue.groups[name] = group
+    return group
+end
+
+function groups.save_all(queue)
+    for name, group in pairs(queue.groups) do
+        local record = group.size > 0 and cmsgpack.pack(group.size, group.running, group.waiting, group.priority,
+            group.head and encode_summary(group.head), group.entry, group.history)
+        if record and record ~= group.record then
+            db.write('HSET', queue.keys.groups, name, record)
+        elseif group.record and not record then
+            db.write('HDEL', queue.keys.groups, name)
+        end
+        group.record = record
+    end
+end
+
+-- Counts a job that has become live.
+function groups.register(queue, job)
+    local group = groups.load(queue, job.group)
+    if group.size == 0 then
+        -- An empty group has no history, even if its last job finished earlier in this call.
+        group.priority, group.history = job.priority, {}
+    end
+    group.size = group.size + 1
+    if queue.config.transport then
+        job.priority = group.priority
+    end
+end
+
+function groups.has_free_slot(queue, group)
+    return group.running < queue.config.max_running_per_group
+end
+
+-- Round robin ---------------------------------------------------------------------------------------------------------
+
+-- Returns the time and token of the group's last claim at a priority, or nothing.
+function groups.last_claim(queue, group, priority)
+    for _, claim in ipairs(group.history) do
+        if claim[1] == priority or queue.config.transport then
+            return claim[2], claim[3]
+        end
+    end
+end
+
+function groups.record_claim(group, priority, token)
+    local history = {{priority, now, token}}
+    for _, claim in ipairs(group.history) do
+        if claim[1] ~= priority and #history < MAX_HISTORY then
+            history[#history + 1] = claim
+        end
+    end
+    group.history = history
+end
+
+-- A head never sorts before its group's last claim, so each claim sends the group to the back of the queue.
+local function head_entry(queue, group)
+    local head = group.head
+    local claimed_at, token = groups.last_claim(queue, group, head.priority)
+    if queue.config.transport then
+        -- Groups that were never claimed go first.
+        return ready.entry(token and 1 or 0, token or head.id, head.id)
+    end
+    local ready_at = math.max(head.run_at, head.enqueued_at)
+    if token and (claimed_at > ready_at or claimed_at == ready_at and token > head.id) then
+        return ready.entry(claimed_at, token, head.id)
+    end
+    return ready.entry(ready_at, head.id, head.id)
+end
+
+-- The head ------------------------------------------------------------------------------------------------------------
+
+-- Adds the head to the ready set, unless a pause, its delay or the group's rate limit holds it back.
+function groups.offer_head(queue, group)
+    local head = group.head
+    if not head or group.entry or pauses.is_paused(queue, group.name) then
+        return
+    end
+    if head.run_at > now then
+        timers.add(queue, head.run_at, 'head', group.name)
+        return
+    end
+    local starts_at = limits.next_group_start(queue, group)
+    if starts_at then
+        db.write('ZADD', queue.keys.throttled, starts_at, group.name)
+        timers.run_by(queue, starts_at)
+        return
+    end
+    if queue.config.ordered and queue.next_timer_at <= now then
+        -- The head may be claimed before its overdue timer runs.
+        db.write('ZREM', queue.keys.delayed, util.to_ref(head.id))
+    end
+    group.entry = head_entry(queue, group)
+    ready.add(queue, head.priority, group.entry)
+end
+
+function groups.withdraw_head(queue, group)
+    if group.entry then
+        ready.remove(queue, group.entry)
+        group.entry = false
+    end
+end
+
+-- The backlog ---------------------------------------------------------------------------------------------------------
+
+-- Ordered groups sort by ID. Others sort by priority, then ready time, then ID. precedes() must agree.
+local function backlog_member(queue, group, job)
+    local rank = queue.config.ordered and ''
+        or struct.pack('>I4I8', MAX_PRIORITY - job.priority, math.max(job.run_at, 0))
+    return group.name .. '\0' .. rank .. encode_summary(job)
+end
+
+local function precedes(queue, job, other)
+    if not queue.config.ordered then
+        if job.priority ~= other.priority then
+            return job.priority > other.priority
+        elseif job.run_at ~= other.run_at then
+            return job.run_at < other.run_at
+        end
+    end
+    return job.id < other.id
+end
+
+local function push_backlog(queue, group, job)
+    db.write('ZADD', queue.keys.backlog, '0', backlog_member(queue, group, job))
+    group.waiting = group.waiting + 1
+end
+
+-- Returns the summary of the group's first job in the backlog and its member, or nothing.
+function groups.peek_backlog(queue, group)
+    -- A dry run removes nothing, so it has to skip the members that it has popped.
+    local after = context.is_dry_run and group.last_popped or group.name .. '\0'
+    local member = db.call('ZRANGEBYLEX', queue.keys.backlog, '(' .. after, '(' .. group.name .. '\1', 'LIMIT', 0, 1)[1]
+    if member then
+        return decode_summary(member:sub(-SUMMARY_SIZE)), member
+    end
+end
+
+function groups.demote_head(queue, group)
+    if group.head then
+        groups.withdraw_head(queue, group)
+        push_backlog(queue, group, group.head)
+        group.head = false
+    end
+end
+
+-- Promotes the first job of the backlog if the group has no head and may run another job.
+function groups.advance(queue, group)
+    if not group.head and group.waiting > 0 and groups.has_free_slot(queue, group) then
+        local head, member = groups.peek_backlog(queue, group)
+        db.write('ZREM', queue.keys.backlog, member)
+        group.head, group.waiting, group.last_popped = head, group.waiting - 1, context.is_dry_run and member
+        groups.offer_head(queue, group)
+    end
+end
+
+-- Adds a job as the head or to the backlog. Call advance() afterwards.
+function groups.add(queue, group, job)
+    local is_next
+    if group.head then
+        is_next = precedes(queue, job, group.head)
+    else
+        is_next = group.waiting == 0 and groups.has_free_slot(queue, group)
+    end
+    if is_next then
+        groups.demote_head(queue, group)
+        group.head = {id = job.id, priority = job.priority, run_at = job.run_at, enqueued_at = job.enqueued_at}
+        groups.offer_head(queue, group)
+    else
+        push_backlog(queue, group, job)
+    end
+end
+
+-- Removes a job if it is the head or in the backlog. Call advance() afterwards.
+function groups.remove(queue, group, job)
+    if group.head and group.head.id == job.id then
+        groups.withdraw_head(queue, group)
+        group.head = false
+    else
+        group.waiting = group.waiting - db.call('ZREM', queue.keys.backlog, backlog_member(queue, group, job))
+    end
+end
+
+-- Chooses and positions the head again, after the options or the group's history have changed.
+function groups.refresh(queue, group)
+    groups.demote_head(queue, group)
+    groups.advance(queue, group)
+end

@@ -1,0 +1,235 @@
+-- State transitions of a job, and the index updates that go with them.
+--
+-- Most transitions have three steps: detach() the job from its indexes, change and save it, then schedule() it.
+
+function lifecycle.acquire_slot(queue, job)
+    job.holds_slot = true
+    if job.group then
+        local group = groups.load(queue, job.group)
+        group.running = group.running + 1
+    end
+end
+
+function lifecycle.release_slot(queue, job)
+    job.holds_slot = false
+    if job.group then
+        local group = groups.load(queue, job.group)
+        group.running = group.running - 1
+    end
+end
+
+function lifecycle.advance_group(queue, job)
+    if job.group then
+        groups.advance(queue, groups.load(queue, job.group))
+    end
+end
+
+-- Leaves an expired job for the sweep. The score lets stats count the pending ones.
+local function mark_expired(queue, job)
+    db.write('ZADD', queue.keys.expired, job.state == PROCESSING and PROCESSING or PENDING, job.ref)
+end
+
+local function mark_delayed(queue, job)
+    db.write('ZADD', queue.keys.delayed, job.run_at, job.ref)
+    timers.run_by(queue, job.run_at)
+end
+
+-- Adds a live job that holds no slot to the index where it waits.
+function lifecycle.schedule(queue, job)
+    if jobs.is_expired(job) then
+        mark_expired(queue, job)
+    elseif job.run_at > now then
+        mark_delayed(queue, job)
+        if job.group and queue.config.ordered then
+            -- It keeps its position, and blocks the jobs behind it.
+            groups.add(queue, groups.load(queue, job.group), job)
+        end
+    elseif job.group then
+        groups.add(queue, groups.load(queue, job.group), job)
+    else
+        ready.add(queue, job.priority, ready.entry(job.run_at, job.id, job.id))
+    end
+    lifecycle.advance_group(queue, job)
+end
+
+-- Undoes schedule().
+local function unschedule(queue, job)
+    db.write('ZREM', queue.keys.delayed, job.ref)
+    db.write('ZREM', queue.keys.expired, job.ref)
+    db.write('ZREM', queue.keys.exhausted, job.ref)
+    if job.group then
+        groups.remove(queue, groups.load(queue, job.group), job)
+    else
+        ready.remove(queue, ready.entry(job.run_at, job.id, job.id))
+    end
+end
+
+-- Removes a live job from wherever it runs or waits, without advancing its group.
+function lifecycle.detach(queue, job)
+    if not job.holds_slot then
+        unschedule(queue, job)
+        db.write('ZREM', queue.keys.abandoned, job.ref)
+        return
+    end
+    lifecycle.release_slot(queue, job)
+    if job.state == PROCESSING then
+        db.write('ZREM', queue.keys.leases, job.ref)
+    else
+        timers.cancel(queue, 'unpark', job.ref)
+        db.write('ZREM', queue.keys.delayed, job.ref)
+    end
+end
+
+-- Blocks a transport message's group until just after job.run_at.
+local function park(queue, job)
+    lifecycle.acquire_slot(queue, job)
+    -- The group has a head if the message's lease had already expired.
+    groups.demote_head(queue, groups.load(queue, job.group))
+    if jobs.is_expired(job) then
+        mark_expired(queue, job)
+    else
+        mark_delayed(queue, job)
+    end
+    timers.add(queue, job.run_at + 1, 'unpark', job.ref)
+end
+
+-- Saves and indexes a detached job whose state is PENDING or PARKED.
+function lifecycle.requeue(queue, job)
+    queues.wake_idle_workers(queue)
+    if job.attempts > 0 then
+        db.write('ZADD', queue.keys.retrying, '0', job.ref)
+    end
+    if job.state == PARKED then
+        park(queue, job)
+    else
+        lifecycle.schedule(queue, job)
+    end
+    jobs.save(queue, job)
+end
+
+-- Makes a new, redriven or imported job live.
+function lifecycle.activate(queue, job)
+    db.write('ZADD', queue.keys.live, '0', job.ref)
+    if job.group then
+        groups.register(queue, job)
+    end
+    if job.expires_at < NEVER and not jobs.is_expired(job) then
+        timers.add(queue, job.expires_at, 'expire', job.ref)
+    end
+    lifecycle.requeue(queue, job)
+end
+
+-- Undoes activate().
+local function deactivate(queue, job)
+    lifecycle.detach(queue, job)
+    db.write('ZREM', queue.keys.live, job.ref)
+    if job.state ~= PROCESSING then
+        db.write('ZREM', queue.keys.retrying, job.ref)
+    end
+    if job.expires_at < NEVER then
+        timers.cancel(queue, 'expire', job.ref)
+        db.write('ZREM', queue.keys.expired, job.ref)
+    end
+    if job.group then
+        local group = groups.load(queue, job.group)
+        group.size = group.size - 1
+        groups.advance(queue, group)
+    end
+    jobs.wake_watchers(job)
+end
+
+-- Makes an expired job unclaimable. If it is running, it may continue until the sweep dead-letters it.
+function lifecycle.expire(queue, job)
+    if job.holds_slot then
+        db.write('ZREM', queue.keys.delayed, job.ref)
+    else
+        unschedule(queue, job)
+    end
+    mark_expired(queue, job)
+    lifecycle.advance_group(queue, job)
+end
+
+-- Finished jobs -------------------------------------------------------------------------------------------------------
+
+local function cause_member(queue, job)
+    return jobs.get_detail(queue, job, 'cause') .. '\0' .. struct.pack('>I8', job.deadline) .. job.ref
+end
+
+function lifecycle.schedule_deletion(queue, job)
+    local retention = job.state == DONE and job.keep_done or job.keep_dead
+    if retention < NEVER then
+        timers.retain(queue, job.deadline + retention, 'job', job.ref)
+    end
+end
+
+-- Saves and indexes a done or dead job.
+function lifecycle.archive(queue, job)
+    if job.state == DONE then
+        db.write('ZADD', queue.keys.done, '0', job.ref)
+    else
+        db.write('ZADD', queue.keys.dead, '0', job.ref)
+        db.write('ZADD', queue.keys.causes, '0', cause_member(queue, job))
+    end
+    lifecycle.schedule_deletion(queue, job)
+    jobs.save(queue, job)
+end
+
+-- Undoes archive().
+function lifecycle.unarchive(queue, job)
+    if job.state == DONE then
+        db.write('ZREM', queue.keys.done, job.ref)
+    else
+        db.write('ZREM', queue.keys.dead, job.ref)
+        db.write('ZREM', queue.keys.causes, cause_member(queue, job))
+    end
+    timers.cancel_retention(queue, 'job', job.ref)
+end
+
+local function finish(queue, job, state)
+    deactivate(queue, job)
+    if job.unique_key then
+        unique.release_when_due(queue, job)
+    end
+    job.state, job.deadline, job.worker = state, now, ''
+end
+
+function lifecycle.complete(queue, job, result)
+    finish(queue, job, DONE)
+    if job.keep_done == 0 then
+        jobs.erase(queue, job)
+    else
+        if result then
+            jobs.set_detail(queue, job, 'result', result)
+        end
+        lifecycle.archive(queue, job)
+    end
+    batches.on_finished(job)
+end
+
+function lifecycle.dead_letter(queue, job, state)
+    local reason = DEAD_REASONS[state]
+    finish(queue, job, state)
+    if not jobs.get_detail(queue, job, 'error') then
+        jobs.set_detail(queue, job, 'error', reason)
+        jobs.set_detail(queue, job, 'cause', reason)
+    end
+    lifecycle.archive(queue, job)
+    if queue.config.pause_on_dead and job.group and state ~= EXPIRED then
+        pauses.pause(queue, job.group, 'job ' .. util.format_int(job.id) .. ' died: ' .. reason)
+    end
+    batches.on_finished(job)
+end
+
+-- Deletes a job in any state.
+function lifecycle.delete(queue, job)
+    if jobs.is_live(job) then
+        -- This may unblock its group or free a concurrency limit.
+        queues.wake_idle_workers(queue)
+        deactivate(queue, job)
+        unique.release(queue, job)
+    else
+        lifecycle.unarchive(queue, job)
+    end
+    jobs.erase(queue, job)
+    batches.on_deleted(job)
+end

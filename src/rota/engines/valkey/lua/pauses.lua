@@ -1,0 +1,59 @@
+-- Paused groups and queues. A pause is stored as {since, ends_at, reason} under the group's name.
+
+-- Stands for the whole queue. Group names are never empty.
+pauses.QUEUE = ''
+
+function pauses.is_paused(queue, name)
+    return db.call('HEXISTS', queue.keys.pauses, name) == 1
+end
+
+function pauses.get(queue, name)
+    return db.get_table(queue.keys.pauses, name)
+end
+
+-- Returns a pause for records.decode_pause(), or false.
+function pauses.describe(queue, name)
+    local pause = pauses.get(queue, name)
+    return pause and {pause.since, pause.ends_at or false, pause.reason or false}
+end
+
+function pauses.set(queue, name, pause)
+    db.set_table(queue.keys.pauses, name, pause)
+    if pause.ends_at then
+        timers.add(queue, pause.ends_at, 'resume', name)
+    else
+        timers.cancel(queue, 'resume', name)
+    end
+    if name ~= pauses.QUEUE then
+        groups.withdraw_head(queue, groups.load(queue, name))
+    end
+end
+
+-- Starts or updates a pause, and returns whether it is new.
+function pauses.pause(queue, name, reason, ends_at)
+    local current = pauses.get(queue, name)
+    -- Settling runs no timers, so a pause that has ended may still be stored.
+    local is_new = not current or (current.ends_at or NEVER) <= now
+    pauses.set(queue, name, {since = is_new and now or current.since, ends_at = ends_at, reason = reason})
+    return is_new
+end
+
+-- Like pause(), but never shortens an existing pause.
+function pauses.extend(queue, name, reason, ends_at)
+    local current = pauses.get(queue, name)
+    if not current or (current.ends_at or NEVER) < ends_at then
+        pauses.pause(queue, name, reason, ends_at)
+    end
+end
+
+-- Ends a pause, and returns whether there was one.
+function pauses.resume(queue, name)
+    if db.call('HDEL', queue.keys.pauses, name) == 0 then
+        return false
+    end
+    timers.cancel(queue, 'resume', name)
+    if name ~= pauses.QUEUE then
+        groups.offer_head(queue, groups.load(queue, name))
+    end
+    return true
+end

@@ -1,0 +1,324 @@
+-- Queries about jobs, groups and queues. Those that report current state run the due timers first.
+
+-- The most members read from an index that is not ordered the way a query needs.
+local MAX_UNSORTED = 10000
+-- How many of the lowest IDs are examined to find the oldest ready job.
+local OLDEST_SAMPLE = 100
+
+-- Request: id, watch (publish a wake-up on the job's next change)
+function api.get_job(queue, request)
+    local job = jobs.find(queue, request.id)
+    if job and request.watch and jobs.is_live(job) and not job.is_watched then
+        job.is_watched = true
+        jobs.save(queue, job)
+    end
+    return job and jobs.describe(queue, job)
+end
+
+-- Request: key
+function api.find_key(queue, request)
+    return unique.holder(queue, request.key)
+end
+
+-- Listing jobs --------------------------------------------------------------------------------------------------------
+
+local STATE_NAMES = {
+    [PENDING] = 'pending', [PARKED] = 'pending', [PROCESSING] = 'processing', [DONE] = 'done',
+    [FAILED] = 'dead', [EXHAUSTED] = 'dead', [EXPIRED] = 'dead',
+}
+
+local function accepts(wanted, actual)
+    return wanted == nil or wanted == actual
+end
+
+local function matches_error(queue, job, filter)
+    if not filter.cause and not filter.error then
+        return true
+    end
+    local cause = jobs.get_detail(queue, job, 'cause') or ''
+    return accepts(filter.cause, cause) and (not filter.error or cause:find(filter.error, 1, true)
+        or (jobs.get_detail(queue, job, 'error') or ''):find(filter.error, 1, true))
+end
+
+-- A filter has the fields of JobFilter, and optionally max_id.
+local function matches(queue, job, filter)
+    return accepts(filter.state, STATE_NAMES[job.state])
+        and accepts(filter.group, job.group)
+        and accepts(filter.name, job.name)
+        and accepts(filter.batch, job.batch)
+        and accepts(filter.reason, DEAD_REASONS[job.state])
+        and accepts(filter.waiting, job.attempts > 0 and 'retrying' or job.run_at > now and 'scheduled')
+        and job.id <= (filter.max_id or NEVER)
+        and job.deadline >= (filter.since or -NEVER)
+        and job.deadline < (filter['until'] or NEVER)
+        and matches_error(queue, job, filter)
+end
+
+-- Returns a superset of the next SCAN_LIMIT IDs that may match, unsorted, from the narrowest index available.
+local function read_indexes(queue, filter, after, descending)
+    local function page(key, prefix)
+        prefix = prefix or ''
+        local start, lowest, highest = '(' .. prefix .. util.to_ref(after), '[' .. prefix, '(' .. prefix .. '\255'
+        local members = descending and db.call('ZREVRANGEBYLEX', key, start, lowest, 'LIMIT', 0, SCAN_LIMIT)
+            or db.call('ZRANGEBYLEX', key, start, highest, 'LIMIT', 0, SCAN_LIMIT)
+        return util.map(members, function(member) return util.to_id(member:sub(#prefix + 1)) end)
+    end
+    local function all(key)
+        return util.map(db.call('ZRANGE', key, 0, -1), util.to_id)
+    end
+
+    local keys = queue.keys
+    if filter.ids then
+        return filter.ids
+    elseif filter.batch then
+        return page(keys.batch_members, util.to_ref(filter.batch))
+    elseif filter.waiting == 'retrying' then
+        return page(keys.retrying)
+    elseif filter.waiting == 'scheduled' and db.call('ZCARD', keys.delayed) <= MAX_UNSORTED then
+        return all(keys.delayed)
+    elseif filter.state == 'processing' then
+        return util.extend(all(keys.leases), page(keys.abandoned))
+    elseif filter.state then
+        return page(filter.state == 'pending' and keys.live or keys[filter.state])
+    end
+    return util.extend(util.extend(page(keys.live), page(keys.done)), page(keys.dead))
+end
+
+-- Examines up to SCAN_LIMIT jobs in ID order. Returns up to "limit" matches, and the next "after" or false.
+function queries.scan(queue, filter, limit, after, descending)
+    after = after or (descending and NEVER or 0)
+    local function precedes(id, other)
+        return descending and id > other or not descending and id < other
+    end
+    local ids = {}
+    for _, id in ipairs(read_indexes(queue, filter, after, descending)) do
+        if precedes(after, id) then
+            ids[#ids + 1] = id
+        end
+    end
+    table.sort(ids, precedes)
+
+    local selected = {}
+    for position, id in ipairs(ids) do
+        local job = jobs.find(queue, id)
+        if job and matches(queue, job, filter) then
+            selected[#selected + 1] = job
+        end
+        if position == SCAN_LIMIT or #selected == limit and position < #ids then
+            return selected, id
+        end
+    end
+    return selected, false
+end
+
+-- Request: filter, limit, after?, descending
+function api.list_jobs(queue, request)
+    local selected, cursor = queries.scan(queue, request.filter, request.limit, request.after, request.descending)
+    return {jobs.describe_all(queue, selected), cursor}
+end
+
+-- Counts --------------------------------------------------------------------------------------------------------------
+
+-- Returns the number of ready, pending and processing jobs.
+function queries.count_live(queue)
+    timers.run(queue)
+    local keys = queue.keys
+    local processing = db.call('ZCARD', keys.leases) + db.call('ZCARD', keys.abandoned)
+    local pending = db.call('ZCARD', keys.live) - processing
+    local not_ready = db.call('ZCARD', keys.delayed) + db.call('ZCOUNT', keys.expired, PENDING, PENDING)
+    return pending - not_ready, pending, processing
+end
+
+-- An estimate, from the head of the queue and the jobs that were enqueued first.
+local function oldest_ready_at(queue)
+    local refs = db.call('ZRANGE', queue.keys.live, 0, OLDEST_SAMPLE - 1)
+    util.extend(refs, util.map(db.call('ZRANGE', queue.keys.ready, 0, 0), ready.ref_of))
+    local oldest = NEVER
+    for _, job in ipairs(jobs.load_many(queue, refs)) do
+        if jobs.is_pending(job) and job.run_at <= now and not jobs.is_expired(job) then
+            oldest = math.min(oldest, job.run_at)
+        end
+    end
+    return oldest < NEVER and oldest
+end
+
+-- Returns the time, the next timer, whether a job is ready, and the limits. A timer that ran after "since" is reported
+-- instead of the next one, because a claim at that time missed its effect.
+local function describe_next_due(queue, since)
+    local pause = pauses.get(queue, pauses.QUEUE)
+    local due_at = pause and (pause.ends_at or NEVER) or timers.next_time(queue)
+    local last_timer_at = tonumber(db.call('HGET', queue.keys.meta, 'last_timer_at'))
+    if last_timer_at and last_timer_at > since and last_timer_at <= now then
+        due_at = last_timer_at
+    end
+    return {now, due_at < NEVER and due_at, not pause and db.exists(queue.keys.ready),
+        limits.describe_all(queue, limits.of_queue(queue))}
+end
+
+-- Request: prefixes, elapsed (since the caller's last claim)
+function api.next_due(_, request)
+    return util.map(request.prefixes, function(prefix)
+        local queue = queues.open(prefix)
+        timers.run(queue)
+        return describe_next_due(queue, now - request.elapsed)
+    end)
+end
+
+function api.stats(queue)
+    local ready_count, pending, processing = queries.count_live(queue)
+    local pause = pauses.describe(queue, pauses.QUEUE)
+    return util.named_reply({
+        ready = ready_count,
+        pending = pending,
+        processing = processing,
+        retrying = db.call('ZCARD', queue.keys.retrying),
+        done = db.call('ZCARD', queue.keys.done),
+        dead = db.call('ZCARD', queue.keys.dead),
+        oldest_ready_at = oldest_ready_at(queue),
+        pause = pause,
+        paused_groups = db.call('HLEN', queue.keys.pauses) - (pause and 1 or 0),
+        next_due = describe_next_due(queue, now),
+    })
+end
+
+-- Returns {name, partitions, is_in_use} for each queue. A queue is in use if it has jobs, options or a pause.
+-- Request: min_partitions
+function api.list_queues(_, request)
+    local items = db.call('ZRANGEBYSCORE', db.store_key('queue_names'), request.min_partitions, '+inf', 'WITHSCORES')
+    local rows = {}
+    for i = 1, #items, 2 do
+        local prefix = db.store_key('queue:' .. items[i] .. ':')
+        local is_in_use = db.call('HGET', prefix .. 'meta', 'options') ~= '{}'
+            or db.exists(prefix .. 'jobs') or db.exists(prefix .. 'pauses')
+        rows[#rows + 1] = {items[i], tonumber(items[i + 1]), is_in_use}
+    end
+    return rows
+end
+
+-- Groups --------------------------------------------------------------------------------------------------------------
+
+-- Returns the next cursor and a page of group names.
+-- Request: source ("groups" or "pauses"), cursor
+function api.list_group_names(queue, request)
+    timers.run(queue)
+    return {db.scan_fields(queue.keys[request.source], request.cursor)}
+end
+
+-- Request: names
+function api.describe_groups(queue, request)
+    return util.map(request.names, function(name)
+        local group = groups.load(queue, name)
+        return util.named_reply({
+            size = group.size,
+            running = group.running,
+            last_claimed_at = group.history[1] and group.history[1][2] or false,
+            pause = pauses.describe(queue, name),
+            starts_at = limits.next_group_start(queue, group),
+        })
+    end)
+end
+
+-- Scans one page of live jobs. Returns {group, priority, enqueued_at, is_parked} for those in the given groups.
+-- Request: names, offset, limit
+function api.sample_groups(queue, request)
+    local wanted, rows = {}, {}
+    for _, name in ipairs(request.names) do
+        wanted[name] = true
+    end
+    local refs = db.call('ZRANGE', queue.keys.live, request.offset, request.offset + request.limit - 1)
+    for _, job in ipairs(jobs.load_many(queue, refs)) do
+        if wanted[job.group] then
+            rows[#rows + 1] = {job.group, job.priority, job.enqueued_at, job.state == PARKED}
+        end
+    end
+    return rows
+end
+
+-- Explain -------------------------------------------------------------------------------------------------------------
+
+-- Returns up to "limit" jobs of a group that hold a slot and are in the index "key".
+local function find_slot_holders(queue, group, key, limit)
+    local holders = {}
+    for _, ref in ipairs(limit > 0 and db.call('ZRANGE', key, 0, MAX_UNSORTED - 1) or {}) do
+        local job = jobs.load(queue, ref)
+        if job.group == group.name and job.holds_slot then
+            holders[#holders + 1] = job
+            if #holders == limit then
+                break
+            end
+        end
+    end
+    return holders
+end
+
+local function find_next_job(queue, group)
+    local may_be_parked = queue.config.transport and group.running > 0
+    -- A parked message is in "retrying" after a nack, and in "delayed" until its delay ends.
+    local parked = may_be_parked and (find_slot_holders(queue, group, queue.keys.delayed, 1)[1]
+        or find_slot_holders(queue, group, queue.keys.retrying, 1)[1])
+    local next_job = group.head or parked or groups.peek_backlog(queue, group)
+    return next_job and jobs.find(queue, next_job.id) or false
+end
+
+-- Request: id?, group?
+function api.explain_input(queue, request)
+    timers.run(queue)
+    local job = request.id and jobs.find(queue, request.id)
+    local reply = {
+        now = now,
+        options = db.call('HGET', queue.keys.meta, 'options'),
+        queue_pause = pauses.describe(queue, pauses.QUEUE),
+        limits = limits.describe_all(queue, limits.of_queue(queue)),
+        job = job and jobs.describe(queue, job),
+    }
+    local name = job and job.group or request.group
+    if name then
+        local group = groups.load(queue, name)
+        local next_job = find_next_job(queue, group)
+        local limit = math.min(group.running, queue.config.max_running_per_group)
+        reply.group_pause = pauses.describe(queue, name)
+        reply.group_starts_at = limits.next_group_start(queue, group)
+        reply.next_job = next_job and jobs.describe(queue, next_job)
+        reply.running = jobs.describe_all(queue, find_slot_holders(queue, group, queue.keys.leases, limit))
+    end
+    return util.named_reply(reply)
+end
+
+-- Dead letters by cause -----------------------------------------------------------------------------------------------
+
+-- Returns the cause, time of death and job ID of a member of "causes".
+local function parse_death(member)
+    return struct.unpack('>sI8I7', member)
+end
+
+-- Returns {cause, time of the first death} for each cause.
+-- Request: limit
+function api.list_causes(queue, request)
+    local rows, start = {}, '-'
+    while #rows < request.limit do
+        local member = db.call('ZRANGEBYLEX', queue.keys.causes, start, '+', 'LIMIT', 0, 1)[1]
+        if not member then
+            break
+        end
+        local cause, died_at = parse_death(member)
+        rows[#rows + 1], start = {cause, died_at}, '(' .. cause .. '\1'
+    end
+    return {now, rows}
+end
+
+-- Scans one page of a cause's dead jobs, newest first. Returns {time of death, ID} for each match, the number of jobs
+-- scanned, and the next cursor or false.
+-- Request: cause, filter, cursor? (an attachment)
+function api.list_deaths(queue, request)
+    local start = request.cursor and util.attachment(request.cursor) or request.cause .. '\1'
+    local members =
+        db.call('ZREVRANGEBYLEX', queue.keys.causes, '(' .. start, '[' .. request.cause .. '\0', 'LIMIT', 0, SCAN_LIMIT)
+    local deaths, is_filtered = {}, next(request.filter) ~= nil
+    for _, member in ipairs(members) do
+        local _, died_at, id = parse_death(member)
+        if not is_filtered or matches(queue, jobs.find(queue, id), request.filter) then
+            deaths[#deaths + 1] = {died_at, id}
+        end
+    end
+    return {deaths, #members, members[SCAN_LIMIT] or false}
+end

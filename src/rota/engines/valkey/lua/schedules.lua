@@ -1,0 +1,50 @@
+-- Compare-and-swap storage for schedules. Each is {version, last_job, row}, where row is a ScheduleRow as JSON.
+
+local function get(name)
+    return db.get_table(db.store_key('schedule_rows'), name)
+end
+
+-- Returns 0 if the schedule does not exist.
+function schedules.version(name)
+    local schedule = get(name)
+    return schedule and schedule[1] or 0
+end
+
+-- A change is {name, row?, last_job?}. Without a row, it deletes the schedule.
+function schedules.apply(change)
+    if change.row then
+        local version = queues.allocate_ids(queues.open(db.store_key('')), 1)
+        db.set_table(db.store_key('schedule_rows'), change.name, {version, change.last_job or false, change.row})
+    else
+        db.write('HDEL', db.store_key('schedule_rows'), change.name)
+    end
+    db.publish_event('w')
+end
+
+-- Request: name
+function api.get_schedule(_, request)
+    return {now, get(request.name)}
+end
+
+function api.list_schedules()
+    return {now, util.map(db.call('HVALS', db.store_key('schedule_rows')), cmsgpack.unpack)}
+end
+
+-- Changes a schedule and enqueues its jobs.
+-- Request: change, expected_version, specs
+function api.replace_schedule(queue, request)
+    local change, results = request.change, {}
+    if schedules.version(change.name) ~= request.expected_version then
+        return {'conflict'}
+    end
+    if #request.specs > 0 then
+        local rejection = enqueue.validate(queue, request.specs)
+        if rejection then
+            return rejection
+        end
+        results = enqueue.apply(queue, request.specs)
+        change.last_job = results[#results][1]
+    end
+    schedules.apply(change)
+    return {'ok', results}
+end

@@ -1,0 +1,140 @@
+-- Settling and renewing leases.
+
+local MAX_FAILURES = 5
+
+local function has_active_lease(job)
+    return job.holds_slot and (job.deadline >= now or job.is_locked)
+end
+
+-- Returns whether a lease token may still settle the job.
+local function is_valid_lease(queue, job, token)
+    if not job or job.state ~= PROCESSING or job.token ~= token then
+        return false
+    elseif has_active_lease(job) then
+        return true
+    elseif not queue.config.transport or jobs.is_expired(job) then
+        return false
+    end
+    -- A transport accepts an expired lease until the next claim in the group.
+    local _, last_token = groups.last_claim(queue, groups.load(queue, job.group))
+    return last_token == token
+end
+
+-- Returns the job of each lease, or false if the lease is lost or listed for the second time.
+function settle.find_leased(queue, ids, tokens)
+    local leased, seen = jobs.load_many(queue, util.map(ids, util.to_ref)), {}
+    for i = 1, #leased do
+        local job = leased[i]
+        if is_valid_lease(queue, job, tokens[i]) and not seen[job] then
+            locks.check_job(queue, job)
+            seen[job] = true
+        else
+            leased[i] = false
+        end
+    end
+    return leased
+end
+
+-- The "failures" detail has one JSON object per line, oldest first.
+local function record_failure(queue, job, settlement)
+    if settlement.error then
+        jobs.set_detail(queue, job, 'error', settlement.error)
+        jobs.set_detail(queue, job, 'cause', settlement.cause)
+    end
+    local lines = {}
+    for line in (jobs.get_detail(queue, job, 'failures') or ''):gmatch('[^\n]+') do
+        lines[#lines + 1] = line
+    end
+    lines[#lines + 1] = string.format('{"at":%.0f,"worker_id":%s,"duration":%.0f,"error":%s}',
+        now, cjson.encode(job.worker), now - job.claimed_at, cjson.encode(settlement.error or DEAD_REASONS[FAILED]))
+    jobs.set_detail(queue, job, 'failures', table.concat(lines, '\n', math.max(#lines - MAX_FAILURES + 1, 1)))
+end
+
+-- Without a delay, the job keeps its ready time and therefore its position.
+local function return_to_queue(queue, job, delay)
+    lifecycle.detach(queue, job)
+    job.state = queue.config.transport and (delay or 0) > 0 and PARKED or PENDING
+    job.run_at, job.worker = delay and now + delay or job.run_at, ''
+    jobs.wake_watchers(job)
+    lifecycle.requeue(queue, job)
+end
+
+local function apply_requested_pause(queue, job, settlement)
+    local name = settlement.pause == 'queue' and pauses.QUEUE or settlement.pause == 'group' and job.group
+    if name and (settlement.delay or 0) > 0 then
+        pauses.extend(queue, name, 'job ' .. util.format_int(job.id) .. ' asked for it', now + settlement.delay)
+    end
+end
+
+-- A settlement is {outcome, delay?, error?, cause?, result?, pause?}, or false for an ack without a result.
+function settle.apply(queue, job, settlement)
+    if not settlement or settlement.outcome == 'ack' then
+        lifecycle.complete(queue, job, settlement and settlement.result)
+        return
+    end
+    queues.wake_idle_workers(queue)
+    if settlement.outcome == 'release' then
+        job.attempts, job.releases = job.attempts - 1, job.releases + 1
+        return_to_queue(queue, job, settlement.delay)
+    else
+        record_failure(queue, job, settlement)
+        if settlement.outcome == 'fail' then
+            lifecycle.dead_letter(queue, job, FAILED)
+        elseif jobs.attempts_left(job) <= 0 then
+            lifecycle.dead_letter(queue, job, EXHAUSTED)
+        else
+            return_to_queue(queue, job, settlement.delay)
+        end
+    end
+    apply_requested_pause(queue, job, settlement)
+end
+
+-- Returns whether each lease was valid. With "strict", nothing is applied unless all of them are.
+-- Request: strict, partitions = list of {prefix, ids, tokens, settlements}
+function api.settle(_, request)
+    local valid, all_valid = {}, true
+    for _, partition in ipairs(request.partitions) do
+        partition.jobs = settle.find_leased(queues.open(partition.prefix), partition.ids, partition.tokens)
+        for _, job in ipairs(partition.jobs) do
+            valid[#valid + 1] = job ~= false
+            all_valid = all_valid and job
+        end
+    end
+    if request.strict and not all_valid then
+        return valid
+    end
+    for _, partition in ipairs(request.partitions) do
+        local queue = queues.open(partition.prefix)
+        for i, job in ipairs(partition.jobs) do
+            if job then
+                settle.apply(queue, job, partition.settlements[i])
+            end
+        end
+    end
+    return valid
+end
+
+-- A renewal is {id, token, visibility, progress?}.
+function settle.renew(queue, job, renewal)
+    job.deadline = now + renewal.visibility
+    timers.track_lease(queue, job)
+    if renewal.progress then
+        jobs.set_detail(queue, job, 'progress', renewal.progress)
+        jobs.wake_watchers(job)
+    end
+    jobs.save(queue, job)
+end
+
+-- Returns the deadline of each lease, or false if it is lost. A locked job's lease is neither renewed nor lost.
+-- Request: renewals
+function api.heartbeat(queue, request)
+    return util.map(request.renewals, function(renewal)
+        local job = jobs.find(queue, renewal.id)
+        if not is_valid_lease(queue, job, renewal.token) or not has_active_lease(job) then
+            return false
+        elseif not job.is_locked then
+            settle.renew(queue, job, renewal)
+        end
+        return job.deadline
+    end)
+end

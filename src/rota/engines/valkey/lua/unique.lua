@@ -1,0 +1,54 @@
+-- Unique keys. Each is stored as {id, ends_at}, or as {transaction} while an open transaction has reserved it.
+
+-- The value of job.unique_until for a key that the job's first claim releases.
+unique.UNTIL_CLAIMED = -NEVER
+
+function unique.get(queue, key)
+    return db.get_table(queue.keys.unique_keys, key)
+end
+
+-- A job that is bound to be dead-lettered already counts as finished.
+local function is_finished(job)
+    local has_lost_lease = job.state == PROCESSING and job.deadline < now and not job.is_locked
+    return not jobs.is_live(job) or jobs.is_expired(job) or has_lost_lease and jobs.attempts_left(job) <= 0
+end
+
+-- Returns the ID of the committed job that holds a key, or false.
+function unique.holder(queue, key)
+    local record = unique.get(queue, key)
+    if not record or record.transaction then
+        return false
+    elseif record.ends_at > now then
+        return record.id
+    end
+    local job = jobs.find(queue, record.id)
+    return job and not is_finished(job) and record.id
+end
+
+function unique.acquire(queue, key, id, ends_at)
+    db.set_table(queue.keys.unique_keys, key, {id = id, ends_at = ends_at})
+end
+
+-- Releases a job's key, unless another job has taken it since.
+function unique.release(queue, job)
+    local record = job.unique_key and unique.get(queue, job.unique_key)
+    if record and record.id == job.id then
+        db.write('HDEL', queue.keys.unique_keys, job.unique_key)
+    end
+end
+
+-- Releases the key of a finished job, now or when its unique_for period ends.
+function unique.release_when_due(queue, job)
+    if job.unique_until > now then
+        timers.retain(queue, job.unique_until, 'key', job.unique_key)
+    else
+        unique.release(queue, job)
+    end
+end
+
+function unique.delete_if_free(queue, key)
+    local record = unique.get(queue, key)
+    if record and not record.transaction and not unique.holder(queue, key) then
+        db.write('HDEL', queue.keys.unique_keys, key)
+    end
+end

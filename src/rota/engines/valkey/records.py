@@ -1,0 +1,182 @@
+"""Conversion between Rota's rows and the requests and replies of the Lua functions.
+
+In a reply, strings are `bytes`, Lua's `true` is 1, and `false` is `None`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from struct import Struct
+from typing import Any, NamedTuple
+
+from rota.core import rules
+from rota.core.models import Claim, JobFilter, JobOptions, JobRow, NewJob, Pause, QueueOptions, Reason, State
+
+# Mirrors lua/prelude.lua.
+NEVER = 2**62
+PENDING, PROCESSING, PARKED, DONE, FAILED, EXHAUSTED, EXPIRED = range(7)
+STATES: dict[int, State] = {PENDING: "pending", PARKED: "pending", PROCESSING: "processing", DONE: "done"}
+DEAD_REASONS: dict[int, Reason] = {FAILED: rules.FAILED, EXHAUSTED: rules.MAX_ATTEMPTS, EXPIRED: rules.EXPIRED}
+
+# The numbers in a job record. Padding skips the fields that only Lua needs.
+RECORD_HEADER = Struct("<qB3xiIII11q9x")
+
+
+class Record(NamedTuple):
+    """A job record. See lua/jobs.lua."""
+
+    id: int
+    state: int
+    priority: int
+    attempts: int
+    max_attempts: int
+    releases: int
+    enqueued_at: int
+    run_at: int
+    expires_at: int
+    token: int
+    claimed_at: int
+    deadline: int
+    visibility: int
+    backoff: int
+    keep_done: int
+    keep_dead: int
+    batch: int
+    group: str
+    name: str
+    unique_key: str
+    worker: str
+    headers: str
+
+
+def without_none(**fields: Any) -> dict[str, Any]:
+    """Return the fields that have a value. Lua would decode JSON's `null` as a truthy object instead of `nil`."""
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def decode_text(value: bytes | None) -> str | None:
+    """Decode an optional string."""
+    return None if value is None else value.decode()
+
+
+def decode_named(reply: Sequence[Any]) -> dict[str, Any]:
+    """Decode the result of `util.named_reply`, including its top-level strings."""
+    pairs = zip(reply[::2], reply[1::2], strict=True)
+    return {name.decode(): value.decode() if isinstance(value, bytes) else value for name, value in pairs}
+
+
+def encode_spec(job: NewJob, batch: int | None = None) -> dict[str, Any]:
+    """Return a new job in the form that lua/enqueue.lua calls a spec."""
+    return without_none(
+        payload=job.payload.encode(),
+        group=job.group,
+        name=job.name,
+        delay=job.delay,
+        run_at=job.run_at,
+        priority=job.priority,
+        expires=job.expires,
+        unique_key=job.unique_key,
+        unique_for=job.unique_for,
+        on_conflict=job.unique_key and job.on_conflict,
+        headers=job.headers,
+        batch=batch,
+        **job.options._asdict(),
+    )
+
+
+def decode_spec(reply: Sequence[Any]) -> NewJob:
+    """Decode a stored spec."""
+    fields = decode_named(reply)
+    options = JobOptions._make(fields.pop(name, None) for name in JobOptions._fields)
+    return NewJob(options=options, **fields)
+
+
+def encode_filter(where: JobFilter) -> dict[str, Any]:
+    """Return a filter for lua/queries.lua."""
+    return without_none(**where._asdict())
+
+
+def decode_options(stored: str | None) -> QueueOptions:
+    """Decode a queue's explicit options and fill in the defaults."""
+    return rules.resolve_options(json.loads(stored or "{}"))
+
+
+def decode_pause(reply: Sequence[Any] | None) -> Pause | None:
+    """Decode the result of `pauses.describe`."""
+    if reply is None:
+        return None
+    since, until, reason = reply
+    return Pause(since, until, decode_text(reason))
+
+
+def decode_claim(encoded: bytes, payload: bytes, last_error: bytes | None) -> Claim:
+    """Decode a job that has just been leased."""
+    record = _decode_record(encoded)
+    # Positional, because this runs for every job and keywords double its cost.
+    return Claim(
+        record.id,
+        record.token,
+        record.group or None,
+        record.name or None,
+        payload.decode(),
+        record.headers or None,
+        record.priority,
+        record.attempts,
+        record.max_attempts or None,
+        record.releases,
+        record.run_at,
+        record.enqueued_at,
+        None if record.expires_at == NEVER else record.expires_at,
+        record.worker,
+        record.claimed_at,
+        record.deadline,
+        decode_text(last_error),
+        record.deadline - record.claimed_at,
+        record.backoff,
+    )
+
+
+def decode_job(reply: Sequence[Any]) -> JobRow:
+    """Decode the result of `jobs.describe`."""
+    encoded, payload, last_error, cause, failures, progress, result = reply
+    record = _decode_record(encoded)
+    state = STATES.get(record.state, "dead")
+    is_leased = state == "processing"
+    return JobRow(
+        id=record.id,
+        state=state,
+        group=record.group or None,
+        name=record.name or None,
+        payload=payload.decode(),
+        headers=record.headers or None,
+        priority=record.priority,
+        attempts=record.attempts,
+        max_attempts=record.max_attempts or None,
+        releases=record.releases,
+        run_at=record.run_at,
+        enqueued_at=record.enqueued_at,
+        expires_at=None if record.expires_at == NEVER else record.expires_at,
+        worker_id=record.worker if is_leased else None,
+        claimed_at=record.claimed_at if is_leased else None,
+        claim_expires_at=record.deadline if is_leased else None,
+        visibility=record.visibility,
+        backoff=record.backoff,
+        keep_done=record.keep_done,
+        keep_dead=None if record.keep_dead == NEVER else record.keep_dead,
+        unique_key=record.unique_key or None,
+        batch=record.batch or None,
+        last_error=decode_text(last_error),
+        failures=failures and json.dumps([json.loads(line) for line in failures.splitlines()], ensure_ascii=False),
+        progress=decode_text(progress),
+        result=decode_text(result),
+        reason=DEAD_REASONS.get(record.state),
+        cause=decode_text(cause) if state == "dead" else None,
+        finished_at=record.deadline if state in ("done", "dead") else None,
+        token=record.token if is_leased else None,
+    )
+
+
+def _decode_record(encoded: bytes) -> Record:
+    strings = encoded[RECORD_HEADER.size : -1].decode().split("\0")
+    return Record._make((*RECORD_HEADER.unpack_from(encoded), *strings))

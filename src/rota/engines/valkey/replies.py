@@ -1,0 +1,45 @@
+"""Errors for rejected and partly applied operations."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from rota.core import rules
+from rota.errors import DuplicateJob, EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown
+
+
+class QueueMissing(EngineUnavailable):
+    """A queue's keys have disappeared, for example in a `FLUSHDB`, so it has to be created again."""
+
+
+def check_reply(queue: str, reply: Sequence[Any]) -> Any:
+    """Return the value of an `{"ok", value}` reply, or raise the error that a rejection stands for."""
+    match reply:
+        case [b"no queue"]:
+            raise QueueMissing(f"queue {queue!r} was deleted during the call, so nothing was changed: try again")
+        case [b"no group"]:
+            raise rules.missing_group(queue)
+        case [b"duplicate", holder_id, key]:
+            raise DuplicateJob(queue, key.decode(), holder_id)
+    return reply[1]
+
+
+def lease_lost(queue: str, count: int) -> LeaseLost:
+    """Return the error for a strict settlement that includes an invalid claim."""
+    return LeaseLost(f"one of {count} claims on queue {queue!r} is no longer valid, so nothing was changed")
+
+
+@contextmanager
+def next_step(operation: str, *, has_changes: bool) -> Iterator[None]:
+    """Wrap one call of a multi-step operation, so that its failure does not deny what earlier steps have changed."""
+    try:
+        yield
+    except (EngineBusy, EngineUnavailable) as error:
+        if not has_changes:
+            raise
+        reason = "busy" if isinstance(error, EngineBusy) else "unavailable"
+        raise OutcomeUnknown(
+            f"{operation} was only partly applied before the store became {reason}: repeat it to apply the rest"
+        ) from error
