@@ -1,6 +1,6 @@
-"""One process of a storm: ``python -m valkey.storm URL PARTITIONS SEED LOG``. It works until its input ends.
+"""A client for the crash test: `python -m engines.valkey.storm URL PARTITIONS SEED LOG`.
 
-It enqueues, claims and acks while others kill servers and processes, and notes what it does and what was confirmed.
+It enqueues, claims and acks until its standard input is closed, and logs each confirmed operation.
 """
 
 from __future__ import annotations
@@ -17,23 +17,23 @@ from rota.errors import EngineUnavailable, OutcomeUnknown
 
 
 class Event(NamedTuple):
-    """What has happened to a job."""
+    """An entry in the log."""
 
     at: float
-    """By the monotonic clock, which all processes share."""
+    """Monotonic time, which is comparable across processes."""
     kind: str
-    """Its enqueue, a claim or an ack was confirmed, or an ack was "tried", whose outcome is not known before."""
+    """One of "enqueued", "claimed", "acked", and "tried", which is logged before sending an ack."""
     id: int
     group: str | None
 
 
-def is_over() -> bool:
+def should_stop() -> bool:
     """Return whether the parent has closed the standard input."""
     return sys.stdin.buffer.raw.read(1) == b""  # type: ignore[attr-defined]
 
 
 def open_store(url: str) -> rota.Store:
-    """Open the store as soon as there is a server."""
+    """Open the store once the server is up."""
     while True:
         try:
             return rota.open(url)
@@ -47,21 +47,21 @@ def main(url: str, partitions: str, seed: str, log_path: str) -> None:
     with open_store(url) as store, open(log_path, "w", encoding="utf-8") as file:
         queue = store.queue("storm", partitions=int(partitions), ordered=True, max_attempts=None)
 
-        def note(kind: str, ids: list[int], groups: list[str | None]) -> None:
+        def log(kind: str, ids: list[int], groups: list[str | None]) -> None:
             at = time.monotonic()
             file.writelines(json.dumps(Event(at, kind, *job)) + "\n" for job in zip(ids, groups, strict=True))
             file.flush()
 
-        while not is_over():
+        while not should_stop():
             try:
                 groups = [rng.choice([None, *"abcdefgh"])] * rng.randint(1, 3)
-                note("enqueued", queue.enqueue_many([rota.JobSpec(0, group=group) for group in groups]), groups)
+                log("enqueued", queue.enqueue_many([rota.JobSpec(0, group=group) for group in groups]), groups)
                 jobs = queue.claim_batch(f"worker {seed}", rng.randint(1, 6), visibility=2)
-                note("claimed", [job.id for job in jobs], [job.group for job in jobs])
+                log("claimed", [job.id for job in jobs], [job.group for job in jobs])
                 for job in jobs:
-                    note("tried", [job.id], [job.group])
+                    log("tried", [job.id], [job.group])
                     if job.ack():
-                        note("acked", [job.id], [job.group])
+                        log("acked", [job.id], [job.group])
             except (EngineUnavailable, OutcomeUnknown):
                 time.sleep(0.05)
 

@@ -1,34 +1,16 @@
-"""A server that comes back without its newest writes, as after a failover to a replica that was behind."""
+"""A server that loses its latest writes, as in a failover to a lagging replica."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
-import pytest
-
 import rota
-from rota.engines.valkey import functions
+from rota.core.models import Settlement
 from support.valkey import Server
 
-# If this is never true, the counter ignores the clock.
-_CLOCK = "last < now - TAKEOVER"
 
-
-@pytest.fixture(params=[False, True], ids=["product", "a counter that ignores the clock"])
-def is_broken(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[bool]:
-    """Whether the functions of this test use numbers again."""
-    if request.param:
-        text = functions.source().replace(_CLOCK, "false")
-        assert text != functions.source()
-        monkeypatch.setattr(functions, "source", lambda: text)
-        functions.library.cache_clear()
-    yield request.param
-    functions.library.cache_clear()
-
-
-def test_claims_that_the_server_has_lost_settle_nothing(is_broken: bool) -> None:
-    """And no id is used twice. Contract: C10."""
+def test_a_restored_snapshot_reuses_no_id_or_token() -> None:
+    """Contract: C10."""
     server = Server()
     try:
         with rota.open(server.url()) as store:
@@ -41,12 +23,12 @@ def test_claims_that_the_server_has_lost_settle_nothing(is_broken: bool) -> None
             server.start()
 
             assert queue.stats().pending == 20
-            check(queue, stale, lost, is_broken)
+            assert_nothing_is_reused(queue, stale, lost)
     finally:
         server.close()
 
 
-def test_a_replica_takes_over_while_the_old_primary_still_answers(is_broken: bool) -> None:
+def test_a_promoted_replica_reuses_no_id_or_token_of_the_old_primary() -> None:
     """Contract: C10."""
     primary = Server()
     replica = primary.start_replica()
@@ -58,15 +40,13 @@ def test_a_replica_takes_over_while_the_old_primary_still_answers(is_broken: boo
         with rota.open(primary.url()) as old, rota.open(replica.url()) as new:
             stale = old.queue("mail").claim_batch("worker", 20)
             lost = old.queue("mail").enqueue_many(range(20))
-            check(new.queue("mail", keep_done=60), stale, lost, is_broken)
+            assert_nothing_is_reused(new.queue("mail", keep_done=60), stale, lost)
     finally:
         replica.close()
         primary.close()
 
 
-def check(queue: Any, stale: list[Any], lost: list[int], is_broken: bool) -> None:
-    """The queue does not know these claims and ids."""
-    assert len(queue.claim_batch("worker", 20)) == len(stale) == 20
-    accepted = sum(queue._engine.ack_many([job._claim for job in stale]))
-    again = set(queue.enqueue_many(range(20))) & set(lost)
-    assert (accepted, len(again)) == ((20, 20) if is_broken else (0, 0))
+def assert_nothing_is_reused(queue: Any, stale_jobs: list[Any], lost_ids: list[int]) -> None:
+    assert len(queue.claim_batch("worker", 20)) == len(stale_jobs) == 20
+    assert not any(queue.context.engine.settle([Settlement(job.claim, "ack") for job in stale_jobs]))
+    assert set(queue.enqueue_many(range(20))).isdisjoint(lost_ids)

@@ -1,4 +1,4 @@
-"""What only partitions of this engine have: ids that name them, and batches that lie in one."""
+"""Partitioned queues on a single server."""
 
 from __future__ import annotations
 
@@ -9,28 +9,40 @@ import pytest
 import rota
 from rota import JobSpec
 from rota.engines import open_engine
-from rota.engines.valkey.partitions import key_prefix, list_prefixes, of_text, queue_name
 from support.valkey import Server
 
 
-def test_prefixes_have_the_name_of_the_queue() -> None:
-    for name in ("mail", "a}b", "100%", "v1.2", "%7D", "a:b"):
-        assert queue_name(key_prefix(name)) == queue_name(key_prefix(name) + "wake") == name
-        for prefix in list_prefixes(name, 3):
-            assert queue_name(prefix) == queue_name(prefix + "wake") == name
-            assert prefix.count("}") == 1
-
-
-def test_ids_name_the_partition(valkey_url: str) -> None:
+def test_queue_names_cannot_collide_in_hash_tags(valkey_url: str) -> None:
+    names = ["a", "a}b", "a%7Db", "a.1", "a:b", "store", "{a}"]
     with rota.open(valkey_url) as store:
-        queue = store.queue("imports", partitions=16)
-        prefixes = list_prefixes("imports", 16)
-        for number in range(32):
-            group = f"customer-{number}"
-            assert prefixes[queue.enqueue(number, group=group) % 16] == of_text(prefixes, group)
+        for name in names:
+            store.queue(name, partitions=3).enqueue(name)
+
+        assert store.queues() == sorted(names)
+        assert [job.payload for name in names for job in store.queue(name).jobs()] == names
 
 
-def test_claims_visit_the_partitions_in_turn(valkey_url: str) -> None:
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_jobs_are_listed_in_id_order_across_partitions(valkey_url: str, newest_first: bool) -> None:
+    with rota.open(valkey_url) as store:
+        queue = store.queue("imports", partitions=2)
+        ids = queue.enqueue_many([JobSpec(number, group=f"customer-{number}") for number in range(2500)])
+
+        listed = [job.id for job in queue.jobs(limit=2400, newest_first=newest_first)]
+
+    assert listed == sorted(ids, reverse=newest_first)[:2400]
+
+
+def test_polling_finds_partitions_that_another_client_created(valkey_url: str) -> None:
+    with rota.open(valkey_url) as store, rota.open(valkey_url) as other:
+        assert store.session.engine.poll(["imports"]) == {}
+        other.queue("imports", partitions=4).enqueue("x")
+
+        due = store.session.engine.poll(["imports"])["imports"]
+        assert due.due_at == due.now
+
+
+def test_claims_rotate_through_the_partitions(valkey_url: str) -> None:
     with rota.open(valkey_url) as store:
         queue = store.queue("imports", partitions=4)
         queue.enqueue_many([JobSpec(number, group=f"customer-{number}") for number in range(100)])
@@ -39,18 +51,18 @@ def test_claims_visit_the_partitions_in_turn(valkey_url: str) -> None:
     assert sorted(visited) == [0, 0, 1, 1, 2, 2, 3, 3]
 
 
-def test_one_call_asks_all_partitions_of_a_server(valkey_server: Server, valkey_url: str) -> None:
-    """So an idle worker sends no more commands than without partitions."""
+def test_one_call_covers_all_partitions_of_a_server(valkey_server: Server, valkey_url: str) -> None:
+    """Partitions add no round trips for an idle consumer."""
     engine = open_engine(valkey_url, {}, None)
     queue = engine.queue("imports", {"partitions": 8})
-    assert queue.claim("worker", 5, None, None) == []
+    assert queue.claim("worker", 5, None, None).claims == []
 
     assert valkey_server.count_calls(lambda: queue.claim("worker", 5, None, None)) == 1
     assert valkey_server.count_calls(queue.next_due) == 1
     engine.close()
 
 
-def test_a_claim_collects_jobs_of_all_partitions(valkey_url: str) -> None:
+def test_a_claim_collects_jobs_from_all_partitions(valkey_url: str) -> None:
     with rota.open(valkey_url) as store:
         queue = store.queue("imports", partitions=8)
         ids = queue.enqueue_many([JobSpec(number, group=f"customer-{number}") for number in range(100)])
@@ -85,7 +97,7 @@ def test_the_number_of_partitions_never_changes(valkey_url: str) -> None:
         assert store.queue("exports").stats().pending == 1
 
 
-def test_a_batch_lies_in_one_partition(valkey_url: str) -> None:
+def test_a_batch_must_be_in_one_partition(valkey_url: str) -> None:
     """Contract: B1, L12."""
     with rota.open(valkey_url) as store:
         queue = store.queue("imports", partitions=16)
@@ -104,7 +116,7 @@ def test_a_batch_lies_in_one_partition(valkey_url: str) -> None:
             assert last.ack()
 
 
-def test_a_taken_key_in_one_partition_stores_nothing(valkey_url: str) -> None:
+def test_a_locked_key_in_one_partition_stores_nothing(valkey_url: str) -> None:
     """Contract: L12, X2."""
     with rota.open(valkey_url) as store, ThreadPoolExecutor() as threads:
         queue = store.queue("imports", partitions=16)

@@ -1,4 +1,4 @@
-"""Servers and processes are killed while others work: nothing that was confirmed is lost, comes back or overtakes."""
+"""Kills servers and clients under load. No confirmed job may be lost, resurrected or reordered."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ PROCESSES = 4
 
 
 class Processes:
-    """The processes of a storm. Each writes a log of its own."""
+    """The client processes, each with its own log."""
 
     def __init__(self, url: str, partitions: int, folder: Path) -> None:
         self._arguments = url, str(partitions)
@@ -54,11 +54,11 @@ class Processes:
         return sum(log.read_text().count("acked") for log in self._logs if log.exists())
 
     def events(self) -> list[Event]:
-        """Return what all processes have noted."""
+        """Return the events from all logs."""
         return [Event(*json.loads(line)) for log in self._logs if log.exists() for line in log.read_text().splitlines()]
 
-    def end(self) -> None:
-        """Let all processes finish."""
+    def stop(self) -> None:
+        """Stop all processes gracefully."""
         for process in self._running:
             assert process.stdin is not None
             process.stdin.close()
@@ -72,7 +72,7 @@ class Processes:
 
 
 def find_overtaken(events: Iterable[Event]) -> Iterator[tuple[Event, Event]]:
-    """Yield jobs that were claimed before the job ahead of them could have ended, and that job."""
+    """Yield pairs of jobs in a group where the second was claimed before the first could have finished."""
     groups: dict[str, dict[int, dict[str, Event]]] = defaultdict(lambda: defaultdict(dict))
     for event in sorted(events):
         if event.group is not None:
@@ -85,19 +85,19 @@ def find_overtaken(events: Iterable[Event]) -> Iterator[tuple[Event, Event]]:
 
 
 @pytest.mark.parametrize(
-    ("place", "partitions", "kills"),
+    ("topology", "partitions", "kills"),
     [
-        ("one server", 1, 2),
-        pytest.param("one server", 1, 15, marks=pytest.mark.long),
-        pytest.param("one server", 4, 10, marks=pytest.mark.long),
-        pytest.param("a cluster", 4, 10, marks=pytest.mark.long),
+        ("standalone", 1, 2),
+        pytest.param("standalone", 1, 15, marks=pytest.mark.long),
+        pytest.param("standalone", 4, 10, marks=pytest.mark.long),
+        pytest.param("cluster", 4, 10, marks=pytest.mark.long),
     ],
 )
-def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, place: str, partitions: int, kills: int) -> None:
+def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, topology: str, partitions: int, kills: int) -> None:
     """Contract: C10, L5, L11, L12, Q13."""
-    owner = Server(durable=True) if place == "one server" else Cluster(durable=True)
-    servers = [owner] if isinstance(owner, Server) else owner.servers
-    url = owner.url().replace("snapshot", "full")
+    deployment = Server(durable=True) if topology == "standalone" else Cluster(durable=True)
+    servers = [deployment] if isinstance(deployment, Server) else deployment.servers
+    url = deployment.url().replace("snapshot", "full")
     processes = Processes(url, partitions, tmp_path)
     try:
         for number in range(kills):
@@ -107,24 +107,24 @@ def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, place: str, parti
             server.start()
             processes.kill_one()
         until(lambda: processes.count_acks() > 100)
-        processes.end()
+        processes.stop()
         events = processes.events()
         with rota.open(url) as store:
             queue = store.queue("storm")
-            left = set[int]()
+            remaining = set[int]()
             time.sleep(2.1)
             while jobs := queue.claim_batch("last", 1000, wait=3):
-                left.update(job.id for job in jobs)
+                remaining.update(job.id for job in jobs)
                 assert queue.ack_batch(jobs, "last") == len(jobs)
             assert queue.stats().pending == queue.stats().processing == 0
     finally:
         processes.close()
-        owner.close()
+        deployment.close()
 
     counts: dict[str, Counter[int]] = defaultdict(Counter)
     for event in events:
         counts[event.kind][event.id] += 1
-    assert counts["enqueued"].keys() - counts["tried"].keys() - left == set(), "lost"
-    assert counts["acked"].keys() & left == set(), "back after their ack"
-    assert [id for kind in ("enqueued", "acked") for id, count in counts[kind].items() if count > 1] == [], "doubled"
+    assert counts["enqueued"].keys() - counts["tried"].keys() - remaining == set(), "lost"
+    assert counts["acked"].keys() & remaining == set(), "resurrected"
+    assert [id for kind in ("enqueued", "acked") for id, count in counts[kind].items() if count > 1] == [], "duplicated"
     assert list(find_overtaken(events)) == []

@@ -1,0 +1,89 @@
+"""Users with restricted permissions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+import rota
+from rota import JobSpec
+from rota.core.models import WorkerReport
+from rota.testing import ManualClock
+from support.valkey import Server
+from support.wait import PATIENCE
+
+GUIDE = Path(__file__).parents[3] / "docs/how-to/redis.md"
+
+Grant = Callable[[str], str]
+
+
+@pytest.fixture
+def grant(valkey_server: Server, valkey_url: str) -> Iterator[Grant]:
+    """Adds ACL rules to the user `shop`, and returns a URL that logs in as that user."""
+
+    def grant(rules: str) -> str:
+        assert valkey_server.execute("ACL", "SETUSER", "shop", "on", ">secret", *rules.split()) == b"OK"
+        return valkey_url.replace("//", "//shop:secret@")
+
+    yield grant
+    valkey_server.execute("ACL", "DELUSER", "shop")
+
+
+@pytest.mark.parametrize("rules", ["~* resetchannels +@all", "~* &* +@all -@pubsub", "~* &* +@all -@dangerous"])
+def test_writes_succeed_without_pubsub_or_info(grant: Grant, rules: str) -> None:
+    clock = ManualClock()
+    with rota.open(grant(rules), clock=clock) as store:
+        queue = store.queue("mail", keep_done=60)
+        for number in range(10):
+            assert queue.claim_one() is None
+            job_id = queue.enqueue(number)
+            store.session.engine.queue("mail", {}).watch(job_id)
+            (job,) = queue.claim_batch("worker", 5)
+            assert job.retry("busy", delay=0.2)
+            clock.advance(1)
+            (job,) = queue.claim_batch("worker", 5)
+            assert job.ack()
+        with store.transaction() as tx:
+            store.notify("news", "x", tx=tx)
+            store.schedules.put("nightly", "@daily", JobSpec("x", queue="mail"), tx=tx)
+            queue.enqueue("last", tx=tx)
+
+        assert store.session.engine.monitoring.report(WorkerReport("worker", "{}", ["mail"], [])) == {"mail": 1}
+        assert queue.stats().done == 10
+
+
+def test_the_documented_user_is_denied_nothing(valkey_server: Server, grant: Grant) -> None:
+    (rules,) = re.findall(r"^ACL SETUSER shop on >\S+ (.+)$", GUIDE.read_text("utf-8"), re.MULTILINE)
+    valkey_server.execute("FUNCTION", "FLUSH")
+    valkey_server.execute("ACL", "LOG", "RESET")
+
+    with rota.open(grant(rules), prefix="shop:") as store:
+        listener = store.listen("news", timeout=PATIENCE)
+        queue = store.queue("mail", partitions=2)
+        queue.enqueue("x")
+        assert queue.ack_batch(queue.claim_batch("worker", 5), "worker") == 1
+        store.notify("news", "sent")
+        assert next(listener) == "sent"
+        assert store.diagnostics()["server_version"]
+
+    assert valkey_server.execute("ACL", "LOG") == []
+
+
+def test_opening_names_the_missing_commands(grant: Grant) -> None:
+    with pytest.raises(rota.EngineUnavailable, match=r"\+hdel \+zadd") as caught:
+        rota.open(grant("~* &* +@all -zadd -hdel"))
+    assert caught.value.lasting
+
+
+@pytest.mark.parametrize("functions", [True, False], ids=["functions", "scripts"])
+def test_a_function_that_fails_halfway_has_an_unknown_outcome(grant: Grant, functions: bool) -> None:
+    with rota.open(grant("~* &* +@all"), functions=functions) as store:
+        queue = store.queue("mail")
+        queue.enqueue("first")
+        grant("-zadd")
+
+        with pytest.raises(rota.OutcomeUnknown):
+            queue.enqueue("second")

@@ -1,0 +1,106 @@
+"""Key prefixes, storage formats, and what a store leaves behind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+import rota
+from rota import JobSpec
+from rota.core.models import NewMetric, WorkerReport
+from rota.testing import ManualClock
+from support.valkey import Server
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    server = Server()
+    yield server
+    server.close()
+
+
+def list_keys(server: Server) -> set[str]:
+    return {key.decode() for key in server.execute("KEYS", "*")}
+
+
+def use_every_feature(store: rota.Store) -> None:
+    store.limit("api", max_running=50, rate="1000/s burst 100")
+    queue = store.queue("mail", limits=["api"], rate_per_group="1/h", keep_done=60)
+    queue.enqueue_batch(range(4), then=JobSpec("callback"))
+    queue.enqueue_batch([], then=JobSpec("callback"))
+    queue.enqueue_many([JobSpec(n, group="ada", unique_key=str(n), expires=3600) for n in range(3)])
+    done, dead, retrying, *_ = queue.claim_batch("worker", 10)
+    assert done.ack("result")
+    assert dead.fail("broken")
+    assert retrying.retry("busy", delay=60)
+    queue.enqueue_many([JobSpec("ready"), JobSpec("expired", expires=0)])
+    queue.pause("bob")
+    store.queue("imports", partitions=4).enqueue("x")
+    store.schedules.put("nightly", "@daily", JobSpec("x", queue="mail"))
+    store.log_action("ada", "rota pause mail")
+    report = WorkerReport("worker", "{}", ["mail", "imports"], [NewMetric("mail", None, 1, 0, 0, 5)])
+    store.session.engine.monitoring.report(report)
+
+
+def test_every_key_has_the_prefix(server: Server) -> None:
+    with rota.open(server.url(), prefix="shop:") as store:
+        use_every_feature(store)
+
+    assert {key.partition("{")[0] for key in list_keys(server)} == {"shop:"}
+
+
+def test_clearing_deletes_the_keys_of_one_prefix_only(server: Server) -> None:
+    with rota.open(server.url(), prefix="shop:eu:") as other, rota.open(server.url(), prefix="shop:") as store:
+        use_every_feature(other)
+        other_keys = list_keys(server)
+        assert store.queues() == []
+        use_every_feature(store)
+
+        store.session.engine.transfer.clear()
+
+    assert other_keys <= list_keys(server)
+    assert {key.rpartition(":")[2] for key in list_keys(server) - other_keys} == {"id_sequence"}
+
+
+def test_a_drained_queue_leaves_only_its_options(server: Server) -> None:
+    """Contract: L8."""
+    clock = ManualClock()
+    with rota.open(server.url(), clock=clock) as store:
+        queue = store.queue("mail", max_running_per_group=1, rate_per_group="1/s", keep_done=5)
+        queue.enqueue_many([JobSpec(n, group=f"g{n % 3}", unique_key=str(n), expires=600) for n in range(9)])
+        while jobs := queue.claim_batch("worker", 9):
+            assert all(job.retry("busy", delay=1) if job.attempts == 1 else job.ack() for job in jobs)
+            clock.advance(10)
+        queue.sweep_expired()
+
+    assert list_keys(server) == {f"rota:{{store}}:{name}" for name in ("id_sequence", "queue_names", "queue:mail:meta")}
+
+
+def test_a_flushed_queue_is_recreated_with_its_options(server: Server) -> None:
+    with rota.open(server.url()) as store:
+        queue = store.queue("mail", max_running_per_group=1)
+        queue.enqueue("x")
+        server.execute("FLUSHDB")
+
+        queue.enqueue_many([JobSpec(n, group="ada") for n in range(2)])
+
+        assert len(queue.claim_batch("worker", 5)) == 1
+
+
+def test_a_store_in_the_first_storage_format_is_refused(server: Server) -> None:
+    server.execute("SADD", "rota:{store}:queues", "mail")
+
+    with pytest.raises(rota.SchemaMismatch):
+        rota.open(server.url())
+    assert list_keys(server) == {"rota:{store}:queues"}
+
+
+def test_a_queue_in_a_newer_storage_format_is_refused(server: Server) -> None:
+    with rota.open(server.url()) as store:
+        queue = store.queue("mail")
+        queue.enqueue("x")
+        server.execute("HSET", "rota:{store}:queue:mail:meta", "format", 99)
+
+        with pytest.raises(rota.SchemaMismatch, match="99"):
+            queue.claim_one()
