@@ -111,8 +111,10 @@ class Connection(psycopg.Connection[Any]):
 
     def is_stale(self) -> bool:
         """Detect a dead idle connection without a round trip. Sending a write on it would have an unknown outcome."""
-        if self.closed or time.monotonic() - self._used_at > MAX_IDLE_TIME:
-            return True
+        return self.closed or time.monotonic() - self._used_at > MAX_IDLE_TIME or self.was_terminated()
+
+    def was_terminated(self) -> bool:
+        """Return whether the server has ended the session since the last statement."""
         with Selector() as selector:
             # The server only writes to an idle session to terminate it.
             selector.register(self.fileno(), selectors.EVENT_READ)

@@ -148,7 +148,8 @@ class Pool:
             except psycopg.OperationalError:
                 continue  # Another thread has reset the pool.
             else:
-                if not checkout.connection.is_stale():
+                # A new connection is tested by `check_session` instead, so this loop cannot spin.
+                if not checkout.connection.session_checked_until or not checkout.connection.is_stale():
                     return checkout
                 checkout.connection.close()
                 checkout.release()

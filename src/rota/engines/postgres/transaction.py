@@ -99,6 +99,11 @@ class BaseTransaction(ABC):
 class BorrowedAsyncConnection(psycopg.AsyncConnection[Any]):
     """An async interface to a pooled connection. It serves one transaction, so it never outlives its event loop."""
 
+    def __init__(self, connection: psycopg.Connection[Any]) -> None:
+        super().__init__(connection.pgconn)
+        self.prepare_threshold = None
+        self._autocommit = True  # `set_autocommit` refuses to run inside a transaction.
+
     def __del__(self, *_: object) -> None:
         """Emit no `ResourceWarning`: the pool owns the underlying connection."""
 
@@ -185,7 +190,7 @@ class PostgresTransaction(BaseTransaction):
                 "tx.rollback()"
             )
         is_recovering = status == TransactionStatus.INERROR and statement.text.startswith("ROLLBACK")
-        if status != TransactionStatus.INTRANS and not is_recovering:
+        if (status != TransactionStatus.INTRANS and not is_recovering) or self._connection.was_terminated():
             raise TransactionAborted(
                 f"{url}: a statement failed or the connection was lost, so the transaction is rolled back: run it again"
             )
@@ -224,8 +229,7 @@ class TransactionManager:
     async def begin_async(self) -> PostgresTransaction:
         """Begin a transaction whose `connection` is async. If the task is cancelled, the finalizer ends it."""
         transaction = await self._threads.run(self.begin, time.monotonic())
-        transaction.connection = BorrowedAsyncConnection(transaction.connection.pgconn)
-        transaction.connection.prepare_threshold = None
+        transaction.connection = BorrowedAsyncConnection(transaction.connection)
         return transaction
 
     def close(self) -> None:

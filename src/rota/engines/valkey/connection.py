@@ -7,6 +7,7 @@ apply and the connections of an application's own client are left alone.
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -18,8 +19,13 @@ from redis.cluster import ClusterNode
 from redis.retry import Retry
 
 from rota.engines.valkey.config import Config
+from rota.engines.valkey.diagnostics import check_server
 from rota.engines.valkey.errors import DRIVER_ERRORS, ValkeyErrors
+from rota.errors import RotaError
 
+SHRINK_INTERVAL = 15.0
+# Firewalls drop idle connections without telling either side.
+MAX_IDLE_TIME = 240.0
 # The executor enforces pool_size by waiting. redis-py would raise an error instead.
 UNLIMITED = 2**31
 # Client-side caching and maintenance notifications need RESP3, and are tied to the pool that enabled them.
@@ -38,23 +44,77 @@ class PasswordProvider(redis.CredentialProvider):
         return (self._username, self._fetch()) if self._username else (self._fetch(),)
 
 
+class Node:
+    """The connection pool of one server."""
+
+    def __init__(self, template: ConnectionPool, config: Config) -> None:
+        settings = template.connection_kwargs.items()
+        arguments = {name: value for name, value in settings if not name.startswith(POOL_BOUND_ARGUMENTS)}
+        arguments |= config.endpoint.tuning | _required_arguments(config)
+        arguments["redis_connect_func"] = partial(_handshake, arguments.get("redis_connect_func"))
+        self._pool = ConnectionPool(connection_class=template.connection_class, **arguments)
+        self._config = config
+        self._is_checked = False
+        self._used_at = self._shrunk_at = time.monotonic()
+
+    def acquire(self) -> Connection:
+        """Borrow a connection. The first call checks the server's configuration."""
+        if time.monotonic() - self._used_at > MAX_IDLE_TIME:
+            self.close_idle()
+        self._used_at = time.monotonic()
+        connection: Connection = self._pool.get_connection()
+        try:
+            try:
+                connection.check_health()
+            except DRIVER_ERRORS:
+                connection.disconnect()
+                connection.connect()
+            if not self._is_checked:
+                check_server(partial(send, connection), self._config)
+                self._is_checked = True
+        except BaseException:
+            self.release(connection, disconnect=True)
+            raise
+        return connection
+
+    def release(self, connection: Connection, *, disconnect: bool) -> None:
+        """Return a connection."""
+        if disconnect:
+            connection.disconnect()
+        self._pool.release(connection)
+
+    def close_idle(self) -> None:
+        """Close the connections that are not borrowed."""
+        self._pool.disconnect(inuse_connections=False)
+
+    def shrink(self) -> None:
+        """Close idle connections from time to time, which redis-py never does."""
+        if time.monotonic() - self._shrunk_at > SHRINK_INTERVAL:
+            self._shrunk_at = time.monotonic()
+            self.close_idle()
+
+
 class Router:
-    """Finds the connection pool for a key. Each process has its own router."""
+    """Finds the server for a key. Each process has its own router."""
 
     def __init__(self, config: Config, errors: ValkeyErrors) -> None:
         self._config = config
         self._errors = errors
         self._client: Any = config.endpoint.client
-        self._pools: dict[str, ConnectionPool] = {}
+        self._nodes: dict[str, Node] = {}
         self._lock = threading.RLock()
 
-    def pool_for(self, key: str | bytes) -> ConnectionPool:
-        """Return the pool of the server that holds a key."""
+    def node_for(self, key: str | bytes) -> Node:
+        """Return the server that holds a key."""
         client, name = self._client or self._create_client(), ""
         if self._config.is_cluster:
             node = client.get_node_from_key(key)
             client, name = client.get_redis_connection(node), node.name
-        return self._pools.get(name) or self._pools.setdefault(name, self._copy_pool(client.connection_pool))
+        return self._nodes.get(name) or self._nodes.setdefault(name, Node(client.connection_pool, self._config))
+
+    def reset(self) -> None:
+        """Abandon the pools. Their connections close when they are garbage collected."""
+        self._nodes = {}
 
     def refresh(self) -> None:
         """Reload a cluster's slot map, unless another thread is doing so."""
@@ -70,8 +130,8 @@ class Router:
 
     def close(self) -> None:
         """Close the idle connections."""
-        for pool in list(self._pools.values()):
-            pool.disconnect(inuse_connections=False)
+        for node in list(self._nodes.values()):
+            node.close_idle()
         self._close_client()
 
     def _create_client(self) -> Any:
@@ -90,14 +150,16 @@ class Router:
             if client is not None:
                 close_client(client)
 
-    def _copy_pool(self, template: ConnectionPool) -> ConnectionPool:
-        arguments = {
-            name: value
-            for name, value in template.connection_kwargs.items()
-            if not name.startswith(POOL_BOUND_ARGUMENTS)
-        }
-        arguments |= self._config.endpoint.tuning | _required_arguments(self._config)
-        return ConnectionPool(connection_class=template.connection_class, **arguments)
+
+def _handshake(custom: Callable[[Connection], None] | None, connection: Connection) -> None:
+    """Log in and select the database. After a foreign exception, redis-py would pool the connection half set up."""
+    try:
+        (custom or type(connection).on_connect)(connection)
+    except BaseException as error:
+        connection.disconnect()
+        if isinstance(error, Exception) and not isinstance(error, (RotaError, *DRIVER_ERRORS)):
+            raise redis.ConnectionError(f"the client's credential provider raised {type(error).__name__}") from error
+        raise
 
 
 def _required_arguments(config: Config) -> dict[str, Any]:
@@ -117,7 +179,7 @@ def create_client(config: Config, errors: ValkeyErrors) -> Any:
     """Create the redis-py client for a URL. Only a cluster client connects immediately."""
     endpoint = config.endpoint
     # The client only asks for the topology, and should soon move on from a silent sentinel or node.
-    common = _required_arguments(config) | {"socket_timeout": config.pool.connect_timeout}
+    common: dict[str, Any] = _required_arguments(config) | {"socket_timeout": config.pool.connect_timeout}
     login: dict[str, Any] = {"username": endpoint.username, "password": endpoint.password}
     if callable(endpoint.password):
         fetch = partial(errors.fetch_password, endpoint.password)

@@ -14,14 +14,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from redis import Connection, ConnectionPool, ResponseError
+from redis import Connection, ResponseError
 
 from rota.core import forks
 from rota.engines.base.executor import PoolExecutor, back_off
 from rota.engines.base.statements import Statement
-from rota.engines.valkey import diagnostics
 from rota.engines.valkey.config import Config
-from rota.engines.valkey.connection import Router, send
+from rota.engines.valkey.connection import Node, Router, send
 from rota.engines.valkey.errors import (
     DRIVER_ERRORS,
     RECONNECT,
@@ -33,7 +32,7 @@ from rota.engines.valkey.errors import (
     is_missing_function,
 )
 from rota.engines.valkey.functions import Functions
-from rota.errors import EngineUnavailable, RotaError
+from rota.errors import EngineUnavailable
 
 T = TypeVar("T")
 Request = tuple[Statement, Sequence[Any]]
@@ -45,9 +44,6 @@ MAX_ATTEMPTS = 15
 # About 30 seconds.
 MAX_ATTEMPTS_WHILE_MIGRATING = 400
 REPLICATION_TIMEOUT = 5.0
-SHRINK_INTERVAL = 15.0
-# Firewalls drop idle connections without telling either side.
-MAX_IDLE_TIME = 240.0
 
 
 class ValkeyExecutor(PoolExecutor):
@@ -62,9 +58,6 @@ class ValkeyExecutor(PoolExecutor):
         self._default_key = f"{config.prefix}{{store}}"
         self._router = forks.ProcessLocal(partial(Router, config, errors))
         self._slots = forks.ProcessLocal(lambda: threading.Semaphore(config.pool.size))
-        self._checked_pools: set[ConnectionPool] = set()
-        self._shrunk_at: dict[ConnectionPool, float] = {}
-        self._used_at: dict[ConnectionPool, float] = {}
 
     def execute(self, statement: Statement, values: Sequence[Any], *, read_only: bool) -> Any:
         """Run a command or function. A write that may have taken effect is never repeated."""
@@ -86,15 +79,17 @@ class ValkeyExecutor(PoolExecutor):
                     raise self._errors.refused(error) from self._errors.cause(error)
             back_off(attempt)
 
-    def acquire(self, key: str | bytes | None = None) -> tuple[ConnectionPool, Connection]:
+    def acquire(self, key: str | bytes | None = None) -> tuple[Node, Connection]:
         """Borrow a connection to the server that holds a key. Raises `EngineUnavailable` on failure."""
         router, topology = self._router.get(), self._config.endpoint.topology
         deadline = time.monotonic() + self._config.pool.connect_timeout
         attempt = 1
         while True:
             try:
-                pool = router.pool_for(key or self._default_key)
-                return pool, self._get_connection(pool)
+                node = router.node_for(key or self._default_key)
+                connection = node.acquire()
+                self._errors.has_logged_in = True
+                return node, connection
             except DRIVER_ERRORS as error:
                 router.refresh()
                 # The sentinels may be electing a primary, or the cluster may have promoted a replica.
@@ -107,7 +102,8 @@ class ValkeyExecutor(PoolExecutor):
             attempt += 1
 
     def reset(self) -> None:
-        """Restore the pool's capacity."""
+        """Replace the connection pools."""
+        self._router.get().reset()
         self._slots.pop()
 
     def close(self) -> None:
@@ -123,68 +119,31 @@ class ValkeyExecutor(PoolExecutor):
         # All of Rota's keys have a hash tag.
         return values[0] if values and "{" in str(values[0]) else self._default_key
 
-    def _get_connection(self, pool: ConnectionPool) -> Connection:
-        try:
-            connection: Connection = pool.get_connection()
-        except RotaError:
-            # The password function failed, and redis-py has kept the connection without logging in.
-            pool.disconnect(inuse_connections=False)
-            raise
-        try:
-            self._prepare(pool, connection)
-        except BaseException:
-            connection.disconnect()
-            pool.release(connection)
-            raise
-        return connection
-
-    def _prepare(self, pool: ConnectionPool, connection: Connection) -> None:
-        """Replace a stale connection, shrink an idle pool, and check a server on first use."""
-        now = time.monotonic()
-        if now - self._used_at.get(pool, now) > MAX_IDLE_TIME:
-            connection.disconnect()
-            connection.connect()
-        self._used_at[pool] = now
-        try:
-            connection.check_health()
-        except DRIVER_ERRORS:
-            connection.disconnect()
-            connection.connect()
-        if self._activity.get().is_idle and now - self._shrunk_at.get(pool, 0) > SHRINK_INTERVAL:
-            self._shrunk_at[pool] = now
-            pool.disconnect(inuse_connections=False)
-        if pool not in self._checked_pools:
-            diagnostics.check_server(partial(send, connection), self._config)
-            self._checked_pools.add(pool)
-            self._errors.has_logged_in = True
-
     def _with_connection(self, key: str | bytes, call: Callable[[Connection], T]) -> T:
         slots = self._slots.get()
         if not slots.acquire(timeout=self._busy_timeout):
             raise self._errors.pool_exhausted(self._busy_timeout)
         try:
-            pool, connection = self.acquire(key)
+            node, connection = self.acquire(key)
+            if self._activity.get().is_idle:
+                node.shrink()
             try:
                 reply = call(connection)
             except BaseException as error:
-                self._recover(pool, connection, error)
-                pool.release(connection)
+                self._release_after_error(node, connection, error)
                 raise
-            if self._is_closed:
-                connection.disconnect()
-            pool.release(connection)
+            node.release(connection, disconnect=self._is_closed)
             return reply
         finally:
             slots.release()
 
-    def _recover(self, pool: ConnectionPool, connection: Connection, error: BaseException) -> None:
-        if isinstance(error, ResponseError) and error_code(error) not in RECONNECT:
-            return
-        # A reply may still arrive, and the next command would take it for its own.
-        connection.disconnect()
-        if isinstance(error, DRIVER_ERRORS):
+    def _release_after_error(self, node: Node, connection: Connection, error: BaseException) -> None:
+        # Unless the server has replied, the next command could read this one's reply as its own.
+        is_reusable = isinstance(error, ResponseError) and error_code(error) not in RECONNECT
+        node.release(connection, disconnect=not is_reusable)
+        if not is_reusable and isinstance(error, DRIVER_ERRORS):
             # The other connections have probably failed in the same way.
-            pool.disconnect(inuse_connections=False)
+            node.close_idle()
             self._router.get().refresh()
 
     def _call(self, command: Sequence[Any], replicas: int, connection: Connection) -> Any:
@@ -213,10 +172,10 @@ class ValkeyExecutor(PoolExecutor):
         keys = [self._routing_key(values) for _, values in requests]
         replies: dict[int, Any] = {}
         try:
-            indexes_by_pool = defaultdict(list)
+            indexes_by_node = defaultdict(list)
             for index, key in enumerate(keys):
-                indexes_by_pool[self._router.get().pool_for(key)].append(index)
-            for indexes in indexes_by_pool.values():
+                indexes_by_node[self._router.get().node_for(key)].append(index)
+            for indexes in indexes_by_node.values():
                 call = partial(_send_all, [self._command(*requests[index]) for index in indexes])
                 replies.update(zip(indexes, self._with_connection(keys[indexes[0]], call), strict=True))
         except DRIVER_ERRORS:

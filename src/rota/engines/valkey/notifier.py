@@ -32,7 +32,7 @@ class ValkeySubscriber:
     """The listener's connection. redis-py's `PubSub` would reconnect silently, hiding that wake-ups were lost."""
 
     def __init__(self, executor: ValkeyExecutor, channel: str, dispatch: Callable[[str], None]) -> None:
-        self._pool, self._connection = executor.acquire()
+        self._node, self._connection = executor.acquire()
         self._channel = channel
         self._dispatch = dispatch
         self._lock = threading.Lock()
@@ -74,8 +74,7 @@ class ValkeySubscriber:
         """Close the connection."""
         with self._lock:
             self._is_closed = True
-            self._connection.disconnect()
-        self._pool.release(self._connection)
+        self._node.release(self._connection, disconnect=True)
 
     def _send(self, *command: str) -> None:
         with self._lock:
