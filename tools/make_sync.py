@@ -25,7 +25,7 @@ def generate(source: Path, target: Path) -> str:
     # unasync leaves the examples in docstrings alone.
     code = re.sub(r"^( *(?:>>>|\.\.\.) .*?)(?:await|async) ", r"\1", code, flags=re.MULTILINE)
     code = f"# Generated from _async/{source.name} by tools/make_sync.py. Do not edit.\n{code}"
-    for command in (["check", "--quiet", "--fix", "--select=I"], ["format"]):
+    for command in (["check", "--quiet", "--fix", "--unsafe-fixes", "--select=I,C416,UP028"], ["format"]):
         ruff = [sys.executable, "-m", "ruff", *command, "--stdin-filename", str(target)]
         code = subprocess.check_output(ruff, input=code, encoding="utf-8")
     return code

@@ -1,4 +1,4 @@
-"""``explain`` says why a job does not run, since when, until when, and what to do. Contract: Q14."""
+"""Explanations of why a job is not running. Contract: Q14."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ def why(explanation: Any) -> tuple[str, float | None, float | None]:
     return explanation.reason, explanation.since, explanation.until
 
 
-def test_a_job_that_is_ready_is_claimable(queue: Any) -> None:
+def test_ready_job_is_claimable(queue: Any) -> None:
     explanation = queue.explain(queue.enqueue("x"))
 
     assert explanation.claimable
     assert (explanation.reason, explanation.since) == ("no worker has claimed it yet", 1000.0)
 
 
-def test_a_job_whose_worker_was_lost_is_claimable(queue: Any, clock: ManualClock) -> None:
+def test_job_with_an_expired_lease_is_claimable(queue: Any, clock: ManualClock) -> None:
     job = queue.enqueue("job")
     queue.claim_one("worker-1", visibility=10)
     clock.advance(11)
@@ -27,31 +27,30 @@ def test_a_job_whose_worker_was_lost_is_claimable(queue: Any, clock: ManualClock
     explanation = queue.explain(job)
 
     assert explanation.claimable
-    assert explanation.reason == "the claim of worker-1 has lapsed, and no worker has claimed the job since"
+    assert explanation.reason == "the lease held by worker-1 expired, and no worker has claimed the job since"
     assert (explanation.since, "transaction" in explanation.advice) == (1010.0, True)
 
 
-def test_a_delayed_job_and_a_retry_wait_for_their_time(queue: Any) -> None:
+def test_delayed_and_retrying_jobs_show_their_due_time(queue: Any) -> None:
     delayed = queue.enqueue("x", delay=60)
     failed = queue.enqueue("x")
     queue.claim_one().retry(delay=30)
 
     assert why(queue.explain(delayed)) == ("it is delayed", 1000.0, 1060.0)
-    assert queue.explain(delayed).advice == f"start it at once with run_now({delayed})"
-    assert why(queue.explain(failed)) == ("it waits for its next attempt", 1000.0, 1030.0)
+    assert queue.explain(delayed).advice == f"start it now with run_now({delayed})"
+    assert why(queue.explain(failed)) == ("it is waiting for its next attempt", 1000.0, 1030.0)
 
 
-def test_a_running_job_names_its_worker(queue: Any, clock: ManualClock) -> None:
+def test_running_job_names_its_worker(queue: Any, clock: ManualClock) -> None:
     id = queue.enqueue("x", max_attempts=1)
     queue.claim_one("worker-1", visibility=20)
 
     assert why(queue.explain(id)) == ("worker-1 is working on it", 1000.0, 1020.0)
     clock.advance(21)
-    assert why(queue.explain(id)) == ("its claim has lapsed and was attempt 1 of 1", 1020.0, None)
+    assert why(queue.explain(id)) == ("its lease expired during attempt 1 of 1", 1020.0, None)
 
 
-def test_jobs_that_have_ended_say_so(queue: Any, clock: ManualClock) -> None:
-    done, dead, expired = queue.enqueue_many(["a", "b", "c"])
+def test_finished_jobs_show_their_state(queue: Any, clock: ManualClock) -> None:
     done = queue.enqueue("done", keep_done=60, priority=9)
     queue.claim_one().ack()
     dead = queue.enqueue("dead", priority=9)
@@ -66,18 +65,18 @@ def test_jobs_that_have_ended_say_so(queue: Any, clock: ManualClock) -> None:
     assert "no such job" in queue.explain(12345).reason
 
 
-def test_a_suspension_shows_its_reason_and_end(queue: Any) -> None:
+def test_pause_shows_its_reason_and_end(queue: Any) -> None:
     id = queue.enqueue("x", group="ada")
 
     queue.pause("ada", reason="their API is down", until=1600)
     assert why(queue.explain(id)) == ("its group is paused: their API is down", 1000.0, 1600.0)
-    assert queue.explain(id).advice == "end the suspension with resume('ada')"
+    assert queue.explain(id).advice == "resume it with resume('ada')"
 
     queue.pause()
     assert why(queue.explain(group="ada")) == ("the queue is paused", 1000.0, None)
 
 
-def test_a_full_group_names_its_running_jobs(store: Any) -> None:
+def test_full_group_lists_its_running_jobs(store: Any) -> None:
     queue = store.queue("mail", max_running_per_group=2)
     first, second, third = (queue.enqueue("x", group="ada") for _ in range(3))
     queue.claim_batch("worker", 2)
@@ -88,7 +87,7 @@ def test_a_full_group_names_its_running_jobs(store: Any) -> None:
     assert explanation.jobs == (first, second)
 
 
-def test_a_job_behind_another_one_names_it(store: Any) -> None:
+def test_blocked_job_names_its_predecessor(store: Any) -> None:
     queue = store.queue("mail", ordered=True)
     first = queue.enqueue("x", group="ada", delay=60)
     second = queue.enqueue("x", group="ada")

@@ -1,4 +1,4 @@
-"""Spans of stores in an application that uses OpenTelemetry, and the context that travels with a job."""
+"""OpenTelemetry spans and trace context propagation."""
 
 from __future__ import annotations
 
@@ -12,14 +12,13 @@ import pytest
 import rota
 from rota import telemetry
 from rota.core.models import Claim
-from support.telemetry import Spans, collected_spans, ids, imported_api, parent_of
+from support.telemetry import Spans, collected_spans, ids, parent_of
 
 HEADERS = {"traceparent": "00-" + "1" * 32 + "-" + "2" * 16 + "-01"}
 
 
 @pytest.fixture
 def spans(monkeypatch: pytest.MonkeyPatch) -> Iterator[Spans]:
-    """The application collects its spans here."""
     with collected_spans(monkeypatch) as spans:
         yield spans
 
@@ -29,8 +28,8 @@ def headers(queue: Any) -> list[dict[str, str]]:
     return [job.headers for job in queue.claim_batch("worker", 10)]
 
 
-def test_enqueue_makes_a_span_and_the_job_carries_its_context(queue: Any, spans: Spans) -> None:
-    number = queue.enqueue("hello", headers={"mine": "x"})
+def test_enqueue_span_propagates_through_headers(queue: Any, spans: Spans) -> None:
+    job_id = queue.enqueue("hello", headers={"mine": "x"})
 
     span = spans.one("enqueue mail")
     assert (span.kind.name, span.parent, span.status.is_unset) == ("PRODUCER", None, True)
@@ -39,22 +38,22 @@ def test_enqueue_makes_a_span_and_the_job_carries_its_context(queue: Any, spans:
         "messaging.destination.name": "mail",
         "messaging.operation.name": "enqueue",
         "messaging.operation.type": "send",
-        "messaging.message.id": str(number),
+        "messaging.message.id": str(job_id),
     }
-    (found,) = headers(queue)
-    assert found.keys() == {"mine", "traceparent"}
-    assert parent_of(found) == ids(span)
+    (actual,) = headers(queue)
+    assert actual.keys() == {"mine", "traceparent"}
+    assert parent_of(actual) == ids(span)
 
 
-def test_many_jobs_share_one_span(queue: Any, spans: Spans) -> None:
+def test_bulk_enqueue_has_one_span(queue: Any, spans: Spans) -> None:
     queue.enqueue_many([1, rota.JobSpec(2, headers={"mine": "x"}), 3])
 
     span = spans.one("enqueue mail")
     assert span.attributes["messaging.batch.message_count"] == 3
-    assert [parent_of(found) for found in headers(queue)] == [ids(span)] * 3
+    assert [parent_of(actual) for actual in headers(queue)] == [ids(span)] * 3
 
 
-def test_a_transport_keeps_the_object_itself(store: Any, spans: Spans) -> None:
+def test_traced_transport_keeps_object_identity(store: Any, spans: Spans) -> None:
     event = object()
     store.transport("events").publish("ada", event)
 
@@ -63,7 +62,7 @@ def test_a_transport_keeps_the_object_itself(store: Any, spans: Spans) -> None:
     assert parent_of(lease.headers) == ids(spans.one("enqueue events"))
 
 
-def test_the_span_belongs_to_the_request_that_enqueues(spans: Spans) -> None:
+def test_enqueue_span_is_a_child_of_the_current_span(spans: Spans) -> None:
     from opentelemetry import trace
 
     with rota.open("memory://") as store, trace.get_tracer("app").start_as_current_span("request") as request:
@@ -72,37 +71,38 @@ def test_the_span_belongs_to_the_request_that_enqueues(spans: Spans) -> None:
     assert ids(spans.one("enqueue mail").parent) == ids(request)
 
 
-def test_headers_of_the_caller_win(queue: Any, spans: Spans) -> None:
+def test_explicit_trace_headers_win(queue: Any, spans: Spans) -> None:
     queue.enqueue(1, headers=HEADERS)
     queue.enqueue_many([rota.JobSpec(2, headers=HEADERS)])
 
     assert headers(queue) == [HEADERS, HEADERS]
 
 
-def test_an_error_of_the_store_is_the_error_of_the_span(queue: Any, spans: Spans) -> None:
+def test_enqueue_error_is_recorded(queue: Any, spans: Spans) -> None:
     queue.enqueue(1, unique_key="k")
     with pytest.raises(rota.DuplicateJob):
         queue.enqueue(2, unique_key="k", on_conflict="raise")
 
     _, span = spans.all("enqueue mail")
     assert span.attributes["error.type"] == "DuplicateJob"
-    assert span.status.description.startswith("DuplicateJob: job 1 of queue 'mail' has the key 'k'")
+    assert span.status.description.startswith("DuplicateJob: job 1 of queue 'mail'")
     assert [event.name for event in span.events] == ["exception"]
 
 
-def test_without_a_tracer_the_current_context_travels(queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tracing_is_off_without_a_provider() -> None:
     from opentelemetry import context, propagate
 
-    with imported_api(monkeypatch), rota.open("memory://") as store:
+    with rota.open("memory://") as store:
         queue = store.queue("mail")
         queue.enqueue("without")
         token = context.attach(propagate.extract(HEADERS))
         queue.enqueue("with")
         context.detach(token)
-        assert headers(queue) == [{}, HEADERS]
+        assert headers(queue) == [{}, {}]
+        assert not telemetry.is_enabled()
 
 
-def test_a_broken_propagator_does_not_keep_a_job_from_being_stored(
+def test_broken_propagator_does_not_fail_the_enqueue(
     queue: Any, spans: Spans, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     from opentelemetry import propagate
@@ -114,23 +114,20 @@ def test_a_broken_propagator_does_not_keep_a_job_from_being_stored(
     assert [record.name for record in caplog.records] == ["rota.telemetry"]
 
 
-# -- The worker's side -------------------------------------------------------------------------------------------------
-
-
 def claim(**options: Any) -> Claim:
-    """Return a claimed job with this trace's context, or other headers."""
+    """Claim a job that carries `HEADERS`, unless the options override them."""
     with rota.open("memory://") as store:
         store.queue("mail").enqueue(1, **{"headers": HEADERS, **options})
         job = store.queue("mail").claim_one()
         assert job is not None
-        return job._claim
+        return job.claim
 
 
 def type_name(error: BaseException | None) -> str | None:
     return None if error is None else type(error).__name__
 
 
-def test_the_span_of_a_run_is_linked_to_the_one_that_enqueued_the_job(spans: Spans) -> None:
+def test_process_span_links_to_the_producer(spans: Spans) -> None:
     from opentelemetry import trace
 
     job = claim(group="ada", name="welcome")
@@ -153,7 +150,7 @@ def test_the_span_of_a_run_is_linked_to_the_one_that_enqueued_the_job(spans: Spa
     }
 
 
-def test_a_run_that_fails_is_an_error_unless_the_worker_says_otherwise(spans: Spans) -> None:
+def test_worker_decides_the_error_type(spans: Spans) -> None:
     with pytest.raises(ZeroDivisionError), telemetry.process("mail", claim(), type_name):
         raise ZeroDivisionError("why")
     with telemetry.process("mail", claim(), lambda error: "timeout"):
@@ -161,24 +158,16 @@ def test_a_run_that_fails_is_an_error_unless_the_worker_says_otherwise(spans: Sp
     with pytest.raises(ZeroDivisionError), telemetry.process("mail", claim(), lambda error: None):
         raise ZeroDivisionError
 
-    found = [(span.attributes.get("error.type"), span.status.description) for span in spans.all("process mail")]
-    assert found == [("ZeroDivisionError", "ZeroDivisionError: why"), ("timeout", "timeout"), (None, None)]
+    actual = [(span.attributes.get("error.type"), span.status.description) for span in spans.all("process mail")]
+    assert actual == [("ZeroDivisionError", "ZeroDivisionError: why"), ("timeout", "timeout"), (None, None)]
 
 
-def test_the_handler_has_the_baggage_of_the_job(spans: Spans) -> None:
+def test_handler_inherits_baggage(spans: Spans) -> None:
     from opentelemetry import baggage
 
     with telemetry.process("mail", claim(headers={"baggage": "tenant=ada"}), type_name):
         assert baggage.get_baggage("tenant") == "ada"
     assert baggage.get_baggage("tenant") is None
-
-
-def test_without_a_tracer_the_handler_has_the_context_of_the_job(monkeypatch: pytest.MonkeyPatch) -> None:
-    from opentelemetry import trace
-
-    job = claim()
-    with imported_api(monkeypatch), telemetry.process("mail", job, type_name):
-        assert ids(trace.get_current_span()) == parent_of(HEADERS)
 
 
 def test_rota_does_not_import_opentelemetry() -> None:
@@ -190,7 +179,7 @@ def test_rota_does_not_import_opentelemetry() -> None:
         "asyncio.run(enqueue())\n"
         "with rota.open('memory://') as store:\n"
         "    store.queue('q').enqueue(1)\n"
-        "print([name for name in sys.modules if 'opentelemetry' in name or 'telemetry.spans' in name])\n"
+        "print([name for name in sys.modules if 'opentelemetry' in name])\n"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "[]\n"

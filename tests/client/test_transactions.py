@@ -1,8 +1,9 @@
-"""Transactions: what belongs to them, and calls that would bypass them. Contract: X1, X3."""
+"""Transaction scope, and writes that would bypass it. Contract: X1, X3."""
 
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import threading
 from pathlib import Path
 from typing import Any
@@ -35,7 +36,7 @@ BYPASSES = [
 
 
 @pytest.mark.parametrize("call", BYPASSES)
-def test_a_write_or_claim_without_tx_is_refused_inside_a_transaction(store: Any, queue: Any, call: Any) -> None:
+def test_write_without_tx_is_rejected_inside_a_transaction(store: Any, queue: Any, call: Any) -> None:
     queue.enqueue("x")
     job = queue.claim_one()
 
@@ -45,7 +46,7 @@ def test_a_write_or_claim_without_tx_is_refused_inside_a_transaction(store: Any,
     assert job.ack()
 
 
-def test_reads_and_other_stores_are_free_inside_a_transaction(open_store: Any, store: Any, queue: Any) -> None:
+def test_reads_and_other_stores_are_allowed_inside_a_transaction(open_store: Any, store: Any, queue: Any) -> None:
     with store.transaction():
         assert queue.jobs() == []
         other = open_store(url="memory://").queue("mail")
@@ -53,7 +54,7 @@ def test_reads_and_other_stores_are_free_inside_a_transaction(open_store: Any, s
         assert other.claim_one().ack()
 
 
-def test_a_thread_of_its_own_does_not_belong_to_the_transaction() -> None:
+def test_new_thread_is_outside_the_transaction() -> None:
     """It waits for the transaction, like every other thread. Contract: X2."""
     with rota.open("memory://") as store:
         thread = threading.Thread(target=store.queue("mail").enqueue, args=["x"])
@@ -66,13 +67,13 @@ def test_a_thread_of_its_own_does_not_belong_to_the_transaction() -> None:
 def test_sync_and_async_transactions_cannot_be_mixed() -> None:
     async def main() -> None:
         async with rota.aopen("memory://") as store, store.transaction() as tx:
-            with rota.open("memory://") as other, pytest.raises(TypeError, match="of the other kind"):
+            with rota.open("memory://") as other, pytest.raises(TypeError, match="cannot mix sync and async"):
                 other.queue("mail").enqueue("x", tx=tx)
 
     asyncio.run(main())
 
 
-def test_an_interrupted_exit_does_not_refuse_writes_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_exit_does_not_block_writes_forever(monkeypatch: pytest.MonkeyPatch) -> None:
     """A signal handler can raise before the first line of ``__exit__``. Contract: C11."""
     with rota.open("memory://") as store:
         monkeypatch.setattr(rota.Transaction, "__exit__", lambda *_: None)
@@ -87,7 +88,7 @@ def test_an_interrupted_exit_does_not_refuse_writes_for_ever(monkeypatch: pytest
         assert [record.payload for record in store.queue("mail").jobs()] == ["z"]
 
 
-def test_a_commit_outlasts_the_cancellation_of_its_task(tmp_path: Path) -> None:
+def test_commit_survives_task_cancellation(tmp_path: Path) -> None:
     """Contract: C11."""
     committing, may_commit = threading.Event(), threading.Event()
 
@@ -98,14 +99,14 @@ def test_a_commit_outlasts_the_cancellation_of_its_task(tmp_path: Path) -> None:
             async def work() -> None:
                 async with transaction as tx:
                     await tx.enqueue("mail", "x")
-                    commit = tx._running.commit
+                    commit = tx.scope().transaction.commit
 
                     def slow_commit(then: Any) -> None:
                         committing.set()
                         may_commit.wait()
                         commit(then)
 
-                    tx._running.commit = slow_commit
+                    tx.scope().transaction.commit = slow_commit
 
             task = asyncio.create_task(work())
             await asyncio.to_thread(committing.wait)
@@ -118,3 +119,17 @@ def test_a_commit_outlasts_the_cancellation_of_its_task(tmp_path: Path) -> None:
             assert len(await store.queue("mail").jobs()) == 1
 
     asyncio.run(main())
+
+
+def test_inherited_context_does_not_bind_a_thread_to_the_transaction(
+    monkeypatch: pytest.MonkeyPatch, in_thread: Any
+) -> None:
+    """Free-threaded Python copies the context into every new thread."""
+    monkeypatch.setattr("rota.client.session._THREADS_INHERIT_CONTEXT", True)
+    with rota.open("memory://") as store, store.transaction():
+        queue = store.queue("mail")
+        assert in_thread(contextvars.copy_context().run, queue.enqueue, "x").result()
+        with pytest.raises(TransactionError):
+            queue.enqueue("x")
+        with pytest.raises(TransactionError):
+            asyncio.run(asyncio.to_thread(queue.enqueue, "x"))

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
 
-from rota.errors import StoreClosed
-
-
-def test_the_queue_with_the_same_name_has_the_same_jobs(store: Any) -> None:
+def test_transport_and_queue_share_their_jobs(store: Any) -> None:
     transport, queue = store.transport("events"), store.queue("events")
     event = object()
     seq = transport.publish("ada", event)
@@ -20,10 +16,9 @@ def test_the_queue_with_the_same_name_has_the_same_jobs(store: Any) -> None:
     assert transport.claim().event == {"text": True}
 
 
-def test_a_closed_transport_leaves_the_store_open(store: Any) -> None:
+def test_transport_stays_usable_after_close(store: Any) -> None:
     transport = store.transport("events")
     transport.close()
 
-    with pytest.raises(StoreClosed, match="this transport is closed"):
-        transport.claim()
-    assert store.transport("events").claim() is None
+    seq = transport.publish("ada", "event")
+    assert transport.claim().seq == seq

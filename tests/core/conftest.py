@@ -1,4 +1,4 @@
-"""Hypothesis does not count the seconds, because the machine may be busy."""
+"""Disable Hypothesis's timing checks, which are flaky on a loaded machine."""
 
 from __future__ import annotations
 

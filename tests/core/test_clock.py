@@ -1,4 +1,4 @@
-"""ManualClock and where an engine gets its time (C3, C4)."""
+"""Clocks. Contract: C3, C4."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from rota.core.clock import ControllableClock, microseconds_of, wall_clock
 from rota.testing import ManualClock
 
 
-def test_it_moves_only_when_told() -> None:
+def test_manual_clock_moves_only_explicitly() -> None:
     clock = ManualClock(100)
     assert clock.now() == clock.now() == 100.0
     clock.advance(0.000001)
@@ -25,7 +25,7 @@ def test_it_moves_only_when_told() -> None:
 
 
 @pytest.mark.parametrize("step", [4e12, -4e12, 1e308])
-def test_it_stays_within_what_an_engine_can_store(step: float) -> None:
+def test_manual_clock_rejects_out_of_range_times(step: float) -> None:
     clock = ManualClock(3e12 if step > 0 else -3e12)
     with pytest.raises(ValueError, match="seconds"):
         clock.advance(step)
@@ -40,7 +40,7 @@ def test_many_small_steps_do_not_drift() -> None:
 
 
 @pytest.mark.parametrize("value", ["1", None, True])
-def test_it_takes_what_the_library_takes(value: object) -> None:
+def test_manual_clock_rejects_invalid_types(value: object) -> None:
     with pytest.raises(TypeError):
         ManualClock(value)  # type: ignore[arg-type]
     with pytest.raises(TypeError):
@@ -49,7 +49,7 @@ def test_it_takes_what_the_library_takes(value: object) -> None:
         ManualClock().set(datetime(2024, 1, 1))
 
 
-def test_a_jump_never_goes_back() -> None:
+def test_jump_never_goes_backwards() -> None:
     clock = ManualClock(10)
     clock.jump_to(5_000_000)
     assert clock.now() == 10.0
@@ -59,26 +59,26 @@ def test_a_jump_never_goes_back() -> None:
 
 class Listener:
     def __init__(self) -> None:
-        self.heard = 0
+        self.calls = 0
 
     def moved(self) -> None:
-        self.heard += 1
+        self.calls += 1
 
 
-def test_moving_tells_those_who_listen_while_they_live() -> None:
+def test_subscribers_are_notified_and_held_weakly() -> None:
     clock, listener = ManualClock(), Listener()
     clock.subscribe(listener.moved)
     clock.advance(1)
     clock.set(0)
     clock.jump_to(5_000_000)
-    assert listener.heard == 3
+    assert listener.calls == 3
     del listener
     gc.collect()
     clock.advance(1)
     assert clock._callbacks == []
 
 
-def test_threads_may_move_it_at_once() -> None:
+def test_manual_clock_is_thread_safe() -> None:
     clock = ManualClock(0)
     threads = [threading.Thread(target=lambda: [clock.advance(1) for _ in range(1_000)]) for _ in range(4)]
     for thread in threads:
@@ -88,7 +88,7 @@ def test_threads_may_move_it_at_once() -> None:
     assert clock.now() == 4_000.0
 
 
-def test_where_an_engine_gets_now() -> None:
+def test_any_clock_can_be_read_in_microseconds() -> None:
     assert abs(microseconds_of(None)() - time.time() * 10**6) < 5 * 10**6
     assert abs(wall_clock() - time.time() * 10**6) < 5 * 10**6
     clock = ManualClock(7)

@@ -1,4 +1,4 @@
-"""codecs: anything JSON in is equal out, everything else is refused naming the path (P1)."""
+"""The strict JSON codec and the checks on custom codecs. Contract: P1, P2, P3."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ values = st.recursive(leaves, lambda inner: st.lists(inner, max_size=4) | st.dic
 
 @pytest.mark.long
 @given(values)
-def test_anything_json_comes_back_equal_and_of_the_same_types(value: Any) -> None:
+def test_json_round_trips_exactly(value: Any) -> None:
     encoded = codec.encode(value)
     # repr tells 1 from 1.0 and True, and 0.0 from -0.0.
     assert repr(codec.decode(encoded)) == repr(value)
@@ -64,8 +64,8 @@ bad_leaves = st.sampled_from(
 
 
 @st.composite
-def spoiled(draw: Any) -> tuple[Any, str]:
-    """A value with one thing in it that JSON cannot carry, and the path there."""
+def invalid_payloads(draw: Any) -> tuple[Any, str]:
+    """Generate a payload with one invalid value, and the path to it."""
     value, path = draw(bad_leaves), ""
     for _ in range(draw(st.integers(0, 4))):
         if draw(st.booleans()):
@@ -79,28 +79,28 @@ def spoiled(draw: Any) -> tuple[Any, str]:
 
 
 @pytest.mark.long
-@given(spoiled())
-def test_everything_else_is_refused_naming_the_path(case: tuple[Any, str]) -> None:
+@given(invalid_payloads())
+def test_invalid_value_is_rejected_with_its_path(case: tuple[Any, str]) -> None:
     value, path = case
-    with pytest.raises(PayloadError) as refusal:
+    with pytest.raises(PayloadError) as caught:
         codec.encode(value)
-    assert str(refusal.value).startswith(f"{path}: ")
+    assert str(caught.value).startswith(f"{path}: ")
 
 
-@pytest.mark.parametrize("unique_key", [1, 1.5, None, True, b"k", ("a",), Text("k")])
-def test_keys_are_plain_strings(key: Any) -> None:
+@pytest.mark.parametrize("key", [1, 1.5, None, True, b"k", ("a",), Text("k")])
+def test_keys_must_be_plain_strings(key: Any) -> None:
     with pytest.raises(PayloadError, match=r"payload\['a'\]: key"):
         codec.encode({"a": {key: 1}})
 
 
 @pytest.mark.parametrize("value", [Pair(1, 2), [Pair(1, 2)], {"a": (1,)}, [1, [(), 2]]])
-def test_tuples_would_come_back_as_lists(value: Any) -> None:
+def test_tuples_are_rejected(value: Any) -> None:
     with pytest.raises(PayloadError):
         codec.encode(value)
 
 
 @pytest.mark.parametrize("value", [Number.ONE, Text("x"), OrderedDict(a=1), [Number.ONE], {"a": Text("x")}])
-def test_subclasses_come_back_equal_or_are_refused(value: Any) -> None:
+def test_subclasses_round_trip_or_are_rejected(value: Any) -> None:
     try:
         encoded = codec.encode(value)
     except PayloadError:
@@ -108,14 +108,14 @@ def test_subclasses_come_back_equal_or_are_refused(value: Any) -> None:
     assert codec.decode(encoded) == value
 
 
-def test_numbers_at_the_edges() -> None:
+def test_extreme_numbers_round_trip() -> None:
     for value in (2**53 + 1, -(2**63), 2**64, 10 ** (sys.get_int_max_str_digits() - 1), 5e-324, -0.0, 1e308):
         assert repr(codec.decode(codec.encode(value))) == repr(value)
     with pytest.raises(PayloadError, match="digits"):
         codec.encode([10 ** (sys.get_int_max_str_digits() + 1)])
 
 
-def test_nesting_and_cycles() -> None:
+def test_deep_nesting_and_cycles_are_rejected() -> None:
     deep: Any = 1
     for _ in range(MAX_DEPTH):
         deep = [deep]
@@ -126,29 +126,29 @@ def test_nesting_and_cycles() -> None:
     cycle["self"] = [cycle]
     with pytest.raises(PayloadError, match="itself"):
         codec.encode(cycle)
-    # The same object twice is no cycle.
+    # The same object twice is not a cycle.
     shared = [1]
     assert codec.decode(codec.encode([shared, shared])) == [[1], [1]]
 
 
 @pytest.mark.parametrize("stored", ["", "{", "nul", "[1,]", "1 2", "\ufeff1", "'a'", "[" * 100_000])
-def test_text_that_is_no_json_is_a_payload_error(stored: str) -> None:
+def test_invalid_json_is_a_payload_error(stored: str) -> None:
     with pytest.raises(PayloadError, match="JSON"):
         codec.decode(stored)
     assert isinstance(from_text(codec, stored), PayloadError)
 
 
-def test_text_edited_by_hand_may_have_white_space() -> None:
+def test_surrounding_whitespace_is_accepted() -> None:
     assert codec.decode(' {"a": [1, 2]}\n') == {"a": [1, 2]}
 
 
-def test_size_counts_bytes() -> None:
+def test_size_limit_counts_bytes() -> None:
     assert to_text(codec, "é" * 4, 10) == '"éééé"'
     with pytest.raises(PayloadTooLarge, match="12 bytes"):
         to_text(codec, "é" * 5, 10)
 
 
-class Odd:
+class BrokenCodec:
     def __init__(self, result: Any) -> None:
         self.result = result
 
@@ -160,13 +160,13 @@ class Odd:
 
 
 @pytest.mark.parametrize("result", [b"x", None, "a\0b", "\ud800"])
-def test_a_codec_must_give_text_that_can_be_stored(result: Any) -> None:
+def test_custom_codec_must_return_storable_text(result: Any) -> None:
     with pytest.raises(PayloadError):
-        to_text(Odd(result), 1, 100)
+        to_text(BrokenCodec(result), 1, 100)
 
 
-def test_a_codec_that_fails_to_decode_gives_the_error_as_payload() -> None:
-    error = from_text(Odd(""), "stored")
+def test_decode_error_is_returned_as_the_payload() -> None:
+    error = from_text(BrokenCodec(""), "stored")
     assert isinstance(error, PayloadError)
     assert isinstance(error.__cause__, KeyError)
     assert "KeyError" in str(error)

@@ -1,4 +1,4 @@
-"""Errors travel between processes, for example through ``concurrent.futures`` and ``pytest -n``."""
+"""Exceptions can cross process boundaries."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ import rota
 
 
 def raised(function: Callable[..., Any], *args: Any, **options: Any) -> BaseException:
-    """Return the error of a call."""
+    """Return the exception that a call raises."""
     with pytest.raises(rota.RotaError) as caught:
         function(*args, **options)
     return caught.value
 
 
-def test_a_copy_of_an_error_is_the_same() -> None:
+def test_errors_survive_pickling_and_copying() -> None:
     with rota.open("memory://") as store:
         queue = store.queue("q", max_attempts=1)
         id = queue.enqueue(1, unique_key="k", unique_for=60)

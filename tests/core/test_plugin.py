@@ -86,9 +86,7 @@ assert not {"asyncio", "sqlite3", "conformance.suite"} & (sys.modules.keys() - b
     run("-c", code, folder=tmp_path)
 
 
-def test_parallel_tests_are_warned_about_a_shared_database(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_parallel_tests_are_warned_about_a_shared_database(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     url = f"sqlite:///{tmp_path}/test.db"
     with rota.open(url) as store:
         store.queue("mails").enqueue("of another test")

@@ -1,4 +1,4 @@
-"""units: every number is quantised once, and odd ones are refused (cases 023 and 024)."""
+"""Conversion of times and validation of numbers. Contract: C1, C2, C6."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from typing import Any
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo
 
 import pytest
 from hypothesis import given
@@ -47,32 +47,31 @@ def test_aware_datetimes_are_exact(value: datetime) -> None:
 
 @pytest.mark.long
 @given(st.integers(0, 4 * 10**15))
-def test_public_seconds_tell_every_microsecond_apart(microseconds: int) -> None:
-    """What is shown can be given back: a float of seconds carries microseconds exactly in this era."""
+def test_microseconds_round_trip_through_float_seconds(microseconds: int) -> None:
     assert units.instant(units.seconds(microseconds), "x") == microseconds
 
 
 @pytest.mark.parametrize("value", [*map(float, ("nan", "inf", "-inf")), 10**30, 1e30, -(10**30), 1e308, -1e308])
-def test_the_not_finite_and_absurd_are_refused(value: float) -> None:
+def test_non_finite_and_huge_values_are_rejected(value: float) -> None:
     for check in (units.duration, units.instant, units.positive, units.not_negative):
         with pytest.raises(ValueError, match="wait"):
             check(value, "wait")
 
 
-def test_a_number_of_more_digits_than_can_be_told_is_refused() -> None:
+def test_huge_integer_gets_a_readable_error() -> None:
     for check in (units.duration, units.instant, units.priority):
         with pytest.raises(ValueError, match=r"wait must .* an int with thousands of digits"):
             check(10**9999, "wait")
 
 
 @pytest.mark.parametrize("value", [True, False, "5", None, b"5", Decimal(5), Fraction(1, 2), 1j, [1]])
-def test_other_types_are_refused(value: Any) -> None:
+def test_other_types_are_rejected(value: Any) -> None:
     for check in (units.duration, units.instant, units.positive, units.not_negative):
         with pytest.raises(TypeError, match="wait"):
             check(value, "wait")
 
 
-def test_domains_are_checked_after_rounding() -> None:
+def test_range_is_checked_after_rounding() -> None:
     assert units.positive(0.0000006, "x") == 1
     for tiny in (0.0000004, 5e-324, 0, -1, -0.0):
         with pytest.raises(ValueError, match="more than 0"):
@@ -82,7 +81,7 @@ def test_domains_are_checked_after_rounding() -> None:
         units.not_negative(-0.000001, "x")
 
 
-def test_naive_datetimes_are_refused_with_advice() -> None:
+def test_naive_datetime_is_rejected_with_a_hint() -> None:
     with pytest.raises(ValueError, match="astimezone"):
         units.instant(datetime(2024, 1, 1), "run_at")
 
@@ -93,19 +92,12 @@ def test_naive_datetimes_are_refused_with_advice() -> None:
         (datetime(1969, 12, 31, 23, 59, 59, 999999, tzinfo=UTC), -1),
         (datetime(1, 1, 1, tzinfo=UTC), -62135596800 * 10**6),
         (datetime(9999, 12, 31, 23, 59, 59, 999999, tzinfo=UTC), 253402300799999999),
-        # West of Greenwich the end of year 9999 lies beyond what a UTC datetime can say.
+        # West of Greenwich the end of year 9999 is beyond the range of a UTC datetime.
         (datetime(9999, 12, 31, 23, 59, 59, tzinfo=timezone(timedelta(hours=-12))), (253402300799 + 43_200) * 10**6),
     ],
 )
-def test_the_ends_of_the_calendar(value: datetime, microseconds: int) -> None:
+def test_extreme_dates_are_exact(value: datetime, microseconds: int) -> None:
     assert units.instant(value, "run_at") == microseconds
-
-
-def zone(name: str) -> ZoneInfo:
-    try:
-        return ZoneInfo(name)
-    except ZoneInfoNotFoundError:
-        pytest.skip(f"this system has no time zone {name}")
 
 
 @pytest.mark.parametrize(
@@ -116,40 +108,38 @@ def zone(name: str) -> ZoneInfo:
         ("Australia/Sydney", datetime(2024, 4, 7, 2, 30), "2024-04-06T15:30+00:00", "2024-04-06T16:30+00:00"),
     ],
 )
-def test_the_fold_is_told_apart(name: str, wall: datetime, first: str, second: str) -> None:
-    """Case 024: fold 0 and 1 differ by 3,600 seconds."""
-    local = wall.replace(tzinfo=zone(name))
-    one, two = units.instant(local.replace(fold=0), "x"), units.instant(local.replace(fold=1), "x")
-    assert one == units.instant(datetime.fromisoformat(first), "x")
-    assert two == units.instant(datetime.fromisoformat(second), "x")
-    assert two - one == 3_600 * 10**6
+def test_repeated_local_time_respects_fold(name: str, wall: datetime, first: str, second: str) -> None:
+    local = wall.replace(tzinfo=ZoneInfo(name))
+    earlier, later = units.instant(local.replace(fold=0), "x"), units.instant(local.replace(fold=1), "x")
+    assert earlier == units.instant(datetime.fromisoformat(first), "x")
+    assert later == units.instant(datetime.fromisoformat(second), "x")
+    assert later - earlier == 3_600 * 10**6
 
 
 @pytest.mark.parametrize(
     ("name", "wall"),
     [("Europe/Madrid", datetime(2024, 3, 31, 2, 30)), ("America/Santiago", datetime(2024, 9, 8, 0, 30))],
 )
-def test_instants_inside_the_gap_follow_the_zone(name: str, wall: datetime) -> None:
-    """A time of day that does not exist still names one instant, the one Python's own arithmetic names."""
-    local = wall.replace(tzinfo=zone(name))
+def test_skipped_local_time_matches_python(name: str, wall: datetime) -> None:
+    local = wall.replace(tzinfo=ZoneInfo(name))
     offset = local.utcoffset()
     assert offset is not None
     assert units.instant(local, "x") == units.instant(wall.replace(tzinfo=UTC) - offset, "x")
     assert units.instant(local, "x") == round(local.timestamp() * 10**6)
 
 
-def test_one_instant_in_many_zones() -> None:
+def test_time_zone_does_not_change_the_instant() -> None:
     utc = datetime(2024, 7, 1, 12, 0, 0, 123456, tzinfo=UTC)
     zones = [
-        zone("Australia/Sydney"),
-        zone("America/Santiago"),
-        zone("Europe/Madrid"),
+        ZoneInfo("Australia/Sydney"),
+        ZoneInfo("America/Santiago"),
+        ZoneInfo("Europe/Madrid"),
         timezone(timedelta(minutes=345)),
     ]
-    assert {units.instant(utc.astimezone(each), "x") for each in zones} == {units.instant(utc, "x")}
+    assert {units.instant(utc.astimezone(zone), "x") for zone in zones} == {units.instant(utc, "x")}
 
 
-def test_integers_and_priorities() -> None:
+def test_integer_and_priority_bounds() -> None:
     assert units.integer(5, "n", 1, 5) == 5
     for value in (0, 6, -(10**30)):
         with pytest.raises(ValueError, match="1 to 5"):

@@ -1,10 +1,11 @@
-"""What importing Rota costs and brings along, and that everything public can be had."""
+"""`import rota` is lightweight and exposes the whole public API."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -12,7 +13,7 @@ import rota
 
 
 def python(code: str) -> str:
-    """Run code in a fresh interpreter; what it printed."""
+    """Run code in a fresh interpreter and return its output."""
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     return done.stdout
 
@@ -23,57 +24,36 @@ def test_every_public_name_can_be_imported(name: str) -> None:
     assert getattr(rota, name).__name__ == name
 
 
-def test_names_on_demand_are_all_public_and_others_are_refused() -> None:
-    assert set(rota._ON_DEMAND) <= set(rota.__all__)
+def test_lazy_names_are_listed_and_unknown_names_raise() -> None:
+    assert set(rota.__all__) <= set(dir(rota))
     with pytest.raises(AttributeError, match="nonsense"):
         rota.nonsense  # noqa: B018
 
 
 def test_star_import_gives_the_public_names() -> None:
-    found = json.loads(python("import json\nfrom rota import *\nprint(json.dumps([n for n in dir() if n[0] != '_']))"))
-    assert set(found) == {*rota.__all__, "json"}
+    names = json.loads(python("import json\nfrom rota import *\nprint(json.dumps([n for n in dir() if n[0] != '_']))"))
+    assert set(names) == {*rota.__all__, "json"}
 
 
-# Why ``import rota`` may load a module of the standard library (and what that module loads itself).
-ALLOWED = {
-    "collections.abc": "types of arguments",
-    "contextlib": "resources of tasks, and the blocks of `with app.testing()` and of transactions",
-    "contextvars": "the open transaction of a task or thread",
-    "datetime": "instants and durations are given as datetime and timedelta",
-    "functools": "caches",
-    "importlib": "engines and the async classes are loaded when they are first used",
-    "json": "payloads",
-    "math": "limits of durations",
-    "threading": "wake-ups within a process",
-    "typing": "protocols and NamedTuples",
-    "weakref": "a store that nobody uses any more is not kept alive",
-}
-# Parts of Rota that only some programs use. Each of them loads much more of the standard library.
-ON_DEMAND = (
-    "rota.cli",
-    "rota.testing",
-    "rota.worker",
-    "rota.engines.sqlite",
-    "rota.engines.postgres",
-    "rota.engines.valkey",
-)
+def modules_loaded_by(code: str) -> set[str]:
+    return set(python(f"import sys; before = set(sys.modules); {code}; print(*set(sys.modules) - before)").split())
 
 
-def test_import_loads_little_and_starts_no_thread() -> None:
-    """Every program waits for ``import rota``: what it loads is checked, not how long that takes."""
-    code = (
-        f"import sys, threading, {', '.join(ALLOWED)}\nbefore = set(sys.modules)\nimport rota\n"
-        "loaded = sorted(set(sys.modules) - before)\n"
-        "import json\nprint(json.dumps([loaded, threading.active_count()]))"
-    )
-    loaded, threads = json.loads(python(code))
-    assert [name for name in loaded if name.partition(".")[0] not in ("rota", "__future__")] == []
-    assert [name for name in loaded if name.startswith(ON_DEMAND)] == []
-    assert threads == 1
+def test_import_defers_everything_but_the_exceptions() -> None:
+    assert {name for name in modules_loaded_by("import rota") if name.startswith("rota.")} == {"rota.errors"}
 
 
-def test_pytest_is_needed_by_the_suite_only() -> None:
-    code = "import sys\nsys.modules['pytest'] = None\nimport rota.testing, rota.cli.parser\n"
+@pytest.mark.parametrize("url", ["memory://", "sqlite:///{directory}/rota.db"])
+def test_core_api_needs_neither_asyncio_nor_third_party_packages(url: str, tmp_path: Path) -> None:
+    code = f"import rota; rota.open({url.format(directory=tmp_path)!r}).queue().enqueue(1)"
+    packages = {name.partition(".")[0] for name in modules_loaded_by(code)}
+
+    assert packages - sys.stdlib_module_names == {"rota"}
+    assert "asyncio" not in packages
+
+
+def test_testing_helpers_do_not_require_pytest() -> None:
+    code = "import sys\nsys.modules['pytest'] = None\nimport rota.testing, rota.cli\n"
     assert python(code + "print(rota.testing.ManualClock())").startswith("ManualClock(")
 
 

@@ -95,7 +95,7 @@ class QueueContext:
         if not isinstance(then, JobSpec):
             raise TypeError(f"then must be a rota.JobSpec or task.item(…), got {then!r:.80}")
         if then.unique_key is not None:
-            raise ValueError(f"then is enqueued exactly once and cannot have a unique key, got {then.unique_key!r}")
+            raise ValueError(f"then is enqueued exactly once and cannot have a unique_key, got {then.unique_key!r}")
         target = self if then.queue is None or then.queue == self.name else QueueContext(self.session, then.queue)
         return NewBatch(
             queue=target.name,

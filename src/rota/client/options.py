@@ -231,4 +231,4 @@ def check_scheduled_job(item: object) -> None:
     if not isinstance(item, JobSpec):
         raise TypeError(f"item must be a job such as task.item(…) or rota.JobSpec(payload), got {item!r:.80}")
     if item.run_at is not None:
-        raise ValueError("a scheduled job cannot have run_at=: use delay= to offset it from the fire time")
+        raise ValueError("a schedule's item cannot have run_at=: use delay= to offset it from the fire time")

@@ -17,7 +17,8 @@ from rota.client.session import check_complete
 from rota.core import rules
 from rota.core.codecs import JSON, Unencoded
 from rota.core.dump import RECORD_TYPES, DumpedJob, DumpedLimit, DumpedQueue, DumpKind
-from rota.core.models import QueueOptions
+from rota.core.models import JobRow, QueueOptions
+from rota.core.tracebacks import error_cause
 from rota.engines.protocol import Engine
 
 _FORMAT_VERSION = 2
@@ -187,17 +188,30 @@ def _normalize_job(engine: Engine, job: DumpedJob) -> DumpedJob:
     """Drop an expired lease, and remove differences between engines."""
     row = job.row._replace(token=None)
     if row.state == "processing":
-        if not rules.is_lease_expired(row.claim_expires_at or 0, engine.now()):
-            raise ValueError(
-                f"job {row.id} of queue {job.queue!r} on {engine.url} is leased to {row.worker_id}: "
-                "wait until it is settled or its lease expires"
-            )
-        row = row._replace(state="pending", worker_id=None, claimed_at=None, claim_expires_at=None)
+        row = _expire_lease(engine, job.queue, row)
     if row.failures:
         row = row._replace(failures=json.dumps(json.loads(row.failures), ensure_ascii=False, sort_keys=True))
     if isinstance(row.payload, Unencoded):
         row = row._replace(payload=JSON.encode(row.payload.value))
     return job._replace(row=row)
+
+
+def _expire_lease(engine: Engine, queue: str, row: JobRow) -> JobRow:
+    """Return a processing job as pending, or as dead if the lost attempt was its last."""
+    job = f"job {row.id} of queue {queue!r} on {engine.url}"
+    deadline = row.claim_expires_at or 0
+    if not rules.is_lease_expired(deadline, engine.now()):
+        raise ValueError(f"{job} is leased to {row.worker_id}: wait until it is settled or its lease expires")
+    row = row._replace(state="pending", worker_id=None, claimed_at=None, claim_expires_at=None)
+    if not rules.is_exhausted(row.attempts, row.max_attempts):
+        return row
+    # Only the engine can finish a batch or pause a group, and the source must not be modified.
+    if row.batch is not None or (row.group is not None and engine.queue(queue, {}).options().on_dead == "pause"):
+        raise ValueError(f"{job} lost its worker on its last attempt: run a worker briefly to dead-letter it")
+    error = row.last_error or rules.MAX_ATTEMPTS
+    return row._replace(
+        state="dead", reason=rules.MAX_ATTEMPTS, last_error=error, cause=error_cause(error), finished_at=deadline
+    )
 
 
 def _paginate(records: Iterable[tuple[str, Any]]) -> Iterator[Page]:

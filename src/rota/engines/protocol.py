@@ -306,7 +306,8 @@ class DumpEngine(Protocol):
     """Offline dump and load. Only called synchronously.
 
     A load calls `set_incomplete(True)` and `clear`, restores limits and queue options through the ordinary operations,
-    calls `set_last_id`, loads each kind in `DumpKind` order, restores schedules, and calls `set_incomplete(False)`.
+    calls `set_last_id`, loads each kind in `DumpKind` order, and restores schedules. It verifies the result with
+    `dump` before calling `set_incomplete(False)`.
     """
 
     def dump(self, kind: DumpKind, after: Any, limit: int) -> tuple[list[Any], Any]:
@@ -345,7 +346,7 @@ class EngineTransaction(Protocol):
         """The driver's connection, or `None` if the engine has none to offer."""
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
-        """Bind a queue's `enqueue`, `enqueue_batch`, `settle` and `heartbeat` to this transaction."""
+        """Bind a queue's `enqueue`, `enqueue_batch`, `settle`, `heartbeat`, `get` and `options` to this transaction."""
 
     @property
     def schedules(self) -> ScheduleEngine:

@@ -879,8 +879,7 @@ class Queue:
         """Yield up to `limit` matching jobs, reading as many pages as that takes."""
         while limit > 0:
             rows, after = self._read(self._engine.list_jobs, selection, min(limit, _PAGE_SIZE), after, newest_first)
-            for row in rows:
-                yield row
+            yield from rows
             if after is None:
                 return
             limit -= len(rows)
@@ -902,7 +901,7 @@ class Queue:
     def _lookup(self, state: State, ids: list[int]) -> list[JobRow]:
         rows: list[JobRow] = []
         for chunk in _chunks(ids):
-            rows += [row for row in self._scan(JobFilter(state, ids=chunk), len(chunk))]
+            rows += list(self._scan(JobFilter(state, ids=chunk), len(chunk)))
         return rows
 
 

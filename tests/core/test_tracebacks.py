@@ -1,4 +1,4 @@
-"""The cause of an error: what remains without its values."""
+"""Error fingerprints."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def other_endless(n: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("function", "error", "place"),
+    ("function", "error", "location"),
     [
         (in_library, "JSONDecodeError", "in_library"),
         (with_context, "RuntimeError", "with_context"),
@@ -62,22 +62,20 @@ def other_endless(n: int) -> None:
         (endless, "RecursionError", "endless"),
     ],
 )
-def test_a_traceback_leads_to_the_last_place_in_the_own_code(
-    function: Callable[[], None], error: str, place: str
-) -> None:
-    """Also if it was shortened."""
+def test_cause_is_the_innermost_application_frame(function: Callable[[], None], error: str, location: str) -> None:
+    """The recursion case covers truncated tracebacks."""
     with pytest.raises(BaseException) as caught:
         function()
 
-    found, where = tracebacks.parse_cause(tracebacks.error_cause(error_text(caught.value)))
+    error_type, where = tracebacks.parse_cause(tracebacks.error_cause(error_text(caught.value)))
 
-    assert found == error
+    assert error_type == error
     assert where is not None
-    assert where.startswith((f"{place}, {HERE}:", f"other_{place}, {HERE}:"))
+    assert where.startswith((f"{location}, {HERE}:", f"other_{location}, {HERE}:"))
 
 
 @pytest.mark.parametrize(
-    ("files", "place"),
+    ("files", "location"),
     [
         (["/srv/app/shop/mails.py"], "shop/mails.py"),
         (["/srv/releases/2030-01-31/mails.py"], "mails.py"),
@@ -89,15 +87,15 @@ def test_a_traceback_leads_to_the_last_place_in_the_own_code(
         (["<string>", "<frozen importlib._bootstrap>"], "<string>"),
     ],
 )
-def test_libraries_and_releases_do_not_matter(files: list[str], place: str) -> None:
+def test_cause_ignores_libraries_and_release_directories(files: list[str], location: str) -> None:
     frames = "".join(f'  File "{file}", line 7, in run\n    x = 5\n' for file in files)
     text = f"Traceback (most recent call last):\n{frames}shop.errors.Broken: 5"
 
-    assert tracebacks.error_cause(text.replace("\\\\", "\\")) == f"Broken (run, {place}:7)"
+    assert tracebacks.error_cause(text.replace("\\\\", "\\")) == f"Broken (run, {location}:7)"
 
 
-def test_a_reason_is_its_own_cause() -> None:
-    """PostgreSQL relies on it, when a job dies without an error."""
+def test_death_reason_is_its_own_cause() -> None:
+    """PostgreSQL relies on this when a job dies without an error."""
     assert [tracebacks.error_cause(reason) for reason in get_args(Reason)] == [*get_args(Reason)]
 
 
@@ -113,7 +111,7 @@ def test_a_reason_is_its_own_cause() -> None:
     ],
     ids=range(6),
 )
-def test_a_hostile_text_has_a_short_cause(text: str) -> None:
+def test_hostile_text_has_a_short_printable_cause(text: str) -> None:
     cause = tracebacks.error_cause(text)
 
     assert 0 < len(cause) <= 300

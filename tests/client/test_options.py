@@ -1,4 +1,4 @@
-"""Wrong arguments raise an error that names the value, before any effect. Contract: C2, C6, P4."""
+"""Invalid arguments raise an error that names the value, before any effect. Contract: C2, C6, P4."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from datetime import datetime
 from typing import Any
 
 import pytest
+
+import rota
 
 
 @pytest.mark.parametrize(
@@ -23,20 +25,27 @@ import pytest
             "on_conflict must be one of 'return', 'replace'",
             lambda queue: queue.enqueue(1, on_conflict="skip"),
         ),
+        (
+            ValueError,
+            "cause must not be empty",
+            lambda queue: queue.purge("dead", where=rota.DeadLetterFilter(cause="")),
+        ),
+        (ValueError, "state must be one of", lambda queue: queue.purge("retrying")),
+        (TypeError, "search must be a str", lambda queue: queue.page(search=5)),
         (TypeError, "use enqueue", lambda queue: queue.enqueue_many("text")),
         (ValueError, "worker_id must not be empty", lambda queue: queue.claim_one("")),
         (ValueError, "wait must be 0 seconds or more, got -1", lambda queue: queue.claim_one(wait=-1)),
         (TypeError, "n must be an int, got 1.5", lambda queue: queue.claim_batch("worker", 1.5)),
-        (TypeError, "job must be a job that this queue handed out, got 1", lambda queue: queue.ack(1)),
-        (TypeError, "job must be a job that this queue handed out, got 1", lambda queue: queue.retry(1)),
-        (TypeError, "several job ids, got 5: write \\[5\\]", lambda queue: queue.redrive(5)),
+        (TypeError, "job must be a claimed job.* got 1", lambda queue: queue.ack(1)),
+        (TypeError, "job must be a claimed job.* got 1", lambda queue: queue.retry(1)),
+        (TypeError, "job IDs, got 5: write \\[5\\]", lambda queue: queue.redrive(5)),
         (ValueError, "position must be one of", lambda queue: queue.redrive([5], position="head")),
         (ValueError, "state must be one of 'pending'", lambda queue: queue.jobs("sleeping")),
-        (TypeError, "either the id of a job or group=", lambda queue: queue.explain()),
+        (TypeError, "either a job ID or group=", lambda queue: queue.explain()),
         (TypeError, "id must be an int, got '5'", lambda queue: queue.cancel("5")),
     ],
 )
-def test_wrong_arguments_of_a_queue(queue: Any, error: type[Exception], message: str, call: Any) -> None:
+def test_invalid_argument_is_rejected(queue: Any, error: type[Exception], message: str, call: Any) -> None:
     with pytest.raises(error, match=message):
         call(queue)
 
@@ -54,17 +63,17 @@ def test_wrong_arguments_of_a_queue(queue: Any, error: type[Exception], message:
         (ValueError, "keep_done must be 0 seconds or more", {"keep_done": -1}),
     ],
 )
-def test_wrong_options_of_a_queue(store: Any, error: type[Exception], message: str, options: Any) -> None:
+def test_invalid_queue_option_is_rejected(store: Any, error: type[Exception], message: str, options: Any) -> None:
     with pytest.raises(error, match=message):
         store.queue("mail", **options)
 
 
-def test_unknown_options_of_a_line_are_refused(store: Any) -> None:
-    with pytest.raises(TypeError, match="'speed' is no option"):
+def test_unknown_queue_option_is_rejected(store: Any) -> None:
+    with pytest.raises(TypeError, match="unknown queue option 'speed'"):
         store.configure("mail", speed=1)
 
 
-def test_ids_that_no_engine_can_store_are_unknown(queue: Any) -> None:
+def test_out_of_range_id_matches_no_job(queue: Any) -> None:
     assert queue.get_job(2**70) is None
     assert not queue.cancel(-5)
     assert queue.redrive([2**70]).ids == []

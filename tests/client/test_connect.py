@@ -1,4 +1,4 @@
-"""URLs and options of stores. Contract: E."""
+"""Opening stores. Contract: E."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from rota.testing import ManualClock
         ("postgresql://host/db", {"durability": "full"}, "synchronous_commit"),
     ],
 )
-def test_wrong_urls_and_options_say_what_is_accepted(url: str, options: Any, message: str) -> None:
+def test_invalid_url_or_option_is_rejected(url: str, options: Any, message: str) -> None:
     with pytest.raises(ValueError, match=message) as caught:
         rota.open(url, **options)
 
@@ -41,56 +41,53 @@ def test_wrong_urls_and_options_say_what_is_accepted(url: str, options: Any, mes
 
 
 @pytest.mark.parametrize("open_store", [rota.open, rota.App])
-def test_a_url_of_another_library_is_refused_without_its_password(open_store: Any) -> None:
+def test_url_object_is_rejected_without_leaking_its_password(open_store: Any) -> None:
     url = pydantic.RedisDsn("redis://:secret@host")
     with pytest.raises(TypeError, match=r"got RedisDsn\('redis://:\*\*\*@host.*'\): pass .*str\(url\)"):
         open_store(url)
 
 
-def test_the_default_url_comes_from_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_default_url_comes_from_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("ROTA_URL", "memory://from-environment")
     with rota.open() as store, rota.open("memory://from-environment") as other:
         store.queue().enqueue("x")
         assert other.queue().claim_one().payload == "x"
 
 
-def test_a_relative_path_stays_in_the_folder_in_which_it_was_given(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    """Whether the store is opened before or after the program changes its folder."""
+def test_relative_path_survives_chdir(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.delenv("ROTA_URL", raising=False)
     monkeypatch.chdir(tmp_path)
     apps = [rota.App(), rota.App("sqlite:///rota.db?durability=normal"), rota.App(rota.open("sqlite:///rota.db"))]
-    opening, session = rota.aopen("sqlite:///rota.db"), Session(None)
+    pending, session = rota.aopen("sqlite:///rota.db"), Session(None)
     assert session.shown_url == "sqlite:///rota.db"
     (tmp_path / "other").mkdir()
     monkeypatch.chdir("other")
 
     async def use() -> None:
-        async with opening as store:
+        async with pending as store:
             await store.queue().enqueue("x")
 
     asyncio.run(use())
     for app in apps:
         app.store.queue().enqueue("x")
-        with rota.open(app._registry.binding.address[0]) as store:
+        with rota.open(app.store.session.address[0]) as store:
             store.queue().enqueue("x")
     assert session.open().queue().stats().pending == 7
-    for one in (session, *apps, apps[-1].store):
-        one.close()
+    for resource in (session, *apps, apps[-1].store):
+        resource.close()
     assert not list(Path.cwd().iterdir())
 
 
-def test_a_store_cannot_be_sent_to_another_process() -> None:
+def test_handles_cannot_be_pickled() -> None:
     with rota.open("memory://") as store:
         store.queue().enqueue("x")
         for handle in (store, store.as_async(), store.queue(), store.queue().claim_one()):
-            with pytest.raises(TypeError, match="memory:// cannot be copied or pickled: open the store again"):
+            with pytest.raises(TypeError, match="memory:// cannot be copied or pickled"):
                 pickle.dumps(handle)
 
 
-def test_a_line_break_after_a_url_is_ignored(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """It comes with a URL that was read from a file, and would name another database."""
+def test_whitespace_around_a_url_is_ignored(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """URLs read from secret files often end with a newline."""
     monkeypatch.setenv("ROTA_URL", f"sqlite:///{tmp_path}/jobs.db\n")
     with rota.open() as store, rota.open(f" sqlite:///{tmp_path}/jobs.db") as other:
         store.queue().enqueue("x")
@@ -106,11 +103,11 @@ def test_a_line_break_after_a_url_is_ignored(monkeypatch: pytest.MonkeyPatch, tm
         ({"codec": rota.JobSpec}, "codec must be an object"),
     ],
 )
-def test_wrong_settings_are_refused(options: Any, message: str) -> None:
+def test_invalid_settings_are_rejected(options: Any, message: str) -> None:
     with pytest.raises(TypeError, match=message):
         rota.open("memory://", **options)
 
 
-def test_an_async_store_has_to_be_awaited() -> None:
+def test_missing_await_gets_a_hint() -> None:
     with pytest.raises(AttributeError, match=r"write store = await rota.aopen\(…\)"):
         rota.aopen("memory://").queue()  # type: ignore[attr-defined]

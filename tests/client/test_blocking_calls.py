@@ -1,34 +1,17 @@
-"""Calls that wait: for jobs and for notifications. Contract: C4, X6, X7, X8."""
+"""Blocking claims and listeners. Contract: C4, X6, X7, X8."""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from typing import Any
 
 import pytest
 
 import rota
-
-# Nothing here takes so long, unless a call hangs.
-PATIENCE = 60
-
-
-@pytest.fixture
-def in_thread() -> Any:
-    """Runs a call in a thread and returns its future."""
-    with ThreadPoolExecutor() as threads:
-        yield threads.submit
-
-
-def waiting(store: Any) -> None:
-    """Return when a call waits in this store."""
-    end = time.monotonic() + PATIENCE
-    while not store.session.notifier._waiters:
-        assert time.monotonic() < end
-        time.sleep(0.001)
+from support.wait import PATIENCE, until
 
 
 @pytest.mark.parametrize(
@@ -43,17 +26,17 @@ def waiting(store: Any) -> None:
         lambda store, queue, running: queue.cancel(running.id),
         lambda store, queue, running: queue.run_now(queue.jobs(name="delayed")[0].id),
         lambda store, queue, running: queue.resume("paused"),
-        lambda store, queue, running: store.configure("line", max_running_per_group=2),
+        lambda store, queue, running: store.configure("jobs", max_running_per_group=2),
         lambda store, queue, running: enqueue_in_transaction(store, queue),
     ],
 )
-def test_a_waiting_claim_is_woken(
-    store: Any, in_thread: Any, change: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+def test_blocked_claim_is_woken(
+    store: Any, in_thread: Any, waits: list[Any], change: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Polling is off, so only a wake-up ends the wait."""
-    monkeypatch.setattr("rota.client._sync.waiting.POLL", PATIENCE)
-    monkeypatch.setattr("rota.client._async.waiting.POLL", PATIENCE)
-    queue = store.queue("line", max_running_per_group=1)
+    monkeypatch.setattr("rota.client._sync.leases.POLL_INTERVAL", PATIENCE)
+    monkeypatch.setattr("rota.client._async.leases.POLL_INTERVAL", PATIENCE)
+    queue = store.queue("jobs", max_running_per_group=1)
     queue.enqueue("running", group="full")
     queue.enqueue("behind it", group="full")
     queue.enqueue("delayed", name="delayed", delay=3600)
@@ -61,7 +44,7 @@ def test_a_waiting_claim_is_woken(
     queue.enqueue("paused", group="paused")
     running = queue.claim_one("worker")
     claimed: Future[Any] = in_thread(queue.claim_one, wait=PATIENCE)
-    waiting(store)
+    until(lambda: waits)
 
     change(store, queue, running)
 
@@ -73,30 +56,30 @@ def enqueue_in_transaction(store: Any, queue: Any) -> None:
         queue.enqueue("new", tx=tx)
 
 
-def test_a_job_is_found_without_a_wake_up(store: Any, queue: Any, in_thread: Any) -> None:
+def test_blocked_claim_falls_back_to_polling(store: Any, queue: Any, in_thread: Any, waits: list[Any]) -> None:
     """Contract: X7."""
     store.session.notifier.wake = lambda *addresses: None
     claimed = in_thread(queue.claim_one, wait=PATIENCE)
-    waiting(store)
+    until(lambda: waits)
 
     queue.enqueue("x")
 
     assert claimed.result(PATIENCE / 2).payload == "x"
 
 
-def test_a_listener_is_woken(store: Any, in_thread: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rota.client._sync.store.POLL", PATIENCE)
-    monkeypatch.setattr("rota.client._async.store.POLL", PATIENCE)
+def test_listener_is_woken(store: Any, in_thread: Any, waits: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rota.client._sync.listener.POLL_INTERVAL", PATIENCE)
+    monkeypatch.setattr("rota.client._async.listener.POLL_INTERVAL", PATIENCE)
     listener = store.listen("news")
-    heard = in_thread(next, listener)
-    time.sleep(0.01)
+    received = in_thread(next, listener)
+    until(lambda: waits)
 
     store.notify("news", "hello")
 
-    assert heard.result(PATIENCE / 2) == "hello"
+    assert received.result(PATIENCE / 2) == "hello"
 
 
-def test_a_listener_that_nobody_uses_stops_to_receive() -> None:
+def test_garbage_collected_listener_unsubscribes() -> None:
     with rota.open("memory://") as store:
         listener = store.listen("news")
         assert store.session.notifier._waiters
@@ -106,10 +89,10 @@ def test_a_listener_that_nobody_uses_stops_to_receive() -> None:
         assert not store.session.notifier._waiters
 
 
-def test_an_async_store_works_in_one_event_loop_after_another() -> None:
+def test_async_store_works_across_event_loops() -> None:
     store = asyncio.run(open_in_memory())
 
-    async def claim_what_a_thread_enqueues(payload: str) -> Any:
+    async def round_trip(payload: str) -> Any:
         claim = asyncio.create_task(store.queue("mail").claim_one(wait=PATIENCE))
         await asyncio.sleep(0.01)
         await asyncio.to_thread(store.as_sync().queue("mail").enqueue, payload)
@@ -117,7 +100,7 @@ def test_an_async_store_works_in_one_event_loop_after_another() -> None:
         return job and job.payload
 
     for payload in ("first", "second"):
-        assert asyncio.run(claim_what_a_thread_enqueues(payload)) == payload
+        assert asyncio.run(round_trip(payload)) == payload
     store.as_sync().close()
 
 
@@ -125,7 +108,7 @@ async def open_in_memory() -> rota.AsyncStore:
     return await rota.aopen("memory://")
 
 
-def test_a_wait_ends_in_a_test_that_freezes_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timeouts_expire_while_time_is_frozen(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 5.0)
     with rota.open("memory://") as store:
         queue = store.queue("mail", keep_done=60)

@@ -1,0 +1,274 @@
+"""Offline dump and load. Contract: M."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from itertools import count, pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from rota.client import transfer
+from rota.core.models import WorkerReport
+from rota.engines import open_engine
+from rota.testing import ManualClock
+from support.wait import PATIENCE
+from transfer.stores import START, drain, fill, snapshot
+
+OpenStore = Callable[..., rota.Store]
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock(START)
+
+
+@pytest.fixture
+def open_store(tmp_path: Path, clock: ManualClock) -> Iterator[OpenStore]:
+    """Open a store, by default in a new SQLite file."""
+    urls = (f"sqlite:///{tmp_path}/{number}.db?durability=normal" for number in count())
+    with ExitStack() as stack:
+        yield lambda url=None, clock=clock: stack.enter_context(rota.open(url or next(urls), clock=clock))
+
+
+def copy(source: rota.Store, target: rota.Store, progress: transfer.Progress = lambda counts: None) -> None:
+    transfer.copy(source.session.engine, target.session.engine, progress)
+
+
+def export(store: rota.Store) -> list[str]:
+    lines: list[str] = []
+    transfer.write_export(transfer.dump(store.session.engine), lines.append)
+    return lines
+
+
+@pytest.mark.parametrize("direction", ["from", "to"])
+def test_copy_preserves_contents_and_claim_order(open_store: OpenStore, url: str, seed: str, direction: str) -> None:
+    """Contract: M1, M2, M4."""
+    clocks = [ManualClock(START) for _ in range(3)]
+    urls = [url, "memory://", None] if direction == "from" else ["memory://", url, "memory://"]
+    stores = list(map(open_store, urls, clocks))
+    fill(stores[0], clocks[0], int(seed))
+    for clock in clocks[1:]:
+        clock.set(clocks[0].now())
+    original = snapshot(stores[0])
+    last_id = stores[0].session.engine.transfer.last_id()
+
+    for source, target in pairwise(stores):
+        copy(source, target)
+        assert snapshot(source) == original
+        assert snapshot(target) == original
+
+    expected, *orders = [drain(store, clock) for store, clock in zip(stores, clocks, strict=True)]
+    assert len(expected) > 50
+    for order in orders:
+        assert order == expected
+    assert stores[1].queue("plain").enqueue("new") > last_id
+
+
+def test_export_round_trips(open_store: OpenStore, clock: ManualClock, seed: str) -> None:
+    source, target = open_store("memory://"), open_store()
+    fill(source, clock, int(seed))
+
+    transfer.load(target.session.engine, transfer.read_export(export(source)))
+
+    assert snapshot(target) == snapshot(source)
+
+
+@pytest.mark.parametrize("direction", ["from", "to"])
+def test_lost_attempt_counts(open_store: OpenStore, url: str, clock: ManualClock, direction: str) -> None:
+    """Contract: M1, Q5."""
+    source, target = map(open_store, [url, None] if direction == "from" else [None, url])
+    queue = source.queue("mail", ordered=True)
+    exhausted = queue.enqueue("at most once", group="ada", max_attempts=1, unique_key="key", unique_for=0)
+    queue.enqueue("successor", group="ada")
+    queue.enqueue("retryable")
+    queue.claim_batch("worker", 2, visibility=10)
+    with pytest.raises(ValueError, match="leased to worker"):
+        copy(source, target)
+    clock.advance(11)
+
+    copy(source, target)
+
+    copied = target.queue("mail")
+    assert {job.payload: job.attempts for job in copied.claim_batch("worker", 3)} == {"successor": 1, "retryable": 2}
+    assert [(job.id, job.worker_lost) for job in copied.dead_letters()] == [(exhausted, True)]
+    assert copied.find_key("key") is None
+    assert queue.dead_letters() == []
+
+
+def test_lost_last_attempt_of_a_batch_must_be_resolved_first(open_store: OpenStore, clock: ManualClock) -> None:
+    source, target = open_store(), open_store()
+    queue = source.queue("mail", max_attempts=1)
+    queue.enqueue_batch(["member"], then=rota.JobSpec("callback", queue="reports"), when="settled")
+    queue.claim_one(visibility=10)
+    clock.advance(11)
+
+    with pytest.raises(ValueError, match="last attempt"):
+        copy(source, target)
+    queue.claim_one()
+    copy(source, target)
+
+    assert target.queue("reports").claim_one().payload == "callback"
+
+
+@pytest.mark.parametrize("side", [0, 1], ids=["source", "target"])
+def test_live_worker_is_refused(open_store: OpenStore, clock: ManualClock, side: int) -> None:
+    """Contract: M2."""
+    stores = open_store(), open_store()
+    stores[side].session.engine.monitoring.report(WorkerReport("green-1", "{}", [], []))
+
+    with pytest.raises(ValueError, match="worker green-1 is running"):
+        copy(*stores)
+    clock.advance(31)
+    copy(*stores)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda store: store.queue("new").enqueue("late"), id="enqueue"),
+        pytest.param(lambda store: store.queue("mail").purge(), id="purge"),
+        pytest.param(lambda store: store.queue("mail").enqueue(2, unique_key="k", on_conflict="replace"), id="replace"),
+        pytest.param(lambda store: store.queue("mail").pause(), id="pause"),
+        pytest.param(lambda store: store.configure("mail", max_running=1), id="configure"),
+    ],
+)
+def test_changed_source_fails_the_copy(open_store: OpenStore, url: str, change: Any) -> None:
+    """Contract: M2, M3."""
+    source, target = open_store(url), open_store()
+    source.queue("mail").enqueue(1, unique_key="k")
+
+    with pytest.raises(ValueError, match="changed while it was being read"):
+        copy(source, target, lambda counts: change(source))
+    with pytest.raises(rota.EngineUnavailable, match="incomplete"):
+        rota.open(target.url)
+
+    copy(source, target)
+    assert snapshot(open_store(target.url)) == snapshot(source)
+
+
+def test_passing_time_is_not_a_change(open_store: OpenStore, url: str, clock: ManualClock, seed: str) -> None:
+    source, target = open_store(url), open_store()
+    fill(source, clock, int(seed), steps=100)
+
+    copy(source, target, lambda counts: clock.advance(50_000))
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
+def test_killed_copy_is_replaced_by_a_rerun(open_store: OpenStore, url: str) -> None:
+    """Contract: M3."""
+    source = open_store()
+    ids = source.queue("mail").enqueue_many(range(1_500))
+    program = (
+        "import signal, sys, rota, rota.client.transfer\n"
+        "source, target = (rota.open(url).session.engine for url in sys.argv[1:])\n"
+        "rota.client.transfer.copy(source, target, lambda counts: signal.raise_signal(signal.SIGKILL))"
+    )
+    assert subprocess.run([sys.executable, "-c", program, source.url, url], timeout=PATIENCE).returncode == -9
+    with pytest.raises(rota.EngineUnavailable, match="incomplete"):
+        rota.open(url)
+
+    with closing(open_engine(url, {}, None)) as target:
+        transfer.copy(source.session.engine, target)
+
+    assert [job.id for job in open_store(url).queue("mail").claim_batch("worker", 2_000)] == ids
+
+
+@pytest.mark.parametrize(
+    "populate",
+    [
+        lambda store: store.queue("other").enqueue(1),
+        lambda store: store.queue("other").pause(),
+        lambda store: store.limit("api", max_running=1),
+        lambda store: store.schedules.put("daily", "@daily", rota.JobSpec(1)),
+    ],
+)
+def test_non_empty_target_is_left_alone(open_store: OpenStore, populate: Any) -> None:
+    """Contract: M3."""
+    source, target = open_store(), open_store()
+    populate(target)
+    before = snapshot(target)
+
+    with pytest.raises(ValueError, match="not empty"):
+        copy(source, target)
+    with pytest.raises(ValueError, match="same store"):
+        copy(target, target)
+    assert snapshot(open_store(target.url)) == before
+
+
+@pytest.mark.parametrize(
+    ("damage", "message"),
+    [
+        (lambda lines: lines[:-1], "truncated"),
+        (lambda lines: lines[:1] + lines[2:], "checksum"),
+        (lambda lines: lines + lines, "checksum"),
+        (lambda lines: [lines[0], lines[1][:20]], "line 2"),
+        (lambda lines: [line.replace('"priority":0', '"priority":"high"') for line in lines], "line 2.*priority"),
+    ],
+)
+def test_damaged_export_leaves_the_target_incomplete(open_store: OpenStore, damage: Any, message: str) -> None:
+    source, target = open_store(), open_store()
+    source.queue("mail").enqueue_many([1, 2])
+
+    with pytest.raises(ValueError, match=message):
+        transfer.load(target.session.engine, transfer.read_export(damage(export(source))))
+    with pytest.raises(rota.EngineUnavailable, match="incomplete"):
+        rota.open(target.url)
+
+
+def test_pages_are_bounded_in_size(open_store: OpenStore) -> None:
+    store = open_store("memory://")
+    store.queue("mail").enqueue_many(["small"] * 100 + ["x" * 500_000] * 20)
+
+    pages = [page.records for page in transfer.dump(store.session.engine).pages]
+
+    assert sum(map(len, pages)) == 120
+    assert all(sum(len(job.row.payload) for job in page) < 5_000_000 for page in pages)
+
+
+def test_clear_keeps_only_the_id_sequence(open_store: OpenStore, clock: ManualClock, url: str) -> None:
+    store = open_store(url)
+    fill(store, clock, 0, steps=100)
+    last_id = store.queue("plain").enqueue(1, unique_key="taken", unique_for=1_000_000)
+    stale = store.queue("plain", rate="1/h").claim_one("worker")
+
+    store.session.engine.transfer.clear()
+
+    assert snapshot(store) == set()
+    queue = open_store(url).queue("plain", ordered=True)
+    assert queue.enqueue(2, unique_key="taken") > last_id
+    assert not stale.ack()
+    assert queue.claim_one("worker").payload == 2
+
+
+def test_valkey_partitions_survive_a_round_trip(open_store: OpenStore, valkey_url: str) -> None:
+    """Contract: L12."""
+    valkey, memory = open_store(valkey_url), open_store("memory://")
+    queue = valkey.queue("imports", partitions=8, max_running_per_group=1, keep_done=600)
+    ids = queue.enqueue_many([rota.JobSpec(n, group=f"tenant-{n % 20}", unique_key=f"key-{n}") for n in range(60)])
+    for job in queue.claim_batch("worker", 12):
+        assert job.ack() if job.payload % 2 else job.fail("broken")
+    queue.pause("tenant-3")
+    original = snapshot(valkey)
+
+    copy(valkey, memory)
+    valkey.session.engine.transfer.clear()
+    copy(memory, valkey)
+
+    assert snapshot(valkey) == original
+    assert all(queue.enqueue("new", group=f"tenant-{n}") > max(ids) for n in range(20))
+    assert len(queue.claim_batch("worker", 100)) == 19
+
+
+def test_valkey_refuses_ids_from_the_wrong_partition(open_store: OpenStore, valkey_url: str) -> None:
+    """Contract: L12."""
+    source = open_store("memory://")
+    source.queue("imports", partitions=8).enqueue_many([rota.JobSpec(n, group=f"tenant-{n}") for n in range(40)])
+
+    with pytest.raises(ValueError, match="imports"):
+        copy(source, open_store(valkey_url))
