@@ -1,111 +1,121 @@
-"""Control: cancel, run now, purge, pause, resume, and the options of the line (Q10, L7, L9)."""
+"""Cancelling, pausing, redriving, purging, sweeping and configuring."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import JobFilter
+from rota.core.models import JobFilter, Position, RedriveRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits, queries
-from rota.engines.postgres.arrays import numbers
+from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, to_bigints, to_json, without_nulls
 
-CANCEL = Statement("SELECT {schema}.cancel(%s, %s, %s)")
+CANCEL = Statement(f"SELECT {{schema}}.cancel(%s, %s, {BIGINTS})")
 RUN_NOW = Statement("SELECT {schema}.run_now(%s, %s, %s)")
-FORGET = Statement("SELECT {schema}.forget(%s, %s, %s)")
-PURGE = Statement(
-    "SELECT {schema}.forget(now, queue, ids) + {schema}.cancel(now, queue, ids)"
-    " FROM (SELECT %s::bigint, %s::text, %s::bigint[]) selected (now, queue, ids)"
-)
-NEXT_NUMBER = Statement("SELECT nextval('{schema}.counter')")
 PAUSE = Statement("SELECT {schema}.pause(%s, %s, %s, %s, %s)")
 RESUME = Statement("SELECT {schema}.resume(%s, %s, %s)")
-OPTIONS = Statement("SELECT options FROM {schema}.queues WHERE name = %s")
-STORE_OPTIONS = Statement(
-    "SELECT o_stored, o_live FROM {schema}.store_options(%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, "
-    "%s, %s, %s, %s, %s)"
+REDRIVE = Statement(f"SELECT * FROM {{schema}}.redrive(%s, %s, {BIGINTS}, %s, {BIGINTS})")
+NEXT_ID = Statement("SELECT nextval('{schema}.id_sequence')")
+PURGE_CHUNK = Statement(
+    f"""SELECT {{schema}}.purge(%s, %s, array_agg(id) FILTER (WHERE state IS NOT NULL), %s),
+        max(id) FILTER (WHERE state IS NULL)
+    FROM {{schema}}.list_jobs(%s, %s, {JSON}, {rules.CLEANUP_LIMIT}, %s, false) WHERE id < %s"""
 )
-
-# The whole queue in the table of suspensions. No group has this name, because names are not empty (P4).
-WHOLE_QUEUE = ""
+SWEEP = Statement("SELECT * FROM {schema}.sweep(%s, %s)")
+SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s, %s)")
+STORE_OPTIONS = Statement(f"SELECT {{schema}}.store_options(%s, %s, {JSON}, {JSON}, %s)")
 
 
 def cancel(now: int | None, queue: str, job_id: int) -> Steps[bool]:
-    ((count,),) = yield CANCEL, (now, queue, numbers([job_id]))
+    """Delete a pending or processing job. Return whether there was one."""
+    ((count,),) = yield CANCEL, (now, queue, to_bigints([job_id]))
     return bool(count)
 
 
 def run_now(now: int | None, queue: str, job_id: int) -> Steps[bool]:
+    """Make a delayed job ready. Return whether there was one."""
     ((changed,),) = yield RUN_NOW, (now, queue, job_id)
     return bool(changed)
 
 
-def purge(now: int | None, queue: str, selected: JobFilter) -> Steps[int]:
-    """Delete jobs in rounds. Each is a transaction of its own, so that other calls do not wait long (C8).
-
-    Jobs that come meanwhile stay, such as the callback of a batch that ends here.
-    """
-    ((end,),) = yield NEXT_NUMBER, ()
-    deletion = FORGET if selected.state in ("done", "dead") else CANCEL if selected.state else PURGE
-    purged, last, size = 0, -1, rules.CLEANUP_LIMIT
-    while size == rules.CLEANUP_LIMIT:
-        found = yield from queries.find(now, queue, selected, rules.CLEANUP_LIMIT, last)
-        # As a condition of the statement, this could mislead the planner.
-        ids = [id for id in found if id < end]
-        if ids:
-            ((count,),) = yield deletion, (now, queue, numbers(ids))
-            purged, last = purged + count, ids[-1]
-        size = len(ids)
-    return purged
-
-
 def pause(now: int | None, queue: str, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
+    """Pause a group or the queue. Return False if it was already paused."""
     ((changed,),) = yield PAUSE, (now, queue, group or WHOLE_QUEUE, reason, until)
     return bool(changed)
 
 
 def resume(now: int | None, queue: str, group: str | None) -> Steps[bool]:
+    """Resume a group or the queue. Return whether it was paused."""
     ((changed,),) = yield RESUME, (now, queue, group or WHOLE_QUEUE)
     return bool(changed)
 
 
-def read_options(queue: str) -> Steps[tuple[str | None, dict[str, Any]]]:
-    """Return the stored options of a line as text and as a dict."""
-    rows = yield OPTIONS, (queue,)
-    return (rows[0][0], json.loads(rows[0][0])) if rows else (None, {})
+def redrive(
+    now: int | None, queue: str, ids: Sequence[int], position: Position, times: Sequence[int]
+) -> Steps[list[RedriveRow]]:
+    """Requeue the dead jobs among `ids`."""
+    rows = yield REDRIVE, (now, queue, to_bigints(ids), position == "tail", to_bigints(times))
+    return [RedriveRow._make(row) for row in rows]
 
 
-def store_options(now: int | None, queue: str, given: dict[str, Any]) -> Steps[None]:
-    """Store the options that a handle names, or raise ``ValueError`` if others are stored (L9)."""
-    while True:
-        before, stored = yield from read_options(queue)
-        merged = rules.merge_options(queue, stored, given)
-        if merged == stored or (yield from _write_options(now, queue, before, stored, merged)):
-            return
+def purge(now: int | None, queue: str, where: JobFilter) -> Steps[int]:
+    """Delete matching jobs in chunks. Jobs enqueued meanwhile stay, such as the callback of a purged batch."""
+    ((end_id,),) = yield NEXT_ID, ()
+    encoded = queries.encode_filter(where)
+    total, cursor = 0, -1
+    while cursor is not None:
+        ((count, cursor),) = yield PURGE_CHUNK, (now, queue, where.state, now, queue, encoded, cursor, end_id)
+        total += count
+    return total
+
+
+def sweep(now: int | None, queue: str) -> Steps[int]:
+    """Clean up in chunks, and return the number of expired jobs that were dead-lettered."""
+    total, has_more = 0, True
+    while has_more:
+        ((expired, has_more),) = yield SWEEP, (now, queue)
+        total += expired
+    cursor: Sequence[Any] = (-1, "")
+    while cursor[0] is not None:
+        (cursor,) = yield SWEEP_KEYS, (now, queue, *cursor)
+    return total
+
+
+def store_options(now: int | None, queue: str, options: dict[str, Any]) -> Steps[None]:
+    """Store a handle's explicit options, or raise `ValueError` if they conflict with the stored ones."""
+    return _update_options(now, queue, lambda stored: rules.merge_options(queue, stored, options))
 
 
 def configure(now: int | None, queue: str, changes: dict[str, Any]) -> Steps[None]:
-    while True:
-        before, stored = yield from read_options(queue)
-        changed = {name: value for name, value in (stored | changes).items() if value is not None}
-        if changed == stored or (yield from _write_options(now, queue, before, stored, changed)):
+    """Change options. `None` restores an option's default."""
+    return _update_options(now, queue, lambda stored: without_nulls(stored | changes))
+
+
+def _update_options(now: int | None, queue: str, update: Callable[[dict[str, Any]], dict[str, Any]]) -> Steps[None]:
+    """Apply `update` to the stored options by compare-and-swap."""
+    outcome = "conflict"
+    while outcome == "conflict":
+        stored_json = yield from queries.options_json(queue)
+        stored = json.loads(stored_json)
+        wanted = update(stored)
+        if wanted == stored:
             return
-
-
-def _write_options(
-    now: int | None, queue: str, before: str | None, stored: dict[str, Any], wanted: dict[str, Any]
-) -> Steps[bool]:
-    """Return whether the stored options were still the expected ones."""
-    options = rules.resolve_options(wanted)
-    limit_columns = yield from limits.columns(queue, options)
-    refusal = rules.find_refusal(queue, stored, wanted)
-    # fmt: off
-    ((was_stored, has_jobs),) = yield STORE_OPTIONS, (
-        now, queue, before, json.dumps(wanted, sort_keys=True), options.ordered, options.transport,
-        options.on_dead == "pause", options.max_running_per_group, *limit_columns, refusal is not None,
-    )
-    # fmt: on
-    if has_jobs and refusal is not None:
-        raise refusal
-    return bool(was_stored)
+        options = rules.resolve_options(wanted)
+        yield from limits.check_defined(queue, options.limits)
+        row = {
+            "name": queue,
+            "options": to_json(wanted),
+            "ordered": options.ordered,
+            "transport": options.transport,
+            "pause_on_dead": options.on_dead == "pause",
+            "max_running_per_group": options.max_running_per_group,
+            "limit_keys": rules.limit_keys(queue, options) or None,
+            **limits.rate_columns("group_rate", options.rate_per_group),
+        }
+        own_limit = limits.encode_limit(rules.own_limit(queue), options.max_running, options.rate)
+        error = rules.nonempty_queue_error(queue, stored, wanted)
+        ((outcome,),) = yield STORE_OPTIONS, (now, stored_json, to_json(row), own_limit, error is not None)
+        if error is not None and outcome == "not empty":
+            raise error

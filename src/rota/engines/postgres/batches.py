@@ -1,39 +1,31 @@
-"""Batches (section B)."""
+"""The PostgreSQL implementation of `BatchEngine`."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Sequence
-
-from rota.core import rules
-from rota.core.models import BatchRow, NewBatch, NewJob
-from rota.engines.base import deferred
-from rota.engines.base.operations import operation, read_operation
-from rota.engines.base.server import ServerPart
+from rota.core.models import BatchRow
+from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.arrays import texts
-from rota.engines.postgres.enqueue import columns
+from rota.engines.postgres.parameters import InjectedClock
 
-ENQUEUE = Statement(f"SELECT {{schema}}.enqueue_batch({', '.join(['%s'] * 19)})")
-CANCEL = Statement("SELECT {schema}.cancel_batch(%s, %s)")
-LOOK = Statement("SELECT {schema}.look_at_batches(%s)")
-_COLUMNS = ", ".join(f'"{name}"' for name in BatchRow._fields)
-GET = Statement(f"SELECT {_COLUMNS} FROM {{schema}}.batch_rows WHERE id = %s")
-
-
-def enqueue(now: int | None, queue: str, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
-    """Store all jobs and their batch, and return its id."""
-    values, keys = columns(jobs) if jobs else ((texts([]), *[None] * 9), (None,) * 3)
-    callback = json.dumps(deferred.to_document(batch.callback))
-    ((id,),) = yield ENQUEUE, (now, queue, *values, *keys, batch.name, batch.when, batch.queue, callback)
-    if id is None:
-        raise rules.missing_group(queue)
-    number: int = id
-    return number
+_SELECT = """SELECT id, name, queue, "when", enqueued_at, total,
+    (SELECT count(*) FROM {schema}.jobs WHERE batch = b.id),
+    (SELECT count(*) FROM {schema}.finished_jobs WHERE batch = b.id AND state = 'dead'),
+    callback_queue, callback_id, finished_at
+FROM {schema}.batches b"""
+GET = Statement(f"{_SELECT} WHERE id = %s")
+FIND = Statement(
+    f"{_SELECT} WHERE (%s::text IS NULL OR name = %s) AND (%s::bigint IS NULL OR id < %s) ORDER BY id DESC LIMIT %s"
+)
+CANCEL = Statement("SELECT {schema}.cancel_batch(%s, %s)", slow=True)
+MAINTAIN = Statement("SELECT {schema}.maintain_batches(%s)")
 
 
-class PostgresBatches(ServerPart):
-    """``rota.engines.protocol.BatchEngine`` of one schema."""
+class PostgresBatches:
+    """The batches of a store."""
+
+    def __init__(self, executor: Executor, now: InjectedClock) -> None:
+        self.executor = executor
+        self._now = now
 
     @read_operation
     def get(self, batch_id: int) -> Steps[BatchRow | None]:
@@ -42,20 +34,16 @@ class PostgresBatches(ServerPart):
 
     @read_operation
     def find(self, name: str | None, limit: int, before: int | None) -> Steps[list[BatchRow]]:
-        wanted = {"name =": name, "id <": before}
-        given = {condition: value for condition, value in wanted.items() if value is not None}
-        where = " AND ".join(["true", *(f"{condition} %s" for condition in given)])
-        statement = Statement(f"SELECT {_COLUMNS} FROM {{schema}}.batch_rows WHERE {where} ORDER BY id DESC LIMIT %s")
-        return [BatchRow._make(row) for row in (yield statement, (*given.values(), limit))]
+        rows = yield FIND, (name, name, before, before, limit)
+        return [BatchRow._make(row) for row in rows]
 
     @operation
     def cancel(self, batch_id: int) -> Steps[int]:
         ((count,),) = yield CANCEL, (self._now(), batch_id)
-        cancelled: int = count
-        return cancelled
+        return int(count)
 
     @operation
-    def look(self) -> Steps[int | None]:
-        ((next_look,),) = yield LOOK, (self._now(),)
-        instant: int | None = next_look
-        return instant
+    def maintain(self) -> Steps[int | None]:
+        next_call_at: int | None
+        ((next_call_at,),) = yield MAINTAIN, (self._now(),)
+        return next_call_at

@@ -1,31 +1,52 @@
-"""Claiming (L, Q3 to Q5)."""
+"""Claiming jobs, and finding out when to claim."""
 
 from __future__ import annotations
 
-from rota.core.models import Claim
+from collections.abc import Sequence
+
+from rota.core.models import Claim, ClaimResult, NextDue
 from rota.engines.base.statements import Statement, Steps
+from rota.engines.postgres.parameters import JSON, column_list, to_json
+from rota.errors import RotaError
 
-# The visibility of a job is that of its stamp, and a claim may have another one.
-_COLUMNS = ", ".join("claim_expires_at - claimed_at" if name == "visibility" else f'"{name}"' for name in Claim._fields)
-CLAIM = Statement(f"SELECT {_COLUMNS} FROM {{schema}}.claim(%s, %s, %s, %s, %s, %s)")
+# A claim can override the job's own visibility.
+_COLUMNS = column_list(Claim._fields).replace('"visibility"', "claim_expires_at - claimed_at")
+CLAIM = Statement(f"SELECT stage, {_COLUMNS} FROM {{schema}}.claim(%s, %s, %s, %s, %s, %s, %s, %s)")
+NEXT_DUE = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
+POLL = Statement(f"SELECT * FROM {{schema}}.poll(%s, {JSON})")
 
-# How often a claim looks again while another one gives free places to jobs.
-_PATIENCE = 3
 
-
-def claim(
-    now: int | None, queue: str, worker_id: str, n: int, visibility: int | None, min_priority: int | None
-) -> Steps[list[Claim]]:
+def claim_jobs(
+    now: int | None, queue: str, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int
+) -> Steps[ClaimResult]:
+    """Lease jobs. This takes several transactions if much bookkeeping is due."""
     claims: list[Claim] = []
-    looks = 0
+    dead_ids: list[int] = []
+    wait = False
     while True:
-        rows = yield CLAIM, (now, queue, worker_id, n - len(claims), visibility, min_priority)
-        found = [Claim._make(row) for row in rows]
-        again = [row for row in found if row.id is None]
-        claims += sorted((row for row in found if row.id is not None), key=lambda row: row.token)
-        if not again:
-            return claims
-        if not again[0].attempts:
-            looks += 1
-            if looks > _PATIENCE:
-                return claims
+        try:
+            rows = yield CLAIM, (now, queue, worker_id, n - len(claims), prefetch, visibility, min_priority, wait)
+        except RotaError:
+            if claims or dead_ids:
+                break  # The earlier transactions have committed, so the caller must get their results.
+            raise
+        claims += [Claim._make(row[1:]) for row in rows if row[0] == "running"]
+        dead_ids += [row[1] for row in rows if row[0] == "dead"]
+        status = rows[-1][0] if rows else None
+        if status == "busy" and not claims and not wait:
+            wait = True
+        elif status != "again":
+            break
+    return ClaimResult(sorted(claims, key=lambda claim: claim.token), tuple(dead_ids))
+
+
+def next_due(now: int | None, queue: str, elapsed: int) -> Steps[NextDue]:
+    """Return when to repeat a claim that found nothing."""
+    (row,) = yield NEXT_DUE, (now, queue, elapsed)
+    return NextDue._make(row)
+
+
+def poll(now: int | None, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:
+    """Return when each queue may have work, omitting those that have none."""
+    rows = yield POLL, (now, to_json(list(queues)))
+    return {queue: NextDue._make(due) for queue, *due in rows}

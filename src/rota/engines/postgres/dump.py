@@ -1,209 +1,157 @@
-"""The contents of a store, for another one (section M)."""
+"""The PostgreSQL implementation of `DumpEngine`."""
 
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Iterable, Mapping, Sequence
-from itertools import chain
+from collections.abc import Sequence
 from typing import Any
 
-from rota.core import rules
+from rota.core import rules, tracebacks
+from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedRate, DumpKind
 from rota.core.models import AuditRow, JobRow
-from rota.engines.base.operations import operation, read_operation
-from rota.engines.base.pagination import Page, read_page
-from rota.engines.base.server import ServerPart
+from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres import migrations
-from rota.engines.protocol.moving import MOVED, DumpedBatch, DumpedJob, DumpedStart, HeldJob
+from rota.engines.postgres import migrations, queries
+from rota.engines.postgres.parameters import JSON, InjectedClock, column_list, to_json
 
-# -- Reading -----------------------------------------------------------------------------------------------------------
-
-
-_JOB = ", ".join(f'a."{field}"' for field in JobRow._fields)
-_ACTION = ", ".join(AuditRow._fields)
-_PAGES = {
-    "job": Page(
-        (-(2**31), 0),
-        ("above", "last"),
-        Statement(
-            f"""SELECT n.queue_hash, n.id, a.queue, key_until, parked_until, last_claims, {_JOB}
-            FROM {{schema}}.jobs_to_move(%s, %s, %s, %s, %s) n CROSS JOIN LATERAL (
-                SELECT * FROM {{schema}}.all_jobs j WHERE j.queue_hash = n.queue_hash AND j.id = n.id OFFSET 0) a"""
-        ),
+# Each kind's first cursor and page query. A query takes a cursor and a limit, and each row starts with its cursor.
+_PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
+    "job": (
+        ("", 0),
+        f"""SELECT queue, id, queue, key_until, parked_until, last_claims, {queries.JOB_COLUMNS}
+        FROM {{schema}}.dump_jobs(%s, %s, %s), LATERAL (SELECT (job).*) fields""",
     ),
-    "key": Page(
+    "key": (
         ("", ""),
-        ("above", "last", "now"),
-        Statement(
-            """SELECT k.queue, k.key, k.queue, k.key, job_id, CASE WHEN j.id IS NULL THEN until ELSE key_until END
-            FROM {schema}.keys k LEFT JOIN {schema}.jobs j
-                ON queue_hash = hashtext(k.queue) AND j.id = job_id AND j.key = k.key
-            WHERE (k.queue, k.key) > (%s, %s) AND job_id > %s AND job_id <= %s
-                AND (j.id IS NOT NULL OR until > {schema}.clock(%s))
-            ORDER BY k.queue, k.key LIMIT %s"""
-        ),
+        """SELECT k.queue, k.unique_key, k.queue, k.unique_key, job_id,
+            CASE WHEN j.id IS NULL THEN until ELSE key_until END
+        FROM {schema}.unique_keys k LEFT JOIN LATERAL (SELECT id, key_until FROM {schema}.jobs
+            WHERE queue = k.queue AND id = job_id AND unique_key = k.unique_key OFFSET 0) j ON true
+        WHERE (k.queue, k.unique_key) > (%s, %s) AND (j.id IS NOT NULL OR until > (SELECT now FROM clock))
+        ORDER BY 1, 2 LIMIT %s""",
     ),
-    "start": Page(
-        ("", ""),
-        ("now",),
-        Statement(
-            f"""SELECT queue, "group", queue, "group", full_at FROM {{schema}}.group_starts
-            WHERE (queue, "group") > (%s, %s) AND full_at > {{schema}}.clock(%s) - {rules.MAX_LATENESS}
-            ORDER BY queue, "group" LIMIT %s"""
-        ),
-    ),
-    "batch": Page(
+    "rate": (("",), "SELECT * FROM {schema}.dump_group_rates((SELECT now FROM clock), %s, %s)"),
+    "batch": (
         (0,),
-        ("above", "last"),
-        Statement(
-            f"""SELECT id, {", ".join(DumpedBatch._fields)} FROM {{schema}}.batches
-            WHERE id > greatest(%s::bigint, %s) AND id <= %s ORDER BY id LIMIT %s"""
-        ),
+        f"SELECT id, {column_list(DumpedBatch._fields)} FROM {{schema}}.batches WHERE id > %s ORDER BY 1 LIMIT %s",
     ),
-    "suspension": Page(
+    "audit": (
+        (0,),
+        f"SELECT id, {column_list(AuditRow._fields)} FROM {{schema}}.audit_log WHERE id > %s ORDER BY 1 LIMIT %s",
+    ),
+    "pause": (
         ("", ""),
-        ("now",),
-        Statement(
-            """SELECT queue, "group", queue, "group", since, until, reason FROM {schema}.suspensions
-            WHERE (queue, "group") > (%s, %s) AND coalesce(until > {schema}.clock(%s), true)
-            ORDER BY queue, "group" LIMIT %s"""
-        ),
-    ),
-    "action": Page(
-        (0,), (), Statement(f"SELECT id, {_ACTION} FROM {{schema}}.actions WHERE id > %s ORDER BY id LIMIT %s")
+        """SELECT queue, "group", queue, "group", since, until, reason FROM {schema}.pauses
+        WHERE (queue, "group") > (%s, %s) AND (until IS NULL OR until > (SELECT now FROM clock))
+        ORDER BY 1, 2 LIMIT %s""",
     ),
 }
-LIMITS = Statement(
-    f"SELECT key, full_at FROM {{schema}}.limits WHERE full_at > {{schema}}.clock(%s) - {rules.MAX_LATENESS}"
+_LOADS: dict[DumpKind, str] = {
+    "job": f"SELECT {{schema}}.load_jobs(now, {JSON}) FROM clock",
+    "key": f"""INSERT INTO {{schema}}.unique_keys
+        SELECT queue, unique_key, job, coalesce(until, 0)
+        FROM json_to_recordset({JSON}) AS k (queue text, unique_key text, job bigint, until bigint)
+        ON CONFLICT DO NOTHING""",
+    "rate": f"SELECT {{schema}}.load_rates({JSON})",
+    "batch": f"SELECT {{schema}}.load_batches(now, {JSON}) FROM clock",
+    "audit": f"""INSERT INTO {{schema}}.audit_log (at, who, command, queue, outcome, ids)
+        SELECT at, who, command, queue, outcome, ids FROM json_populate_recordset(NULL::{{schema}}.audit_log, {JSON})""",
+    "pause": f"""INSERT INTO {{schema}}.pauses
+        SELECT * FROM json_populate_recordset(NULL::{{schema}}.pauses, {JSON}) ON CONFLICT DO NOTHING""",
+}
+_WITH_CLOCK = "WITH clock AS (SELECT {schema}.clock(%s) AS now) "
+
+LIMIT_RATES = Statement(
+    f"""SELECT key, rate_full_at FROM {{schema}}.limits
+    WHERE rate_full_at > greatest({{schema}}.clock(%s) - {rules.MAX_LATENESS}, 0) ORDER BY key"""
 )
-HELD = Statement(
-    """SELECT queue, id, worker_id, claim_expires_at FROM {schema}.jobs
-    WHERE running AND worker_id IS NOT NULL AND claim_expires_at >= {schema}.clock(%s) LIMIT %s"""
+LAST_ID = Statement("SELECT last_value - (NOT is_called)::integer FROM {schema}.id_sequence")
+SET_LAST_ID = Statement(
+    "SELECT setval('{schema}.id_sequence', greatest(%s::bigint, last_value)) FROM {schema}.id_sequence"
 )
+IS_INCOMPLETE = Statement("SELECT is_incomplete FROM {schema}.meta")
+SET_INCOMPLETE = Statement("UPDATE {schema}.meta SET is_incomplete = %s", returns_rows=False)
+FINISH_LOAD = Statement("SELECT {schema}.finish_load(%s, %s)")
 
 
-def _moved_job(
-    queue: str, key_until: int | None, parked_until: int | None, last_claims: list[int] | None, *fields: Any
-) -> DumpedJob:
-    numbers = iter(last_claims or ())
-    turns = [(token, at, -rank) for token, at, rank in zip(numbers, numbers, numbers, strict=True)]
-    return DumpedJob(queue, JobRow._make(fields), key_until, parked_until, turns)
+class PostgresDump:
+    """Offline dump and load of a store."""
 
-
-def _moved_start(key: str, full_at: int) -> DumpedStart:
-    name = rules.limit_name(key)
-    return (
-        DumpedStart(key.removeprefix(rules.own_limit("")), "", full_at)
-        if name is None
-        else DumpedStart("", name, full_at)
-    )
-
-
-# -- Writing -----------------------------------------------------------------------------------------------------------
-
-MOVE_IN = Statement("SELECT {schema}.move_in(%s, %s, %s, %s, %s, %s)")
-
-
-def _live_job(job: DumpedJob) -> dict[str, Any]:
-    row = job.row
-    turns = list(chain.from_iterable((token, at, -priority) for token, at, priority in job.turns))
-    return row._asdict() | {
-        "queue": job.queue,
-        "key_until": job.key_until,
-        "parked_until": job.parked_until,
-        "turns": turns or None,
-        "cause": row.last_error and rules.find_cause(row.last_error),
-    }
-
-
-def _ended_job(job: DumpedJob) -> dict[str, Any]:
-    return job.row._asdict() | {"queue": job.queue, "key_until": job.key_until, "kept_until": job.kept_until}
-
-
-def _columns(kind: str, record: Any) -> dict[str, Any]:
-    """Return the record with the names of its columns."""
-    fields: dict[str, Any] = record._asdict()
-    if kind == "key":
-        return fields | {"job_id": record.job, "until": record.until or 0}
-    if kind == "start" and not (record.queue and record.name):
-        key = rules.own_limit(record.queue) if record.queue else rules.shared_limit(record.name)
-        return {"key": key, "full_at": record.full_at}
-    return fields | {"group": record.name} if kind == "start" else fields
-
-
-def _document(rows: Iterable[dict[str, Any]]) -> str:
-    return json.dumps([*rows], ensure_ascii=False)
-
-
-# -- The engine --------------------------------------------------------------------------------------------------------
-
-READ_NOTE = Statement("SELECT note FROM {schema}.move")
-SET_NOTE = Statement("SELECT {schema}.note_move(%s)")
-LAST_NUMBER = Statement("SELECT o_number, o_xid FROM {schema}.last_number()")
-HAS_SETTLED = Statement("SELECT pg_snapshot_xmin(pg_current_snapshot()) >= %s::text::xid8")
-START_ABOVE = Statement(
-    "SELECT setval('{schema}.counter', greatest(%s::bigint, (SELECT last_value FROM {schema}.counter)))"
-)
-
-
-class PostgresMoving(ServerPart):
-    """``rota.engines.protocol.DumpEngine`` of one schema."""
+    def __init__(self, executor: Executor, now: InjectedClock) -> None:
+        self.executor = executor
+        self._now = now
 
     @read_operation
-    def note(self) -> Steps[str | None]:
-        rows = yield READ_NOTE, ()
-        return rows[0][0] if rows else None
+    def dump(self, kind: DumpKind, after: Any, limit: int) -> Steps[tuple[list[Any], Any]]:
+        start, query = _PAGES[kind]
+        rows = yield Statement(_WITH_CLOCK + query, slow=True), (self._now(), *(after or start), limit)
+        decode = _decode_job if kind == "job" else RECORD_TYPES[kind]
+        records: list[Any] = [decode(*row[len(start) :]) for row in rows]
+        if kind == "rate" and after is None:
+            limit_rows = yield LIMIT_RATES, (self._now(),)
+            records += [_decode_limit_rate(*row) for row in limit_rows]
+        return records, rows[-1][: len(start)] if len(rows) == limit else None
 
     @operation
-    def set_note(self, text: str | None) -> Steps[None]:
-        yield SET_NOTE, (text,)
+    def load(self, kind: DumpKind, records: Sequence[Any]) -> Steps[None]:
+        statement = Statement(_WITH_CLOCK + _LOADS[kind], returns_rows=False, slow=True)
+        yield statement, (self._now(), to_json([_encode(record) for record in records]))
 
     @read_operation
-    def last_number(self) -> Steps[tuple[int, str]]:
-        ((number, mark),) = yield LAST_NUMBER, ()
-        return number, mark
-
-    @read_operation
-    def has_settled(self, mark: str) -> Steps[bool]:
-        ((settled,),) = yield HAS_SETTLED, (mark,)
-        return bool(settled)
+    def last_id(self) -> Steps[int]:
+        ((last_id,),) = yield LAST_ID, ()
+        return int(last_id)
 
     @operation
-    def start_above(self, number: int) -> Steps[None]:
-        yield START_ABOVE, (number,)
+    def set_last_id(self, last_id: int) -> Steps[None]:
+        yield SET_LAST_ID, (last_id,)
+
+    @read_operation
+    def is_incomplete(self) -> Steps[bool]:
+        ((incomplete,),) = yield IS_INCOMPLETE, ()
+        return bool(incomplete)
+
+    @operation
+    def set_incomplete(self, incomplete: bool) -> Steps[None]:
+        if not incomplete:
+            for queue in (yield from queries.queue_names(self._now())):
+                has_more = True
+                while has_more:
+                    ((has_more,),) = yield FINISH_LOAD, (self._now(), queue)
+        yield SET_INCOMPLETE, (incomplete,)
 
     @operation
     def clear(self) -> Steps[None]:
-        tables = re.findall(r"CREATE (?:UNLOGGED )?TABLE \{schema\}\.(\w+)", str(migrations.tables()))
-        # TRUNCATE would wait for all transactions that have read something.
-        deletions = ", ".join(f"{table} AS (DELETE FROM {{schema}}.{table})" for table in tables)
-        yield Statement(f"WITH {deletions} SELECT 1"), ()
+        # TRUNCATE would wait for every transaction that has read one of the tables.
+        deletes = ", ".join(f"clear_{table} AS (DELETE FROM {{schema}}.{table})" for table in migrations.data_tables())
+        yield Statement(f"WITH {deletes} SELECT 1", slow=True), ()
 
-    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
-        """Accept all ids, because each queue is one line."""
 
-    @read_operation
-    def held_jobs(self, limit: int) -> Steps[list[HeldJob]]:
-        return [HeldJob._make(row) for row in (yield HELD, (self._now(), limit))]
+def _decode_job(
+    queue: str, key_until: int | None, parked_until: int | None, last_claims: str | None, *fields: Any
+) -> DumpedJob:
+    claims = [(token, at, int(priority)) for priority, (at, token) in json.loads(last_claims or "{}").items()]
+    return DumpedJob(queue, JobRow._make(fields), key_until, parked_until, sorted(claims, reverse=True))
 
-    @read_operation
-    def read(
-        self, kind: str, after: Sequence[Any] | None, above: int, last: int, limit: int
-    ) -> Steps[tuple[list[Any], Sequence[Any] | None]]:
-        values = {"above": above, "last": last, "now": self._now()}
-        rows, place = yield from read_page(_PAGES[kind], after, values, limit)
-        records: list[Any] = [_moved_job(*row) if kind == "job" else MOVED[kind]._make(row) for row in rows]
-        if kind == "start" and after is None:
-            records += [_moved_start(*row) for row in (yield LIMITS, (self._now(),))]
-        return records, place
 
-    @operation
-    def write(self, kind: str, records: Sequence[Any], before: str | None, note: str) -> Steps[bool]:
-        if kind == "job":
-            live = _document(_live_job(job) for job in records if job.row.finished_at is None)
-            ended = _document(_ended_job(job) for job in records if job.row.finished_at is not None)
-        else:
-            live, ended = _document(_columns(kind, record) for record in records), None
-        ((was_written,),) = yield MOVE_IN, (self._now(), kind, live, ended, before, note)
-        return bool(was_written)
+def _decode_limit_rate(key: str, full_at: int) -> DumpedRate:
+    if (name := rules.limit_name(key)) is not None:
+        return DumpedRate("", name, full_at)
+    return DumpedRate(key.removeprefix(rules.own_limit("")), "", full_at)
+
+
+def _encode(record: Any) -> dict[str, Any]:
+    if isinstance(record, DumpedJob):
+        row = record.row
+        return row._asdict() | {
+            "queue": record.queue,
+            "key_until": record.key_until,
+            "kept_until": record.kept_until,
+            "parked_until": record.parked_until,
+            "last_claims": {priority: (at, token) for token, at, priority in record.group_claims} or None,
+            "cause": tracebacks.error_cause(row.last_error) if row.last_error and row.state == "pending" else row.cause,
+        }
+    if isinstance(record, DumpedRate) and not (record.queue and record.name):
+        key = rules.own_limit(record.queue) if record.queue else rules.shared_limit(record.name)
+        return {"limit_key": key, "full_at": record.full_at}
+    return dict(record._asdict())

@@ -1,80 +1,58 @@
-"""Enqueueing (Q1, Q2, Q15)."""
+"""Enqueueing jobs and batches."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any
 
-from rota.core import rules
-from rota.core.models import NewJob
+from rota.core import deferred, rules
+from rota.core.models import EnqueueResult, NewBatch, NewJob
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.arrays import numbers, some_numbers, some_texts, texts
+from rota.engines.postgres.parameters import JSON, to_json, without_nulls
 from rota.errors import DuplicateJob
 
+ENQUEUE = Statement(f"SELECT * FROM {{schema}}.enqueue(%s, %s, {JSON}, %s)")
+ENQUEUE_BATCH = Statement(f"SELECT * FROM {{schema}}.enqueue_batch(%s, %s, {JSON}, {JSON}, %s)")
 
-def _call(function: str, arguments: int) -> str:
-    return f"{{schema}}.{function}({', '.join(['%s'] * arguments)})"
-
-
-ENQUEUE = Statement(f"SELECT {_call('enqueue', 17)}")
-ENQUEUE_MANY = Statement(f"SELECT {_call('enqueue_many', 13)}")
-FILL_LINE = Statement(f"SELECT {_call('fill_line', 2)}")
-ENQUEUE_WITH_KEYS = Statement(f"SELECT o_ids, o_holder, o_key FROM {_call('enqueue_with_keys', 15)}")
+# A call with more jobs than this may outlast the socket timeout.
+BULK_SIZE = 10_000
 
 
-def enqueue(now: int | None, queue: str, job: NewJob) -> Steps[int]:
-    """Store a job and return its id, or minus the id of the job that has its key."""
-    if job.key is not None:
-        return (yield from enqueue_many(now, queue, [job]))[0]
-    payload, stamp, group, name, delay, run_at, priority, expires, key, unique_for, _, headers = job
-    # fmt: off
-    ((job_id,),) = yield ENQUEUE, (
-        now, queue, payload, *stamp, group, name, delay, run_at, priority, expires, key, unique_for, headers
-    )
-    # fmt: on
-    if job_id is None:
-        raise rules.missing_group(queue)
-    found: int = job_id
-    return found
-
-
-def enqueue_many(now: int | None, queue: str, jobs: Sequence[NewJob], *, short: bool = False) -> Steps[list[int]]:
-    """Store jobs and return their ids, or minus the ids of the jobs that have their keys.
-
-    ``short``: the transaction ends with this call.
-    """
+def enqueue_jobs(
+    now: int | None, queue: str, jobs: Sequence[NewJob], in_transaction: bool
+) -> Steps[list[EnqueueResult]]:
+    """Store all of the jobs or none of them."""
     if not jobs:
         return []
-    values, (keys, ttls, on_conflict) = columns(jobs)
-    if keys is None:
-        ((ids,),) = yield ENQUEUE_MANY, (now, queue, *values, short and any(job.group for job in jobs))
-    else:
-        ((ids, holder, taken),) = yield ENQUEUE_WITH_KEYS, (now, queue, *values, keys, ttls, on_conflict)
-        if holder is not None:
-            raise DuplicateJob(queue, taken, holder)
+    (row,) = yield ENQUEUE._replace(slow=len(jobs) > BULK_SIZE), (now, queue, encode_jobs(jobs), in_transaction)
+    return decode_results(queue, row)
+
+
+def enqueue_batch(
+    now: int | None, queue: str, jobs: Sequence[NewJob], batch: NewBatch, in_transaction: bool
+) -> Steps[int]:
+    """Store a batch with its jobs and return its ID."""
+    columns = {
+        "name": batch.name,
+        "when": batch.when,
+        "callback_queue": batch.queue,
+        "callback": to_json(deferred.to_document(batch.callback)),
+    }
+    statement = ENQUEUE_BATCH._replace(slow=len(jobs) > BULK_SIZE)
+    (row,) = yield statement, (now, queue, encode_jobs(jobs), to_json(columns), in_transaction)
+    return decode_results(queue, row)[0].id
+
+
+def encode_jobs(jobs: Sequence[NewJob]) -> str:
+    """Encode jobs as a JSON array of the SQL type `new_job`, which has the options as top-level fields."""
+    return to_json([without_nulls({**job._asdict(), **job.options._asdict(), "options": None}) for job in jobs])
+
+
+def decode_results(queue: str, row: Sequence[Any]) -> list[EnqueueResult]:
+    """Decode the SQL type `enqueue_result`, or raise the reason why nothing was stored."""
+    ids, is_duplicate, taken_key, holder_id = row
+    if taken_key is not None:
+        raise DuplicateJob(queue, taken_key, holder_id)
     if ids is None:
         raise rules.missing_group(queue)
-    found: list[int] = ids
-    return found
-
-
-def columns(jobs: Sequence[NewJob]) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
-    """Return jobs as the last arguments of ``enqueue_many``, and what ``enqueue_with_keys`` takes after them."""
-    payload, stamp, group, name, delay, run_at, priority, expires, key, unique_for, on_conflict, headers = map(
-        list, zip(*jobs, strict=True)
-    )
-    numbered = {stamp: number for number, stamp in enumerate(dict.fromkeys(stamp))}
-    # fmt: off
-    return (
-        texts(payload), numbers([value for stamp in numbered for value in stamp]),
-        None if len(numbered) == 1 else numbers(map(numbered.__getitem__, stamp)),
-        some_texts(group), some_texts(name), some_numbers(delay), some_numbers(run_at), some_numbers(priority),
-        some_numbers(expires), some_texts(headers),
-    ), (some_texts(key), some_numbers(unique_for), texts(on_conflict))
-    # fmt: on
-
-
-def fill_line(now: int | None, queue: str) -> Steps[None]:
-    """Put the next jobs of groups into the line, which the next claims would do otherwise."""
-    while (yield FILL_LINE, (now, queue))[0][0]:
-        pass
+    return list(map(EnqueueResult, ids, is_duplicate or [False] * len(ids)))

@@ -1,63 +1,60 @@
-"""Limits and rates (section R). Claims apply them in ``functions/12_limits.sql``."""
+"""Defining and inspecting limits. Claims enforce them in `sql/functions/limits.sql`."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rates, rules
-from rota.core.models import LimitRow, NextDue, QueueOptions
+from rota.core.models import LimitRow
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.arrays import texts
+from rota.engines.postgres.parameters import JSON, to_json
 
-DEFINE = Statement("SELECT {schema}.define_limit(%s, %s, %s, %s, %s, %s)")
-LIST = Statement(
-    """SELECT * FROM {schema}.limit_rows(%s, ARRAY(SELECT key FROM {schema}.limits
-    WHERE key >= 'shared:' AND key < 'shared;'))"""
+DEFINE = Statement(f"SELECT {{schema}}.define_limit(%s, {JSON})")
+SHARED_USAGE = Statement(
+    """SELECT * FROM {schema}.limit_usage(
+        %s, ARRAY(SELECT key FROM {schema}.limits WHERE starts_with(key, %s) ORDER BY key))"""
 )
-OF_QUEUE = Statement(
-    """SELECT r.* FROM {schema}.queues q CROSS JOIN LATERAL {schema}.limit_rows(%s, q.limits) r
-    WHERE q.name = %s AND q.limits IS NOT NULL"""
+QUEUE_USAGE = Statement(
+    "SELECT * FROM {schema}.limit_usage(%s, (SELECT limit_keys FROM {schema}.queues WHERE name = %s))"
 )
-KNOWN = Statement("SELECT key FROM {schema}.limits WHERE key = ANY (%s::text[])")
-OUTLOOK = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
+EXISTS = Statement("SELECT 1 FROM {schema}.limits WHERE key = %s")
 
 
 def define(now: int | None, key: str, max_running: int | None, rate: str | None) -> Steps[None]:
-    """Define a limit, or change it."""
-    yield DEFINE, (now, key, max_running, rate, *_gap_and_burst(rate))
+    """Create or replace a limit."""
+    yield DEFINE, (now, encode_limit(key, max_running, rate))
 
 
 def list_shared(now: int | None) -> Steps[list[LimitRow]]:
-    """Return the limits that queues can share, by name."""
-    return _rows((yield LIST, (now,)))
+    """Return the shared limits and their usage, sorted by name."""
+    return _decode((yield SHARED_USAGE, (now, rules.shared_limit(""))))
 
 
-def of_queue(now: int | None, queue: str) -> Steps[list[LimitRow]]:
-    """Return the limits of a queue, and how much of them is used."""
-    return _rows((yield OF_QUEUE, (now, queue)))
+def list_for_queue(now: int | None, queue: str) -> Steps[list[LimitRow]]:
+    """Return a queue's limits and their usage."""
+    return _decode((yield QUEUE_USAGE, (now, queue)))
 
 
-def _rows(found: Any) -> list[LimitRow]:
-    return [LimitRow(rules.limit_name(key), *values) for key, *values in found]
+def check_defined(queue: str, names: Sequence[str]) -> Steps[None]:
+    """Raise `ValueError` unless all of these shared limits exist."""
+    for name in names:
+        if not (yield EXISTS, (rules.shared_limit(name),)):
+            raise rules.unknown_limit(queue, [name])
 
 
-def columns(queue: str, options: QueueOptions) -> Steps[tuple[Any, ...]]:
-    """Return the limits of a queue as ``store_options`` takes them. Raises ``ValueError`` if one does not exist."""
-    if options.limits:
-        known = {key for (key,) in (yield KNOWN, (texts(map(rules.shared_limit, options.limits)),))}
-        if unknown := [name for name in options.limits if rules.shared_limit(name) not in known]:
-            raise rules.unknown_limit(queue, unknown)
-    keys = rules.limit_keys(queue, options)
-    own = options.max_running, options.rate, *_gap_and_burst(options.rate)
-    return texts(keys) if keys else None, *_gap_and_burst(options.rate_per_group), rules.own_limit(queue), *own
+def encode_limit(key: str, max_running: int | None, rate: str | None) -> str:
+    """Encode a row of the `limits` table as JSON."""
+    return to_json({"key": key, "max_running": max_running, "rate": rate, **rate_columns("rate", rate)})
 
 
-def _gap_and_burst(rate: str | None) -> tuple[int | None, int | None]:
-    parsed = None if rate is None else rates.parse(rate)
-    return (None, None) if parsed is None else (parsed.gap, parsed.burst)
+def rate_columns(prefix: str, rate: str | None) -> dict[str, int]:
+    """Return the interval and burst columns for a rate."""
+    if rate is None:
+        return {}
+    parsed = rates.parse(rate)
+    return {f"{prefix}_interval": parsed.gap, f"{prefix}_burst": parsed.burst}
 
 
-def next_due(now: int | None, queue: str, elapsed: int = 0) -> Steps[NextDue]:
-    """Return when a claim that found nothing may find a job."""
-    (row,) = yield OUTLOOK, (now, queue, elapsed)
-    return rules.next_due(*row)
+def _decode(rows: Sequence[Any]) -> list[LimitRow]:
+    return [LimitRow(rules.limit_name(key), *usage) for key, *usage in rows]

@@ -1,14 +1,11 @@
-"""Creates the schema and brings it up to date.
+"""Creates and upgrades the schema.
 
-``schema/NNN_*.sql`` has tables and indexes. The highest number is the version of the schema. A file is never edited
-after a release, because databases have run it.
+`sql/migrations/NNN_*.sql` defines tables, indexes and types. The highest number is the schema version, and a released
+file is never edited. `sql/functions/` holds the current text of every function, and each migration applies all of it.
 
-``functions/*.sql`` has the current text of every function, in the order of the names of the files. Each migration
-applies all of them again. A release that changes only functions adds a file to ``schema`` that says so, because
-processes find out by the version whether the functions fit them.
-
-Processes of earlier releases go on working with a newer schema, unless ``COMPATIBLE_FROM`` says that they cannot. So a
-function whose parameters or result change gets another name, and the old one stays for a while.
+Processes check only the version, so a release that changes functions also adds a migration, even an empty one. Older
+releases keep working on a newer schema until `COMPATIBLE_FROM` is raised, so an entry point whose signature changes
+gets a new name.
 """
 
 from __future__ import annotations
@@ -21,182 +18,168 @@ from importlib.resources import files
 from typing import Any, NamedTuple
 
 import psycopg
+from psycopg import sql
 
-from rota.core import rules
-from rota.engines.postgres.errors import PostgresErrors
+from rota.core import metrics, rules
 from rota.errors import EngineUnavailable, SchemaMismatch
 
-# The oldest version of the schema whose processes can work with the newest one.
 COMPATIBLE_FROM = 1
+"""The oldest schema version whose releases can use the current schema."""
 
-# One migration at a time in each database. The lock ends with the transaction, so it works behind poolers, too.
-_LOCK = f"SELECT pg_advisory_xact_lock({int.from_bytes(b'rota', 'big')}, 1);\n"
-_CREATE_META = """\
-CREATE SCHEMA IF NOT EXISTS {schema};
-CREATE TABLE {schema}.meta (
-    one smallint PRIMARY KEY CHECK (one = 1),
-    schema_version integer NOT NULL,
-    functions text NOT NULL,
-    compatible_from integer NOT NULL,
-    migrated_at timestamptz NOT NULL DEFAULT clock_timestamp(),
-    server_started timestamptz NOT NULL DEFAULT pg_postmaster_start_time(),
-    -- The file that has this table. It is another one after a dump was restored.
-    table_file oid NOT NULL
-);
+_SQL = files("rota.engines.postgres") / "sql"
+
+# A transaction-level lock also works behind a connection pooler.
+_LOCK = f"SELECT pg_advisory_xact_lock({int.from_bytes(b'rota')}, 1);\n"
+
+# `to_regclass` could miss a table that was created while this session waited for the lock.
+_META_COLUMNS = """
+SELECT attname FROM pg_attribute JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
+WHERE nspname = %s AND relname = 'meta'
 """
-_SET_VERSION = """\
-INSERT INTO {schema}.meta (one, schema_version, functions, compatible_from, table_file)
-VALUES (1, %d, '%s', %d, pg_relation_filenode('{schema}.meta'))
-ON CONFLICT (one) DO UPDATE SET schema_version = excluded.schema_version, functions = excluded.functions,
-    compatible_from = excluded.compatible_from, migrated_at = clock_timestamp();
-"""
-
-
-_HIDDEN_TABLES = """\
-SELECT relname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = %s AND relkind = 'r'
-    AND row_security_active(pg_class.oid) AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = pg_class.oid)
+_HIDDEN_TABLES = """
+SELECT nspname || '.' || relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE nspname = %s AND relkind = 'r' AND row_security_active(c.oid)
+    AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid)
 ORDER BY relname
 """
+_VERSION = sql.SQL("""
+SELECT schema_version, compatible_from, CASE WHEN EXISTS (
+    SELECT FROM pg_proc JOIN pg_namespace n ON n.oid = pronamespace WHERE nspname = %s AND proname = 'claim'
+        AND 'search_path=' || quote_ident(nspname) || ', pg_temp' = ANY (proconfig)
+) THEN functions_hash ELSE '' END
+FROM {}.meta
+""")
 
 
 class Version(NamedTuple):
-    """The schema that a database has. ``number`` 0: none."""
+    """A schema's version. Number 0 means that the schema does not exist."""
 
     number: int = 0
-    functions: str = ""
-    """A hash of their text. Empty after the schema was renamed, because they use the old name."""
     compatible_from: int = 0
+    functions_hash: str = ""
+    """Empty if the schema was renamed, because its functions still refer to the old name."""
 
 
 @cache
-def tables() -> dict[int, str]:
-    """Return the text that leads to each version from the one before."""
-    versions: dict[int, str] = {}
-    for name, text in _read("schema"):
-        number = int(name.partition("_")[0])
-        versions[number] = versions.get(number, "") + text
-    assert list(versions) == list(range(1, len(versions) + 1)), "the files in schema must be numbered without gaps"
-    return versions
+def migration_scripts() -> list[str]:
+    """Return the SQL of each migration, starting with version 1."""
+    return _read_directory("migrations")
 
 
 @cache
-def functions() -> str:
-    """Return the text of all functions."""
-    return "".join(text for _, text in _read("functions"))
+def functions_script() -> str:
+    """Return the SQL that creates all functions, with each `{CONSTANT}` replaced by its value in `rota.core`."""
+    text = "\n".join([*_read_directory("functions"), (_SQL / "settings.sql").read_text(encoding="utf-8")])
+    constants = vars(rules) | {
+        "MINUTE": metrics.INTERVALS["minute"],
+        "HOUR": metrics.INTERVALS["hour"],
+        "MINUTE_RETENTION": metrics.RETENTION["minute"],
+        "HOUR_RETENTION": metrics.RETENTION["hour"],
+        "ENTRY_POINTS": "{" + ",".join(re.findall(r"REPLACE FUNCTION ([a-z]\w*)", text)) + "}",
+    }
+    return re.sub(r"\{([A-Z_]+)\}", lambda match: repr(constants[match[1]]), text)
+
+
+def data_tables() -> list[str]:
+    """Return the names of all tables except `meta`."""
+    names = re.findall(r"CREATE (?:UNLOGGED )?TABLE (\w+)", "".join(migration_scripts()))
+    return [name for name in names if name != "meta"]
 
 
 def newest() -> Version:
     """Return the version that this release creates."""
-    return Version(max(tables()), blake2b(functions().encode(), digest_size=8).hexdigest(), COMPATIBLE_FROM)
+    functions_hash = blake2b(functions_script().encode(), digest_size=8).hexdigest()
+    return Version(len(migration_scripts()), COMPATIBLE_FROM, functions_hash)
 
 
-def script(schema: str, found: Version) -> str:
-    """Return the SQL that brings a schema up to date, for ``psql``. It is one transaction."""
-    if _is_current(found):
-        return f"-- The schema {schema} has version {found.number}: nothing to do.\n"
-    return f"BEGIN ISOLATION LEVEL READ COMMITTED;\n{_LOCK}{_migration(schema, found)}COMMIT;\n"
+def script(schema: str, installed: Version) -> str:
+    """Return a `psql` script that upgrades a schema in one transaction."""
+    if _is_current(installed):
+        return f"-- Schema {schema} is at version {installed.number}: nothing to do.\n"
+    return f"BEGIN ISOLATION LEVEL READ COMMITTED;\n{_LOCK}{_upgrade_sql(schema, installed)}COMMIT;\n"
 
 
-def read_version(connection: psycopg.Connection[Any], schema: str, failures: PostgresErrors) -> Version:
-    """Return the version of the schema in a database."""
-    try:
-        return _read_version(connection, schema)
-    except psycopg.Error as error:
-        raise failures.refused(error) from failures.cause(error)
-
-
-def migrate(
-    connection: psycopg.Connection[Any], schema: str, failures: PostgresErrors, *, only_create: bool = False
-) -> Version:
-    """Bring the schema up to date, and return the version that was there before.
-
-    Any number of processes can do so at the same time. ``only_create`` leaves an older schema as it is.
-    """
-    try:
-        found = _read_version(connection, schema)
-        if _is_current(found) or (only_create and found.number):
-            return found
-        with connection.transaction():
-            connection.execute(_LOCK.encode())
-            # Another process may have been faster.
-            found = _read_version(connection, schema)
-            if not _is_current(found) and not (only_create and found.number):
-                connection.execute(_migration(schema, found).encode())
-        return found
-    except psycopg.errors.InsufficientPrivilege as error:
-        raise EngineUnavailable(
-            f"{failures.describe(error)}: the role may not change the schema; let its owner run `rota migrate`, or the "
-            "SQL that `rota migrate --sql` prints",
-            lasting=True,
-        ) from None
-    except psycopg.Error as error:
-        raise failures.refused(error) from failures.cause(error)
-
-
-def check_version(found: Version, schema: str, shown: str) -> None:
-    """Raise ``SchemaMismatch`` if this release cannot work with a schema."""
-    needed = newest().number
-    if found.number >= needed >= found.compatible_from and found.functions:
-        return
-    advice = f"run `{shlex.join(['rota', 'migrate', '--url', shown])}`, or open it with migrate=True"
-    if not found.number:
-        problem = f"has no schema {schema!r}, and this release of Rota needs version {needed}"
-    elif not found.functions:
-        problem = f"has the schema {schema!r} under a new name, and its functions still use the old one"
-    elif found.number < needed:
-        problem = f"has version {found.number} of the schema {schema!r}, and this release of Rota needs {needed}"
-    else:
-        problem = (
-            f"has version {found.number} of the schema {schema!r} for releases that know version "
-            f"{found.compatible_from}, and this one knows {needed}"
+def read_version(connection: psycopg.Connection[Any], schema: str) -> Version:
+    """Return the installed version. Raises an error for a schema that would misleadingly look empty."""
+    columns = connection.execute(_META_COLUMNS, (schema,)).fetchall()
+    if not columns:
+        return Version()
+    if ("functions_hash",) not in columns:
+        raise SchemaMismatch(
+            f"schema {schema!r} was created by a pre-release version of Rota or by another application, and cannot be "
+            "migrated: drain it with that version and drop it, or choose another schema with schema="
         )
-        advice = "upgrade Rota here (pip install --upgrade rota)"
-    sql = script(schema, found) if found.number < needed or not found.functions else ""
-    raise SchemaMismatch(f"{shown} {problem}: {advice}", sql=sql)
+    if hidden := connection.execute(_HIDDEN_TABLES, (schema,)).fetchall():
+        raise EngineUnavailable(
+            f"row-level security hides all rows of {', '.join(name for (name,) in hidden)} from role "
+            f"{connection.info.user}: run ALTER TABLE … DISABLE ROW LEVEL SECURITY, or grant access with CREATE POLICY",
+            lasting=True,
+        )
+    return Version(*connection.execute(_VERSION.format(sql.Identifier(schema)), (schema,)).fetchone() or ())
 
 
-def _is_current(found: Version) -> bool:
-    # A newer release has replaced the functions. They must not go back.
-    return found.number > newest().number or found[:2] == newest()[:2]
+def migrate(connection: psycopg.Connection[Any], schema: str, *, only_create: bool = False) -> Version:
+    """Create the schema or, unless `only_create` is set, upgrade it. Return the previous version.
+
+    Any number of processes may do this concurrently.
+    """
+
+    def needs_upgrade(version: Version) -> bool:
+        return not version.number if only_create else not _is_current(version)
+
+    installed = read_version(connection, schema)
+    if needs_upgrade(installed):
+        with connection.transaction():
+            connection.execute(f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {_LOCK}".encode())
+            installed = read_version(connection, schema)
+            if needs_upgrade(installed):
+                connection.execute(_upgrade_sql(schema, installed).encode())
+    return installed
 
 
-def _read_version(connection: psycopg.Connection[Any], schema: str) -> Version:
-    with connection.cursor(row_factory=psycopg.rows.tuple_row) as cursor:
-        # ``to_regclass`` can miss a table that another session has created while this one waited for the lock.
-        cursor.execute("SELECT FROM pg_tables WHERE schemaname = %s AND tablename = 'meta'", (schema,))
-        if not cursor.rowcount:
-            return Version()
-        hidden = cursor.execute(_HIDDEN_TABLES, (schema,)).fetchall()
-        if hidden:
-            raise EngineUnavailable(
-                f"row-level security hides all rows of {', '.join(f'{schema}.{name}' for (name,) in hidden)} from the "
-                f"role {connection.info.user}: turn it off with ALTER TABLE … DISABLE ROW LEVEL SECURITY, or let the "
-                "role see them with CREATE POLICY",
-                lasting=True,
-            )
-        text = f"""SELECT schema_version, CASE WHEN EXISTS (SELECT FROM pg_proc WHERE proname = 'protect_counter'
-                AND pronamespace = '"{schema}"'::regnamespace AND strpos(prosrc, '"{schema}".meta') > 0)
-            THEN functions ELSE '' END, compatible_from FROM "{schema}".meta"""
-        return Version._make(cursor.execute(text.encode()).fetchone() or Version())
+def check_version(installed: Version, schema: str, url: str) -> None:
+    """Raise `SchemaMismatch` if this release cannot use a schema. `url` must not contain credentials."""
+    needed = newest().number
+    if installed.compatible_from > needed:
+        raise SchemaMismatch(
+            f"{url} has version {installed.number} of schema {schema!r}, but this release of Rota only supports "
+            f"version {needed}: upgrade Rota (pip install --upgrade rota)"
+        )
+    if not installed.number:
+        problem = f"has no schema {schema!r}, and this release of Rota needs version {needed}"
+    elif not installed.functions_hash:
+        problem = f"has a renamed schema {schema!r}, whose functions still use the old name"
+    elif installed.number < needed:
+        problem = f"has version {installed.number} of schema {schema!r}, but this release of Rota needs {needed}"
+    else:
+        return
+    command = shlex.join(["rota", "migrate", "--url", url])
+    raise SchemaMismatch(
+        f"{url} {problem}: run `{command}`, or open it with migrate=True", sql=script(schema, installed)
+    )
 
 
-def _migration(schema: str, found: Version) -> str:
-    texts = [] if found.number else [_CREATE_META]
-    texts += [text for number, text in tables().items() if number > found.number]
-    texts += [functions(), _SET_VERSION % newest()]
-    return "\n".join(texts).replace("{schema}", f'"{schema}"')
+def _is_current(installed: Version) -> bool:
+    # Never replace the functions of a newer release.
+    return installed == newest() or installed.number > newest().number
 
 
-def _read(folder: str) -> list[tuple[str, str]]:
-    """Return the names and texts of SQL files, with the constants of ``rota.core.rules`` in place of ``{NAME}``."""
-    entries = sorted(files("rota.engines.postgres").joinpath(folder).iterdir(), key=lambda entry: entry.name)
-    return [
-        (entry.name, re.sub(r"\{([A-Z]+(?:_[A-Z]+)*)\}", _constant, entry.read_text(encoding="utf-8")))
-        for entry in entries
-        if entry.name.endswith(".sql")
+def _upgrade_sql(schema: str, installed: Version) -> str:
+    target = newest()
+    statements = [
+        "" if installed.number else f'CREATE SCHEMA IF NOT EXISTS "{schema}";',
+        # Listing pg_temp last keeps an application's temporary tables from shadowing Rota's.
+        f'SET LOCAL search_path = "{schema}", pg_temp;',
+        # Functions may call others that are defined later.
+        "SET LOCAL check_function_bodies = off;",
+        *migration_scripts()[installed.number :],
+        functions_script(),
+        f"UPDATE meta SET schema_version = {target.number}, compatible_from = {target.compatible_from},",
+        f"    functions_hash = '{target.functions_hash}', migrated_at = clock_timestamp();\n",
     ]
+    return "\n".join(statements)
 
 
-def _constant(match: re.Match[str]) -> str:
-    value = getattr(rules, match[1])
-    return f"'{value}'" if isinstance(value, str) else str(value)
+def _read_directory(name: str) -> list[str]:
+    entries = sorted((_SQL / name).iterdir(), key=lambda entry: entry.name)
+    return [entry.read_text(encoding="utf-8") for entry in entries if entry.name.endswith(".sql")]

@@ -1,61 +1,58 @@
-"""What operators see (section W)."""
+"""The PostgreSQL implementation of `MonitoringEngine`."""
 
 from __future__ import annotations
 
-from rota.core import rules
-from rota.core.models import AuditRow, BacklogRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
-from rota.engines.base.operations import operation, read_operation
-from rota.engines.base.server import ServerPart
+import json
+
+from rota.core.models import AuditRow, MetricRow, OverviewRow, Resolution, WorkerReport, WorkerRow
+from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.arrays import numbers, texts
-from rota.engines.postgres.queries import read_suspension
+from rota.engines.postgres.parameters import JSON, InjectedClock, column_list, to_json
+from rota.engines.postgres.queries import decode_pause
 
-REPORT = Statement(f"SELECT at, queue, ready FROM {{schema}}.report({', '.join(['%s'] * 10)})")
+REPORT = Statement(f"SELECT queue, ready FROM {{schema}}.report(%s, %s, %s, {JSON}, {JSON})")
+# The outer joins return the time even if there are no rows.
 WORKERS = Statement(
-    f"""SELECT now, {", ".join(WorkerRow._fields)} FROM (SELECT {{schema}}.clock(%s) AS now) AS c
-    LEFT JOIN {{schema}}.workers ON true ORDER BY id"""
+    f"""SELECT now, {column_list(WorkerRow._fields)}
+    FROM {{schema}}.clock(%s) now LEFT JOIN {{schema}}.workers ON true ORDER BY id"""
 )
-_RECENT = f"""at >= {{schema}}.clock(%s) / {rules.MINUTE} * {rules.MINUTE} - %s AND queue = coalesce(%s, queue)"""
-TALLIES = Statement(
-    f"""SELECT at, queue, nullif(name, ''), done, failed, retried, duration FROM {{schema}}.tallies WHERE {_RECENT}
-    ORDER BY at, queue, name"""
+OVERVIEW = Statement("SELECT * FROM {schema}.clock(%s) now LEFT JOIN {schema}.overview(now) ON true")
+
+_SELECTED = "resolution = %s AND at >= %s AND queue = coalesce(%s, queue)"
+TASK_METRICS = Statement(
+    f"""SELECT at, queue, nullif(name, ''), done, failed, retried, duration, histogram::text, NULL
+    FROM {{schema}}.task_metrics WHERE {_SELECTED} ORDER BY at, queue, name"""
 )
-TALLIES_OF_QUEUES = Statement(
-    f"""SELECT at, queue, NULL, sum(done)::bigint, sum(failed)::bigint, sum(retried)::bigint, sum(duration)::bigint
-    FROM {{schema}}.tallies WHERE {_RECENT} GROUP BY at, queue ORDER BY at, queue"""
+QUEUE_METRICS = Statement(
+    f"""SELECT at, queue, NULL, sum(done)::bigint, sum(failed)::bigint, sum(retried)::bigint, sum(duration)::bigint,
+        NULL, max(ready)
+    FROM (
+        SELECT resolution, at, queue, done, failed, retried, duration, NULL AS ready FROM {{schema}}.task_metrics
+        UNION ALL
+        SELECT resolution, at, queue, 0, 0, 0, 0, ready FROM {{schema}}.ready_samples
+    ) combined
+    WHERE {_SELECTED} GROUP BY at, queue ORDER BY at, queue"""
 )
-BACKLOGS = Statement(f"SELECT at, queue, ready FROM {{schema}}.backlogs WHERE {_RECENT} ORDER BY at, queue")
-OVERVIEW = Statement(
-    """SELECT now, o.* FROM (SELECT {schema}.clock(%s) AS now) AS c
-    LEFT JOIN LATERAL {schema}.overview(now, %s) AS o ON true"""
-)
-SEARCH = Statement("SELECT * FROM {schema}.search(%s, %s, %s)")
+
 LOG_ACTION = Statement("SELECT {schema}.log_action(%s, %s, %s, %s, %s, %s)")
-ACTIONS = Statement(
-    f"SELECT {', '.join(AuditRow._fields)} FROM {{schema}}.actions WHERE id < %s ORDER BY id DESC LIMIT %s"
+AUDIT_LOG = Statement(
+    f"""SELECT {column_list(AuditRow._fields)} FROM {{schema}}.audit_log
+    WHERE %s::bigint IS NULL OR id < %s ORDER BY id DESC LIMIT %s"""
 )
-_NEWEST = 2**63 - 1
 
 
-class PostgresWatching(ServerPart):
-    """``rota.engines.protocol.MonitoringEngine`` of one schema."""
+class PostgresMonitoring:
+    """The worker reports, metrics and audit log of a store."""
+
+    def __init__(self, executor: Executor, now: InjectedClock) -> None:
+        self.executor = executor
+        self._now = now
 
     @operation
-    def report(self, report: WorkerReport) -> Steps[list[BacklogRow]]:
-        queues, names, *counts = zip(*report.tallies, strict=True) if report.tallies else [()] * 6
-        rows = yield (
-            REPORT,
-            (
-                self._now(),
-                report.worker_id,
-                report.about,
-                texts(report.queues),
-                texts(queues),
-                texts([name or "" for name in names]),
-                *map(numbers, counts),
-            ),
-        )
-        return [BacklogRow._make(row) for row in rows]
+    def report(self, report: WorkerReport) -> Steps[dict[str, int]]:
+        metrics = to_json([metric._asdict() for metric in report.metrics])
+        rows = yield REPORT, (self._now(), report.worker_id, report.about, to_json(list(report.queues)), metrics)
+        return dict(rows)
 
     @read_operation
     def workers(self) -> Steps[tuple[int, list[WorkerRow]]]:
@@ -63,30 +60,18 @@ class PostgresWatching(ServerPart):
         return rows[0][0], [WorkerRow._make(row) for _, *row in rows if row[0] is not None]
 
     @read_operation
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
-        rows = yield TALLIES if by_task else TALLIES_OF_QUEUES, self._recent(queue, minutes)
-        return [MetricRow._make(row) for row in rows]
-
-    @read_operation
-    def backlogs(self, queue: str | None, minutes: int) -> Steps[list[BacklogRow]]:
-        return [BacklogRow._make(row) for row in (yield BACKLOGS, self._recent(queue, minutes))]
-
-    def _recent(self, queue: str | None, minutes: int) -> tuple[int | None, int, str | None]:
-        """Return the values for the condition ``_RECENT``."""
-        return self._now(), (minutes - 1) * rules.MINUTE, queue
+    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> Steps[list[MetricRow]]:
+        rows = yield TASK_METRICS if by_task else QUEUE_METRICS, (resolution, since, queue)
+        return [MetricRow._make([*totals, _decode_histogram(histogram), ready]) for *totals, histogram, ready in rows]
 
     @read_operation
     def overview(self) -> Steps[tuple[int, list[OverviewRow]]]:
-        rows = yield OVERVIEW, (self._now(), rules.COUNT_LIMIT)
-        found = [OverviewRow._make([*row[1:7], read_suspension(row[7:])]) for row in rows if row[1] is not None]
-        return rows[0][0], found
-
-    def memory(self) -> None:
-        """Return nothing, because no server has a limit for the jobs."""
-
-    @read_operation
-    def search(self, text: str, job_id: int) -> Steps[list[SearchRow]]:
-        return [SearchRow._make(row) for row in (yield SEARCH, (self._now(), text, job_id))]
+        rows = yield OVERVIEW, (self._now(),)
+        return rows[0][0], [
+            OverviewRow._make([name, *summary, decode_pause(pause), retrying])
+            for _, name, *summary, pause, retrying in rows
+            if name is not None
+        ]
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:
@@ -94,5 +79,9 @@ class PostgresWatching(ServerPart):
 
     @read_operation
     def audit_log(self, limit: int, before: int | None) -> Steps[list[AuditRow]]:
-        rows = yield ACTIONS, (_NEWEST if before is None else before, limit)
+        rows = yield AUDIT_LOG, (before, before, limit)
         return [AuditRow._make(row) for row in rows]
+
+
+def _decode_histogram(encoded: str | None) -> dict[int, int]:
+    return {} if encoded is None else {int(bucket): count for bucket, count in json.loads(encoded).items()}

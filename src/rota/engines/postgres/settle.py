@@ -1,80 +1,89 @@
-"""Settling and renewing claims (Q6, Q7, Q9)."""
+"""Settling and renewing leases."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from typing import Any
 
-from rota.core import rules
+from rota.core import tracebacks
 from rota.core.models import Claim, Settlement
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.admin import WHOLE_QUEUE
-from rota.engines.postgres.arrays import numbers, some_numbers, some_texts, texts
+from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, to_bigints, to_json, without_nulls
 from rota.errors import LeaseLost
 
-ACK_ONE = Statement("SELECT {schema}.ack_one(%s, %s, %s, %s)")
-ACK = Statement("SELECT {schema}.ack(%s, %s, %s, %s, %s)")
-SETTLE = Statement("SELECT {schema}.settle(%s, %s, %s, %s, %s, %s, %s, %s, %s, %s)")
-SETTLE_AND_PAUSE = Statement("SELECT {schema}.settle_and_pause(%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s)")
-ACK_IDS = Statement("SELECT {schema}.ack_ids(%s, %s, %s, %s, %s)")
-HEARTBEAT = Statement("SELECT {schema}.heartbeat(%s, %s, %s, %s, %s, %s)")
+ACK = Statement(f"SELECT {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS})")
+SETTLE = Statement(f"SELECT {{schema}}.settle(%s, %s, {JSON}, %s, %s)")
+HEARTBEAT = Statement(f"SELECT {{schema}}.heartbeat(%s, %s, {JSON}, %s)")
 
 
-def settle(now: int | None, queue: str, settlements: Sequence[Settlement], strict: bool = False) -> Steps[list[bool]]:
+def settle_jobs(
+    now: int | None, queue: str, settlements: Sequence[Settlement], strict: bool, in_transaction: bool
+) -> Steps[list[bool]]:
+    """Apply outcomes and return which claims were valid. If a claim is repeated, only its first outcome counts."""
     if not settlements:
         return []
-    has_only_acks = all(settlement.outcome == "ack" for settlement in settlements)
-    if has_only_acks and len(settlements) == 1:
-        # This short way does not know kept jobs, and leaves them and lost claims to the other one.
-        claim = settlements[0].claim
-        if (yield ACK_ONE, (now, queue, claim.id, claim.token))[0][0]:
-            return [True]
-    ids = numbers([settlement.claim.id for settlement in settlements])
-    tokens = numbers([settlement.claim.token for settlement in settlements])
-    if has_only_acks and len(settlements) > 1 and not strict:
-        ((valid,),) = yield ACK, (now, queue, ids, tokens, some_texts([one.result for one in settlements]))
-        return [True] * len(settlements) if valid is None else valid
-    claims, outcomes, delays, errors, results, pauses = map(list, zip(*settlements, strict=True))
-    # fmt: off
-    values = (
-        now, queue, ids, tokens, some_texts(outcomes, "ack"), some_numbers(delays), some_texts(errors),
-        some_texts([error and rules.find_cause(error) for error in errors]),
-        some_texts(results), strict,
-    )
-    # fmt: on
-    if any(pauses):
-        groups = [
-            WHOLE_QUEUE if pause == "queue" else pause and claim.group
-            for claim, pause in zip(claims, pauses, strict=True)
-        ]
-        ((valid,),) = yield SETTLE_AND_PAUSE, (*values, texts(groups))
+    by_token: dict[int, Settlement] = {}
+    for settlement in settlements:
+        by_token.setdefault(settlement.claim.token, settlement)
+    if strict and len(by_token) < len(settlements):
+        raise LeaseLost(f"a job of queue {queue!r} was settled twice in one call, so nothing was changed")
+
+    for lost_token in (yield from _send(now, queue, by_token.values(), strict, in_transaction)):
+        job_id = by_token.pop(lost_token).claim.id
+        if strict:
+            raise LeaseLost(f"the lease on job {job_id} of queue {queue!r} is no longer valid, so nothing was changed")
+    return [by_token.pop(settlement.claim.token, None) is not None for settlement in settlements]
+
+
+def _send(
+    now: int | None, queue: str, settlements: Collection[Settlement], strict: bool, in_transaction: bool
+) -> Steps[list[int]]:
+    """Run the cheapest statement that can apply the settlements, and return the tokens of the lost leases."""
+    only_plain_acks = all(settlement.outcome == "ack" and settlement.result is None for settlement in settlements)
+    if only_plain_acks and not strict and not in_transaction:
+        ids = to_bigints(settlement.claim.id for settlement in settlements)
+        tokens = to_bigints(settlement.claim.token for settlement in settlements)
+        ((lost,),) = yield ACK, (now, queue, ids, tokens)
     else:
-        ((valid,),) = yield SETTLE, values
-    if strict and not all(valid):
-        raise LeaseLost(f"one of {len(settlements)} claims of queue {queue!r} is no longer valid, so nothing changed")
-    return valid  # type: ignore[no-any-return]
+        ((lost,),) = yield SETTLE, (now, queue, to_json(list(map(_encode, settlements))), strict, in_transaction)
+    return list(lost)
 
 
-def ack_ids(now: int | None, queue: str, ids: Sequence[int], worker_id: str, strict: bool = False) -> Steps[int]:
-    ((count,),) = yield ACK_IDS, (now, queue, numbers(ids), worker_id, strict)
-    if strict and count < len(ids):
-        raise LeaseLost(f"worker {worker_id!r} has no valid claim of one of {len(ids)} jobs, so nothing changed")
-    acked: int = count
-    return acked
+def _encode(settlement: Settlement) -> dict[str, Any]:
+    claim = settlement.claim
+    fields = {
+        "id": claim.id,
+        "token": claim.token,
+        "outcome": settlement.outcome,
+        "delay": settlement.delay,
+        "error": settlement.error,
+        "cause": settlement.error and tracebacks.error_cause(settlement.error),
+        "result": settlement.result,
+    }
+    if settlement.pause is not None:
+        fields["pause_group"] = WHOLE_QUEUE if settlement.pause == "queue" else claim.group
+    return without_nulls(fields)
 
 
 def heartbeat(
-    now: int | None, queue: str, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
+    now: int | None,
+    queue: str,
+    claims: Sequence[Claim],
+    extend: int | None,
+    progress: Sequence[str | None],
+    in_transaction: bool,
 ) -> Steps[list[int | None]]:
+    """Renew leases and return their deadlines, with `None` for each lost lease."""
     if not claims:
         return []
-    # fmt: off
-    ((deadlines,),) = yield HEARTBEAT, (
-        now, queue,
-        numbers([claim.id for claim in claims]),
-        numbers([claim.token for claim in claims]),
-        numbers([claim.visibility if extend is None else extend for claim in claims]),
-        some_texts(progress),
-    )
-    # fmt: on
-    renewed: list[int | None] = deadlines
-    return renewed
+    leases = [
+        {
+            "id": claim.id,
+            "token": claim.token,
+            "extend": claim.visibility if extend is None else extend,
+            "progress": update,
+        }
+        for claim, update in zip(claims, progress or [None] * len(claims), strict=True)
+    ]
+    ((deadlines,),) = yield HEARTBEAT, (now, queue, to_json(leases), in_transaction)
+    return list(deadlines)

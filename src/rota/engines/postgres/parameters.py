@@ -1,0 +1,41 @@
+"""Encodes structured arguments for the SQL functions.
+
+Everything travels as text, so that statements work with any driver, whatever adapters an application has registered.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable
+from typing import Any
+
+JSON = "%s::text::json"
+"""The placeholder for the result of `to_json`."""
+BIGINTS = "%s::text::bigint[]"
+"""The placeholder for the result of `to_bigints`."""
+
+WHOLE_QUEUE = ""
+"""The group name under which a queue's own pause is stored."""
+
+InjectedClock = Callable[[], int | None]
+"""Returns the `p_now` argument: the time of an injected clock, or `None` to use the server's."""
+
+
+def to_json(value: Any) -> str:
+    """Encode a value as compact JSON."""
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+
+
+def to_bigints(values: Iterable[int]) -> str:
+    """Encode integers as an array literal."""
+    return "{" + ",".join(map(str, values)) + "}"
+
+
+def without_nulls(fields: dict[str, Any]) -> dict[str, Any]:
+    """Drop the fields that are `None`."""
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def column_list(names: Iterable[str]) -> str:
+    """Return quoted column names for a select list."""
+    return ", ".join(f'"{name}"' for name in names)

@@ -1,0 +1,233 @@
+-- Claiming. Each claim runs the timers that are due, refreshes dirty groups, and then leases the first ready jobs.
+-- It skips locked jobs, so it never waits for an application's transaction.
+
+-- Returns false if an open transaction is pausing one of the jobs' groups. A later claim then tries again.
+CREATE OR REPLACE FUNCTION _try_fail_exhausted(p_now bigint, p_queue text, p_ids bigint[]) RETURNS boolean
+LANGUAGE plpgsql STRICT SET lock_timeout = '50ms' AS $$
+BEGIN
+    PERFORM _fail_jobs(p_now, p_queue, p_ids, array_fill({MAX_ATTEMPTS}::text, ARRAY[cardinality(p_ids)]));
+    RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+    RETURN false;
+END $$;
+
+-- Locks a chunk of the waiting jobs whose expires_at has passed.
+CREATE OR REPLACE FUNCTION _lock_expiring(p_now bigint, p_ranges key_range[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT id FROM unnest(p_ranges) r, LATERAL (
+            SELECT id FROM jobs j WHERE _in_expiring_range(j, r) AND sort_key(0, expires_at, id) < _due_key(p_now)
+            ORDER BY sort_key(0, expires_at, id) FOR UPDATE SKIP LOCKED) due
+        WHERE r.kind = 'expiring' LIMIT {CLEANUP_LIMIT});
+END $$;
+
+-- Handles a chunk of the jobs whose lease, delay or lifetime has ended.
+CREATE OR REPLACE FUNCTION _run_timers(
+    p_now bigint, p_queue text, p_ranges key_range[], OUT o_dead_ids bigint[], OUT o_has_more boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    v_ids bigint[] := _lock_expiring(p_now, p_ranges);
+    v_requeued bigint[];
+BEGIN
+    v_ids := v_ids || ARRAY(
+        SELECT id FROM unnest(p_ranges) r, LATERAL (
+            SELECT id FROM jobs j WHERE _in_range(j, r) AND sort_key < _due_key(p_now)
+            ORDER BY sort_key FOR UPDATE SKIP LOCKED) due
+        LIMIT {CLEANUP_LIMIT} - cardinality(v_ids));
+    o_has_more := cardinality(v_ids) = {CLEANUP_LIMIT};
+
+    SELECT array_agg(id ORDER BY id) FILTER (WHERE is_dead), array_agg(id) FILTER (WHERE NOT is_dead)
+    INTO o_dead_ids, v_requeued
+    FROM (SELECT id, _is_exhausted(j, p_now) AND NOT _is_expired(j, p_now) AS is_dead
+        FROM unnest(v_ids) AS job_id, _job(p_queue, job_id) j) due;
+    PERFORM _requeue(p_now, p_queue, v_requeued);
+    IF NOT _try_fail_exhausted(p_now, p_queue, o_dead_ids) THEN
+        o_dead_ids := NULL;
+        o_has_more := false;
+    END IF;
+END $$;
+
+-- Does one chunk of the bookkeeping that decides which jobs are ready. o_status is that of _refresh_groups.
+CREATE OR REPLACE FUNCTION _prepare_claim(p_now bigint, p_options queues, OUT o_status text, OUT o_dead_ids bigint[])
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_queue text := p_options.name;
+    v_now bigint := clock(p_now);
+    v_due key_range[];
+    v_is_dirty boolean;
+    v_has_more boolean;
+BEGIN
+    -- Other queues can make do with an unbounded range, but a transport needs separate ones for its priorities.
+    IF _compact_ranges_if_needed(v_queue) AND p_options.transport THEN
+        o_status := 'again';
+        RETURN;
+    END IF;
+    IF p_options.group_rate_interval IS NOT NULL THEN
+        PERFORM _cap_group_waits(v_now, p_options);
+    END IF;
+    SELECT array_agg(r) FILTER (WHERE kind <> 'dirty_groups' AND low < _due_key(v_now)), bool_or(kind = 'dirty_groups')
+    INTO v_due, v_is_dirty FROM _ranges(v_queue, VARIADIC _timed_stages() || ARRAY['expiring', 'dirty_groups']) r;
+    IF v_due IS NOT NULL THEN
+        SELECT * INTO o_dead_ids, v_has_more FROM _run_timers(v_now, v_queue, v_due);
+    END IF;
+    o_status := CASE
+        WHEN v_has_more THEN 'again'
+        WHEN v_is_dirty OR v_due IS NOT NULL THEN _refresh_groups(p_now, v_queue)
+        ELSE 'done'
+    END;
+END $$;
+
+-- Locks the first p_n claimable jobs, and returns them in queue order.
+CREATE OR REPLACE FUNCTION _lock_ready(p_now bigint, p_options queues, p_n bigint, p_min_priority bigint)
+RETURNS TABLE (row_id tid, priority integer, is_grouped boolean, is_last_attempt boolean) LANGUAGE plpgsql AS $$
+DECLARE
+    -- Halfway between the sort keys of p_min_priority and those of the next lower priority.
+    v_max_key numeric := coalesce((0.5 - p_min_priority) * 1e40, 'Infinity');
+    v_ranges key_range[];
+    v_priorities_differ boolean;
+BEGIN
+    SELECT array_agg(r), max(high) - min(low) > 0.5e40 INTO v_ranges, v_priorities_differ
+    FROM _ranges(p_options.name, 'ready') r WHERE low < v_max_key;
+    IF p_options.transport AND v_priorities_differ THEN
+        -- In a transport, priority filters but does not sort. Interleave the first jobs of all ranges, with some to
+        -- spare for concurrent claims, and visit each as a range of its own.
+        v_ranges := ARRAY(
+            SELECT ROW(r.queue, r.kind, sort_key, sort_key)::key_range FROM unnest(v_ranges) r, LATERAL (
+                SELECT sort_key, j.priority FROM jobs j WHERE _in_range(j, r) ORDER BY sort_key LIMIT p_n + 32) head
+            ORDER BY sort_key - sort_key(head.priority, 0, 0));
+    END IF;
+    RETURN QUERY
+    SELECT ready.* FROM unnest(v_ranges) r, LATERAL (
+        SELECT ctid, j.priority, group_key IS NOT NULL, (attempts + 1 >= max_attempts) IS TRUE FROM jobs j
+        WHERE _in_range(j, r) AND sort_key < v_max_key AND NOT _is_expired(j, p_now)
+            -- Invariant 4 in groups.sql.
+            AND (group_key IS NULL OR NOT EXISTS (
+                SELECT FROM dirty_groups d
+                WHERE d.group_key = j.group_key
+                    AND d.sort_key >= (SELECT min(low) FROM _ranges(p_options.name, 'dirty_groups'))
+                    AND (d.invalidates_head OR d.blocked_from < _group_order(j, p_options.ordered))))
+        ORDER BY sort_key FOR UPDATE SKIP LOCKED) ready
+    LIMIT p_n;
+END $$;
+
+-- Locks the jobs for one round of a claim: at most p_n, of which those after the first p_required are prefetched.
+-- o_has_successors says whether leasing them can make other jobs of their groups claimable.
+CREATE OR REPLACE FUNCTION _choose_jobs(
+    p_now bigint, p_options queues, p_n bigint, p_required bigint, p_min_priority bigint,
+    OUT o_rows tid[], OUT o_has_successors boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    v_job record;
+    v_successor_priority integer;
+BEGIN
+    FOR v_job IN SELECT * FROM _lock_ready(p_now, p_options, p_n, p_min_priority) WITH ORDINALITY LOOP
+        -- A successor goes to the back of its priority, which is still ahead of all lower priorities.
+        EXIT WHEN v_job.priority < v_successor_priority OR v_job.ordinality > p_required AND v_job.is_last_attempt;
+        o_rows := o_rows || v_job.row_id;
+        IF v_job.is_grouped AND p_options.max_running_per_group IS DISTINCT FROM 1 THEN
+            v_successor_priority := v_job.priority;
+        END IF;
+    END LOOP;
+    o_has_successors := v_successor_priority IS NOT NULL;
+END $$;
+
+-- Leases up to p_n jobs, and then up to p_prefetch more that are not on their last attempt. The stage of each returned
+-- row says what it is:
+--
+--   running  a leased job; tokens ascend in queue order
+--   dead     the ID of a job that was dead-lettered because its last lease expired
+--   again    the call stopped early to keep its transaction short, so repeat it for the remaining jobs
+--   busy     another transaction is refreshing groups, so a call with p_wait may find more
+CREATE OR REPLACE FUNCTION claim(
+    p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint,
+    p_min_priority bigint, p_wait boolean
+) RETURNS SETOF jobs LANGUAGE plpgsql AS $$
+DECLARE
+    c_max_rounds constant integer := 32;
+    v_options queues := _queue_options(p_queue);
+    v_wanted bigint := p_n + p_prefetch;
+    v_leased bigint := 0;
+    v_now bigint;
+    v_prepared record;
+    v_chosen record;
+    v_status text;
+    v_row jobs;
+BEGIN
+    IF p_wait THEN
+        PERFORM _await_group_lock(p_queue);
+    END IF;
+    v_prepared := _prepare_claim(p_now, v_options);
+    v_status := v_prepared.o_status;
+    v_row.stage := 'dead';
+    FOREACH v_row.id IN ARRAY coalesce(v_prepared.o_dead_ids, '{}') LOOP
+        RETURN NEXT v_row;
+    END LOOP;
+
+    v_now := clock(p_now);
+    IF v_status = 'again' OR EXISTS (SELECT FROM _active_pause(v_now, p_queue, '')) THEN
+        v_wanted := 0;
+    ELSIF v_options.limit_keys IS NOT NULL THEN
+        v_wanted := _reserve_capacity(p_now, v_options.limit_keys, v_wanted);
+    END IF;
+
+    -- Each round leases at most one job per group.
+    FOR round IN 1 .. c_max_rounds LOOP
+        EXIT WHEN v_wanted = 0 OR v_status = 'again';
+        v_chosen := _choose_jobs(clock(p_now), v_options, v_wanted - v_leased, p_n - v_leased, p_min_priority);
+        EXIT WHEN v_chosen.o_rows IS NULL;
+        v_now := clock(p_now);
+        RETURN QUERY
+        WITH leased AS (
+            UPDATE jobs j SET stage = 'running', worker_id = p_worker_id, token = chosen.token,
+                attempts = attempts + 1, claimed_at = v_now, is_lease_revoked = false,
+                claim_expires_at = v_now + coalesce(p_visibility, visibility),
+                sort_key = _lease_key(v_now + coalesce(p_visibility, visibility), id),
+                unique_key = CASE WHEN key_until IS NOT NULL THEN unique_key END
+            FROM (SELECT row_id, nextval('id_sequence') AS token FROM unnest(v_chosen.o_rows) AS row_id) chosen
+            WHERE j.ctid = chosen.row_id
+            RETURNING j.*
+        ), marked AS (
+            INSERT INTO dirty_groups (queue, group_key, invalidates_head, claimed_at, last_claims)
+            SELECT queue, group_key, true, v_now,
+                jsonb_build_object(CASE WHEN v_options.transport THEN 0 ELSE priority END, ARRAY[v_now, token])
+            FROM leased WHERE group_key IS NOT NULL
+        )
+        SELECT * FROM leased;
+        v_leased := v_leased + cardinality(v_chosen.o_rows);
+        EXIT WHEN NOT v_chosen.o_has_successors;
+        PERFORM _compact_ranges_if_needed(p_queue);
+        v_status := _refresh_groups(p_now, p_queue);
+        EXIT WHEN v_leased = v_wanted;
+        IF round = c_max_rounds THEN
+            v_status := 'again';
+        END IF;
+    END LOOP;
+
+    IF v_options.limit_keys IS NOT NULL AND v_leased > 0 THEN
+        PERFORM _consume_rates(v_now, v_options.limit_keys, v_leased);
+    END IF;
+    IF v_status <> 'done' AND v_leased < p_n + p_prefetch THEN
+        v_row.stage := v_status;
+        RETURN NEXT v_row;
+    END IF;
+END $$;
+
+-- The jobs that a claim would get. It really claims them and then rolls back, so the two cannot disagree.
+CREATE OR REPLACE FUNCTION peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF all_jobs LANGUAGE plpgsql AS $$
+DECLARE
+    -- With a frozen clock, no lease expires and no rate limit recovers during the dry run.
+    v_now bigint := clock(p_now);
+    v_ids bigint[] := '{}';
+    v_again boolean := true;
+BEGIN
+    BEGIN
+        WHILE v_again LOOP
+            SELECT v_ids || array_agg(id ORDER BY token) FILTER (WHERE stage = 'running'), bool_or(stage = 'again')
+            INTO v_ids, v_again FROM claim(v_now, p_queue, 'peek', p_n - cardinality(v_ids), 0, NULL, NULL, true);
+        END LOOP;
+        RAISE SQLSTATE 'RT001';
+    EXCEPTION WHEN SQLSTATE 'RT001' THEN
+        NULL;  -- variables survive the rollback
+    END;
+    RETURN QUERY SELECT job.* FROM unnest(v_ids) AS job_id, get_job(p_queue, job_id) job;
+END $$;

@@ -1,0 +1,102 @@
+-- Offline dump and load. Nothing else uses the store meanwhile.
+
+-- A page of jobs. Every live job of a group carries its claims, because which of them is next may not be decided yet.
+CREATE OR REPLACE FUNCTION dump_jobs(p_queue text, p_id bigint, p_limit bigint)
+RETURNS TABLE (job all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY
+    WITH page AS (
+        SELECT a, live.stage, live.sort_key, live.group_key
+        FROM (SELECT * FROM all_jobs WHERE (queue, id) > (p_queue, p_id) ORDER BY queue, id LIMIT p_limit) a
+            LEFT JOIN _job(a.queue, a.id) live ON true
+    ), claims AS (
+        SELECT jsonb_object_agg(group_key, (_current_group_state(_queue_options(queue), group_key)).last_claims) AS by_group
+        FROM (SELECT DISTINCT (a).queue, group_key FROM page WHERE group_key IS NOT NULL) g
+    )
+    SELECT ROW((a).*)::all_jobs, CASE stage WHEN 'parked' THEN _key_time(sort_key) - 1 END,
+        (SELECT by_group FROM claims) ->> group_key
+    FROM page;
+END $$;
+
+-- A page of groups, with the state of their rate limiter if it still matters.
+CREATE OR REPLACE FUNCTION dump_group_rates(p_now bigint, p_after text, p_limit bigint)
+RETURNS TABLE (o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY
+    SELECT g.group_key, g.queue, _group_name(g.group_key), state.rate_full_at
+    FROM groups g, _current_group_state(_queue_options(g.queue), g.group_key) state
+    WHERE g.group_key > p_after AND state.rate_full_at > greatest(clock(p_now) - {MAX_LATENESS}, 0)
+    ORDER BY g.group_key LIMIT p_limit;
+END $$;
+
+CREATE OR REPLACE FUNCTION load_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    v_now bigint := clock(p_now);
+    v_record jsonb;
+    v_ordered boolean;
+    v_live jobs[];
+    v_finished finished_jobs[];
+    j jobs;
+    f finished_jobs;
+BEGIN
+    FOR v_record IN SELECT json_array_elements(p_jobs) LOOP
+        IF v_record ->> 'finished_at' IS NOT NULL THEN
+            f := jsonb_populate_record(NULL::finished_jobs, v_record);
+            f.sort_key := sort_key(0, (v_record ->> 'kept_until')::bigint, f.id);
+            v_finished := v_finished || f;
+            CONTINUE;
+        END IF;
+        j := jsonb_populate_record(NULL::jobs, v_record);
+        j.is_sentinel := false;
+        j.is_lease_revoked := false;
+        j.group_key := _group_key(j.queue, j."group");
+        IF v_record ->> 'parked_until' IS NOT NULL THEN
+            j.stage := 'parked';
+            j.sort_key := _lease_key((v_record ->> 'parked_until')::bigint, j.id);
+        ELSE
+            v_ordered := (_queue_options(j.queue)).ordered;
+            j.stage := _waiting_stage(v_now, v_ordered, j."group", j.run_at, j.enqueued_at, j.expires_at);
+            j.sort_key := _waiting_key(j.stage, v_ordered, j.priority, j.run_at, j.id);
+        END IF;
+        v_live := v_live || j;
+    END LOOP;
+    INSERT INTO jobs SELECT * FROM unnest(v_live);
+    INSERT INTO finished_jobs SELECT * FROM unnest(v_finished);
+    INSERT INTO dirty_groups (queue, group_key, blocked_from, last_claims)
+    SELECT DISTINCT queue, _group_key(queue, "group"), '-Infinity'::numeric, last_claims
+    FROM json_to_recordset(p_jobs) AS job (queue text, "group" text, finished_at bigint, last_claims jsonb)
+    WHERE "group" IS NOT NULL AND finished_at IS NULL;
+END $$;
+
+-- No group has been refreshed yet, so the groups table is still empty.
+CREATE OR REPLACE FUNCTION load_rates(p_rates json) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE limits SET rate_full_at = full_at
+    FROM json_to_recordset(p_rates) AS rate (limit_key text, full_at bigint) WHERE key = limit_key;
+    WITH inserted AS (
+        INSERT INTO groups (group_key, version, queue, rate_full_at)
+        SELECT _group_key(queue, name), nextval('version_sequence'), queue, full_at
+        FROM json_to_recordset(p_rates) AS rate (queue text, name text, full_at bigint) WHERE queue <> '' AND name <> ''
+        RETURNING queue, group_key
+    )
+    INSERT INTO dirty_groups (queue, group_key) SELECT * FROM inserted;
+END $$;
+
+-- Their members have been loaded already.
+CREATE OR REPLACE FUNCTION load_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    v_batch bigint;
+BEGIN
+    FOR v_batch IN INSERT INTO batches SELECT * FROM json_populate_recordset(NULL::batches, p_batches) RETURNING id LOOP
+        IF _retains_dead_members(v_batch) THEN
+            UPDATE finished_jobs SET sort_key = NULL WHERE batch = v_batch AND state = 'dead';
+        END IF;
+        PERFORM _check_batch(clock(p_now), v_batch, false);
+    END LOOP;
+END $$;
+
+-- Chooses the heads of one chunk of the loaded groups. Returns whether there may be more.
+CREATE OR REPLACE FUNCTION finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN _compact_ranges(p_queue) OR _refresh_groups(p_now, p_queue) = 'again';
+END $$;

@@ -1,0 +1,174 @@
+-- Enqueueing. Apart from unique keys, it only inserts rows, so an open transaction blocks nobody.
+
+-- Inserts jobs without checking their unique keys, and returns their IDs.
+CREATE OR REPLACE FUNCTION _insert_jobs(p_now bigint, p_options queues, p_jobs new_job[], p_batch bigint)
+RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+    v_now bigint := clock(p_now);
+    -- An old snapshot may not show that the queue has become ordered. Its grouped jobs are therefore scheduled for now,
+    -- and the next claim requeues them under the current options.
+    v_defer boolean := NOT p_options.ordered AND NOT _is_read_committed();
+    v_priorities jsonb;
+    v_empty_groups jsonb;
+    v_ids bigint[];
+    v_groups text[];
+    v_keys numeric[];
+BEGIN
+    IF p_options.transport THEN
+        -- A group's first message sets the priority of all its messages.
+        SELECT jsonb_object_agg("group", coalesce(stored, priority)), jsonb_object_agg("group", stored IS NULL)
+        INTO v_priorities, v_empty_groups
+        FROM (SELECT DISTINCT ON ("group") "group", priority FROM unnest(p_jobs) WITH ORDINALITY
+                ORDER BY "group", ordinality) first_job,
+            _group_priority(_group_key(p_options.name, "group")) AS stored;
+    END IF;
+
+    WITH numbered AS (
+        SELECT *, nextval('id_sequence') AS id, coalesce(v_now + delay, run_at, v_now) AS ready_at,
+            coalesce((v_priorities -> "group")::integer, priority) AS job_priority,
+            v_defer AND "group" IS NOT NULL AS is_deferred
+        FROM unnest(p_jobs) WITH ORDINALITY
+    ), staged AS MATERIALIZED (
+        SELECT *, _waiting_stage(v_now, p_options.ordered, "group", ready_at, v_now, v_now + expires) AS stage
+        FROM numbered
+    ), inserted AS (
+        INSERT INTO jobs (
+            id, "group", name, payload, headers, visibility, max_attempts, backoff, keep_done, keep_dead, unique_key,
+            queue, group_key, priority, run_at, enqueued_at, expires_at, key_until, batch, is_sentinel, stage, sort_key)
+        SELECT
+            id, "group", name, payload, headers, visibility, max_attempts, backoff, keep_done, keep_dead, unique_key,
+            p_options.name, _group_key(p_options.name, "group"), job_priority, ready_at, v_now, v_now + expires,
+            v_now + unique_for, p_batch, p_batch IS NOT NULL AND ordinality = cardinality(p_jobs),
+            CASE WHEN is_deferred THEN 'scheduled' ELSE stage END,
+            CASE WHEN is_deferred THEN sort_key(0, v_now, id)
+                ELSE _waiting_key(stage, p_options.ordered, job_priority, ready_at, id) END
+        FROM staged
+        RETURNING id, "group", CASE stage WHEN 'blocked' THEN sort_key END AS blocked_key
+    )
+    SELECT array_agg(id), array_agg("group") FILTER (WHERE "group" IS NOT NULL),
+        array_agg(blocked_key) FILTER (WHERE "group" IS NOT NULL)
+    INTO v_ids, v_groups, v_keys FROM inserted;
+
+    IF v_groups IS NOT NULL THEN
+        INSERT INTO dirty_groups (queue, group_key, blocked_from, was_empty)
+        SELECT p_options.name, _group_key(p_options.name, name), min(key), (v_empty_groups -> name)::boolean IS TRUE
+        FROM unnest(v_groups, v_keys) AS arrival (name, key) WHERE key IS NOT NULL OR p_options.transport GROUP BY name;
+    END IF;
+    RETURN coalesce(v_ids, '{}');
+END $$;
+
+-- Unique keys
+
+-- The job that holds a key, or NULL if the key is free. A job that can never be claimed again counts as finished.
+CREATE OR REPLACE FUNCTION _key_holder(p_now bigint, k unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN CASE WHEN k.until > p_now OR EXISTS (
+        SELECT FROM jobs j WHERE queue = k.queue AND id = k.job_id AND unique_key = k.unique_key
+            AND NOT _is_expired(j, p_now) AND NOT _is_exhausted(j, p_now)
+    ) THEN k.job_id END;
+END $$;
+
+-- Locks a key, waiting for any transaction that is taking it, and returns its holder. A waiting holder is locked too,
+-- so that it cannot run before the caller's changes are committed.
+CREATE OR REPLACE FUNCTION _lock_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    v_key unique_keys;
+BEGIN
+    IF p_key IS NULL THEN
+        RETURN NULL;
+    END IF;
+    -- The update changes nothing, but locks and returns an existing row.
+    INSERT INTO unique_keys (queue, unique_key) VALUES (p_queue, p_key)
+    ON CONFLICT (queue, unique_key) DO UPDATE SET unique_key = excluded.unique_key
+    RETURNING * INTO v_key;
+    IF v_key.job_id IS NULL THEN
+        RETURN NULL;
+    END IF;
+    PERFORM FROM jobs WHERE queue = p_queue AND id = v_key.job_id AND unique_key = p_key AND stage <> 'running' FOR SHARE;
+    RETURN _key_holder(clock(p_now), v_key);
+END $$;
+
+-- Gives a pending job of the same task a new payload and ready time. Returns whether there was such a job. A batch
+-- member is never replaced, because its batch would count the replacement's success as its own.
+CREATE OR REPLACE FUNCTION _replace_job(p_now bigint, p_queue text, p_id bigint, p_job new_job) RETURNS boolean
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_now bigint;
+    v_stage text;
+BEGIN
+    PERFORM _lock_jobs(p_queue, ARRAY[p_id]);
+    v_now := clock(p_now);
+    UPDATE jobs j SET payload = p_job.payload, run_at = coalesce(v_now + p_job.delay, p_job.run_at, v_now)
+    WHERE queue = p_queue AND id = p_id AND worker_id IS NULL AND name IS NOT DISTINCT FROM p_job.name
+        AND batch IS NULL AND NOT _is_expired(j, v_now)
+    RETURNING stage INTO v_stage;
+    IF v_stage <> 'parked' THEN
+        PERFORM _requeue(v_now, p_queue, ARRAY[p_id]);
+    END IF;
+    RETURN v_stage IS NOT NULL;
+END $$;
+
+-- Inserts jobs one by one, so that each sees the keys that the earlier ones took.
+CREATE OR REPLACE FUNCTION _insert_unique_jobs(p_now bigint, p_options queues, p_jobs new_job[], p_batch bigint)
+RETURNS enqueue_result LANGUAGE plpgsql AS $$
+DECLARE
+    v_queue text := p_options.name;
+    v_job new_job;
+    v_holder bigint;
+    v_id bigint;
+    v_ids bigint[];
+    v_is_duplicate boolean[];
+BEGIN
+    IF cardinality(p_jobs) > 1 THEN
+        -- Lock in key order, to avoid deadlocks.
+        PERFORM _lock_key(p_now, v_queue, unique_key) FROM (SELECT DISTINCT unique_key FROM unnest(p_jobs) ORDER BY 1) k;
+    END IF;
+    FOREACH v_job IN ARRAY p_jobs LOOP
+        v_holder := _lock_key(p_now, v_queue, v_job.unique_key);
+        IF v_holder IS NULL THEN
+            v_id := (_insert_jobs(p_now, p_options, ARRAY[v_job], p_batch))[1];
+            UPDATE unique_keys SET job_id = v_id, until = coalesce(clock(p_now) + v_job.unique_for, 0)
+            WHERE queue = v_queue AND unique_key = v_job.unique_key;
+        ELSIF p_batch IS NOT NULL OR v_job.on_conflict = 'raise'
+            OR v_job.on_conflict = 'replace' AND NOT _replace_job(p_now, v_queue, v_holder, v_job)
+        THEN
+            RAISE SQLSTATE 'RT001';
+        END IF;
+        v_ids := v_ids || coalesce(v_holder, v_id);
+        v_is_duplicate := v_is_duplicate || (v_holder IS NOT NULL);
+    END LOOP;
+    RETURN ROW(v_ids, v_is_duplicate, NULL, NULL)::enqueue_result;
+EXCEPTION WHEN SQLSTATE 'RT001' THEN
+    -- Catching the error rolls back this function, and leaves the application's transaction usable.
+    RETURN ROW(NULL, NULL, v_job.unique_key, v_holder)::enqueue_result;
+END $$;
+
+-- Stores all of the jobs or none of them.
+CREATE OR REPLACE FUNCTION enqueue(
+    p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL
+) RETURNS enqueue_result LANGUAGE plpgsql AS $$
+DECLARE
+    c_refresh_every constant integer := 256;
+    v_options queues := _queue_options(p_queue);
+    v_jobs new_job[];
+    v_has_keys boolean;
+    v_lacks_group boolean;
+    v_result enqueue_result;
+BEGIN
+    SELECT array_agg(job), bool_or(unique_key IS NOT NULL), bool_or("group" IS NULL)
+    INTO v_jobs, v_has_keys, v_lacks_group FROM json_populate_recordset(NULL::new_job, p_jobs) job;
+    IF v_options.transport AND v_lacks_group THEN
+        RETURN ROW(NULL, NULL, NULL, NULL)::enqueue_result;
+    ELSIF v_has_keys THEN
+        v_result := _insert_unique_jobs(p_now, v_options, v_jobs, p_batch);
+    ELSE
+        v_result.ids := _insert_jobs(p_now, v_options, v_jobs, p_batch);
+    END IF;
+    -- Producers share in the bookkeeping, unless they could hold its locks for long or may only insert.
+    IF NOT p_in_transaction AND v_result.ids[1] % c_refresh_every + cardinality(v_jobs) >= c_refresh_every
+        AND has_table_privilege('jobs', 'UPDATE') AND has_table_privilege('scan_ranges', 'DELETE')
+    THEN
+        PERFORM _refresh_after_insert(p_now, p_queue, cardinality(v_jobs));
+    END IF;
+    RETURN v_result;
+END $$;

@@ -1,0 +1,319 @@
+-- Groups: round robin, strict ordering and per-group limits.
+--
+-- Only one job of a group, its head, competes in the queue. The others are blocked, where claims never read them.
+--
+-- Enqueues and settlements may run in an application's long transaction, so they must not lock anything that a group
+-- shares. They only append to dirty_groups. The next claim refreshes those groups: it consumes the rows, and promotes or
+-- demotes heads. The invariants are:
+--
+--   1. Only the holder of the queue's group lock promotes jobs or writes the groups table. So a group has one head at
+--      most.
+--   2. A job is promoted only while its group is below max_running_per_group, and only a head can be claimed. So the
+--      limit holds although claims do not need the lock. An expired lease counts until its job has been requeued.
+--   3. Every change that could call for a different head commits with a row in dirty_groups. So no job is stranded,
+--      however enqueues and settlements interleave.
+--   4. A head cannot be claimed while such a row invalidates it, or announces a job that sorts before it. So order,
+--      pauses and rate limits also hold until the refresh.
+
+-- Names cannot contain control characters, so the separator is unambiguous.
+CREATE OR REPLACE FUNCTION _group_key(p_queue text, p_group text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT p_queue || chr(31) || p_group
+$$;
+
+-- Sorts just after all of a queue's group keys.
+CREATE OR REPLACE FUNCTION _group_keys_end(p_queue text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT p_queue || chr(32)
+$$;
+
+CREATE OR REPLACE FUNCTION _group_name(p_group_key text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT split_part(p_group_key, chr(31), 2)
+$$;
+
+CREATE OR REPLACE FUNCTION _try_group_lock(p_queue text) RETURNS boolean LANGUAGE sql AS $$
+    SELECT pg_try_advisory_xact_lock(_advisory_key('groups', p_queue))
+$$;
+
+-- Waits briefly for the lock, and carries on without it otherwise.
+CREATE OR REPLACE FUNCTION _await_group_lock(p_queue text) RETURNS void
+LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
+BEGIN
+    PERFORM pg_advisory_xact_lock(_advisory_key('groups', p_queue));
+EXCEPTION WHEN lock_not_available THEN
+    RETURN;
+END $$;
+
+CREATE OR REPLACE FUNCTION _group_state(p_group_key text) RETURNS SETOF groups LANGUAGE sql STABLE AS $$
+    SELECT * FROM groups WHERE group_key = p_group_key ORDER BY version DESC LIMIT 1
+$$;
+
+CREATE OR REPLACE FUNCTION _group_jobs(p_group_key text, p_stage text, p_from numeric DEFAULT '-Infinity')
+RETURNS SETOF jobs LANGUAGE sql STABLE AS $$
+    SELECT * FROM jobs WHERE group_key = p_group_key AND stage = p_stage AND sort_key >= p_from ORDER BY sort_key
+$$;
+
+CREATE OR REPLACE FUNCTION _invalidate_head(p_queue text, p_group text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO dirty_groups (queue, group_key, invalidates_head) VALUES (p_queue, _group_key(p_queue, p_group), true);
+END $$;
+
+-- Order
+
+-- A job's position within its group.
+CREATE OR REPLACE FUNCTION _group_order(j jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql IMMUTABLE AS $$
+    SELECT _waiting_key('blocked', p_ordered, j.priority, j.run_at, j.id)
+$$;
+
+-- A head's position in the queue. Each claim sends the group to the back of that priority. A transport ignores time:
+-- groups that were never claimed come first, and the others follow in the order of their last claim.
+CREATE OR REPLACE FUNCTION _head_order(j jobs, p_transport boolean, p_last_claims jsonb) RETURNS numeric
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE
+        WHEN p_transport AND p_last_claims -> '0' IS NULL THEN sort_key(j.priority, 0, j.id)
+        WHEN p_transport THEN sort_key(j.priority, {MINUTE}, (p_last_claims -> '0' -> 1)::bigint)
+        ELSE greatest(
+            sort_key(j.priority, greatest(j.run_at, j.enqueued_at), j.id),
+            sort_key(j.priority, (p_last_claims -> j.priority::text -> 0)::bigint,
+                (p_last_claims -> j.priority::text -> 1)::bigint))
+    END
+$$;
+
+-- In a transport, the priority that all of a group's jobs share, or NULL if it has none. Blocked jobs are searched from
+-- the last known position, or from p_from if that is lower.
+CREATE OR REPLACE FUNCTION _group_priority(p_group_key text, p_from numeric DEFAULT NULL) RETURNS integer
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_state groups;
+BEGIN
+    SELECT * INTO v_state FROM _group_state(p_group_key);
+    p_from := coalesce(least(p_from, v_state.blocked_from), '-Infinity');
+    RETURN coalesce(
+        (SELECT priority FROM _job(v_state.queue, v_state.head_id)),
+        (SELECT priority FROM _group_jobs(p_group_key, 'blocked', p_from) LIMIT 1),
+        (SELECT priority FROM unnest(ARRAY['parked', 'expired']) AS s, _group_jobs(p_group_key, s) LIMIT 1));
+END $$;
+
+-- Refresh
+
+-- Folds rows of dirty_groups, oldest first, into a group's state.
+CREATE OR REPLACE FUNCTION _apply_changes(p_options queues, p_state groups, p_changes dirty_groups[]) RETURNS groups
+LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    v_change dirty_groups;
+BEGIN
+    FOREACH v_change IN ARRAY p_changes LOOP
+        p_state.blocked_from := least(p_state.blocked_from, v_change.blocked_from);
+        IF v_change.was_empty THEN
+            p_state.last_claims := NULL;
+        ELSIF v_change.last_claims IS NOT NULL THEN
+            p_state.last_claims := coalesce(p_state.last_claims, '{}') || v_change.last_claims;
+        END IF;
+        IF v_change.claimed_at IS NOT NULL THEN
+            p_state.rate_full_at := p_options.group_rate_interval + _rate_full_at(v_change.claimed_at,
+                coalesce(p_state.rate_full_at, 0), p_options.group_rate_interval, p_options.group_rate_burst);
+        END IF;
+    END LOOP;
+    RETURN p_state;
+END $$;
+
+-- A group's state including the changes that await a refresh, for read-only callers.
+CREATE OR REPLACE FUNCTION _current_group_state(p_options queues, p_group_key text) RETURNS groups
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN _apply_changes(p_options, (SELECT g FROM _group_state(p_group_key) g),
+        ARRAY(SELECT d FROM dirty_groups d WHERE group_key = p_group_key ORDER BY sort_key));
+END $$;
+
+-- The stage and sort key that a job would have as its group's head. NULL while the group is paused indefinitely.
+CREATE OR REPLACE FUNCTION _head_position(
+    p_now bigint, p_options queues, p_state groups, j jobs, OUT o_stage text, OUT o_key numeric
+) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_paused_until bigint;
+    v_starts_at bigint := _group_starts_at(p_now, p_options, p_state);
+BEGIN
+    SELECT until INTO v_paused_until FROM _active_pause(p_now, j.queue, j."group");
+    IF FOUND AND v_paused_until IS NULL THEN
+        RETURN;
+    ELSIF FOUND OR _is_delayed(p_now, j.run_at, j.enqueued_at) THEN
+        o_stage := 'held';
+        o_key := sort_key(0, coalesce(v_paused_until, j.run_at), j.id);
+    ELSIF v_starts_at IS NOT NULL THEN
+        o_stage := 'throttled';
+        o_key := sort_key(0, v_starts_at, j.id);
+    ELSE
+        o_stage := 'ready';
+        o_key := _head_order(j, p_options.transport, p_state.last_claims);
+    END IF;
+END $$;
+
+-- Decides which job should be a group's head. The function is STABLE, so it reads everything in one snapshot, and sees
+-- a job that is being claimed either as the head or as running. p_ranges must come from that snapshot too.
+CREATE OR REPLACE FUNCTION _plan_group(
+    p_now bigint, p_options queues, p_group_key text, p_changes dirty_groups[], p_ranges key_range[]
+) RETURNS group_plan LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_plan group_plan;
+    v_state groups;
+    v_stored record;
+    v_head record;
+    v_next record;
+    v_position record;
+    v_running bigint;
+BEGIN
+    SELECT ctid, g AS state INTO v_stored FROM groups g WHERE group_key = p_group_key ORDER BY version DESC LIMIT 1;
+    v_state := _apply_changes(p_options, v_stored.state, p_changes);
+    v_state.group_key := p_group_key;
+    v_state.sort_key := NULL;
+    -- Caps the wait after the rate was raised or the clock went back.
+    v_state.rate_full_at := least(coalesce(v_state.rate_full_at, 0),
+        coalesce(p_now + p_options.group_rate_burst * p_options.group_rate_interval, 0));
+
+    SELECT ctid, j AS job, _group_order(j, p_options.ordered) AS position INTO v_head FROM jobs j
+    WHERE queue = p_options.name AND id = v_state.head_id AND stage IN ('ready', 'held', 'throttled');
+
+    SELECT blocked.* INTO v_next FROM unnest(p_ranges) r, LATERAL (
+        SELECT ctid, j AS job, sort_key AS position FROM jobs j
+        WHERE group_key = p_group_key AND stage = 'blocked'
+            AND sort_key BETWEEN greatest(r.low, v_state.blocked_from) AND r.high
+        ORDER BY sort_key LIMIT 1) blocked
+    WHERE r.kind = 'blocked' LIMIT 1;
+    IF NOT FOUND OR v_head.position < v_next.position THEN
+        v_next := v_head;
+    END IF;
+    v_state.blocked_from := coalesce(v_next.position, v_state.blocked_from);
+
+    SELECT count(*) INTO v_running FROM (
+        SELECT FROM unnest(p_ranges) r, LATERAL (
+            SELECT FROM jobs WHERE group_key = p_group_key AND stage = r.kind AND sort_key BETWEEN r.low AND r.high
+            ORDER BY sort_key DESC) j
+        WHERE r.kind <> 'blocked' LIMIT coalesce(p_options.max_running_per_group, 1)) running;
+
+    v_plan.demote_row := v_head.ctid;
+    IF v_next.ctid IS NULL AND v_running = 0 THEN
+        -- The row stays for a while, because looking up a deleted row would walk all of its dead versions.
+        v_state.last_claims := NULL;
+        v_state.sort_key := sort_key(0, greatest(p_now, v_state.rate_full_at) + {MINUTE}, 0);
+    ELSIF v_next.ctid IS NOT NULL AND v_running IS DISTINCT FROM p_options.max_running_per_group THEN
+        v_position := _head_position(p_now, p_options, v_state, v_next.job);
+        IF v_position.o_stage IS NOT NULL THEN
+            v_plan.demote_row := nullif(v_head.ctid, v_next.ctid);
+        END IF;
+        IF (v_position.o_stage, v_position.o_key) <> ((v_next.job).stage, (v_next.job).sort_key) THEN
+            v_plan.promote_row := v_next.ctid;
+            v_plan.promote_id := (v_next.job).id;
+            v_plan.promote_stage := v_position.o_stage;
+            v_plan.promote_key := v_position.o_key;
+        END IF;
+    END IF;
+    v_plan.state := v_state;
+    v_plan.state_row := v_stored.ctid;
+    RETURN v_plan;
+END $$;
+
+-- Locks exactly this version of a job. Returns false if it is locked or has been replaced, and NULL for NULL.
+CREATE OR REPLACE FUNCTION _try_lock_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS $$
+BEGIN
+    RETURN p_row IS NOT DISTINCT FROM (SELECT ctid FROM jobs WHERE ctid = p_row FOR UPDATE SKIP LOCKED);
+END $$;
+
+-- Carries out plans. A group stays dirty if another transaction has touched one of the jobs involved. Returns whether
+-- any plan succeeded.
+CREATE OR REPLACE FUNCTION _execute_plans(p_options queues, p_plans group_plan[]) RETURNS boolean
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_plan group_plan;
+    v_promotions group_plan[];
+    v_state groups;
+    v_states groups[];
+    v_succeeded boolean := false;
+BEGIN
+    FOREACH v_plan IN ARRAY p_plans LOOP
+        v_state := v_plan.state;
+        IF (_try_lock_row(v_plan.demote_row) AND _try_lock_row(v_plan.promote_row)) IS FALSE THEN
+            PERFORM _invalidate_head(p_options.name, _group_name(v_state.group_key));
+        ELSE
+            v_succeeded := true;
+            v_state.head_id := coalesce(v_plan.promote_id, v_state.head_id);
+            IF v_plan.demote_row IS NOT NULL THEN
+                UPDATE jobs j SET stage = 'blocked', sort_key = _group_order(j, p_options.ordered)
+                WHERE ctid = v_plan.demote_row;
+            END IF;
+            IF v_plan.promote_row IS NOT NULL THEN
+                v_promotions := v_promotions || v_plan;
+            END IF;
+        END IF;
+        v_state.queue := p_options.name;
+        v_state.version := nextval('version_sequence');
+        v_states := v_states || v_state;
+    END LOOP;
+    IF v_promotions IS NOT NULL THEN
+        UPDATE jobs SET stage = promote_stage, sort_key = promote_key FROM unnest(v_promotions) WHERE ctid = promote_row;
+    END IF;
+    DELETE FROM groups WHERE ctid = ANY (ARRAY(SELECT state_row FROM unnest(p_plans)));
+    INSERT INTO groups SELECT * FROM unnest(v_states);
+    RETURN v_succeeded;
+END $$;
+
+-- Returns whether there may be more. The caller holds the group lock.
+CREATE OR REPLACE FUNCTION _delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    v_rows tid[] := ARRAY(
+        SELECT idle.ctid FROM _ranges(p_queue, 'groups') r, LATERAL (
+            SELECT ctid FROM groups WHERE queue = p_queue AND sort_key BETWEEN r.low AND least(r.high, _due_key(p_now))
+            ORDER BY sort_key) idle
+        LIMIT {CLEANUP_LIMIT});
+BEGIN
+    DELETE FROM groups WHERE ctid = ANY (v_rows);
+    RETURN cardinality(v_rows) = {CLEANUP_LIMIT};
+END $$;
+
+-- Refreshes one chunk of dirty groups without waiting for any lock. Returns 'done', 'again' if there may be more, or
+-- 'busy' if another transaction holds the group lock. Never call this in an application's transaction.
+CREATE OR REPLACE FUNCTION _refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    v_options queues;
+    v_changes dirty_groups[];
+    v_plans group_plan[];
+    v_now bigint;
+BEGIN
+    IF NOT _try_group_lock(p_queue) THEN
+        RETURN 'busy';
+    END IF;
+    WITH consumed AS (
+        DELETE FROM dirty_groups d WHERE ctid = ANY (ARRAY(
+            SELECT dirty.ctid FROM _ranges(p_queue, 'dirty_groups') r, LATERAL (
+                SELECT ctid FROM dirty_groups WHERE queue = p_queue AND sort_key BETWEEN r.low AND r.high
+                ORDER BY sort_key) dirty
+            LIMIT {CLEANUP_LIMIT}))
+        RETURNING d
+    )
+    SELECT array_agg(d) INTO v_changes FROM consumed;
+    IF v_changes IS NULL THEN
+        RETURN 'done';
+    END IF;
+
+    v_options := _queue_options(p_queue);
+    v_now := clock(p_now);
+    v_plans := ARRAY(
+        SELECT _plan_group(v_now, v_options, group_key, array_agg(change ORDER BY sort_key),
+            ARRAY(SELECT r FROM _ranges(p_queue, 'blocked', 'running', 'parked') r))
+        FROM unnest(v_changes) change GROUP BY group_key);
+    IF NOT _execute_plans(v_options, v_plans) THEN
+        RETURN 'done';
+    END IF;
+    -- New groups make room for themselves, so that the table stays bounded even if nobody sweeps.
+    IF EXISTS (SELECT FROM unnest(v_plans) WHERE state_row IS NULL) THEN
+        PERFORM _delete_idle_groups(v_now, p_queue);
+    END IF;
+    RETURN CASE WHEN cardinality(v_changes) = {CLEANUP_LIMIT} THEN 'again' ELSE 'done' END;
+END $$;
+
+-- Does the bookkeeping for p_count new jobs, which would otherwise pile up for the next claim.
+CREATE OR REPLACE FUNCTION _refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    FOR chunk IN 0 .. p_count / {CLEANUP_LIMIT} LOOP
+        PERFORM _compact_ranges_if_needed(p_queue);
+        EXIT WHEN _refresh_groups(p_now, p_queue) <> 'again';
+    END LOOP;
+END $$;

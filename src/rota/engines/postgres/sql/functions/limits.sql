@@ -1,0 +1,127 @@
+-- Concurrency limits and rate limits.
+--
+-- A claim locks the rows of its queue's limits until it commits, so it sees every earlier claim under those limits.
+-- Running jobs are counted rather than tracked, so settlements write nothing here and a crash cannot skew a counter.
+--
+-- A rate limit stores one time: when its whole burst is available again. The functions mirror rota.core.rules.
+
+CREATE OR REPLACE FUNCTION _rate_full_at(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint)
+RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT greatest(least(p_full_at, p_now + p_burst * p_interval), p_now - least(p_interval / 2, {MAX_LATENESS}))
+$$;
+
+-- When a rate allows the next claim, which may be in the past. NULL without a rate.
+CREATE OR REPLACE FUNCTION _next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint)
+RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT least(p_full_at, p_now + p_burst * p_interval) - (p_burst - 1) * p_interval
+$$;
+
+CREATE OR REPLACE FUNCTION _available_starts(p_now bigint, l limits) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT (p_now + l.rate_burst * l.rate_interval - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst))
+        / l.rate_interval
+$$;
+
+-- When a group's rate allows its next claim, or NULL if it does now.
+CREATE OR REPLACE FUNCTION _group_starts_at(p_now bigint, p_options queues, p_state groups) RETURNS bigint
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT nullif(greatest(p_now, _next_start(
+        p_now, coalesce(p_state.rate_full_at, 0), p_options.group_rate_interval, p_options.group_rate_burst)), p_now)
+$$;
+
+-- A group never waits longer than one interval, unless the clock went back. Requeueing its head recomputes the wait.
+CREATE OR REPLACE FUNCTION _cap_group_waits(p_now bigint, p_options queues) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM _requeue(p_now, p_options.name, array_agg(id)) FROM (
+        SELECT id FROM jobs
+        WHERE queue = p_options.name AND stage = 'throttled'
+            AND sort_key > _due_key(p_now + p_options.group_rate_interval)
+        ORDER BY sort_key LIMIT {CLEANUP_LIMIT} FOR UPDATE SKIP LOCKED) overdue;
+END $$;
+
+-- Existing limits by key. The inequality forces a backward scan, which tends to reach the newest row version first.
+CREATE OR REPLACE FUNCTION _limits(p_keys text[]) RETURNS SETOF limits LANGUAGE sql STABLE AS $$
+    SELECT l.* FROM unnest(p_keys) AS wanted,
+        LATERAL (SELECT * FROM limits WHERE key <= wanted ORDER BY key DESC LIMIT 1) l
+$$;
+
+-- Counts the leases under a limit that the caller has locked. An expired lease only stops counting once it is revoked,
+-- because a heartbeat in flight, or a clock that goes back, could otherwise revive it after its slot was reused.
+CREATE OR REPLACE FUNCTION _count_leases(p_now bigint, l limits) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    v_count bigint;
+    v_has_expired boolean;
+    v_rows tid[] := '{}';
+BEGIN
+    SELECT count(*), bool_or(claim_expires_at < p_now) INTO v_count, v_has_expired
+    FROM unnest(l.queues) AS queue_name, _scan_jobs(queue_name, '{running}') WHERE NOT is_lease_revoked;
+    IF v_has_expired THEN
+        v_rows := ARRAY(
+            SELECT expired.ctid FROM unnest(l.queues) AS queue_name, _ranges(queue_name, 'running') r, LATERAL (
+                SELECT ctid FROM jobs j WHERE _in_range(j, r) AND sort_key < _due_key(p_now) AND NOT is_lease_revoked
+                ORDER BY sort_key FOR UPDATE SKIP LOCKED) expired);
+        UPDATE jobs SET is_lease_revoked = true WHERE ctid = ANY (v_rows);
+    END IF;
+    RETURN v_count - cardinality(v_rows);
+END $$;
+
+-- Locks limits, and returns how many of p_n jobs they allow.
+CREATE OR REPLACE FUNCTION _reserve_capacity(p_now bigint, p_keys text[], p_n bigint) RETURNS bigint
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_now bigint := clock(p_now);
+    v_key text;
+    v_limit limits;
+BEGIN
+    -- A claim that is too early finds out without locking, and so without writing.
+    IF EXISTS (SELECT FROM _limits(p_keys) l
+        WHERE _available_starts(v_now, l) <= 0 AND rate_full_at <= v_now + rate_burst * rate_interval)
+    THEN
+        RETURN 0;
+    END IF;
+    FOREACH v_key IN ARRAY p_keys LOOP
+        SELECT * INTO v_limit FROM limits WHERE key <= v_key ORDER BY key DESC LIMIT 1 FOR NO KEY UPDATE;
+        v_now := clock(p_now);
+        IF v_limit.rate_full_at > v_now + v_limit.rate_burst * v_limit.rate_interval THEN
+            -- The clock went back, so restart the wait from now.
+            PERFORM _consume_rates(v_now, ARRAY[v_key], 0);
+        END IF;
+        p_n := least(p_n, _available_starts(v_now, v_limit));
+        IF v_limit.max_running IS NOT NULL AND p_n > 0 THEN
+            p_n := least(p_n, v_limit.max_running - _count_leases(v_now, v_limit));
+        END IF;
+    END LOOP;
+    RETURN greatest(p_n, 0);
+END $$;
+
+-- Charges claims to limits that the caller has locked.
+CREATE OR REPLACE FUNCTION _consume_rates(p_now bigint, p_keys text[], p_count bigint) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE limits
+    SET rate_full_at = _rate_full_at(p_now, rate_full_at, rate_interval, rate_burst) + p_count * rate_interval
+    WHERE rate IS NOT NULL AND ctid = ANY (ARRAY(
+        SELECT (SELECT ctid FROM limits WHERE key <= wanted ORDER BY key DESC LIMIT 1) FROM unnest(p_keys) AS wanted));
+END $$;
+
+CREATE OR REPLACE FUNCTION define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO limits AS l (key, max_running, rate, rate_interval, rate_burst)
+    SELECT key, max_running, rate, rate_interval, rate_burst FROM json_populate_record(NULL::limits, p_limit)
+    ON CONFLICT (key) DO UPDATE SET max_running = excluded.max_running, rate = excluded.rate,
+        rate_interval = excluded.rate_interval, rate_burst = excluded.rate_burst,
+        rate_full_at = least(l.rate_full_at, coalesce(clock(p_now) + excluded.rate_burst * excluded.rate_interval, 0));
+END $$;
+
+CREATE OR REPLACE FUNCTION limit_usage(p_now bigint, p_keys text[])
+RETURNS TABLE (key text, max_running integer, rate text, running bigint, next_start_at bigint)
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_now bigint := clock(p_now);
+BEGIN
+    RETURN QUERY
+    SELECT l.key, l.max_running, l.rate,
+        (SELECT count(*) FROM unnest(l.queues) AS queue_name, _scan_jobs(queue_name, '{running}') j
+            WHERE l.max_running IS NOT NULL AND _is_leased(j, v_now)),
+        _rate_full_at(v_now, rate_full_at, rate_interval, rate_burst) - (rate_burst - 1) * rate_interval
+    FROM _limits(p_keys) l;
+END $$;

@@ -1,0 +1,259 @@
+-- Read-only queries. Each examines a bounded number of jobs.
+
+CREATE OR REPLACE FUNCTION get_job(p_queue text, p_id bigint) RETURNS SETOF all_jobs LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY SELECT * FROM all_jobs WHERE queue = p_queue AND id = p_id;
+END $$;
+
+CREATE OR REPLACE FUNCTION find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT _key_holder(clock(p_now), k) FROM unique_keys k WHERE queue = p_queue AND unique_key = p_key);
+END $$;
+
+-- The queues that have jobs, options or a pause. The skip scans run backwards, because dead entries gather at the front.
+CREATE OR REPLACE FUNCTION queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY
+    WITH RECURSIVE live (name) AS (
+        SELECT max(queue) FROM jobs
+        UNION ALL SELECT (SELECT max(queue) FROM jobs WHERE queue < live.name) FROM live WHERE name IS NOT NULL
+    ), finished (name) AS (
+        SELECT max(queue) FROM finished_jobs
+        UNION ALL
+        SELECT (SELECT max(queue) FROM finished_jobs WHERE queue < finished.name) FROM finished WHERE name IS NOT NULL
+    )
+    SELECT name FROM live WHERE name IS NOT NULL
+    UNION SELECT name FROM finished WHERE name IS NOT NULL
+    UNION SELECT name FROM queues
+    UNION SELECT queue FROM pauses WHERE until IS NULL OR until > clock(p_now)
+    ORDER BY 1;
+END $$;
+
+-- Job lists
+
+CREATE OR REPLACE FUNCTION _processing_ids(p_queue text) RETURNS TABLE (id bigint) LANGUAGE sql STABLE AS $$
+    SELECT id FROM _scan_jobs(p_queue, '{running}')
+    UNION ALL
+    (SELECT id FROM jobs WHERE queue = p_queue AND worker_id IS NOT NULL AND stage <> 'running' ORDER BY claimed_at)
+$$;
+
+CREATE OR REPLACE FUNCTION _matches(j all_jobs, f job_filter, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT (f.state IS NULL OR j.state = f.state)
+        AND (f."group" IS NULL OR j."group" = f."group")
+        AND (f.name IS NULL OR j.name = f.name)
+        AND (f.batch IS NULL OR j.batch = f.batch)
+        AND (f.reason IS NULL OR j.reason = f.reason)
+        AND (f.cause IS NULL OR j.cause = f.cause)
+        AND (f.since IS NULL OR j.finished_at >= f.since)
+        AND (f.until IS NULL OR j.finished_at < f.until)
+        AND (f.error IS NULL OR strpos(j.last_error, f.error) > 0 OR strpos(j.cause, f.error) > 0)
+        AND CASE f.waiting WHEN 'scheduled' THEN j.attempts = 0 AND j.run_at > p_now
+            WHEN 'retrying' THEN j.attempts > 0 ELSE true END
+$$;
+
+-- A superset of the matching jobs, from an index that is not in ID order. NULL if no such index applies, or if it has
+-- so many of them that a scan by ID will soon find some.
+CREATE OR REPLACE FUNCTION _candidate_ids(p_now bigint, p_queue text, f job_filter) RETURNS bigint[]
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    c_limit constant integer := {COUNT_LIMIT} + 1;
+    v_ids bigint[];
+BEGIN
+    IF f.state = 'processing' THEN
+        v_ids := ARRAY(SELECT id FROM _processing_ids(p_queue) LIMIT c_limit);
+    ELSIF f.state = 'dead' AND (f."group" IS NOT NULL OR f.since IS NOT NULL) THEN
+        v_ids := ARRAY(SELECT id FROM _causes(p_queue, f) AS c, LATERAL (
+            SELECT id FROM finished_jobs j WHERE _died_of(j, p_queue, c, f) ORDER BY finished_at) dead LIMIT c_limit);
+    ELSIF f."group" IS NOT NULL AND coalesce(f.state, 'pending') = 'pending' THEN
+        v_ids := ARRAY(SELECT id FROM jobs WHERE group_key = _group_key(p_queue, f."group") LIMIT c_limit);
+    ELSIF f.waiting = 'scheduled' THEN
+        v_ids := ARRAY(SELECT id FROM _scan_jobs(p_queue, '{scheduled,held,parked,expired}')
+            UNION ALL (SELECT id FROM jobs
+                WHERE queue = p_queue AND stage = 'blocked' AND run_at > enqueued_at AND run_at > p_now ORDER BY run_at)
+            LIMIT c_limit);
+    END IF;
+    RETURN CASE WHEN cardinality(v_ids) < c_limit THEN v_ids END;
+END $$;
+
+-- A query for the rows of a view after an ID, in ID order: those among p_ids if given, or else those that meet an
+-- indexed condition.
+CREATE OR REPLACE FUNCTION _listing_query(
+    p_view text, p_queue text, p_ids bigint[], p_condition text, p_after bigint, p_descending boolean
+) RETURNS text LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_page text := concat(
+        coalesce(CASE WHEN p_descending THEN 'id < ' ELSE 'id > ' END || p_after, 'true'),
+        ' ORDER BY id', CASE WHEN p_descending THEN ' DESC' END);
+BEGIN
+    IF p_ids IS NULL THEN
+        RETURN format('(SELECT * FROM %I WHERE %s AND %s)', p_view, p_condition, v_page);
+    END IF;
+    RETURN format(
+        '(SELECT job.* FROM (SELECT id FROM unnest(%L::bigint[]) AS id WHERE %s) wanted,
+            LATERAL (SELECT * FROM %I WHERE queue = %L AND id = wanted.id OFFSET 0) job)',
+        p_ids, v_page, p_view, p_queue);
+END $$;
+
+-- A page of matching jobs. If there may be more, a last row without a state has the next page's p_after as its ID.
+CREATE OR REPLACE FUNCTION list_jobs(
+    p_now bigint, p_queue text, p_filter json, p_limit bigint, p_after bigint, p_descending boolean
+) RETURNS SETOF all_jobs LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    f job_filter := json_populate_record(NULL::job_filter, p_filter);
+    v_now bigint := clock(p_now);
+    v_ids bigint[] := coalesce(f.ids, _candidate_ids(v_now, p_queue, f));
+    v_condition text := concat_ws(' AND ',
+        coalesce('batch = ' || f.batch, format('queue = %L', p_queue)),
+        CASE WHEN f.waiting = 'retrying' THEN 'worker_id IS NULL AND attempts > 0'
+            WHEN f.cause IS NOT NULL THEN format('cause = %L', f.cause)
+            WHEN f.state IN ('done', 'dead') THEN format('state = %L', f.state) END);
+    v_query text;
+    v_job all_jobs;
+    v_cursor all_jobs;
+    v_examined integer := 0;
+BEGIN
+    v_query := _listing_query(CASE WHEN f.state IN ('done', 'dead') THEN 'finished_job_rows' ELSE 'live_job_rows' END,
+        p_queue, v_ids, v_condition, p_after, p_descending);
+    IF f.state IS NULL THEN
+        v_query := concat(v_query, ' UNION ALL ',
+            _listing_query('finished_job_rows', p_queue, f.ids, v_condition, p_after, p_descending),
+            ' ORDER BY id', CASE WHEN p_descending THEN ' DESC' END);
+    END IF;
+    FOR v_job IN EXECUTE format('SELECT * FROM (%s) page LIMIT %s', v_query, {SEARCH_LIMIT} + 1) LOOP
+        IF p_limit = 0 OR v_examined = {SEARCH_LIMIT} THEN
+            RETURN NEXT v_cursor;
+            RETURN;
+        END IF;
+        IF v_job.queue = p_queue AND _matches(v_job, f, v_now) THEN
+            RETURN NEXT v_job;
+            p_limit := p_limit - 1;
+        END IF;
+        v_cursor.id := v_job.id;
+        v_examined := v_examined + 1;
+    END LOOP;
+END $$;
+
+-- Groups
+
+-- A group's running jobs, its head, and then its waiting jobs in order.
+CREATE OR REPLACE FUNCTION _group_members(p_group_key text, p_limit_per_stage bigint) RETURNS SETOF jobs
+LANGUAGE sql STABLE AS $$
+    SELECT job.* FROM unnest('{running,parked,ready,held,throttled,blocked,scheduled,expired}'::text[]) AS s,
+        LATERAL (SELECT * FROM _group_jobs(p_group_key, s) LIMIT p_limit_per_stage) job
+$$;
+
+CREATE OR REPLACE FUNCTION _pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT json_build_array(since, until, reason) FROM _active_pause(p_now, p_queue, p_group));
+END $$;
+
+-- A page of the groups that have jobs or are paused.
+CREATE OR REPLACE FUNCTION list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_only_paused boolean)
+RETURNS TABLE (
+    o_name text, o_jobs bigint, o_running bigint, o_priority integer, o_oldest_at bigint, o_last_claimed_at bigint,
+    o_pause text, o_starts_at bigint
+) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_now bigint := clock(p_now);
+    v_options queues := _queue_options(p_queue);
+    v_state groups;
+BEGIN
+    FOR o_name IN
+        WITH RECURSIVE skip_scan (key) AS (
+            SELECT _group_key(p_queue, p_after) COLLATE "C" WHERE NOT p_only_paused
+            UNION ALL
+            SELECT next.* FROM skip_scan, LATERAL (SELECT group_key FROM jobs
+                WHERE group_key > key AND group_key < _group_keys_end(p_queue) ORDER BY group_key LIMIT 1) next
+        )
+        (SELECT _group_name(key) FROM skip_scan OFFSET 1 LIMIT p_limit)
+        UNION
+        (SELECT "group" FROM pauses WHERE queue = p_queue AND "group" > p_after AND (until IS NULL OR until > v_now)
+            ORDER BY "group" LIMIT p_limit)
+        ORDER BY 1 LIMIT p_limit
+    LOOP
+        SELECT count(*), count(*) FILTER (WHERE is_leased), coalesce(max(priority), 0), min(enqueued_at)
+        INTO o_jobs, o_running, o_priority, o_oldest_at
+        FROM (SELECT priority, enqueued_at, _is_leased(j, v_now) AS is_leased
+            FROM _group_members(_group_key(p_queue, o_name), NULL) j LIMIT {GROUP_COUNT_LIMIT}) members;
+        v_state := _current_group_state(v_options, _group_key(p_queue, o_name));
+        o_last_claimed_at := (SELECT max((value -> 0)::bigint) FROM jsonb_each(v_state.last_claims));
+        o_pause := _pause_json(v_now, p_queue, o_name);
+        o_starts_at := _group_starts_at(v_now, v_options, v_state);
+        RETURN NEXT;
+    END LOOP;
+END $$;
+
+-- The state of a group, or of a job's group, for rota.core.models.ExplainInput.
+CREATE OR REPLACE FUNCTION explain_input(
+    p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text,
+    OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint
+) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_options queues := _queue_options(p_queue);
+    v_group text := coalesce(p_group, (SELECT "group" FROM _job(p_queue, p_id)));
+    v_group_key text := _group_key(p_queue, v_group);
+BEGIN
+    o_now := clock(p_now);
+    o_options := v_options.options;
+    o_queue_pause := _pause_json(o_now, p_queue, '');
+    o_group_pause := _pause_json(o_now, p_queue, v_group);
+    o_running_ids := ARRAY(SELECT id FROM _group_jobs(v_group_key, 'running', _due_key(o_now))
+        LIMIT coalesce(v_options.max_running_per_group, 1));
+    -- Stages only change when somebody claims, so work out the next job from the times.
+    o_next_id := coalesce(
+        (SELECT id FROM _group_jobs(v_group_key, 'parked', _due_key(o_now)) LIMIT 1),
+        (SELECT id FROM _group_members(v_group_key, {GROUP_COUNT_LIMIT}) j
+            WHERE NOT _is_leased(j, o_now) AND NOT _is_expired(j, o_now) AND (v_options.ordered OR run_at <= o_now)
+            ORDER BY _group_order(j, v_options.ordered) LIMIT 1));
+    o_group_starts_at := _group_starts_at(o_now, v_options, _current_group_state(v_options, v_group_key));
+END $$;
+
+-- Counts
+
+-- Counts the pending jobs that are due, wherever they wait, and finds the oldest of those examined.
+CREATE OR REPLACE FUNCTION _count_ready(p_now bigint, p_queue text, OUT o_ready bigint, OUT o_oldest_at bigint)
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    SELECT count(*), min(run_at) INTO o_ready, o_oldest_at FROM (
+        SELECT run_at FROM (
+            SELECT run_at, expires_at, worker_id FROM _scan_jobs(p_queue, '{ready}')
+            UNION ALL
+            SELECT run_at, expires_at, worker_id FROM _scan_jobs(p_queue, '{scheduled}', _due_key(p_now))
+            UNION ALL
+            SELECT run_at, expires_at, worker_id FROM _scan_jobs(p_queue, '{blocked,held,throttled,parked}')
+            LIMIT {SEARCH_LIMIT}) examined
+        WHERE worker_id IS NULL AND run_at <= p_now AND (expires_at <= p_now) IS NOT TRUE LIMIT {COUNT_LIMIT}) ready;
+    IF o_ready = {COUNT_LIMIT} THEN
+        -- The oldest job may be starving at a low priority, beyond those counted.
+        SELECT least(o_oldest_at, min(run_at)) INTO o_oldest_at FROM _ranges(p_queue, 'ready', 'blocked') r,
+            LATERAL (SELECT run_at FROM jobs j WHERE _in_range(j, r) ORDER BY sort_key LIMIT 1) front;
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION _count_retrying(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT count(*) FROM (
+        SELECT FROM jobs WHERE queue = p_queue AND worker_id IS NULL AND attempts > 0 LIMIT {COUNT_LIMIT}) retrying);
+END $$;
+
+-- o_counts has the pending, processing, done and dead jobs, each counted to one more than the limit.
+CREATE OR REPLACE FUNCTION stats(
+    p_now bigint, p_queue text, OUT o_now bigint, OUT o_counts bigint[], OUT o_ready bigint, OUT o_oldest_at bigint,
+    OUT o_retrying bigint, OUT o_due_at bigint, OUT o_pause text
+) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    c_limit constant integer := {COUNT_LIMIT} + 1;
+BEGIN
+    o_now := clock(p_now);
+    o_counts := ARRAY[
+        (SELECT count(*) FROM (SELECT FROM _scan_jobs(p_queue, '{ready,scheduled,blocked,held,throttled,parked,expired}')
+            WHERE worker_id IS NULL LIMIT c_limit) j),
+        (SELECT count(*) FROM (SELECT FROM _processing_ids(p_queue) LIMIT c_limit) j),
+        (SELECT count(*) FROM (SELECT FROM finished_jobs WHERE queue = p_queue AND state = 'done'
+            ORDER BY id DESC LIMIT c_limit) j),
+        (SELECT count(*) FROM (SELECT FROM finished_jobs WHERE queue = p_queue AND state = 'dead' LIMIT c_limit) j)];
+    SELECT c.* INTO o_ready, o_oldest_at FROM _count_ready(o_now, p_queue) c;
+    o_retrying := _count_retrying(p_queue);
+    o_due_at := (next_due(o_now, p_queue, 0)).o_due_at;
+    o_pause := _pause_json(o_now, p_queue, '');
+END $$;

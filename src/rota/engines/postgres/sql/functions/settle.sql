@@ -1,0 +1,165 @@
+-- Settling and renewing leases. A lease is checked under the job's row lock, against a clock read after taking it.
+
+-- In a transport, an expired lease can still settle its job until the group's next claim.
+CREATE OR REPLACE FUNCTION _can_settle(j jobs, p_now bigint, p_options queues) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT _is_leased(j, p_now)
+        OR p_options.transport AND j.worker_id IS NOT NULL AND NOT _is_expired(j, p_now)
+            AND j.token = ((_current_group_state(p_options, j.group_key)).last_claims -> '0' -> 1)::bigint
+$$;
+
+-- Mirrors rota.core.rules.add_failure.
+CREATE OR REPLACE FUNCTION _add_failure(j jobs, p_now bigint, p_error text) RETURNS text LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_failures jsonb := coalesce(j.failures, '[]')::jsonb || jsonb_build_object(
+        'at', p_now, 'worker_id', j.worker_id, 'duration', p_now - j.claimed_at, 'error', coalesce(p_error, {FAILED}));
+BEGIN
+    RETURN CASE WHEN jsonb_array_length(v_failures) > {MAX_FAILURES} THEN v_failures - 0 ELSE v_failures END;
+END $$;
+
+-- Blocks the groups of these jobs until their run_at has passed.
+CREATE OR REPLACE FUNCTION _park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
+BEGIN
+    WITH parked AS (
+        UPDATE jobs SET stage = 'parked', sort_key = _lease_key(run_at, id)
+        WHERE ctid = ANY (ARRAY(SELECT row_id FROM unnest(p_ids) AS job_id, _job_row(p_queue, job_id)))
+        RETURNING group_key
+    )
+    -- If the lease had expired, the group may have a new head already.
+    INSERT INTO dirty_groups (queue, group_key, invalidates_head)
+    SELECT p_queue, group_key, true FROM parked WHERE group_key IS NOT NULL;
+END $$;
+
+-- Applies valid retries, releases and failures.
+CREATE OR REPLACE FUNCTION _settle_unsuccessful(
+    p_now bigint, p_options queues, p_settlements settlement[], p_in_transaction boolean
+) RETURNS void LANGUAGE plpgsql STRICT AS $$
+DECLARE
+    v_queue text := p_options.name;
+    v_dead bigint[];
+    v_reasons text[];
+    v_parked bigint[];
+    v_requeued bigint[];
+BEGIN
+    WITH decided AS (
+        SELECT s.*, row_id, (p_options.transport AND delay > 0) IS TRUE AS parks,
+            CASE WHEN outcome = 'fail' THEN {FAILED}
+                WHEN outcome = 'retry' AND attempts >= max_attempts THEN {MAX_ATTEMPTS} END AS reason
+        FROM unnest(p_settlements) s, LATERAL (
+            SELECT ctid AS row_id, attempts, max_attempts FROM jobs WHERE queue = v_queue AND id = s.id OFFSET 0) job
+    ), recorded AS (
+        UPDATE jobs j SET worker_id = NULL,
+            attempts = attempts - (outcome = 'release')::integer,
+            releases = releases + (outcome = 'release')::integer,
+            run_at = CASE WHEN reason IS NULL AND delay IS NOT NULL THEN p_now + delay ELSE run_at END,
+            last_error = coalesce(s.error, j.last_error),
+            cause = coalesce(s.cause, j.cause),
+            failures = CASE WHEN outcome = 'release' THEN failures ELSE _add_failure(j, p_now, s.error) END
+        FROM decided s WHERE j.ctid = row_id
+    )
+    SELECT array_agg(id) FILTER (WHERE reason IS NOT NULL), array_agg(reason) FILTER (WHERE reason IS NOT NULL),
+        array_agg(id) FILTER (WHERE reason IS NULL AND parks), array_agg(id) FILTER (WHERE reason IS NULL AND NOT parks)
+    INTO v_dead, v_reasons, v_parked, v_requeued FROM decided;
+
+    PERFORM _fail_jobs(p_now, v_queue, v_dead, v_reasons, p_in_transaction);
+    PERFORM _park(v_queue, v_parked);
+    PERFORM _requeue(p_now, v_queue, v_requeued);
+    PERFORM _notify_waiters(v_parked || v_requeued);
+    PERFORM _pause(p_now, v_queue, pause_group, replace({PAUSED}, '{}', id::text), p_now + delay, p_only_extend => true)
+    FROM unnest(p_settlements) WHERE pause_group IS NOT NULL AND delay > 0 ORDER BY pause_group;
+END $$;
+
+-- Returns the tokens of the leases that are not valid. With p_strict, nothing changes if there are any.
+CREATE OR REPLACE FUNCTION _settle(
+    p_now bigint, p_queue text, p_settlements settlement[], p_strict boolean, p_in_transaction boolean
+) RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+    v_options queues := _queue_options(p_queue);
+    v_now bigint;
+    v_lost bigint[];
+    v_acked bigint[];
+    v_results text[];
+    v_others settlement[];
+BEGIN
+    PERFORM _lock_jobs(p_queue, ARRAY(SELECT id FROM unnest(p_settlements)));
+    v_now := clock(p_now);
+    SELECT array_agg(token) FILTER (WHERE is_valid IS NULL),
+        array_agg(id) FILTER (WHERE is_valid AND outcome = 'ack'),
+        array_agg(result) FILTER (WHERE is_valid AND outcome = 'ack'),
+        array_agg(s) FILTER (WHERE is_valid AND outcome <> 'ack')
+    INTO v_lost, v_acked, v_results, v_others
+    FROM unnest(p_settlements) s LEFT JOIN LATERAL (
+        SELECT true AS is_valid FROM jobs j
+        WHERE queue = p_queue AND j.id = s.id AND j.token = s.token AND _can_settle(j, v_now, v_options) OFFSET 0
+    ) lease ON true;
+    IF p_strict AND v_lost IS NOT NULL THEN
+        RETURN v_lost;
+    END IF;
+    IF v_acked IS NOT NULL THEN
+        PERFORM _finish_jobs(v_now, p_queue, v_acked, 'done', v_results, p_in_transaction);
+    END IF;
+    PERFORM _settle_unsuccessful(v_now, v_options, v_others, p_in_transaction);
+    RETURN coalesce(v_lost, '{}');
+END $$;
+
+-- p_settlements must have distinct tokens.
+CREATE OR REPLACE FUNCTION settle(
+    p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean
+) RETURNS bigint[] LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+BEGIN
+    RETURN _settle(p_now, p_queue, ARRAY(SELECT s FROM json_populate_recordset(NULL::settlement, p_settlements) s),
+        p_strict, p_in_transaction);
+END $$;
+
+-- A cheaper settle for acks without results, outside an application's transaction. One statement deletes the jobs that
+-- leave nothing behind, and _settle handles the rest.
+CREATE OR REPLACE FUNCTION ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[]) RETURNS bigint[]
+LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+DECLARE
+    v_acked bigint[];
+    v_groups text[];
+BEGIN
+    WITH deleted AS (
+        DELETE FROM jobs j
+        USING (SELECT * FROM unnest(p_ids, p_tokens) AS lease (id, token) ORDER BY id) lease, _job_row(p_queue, lease.id)
+        WHERE j.ctid = row_id AND j.token = lease.token AND _is_leased(j, clock(p_now))
+            AND keep_done = 0 AND progress IS NULL AND NOT is_sentinel
+        RETURNING j.token, group_key
+    )
+    SELECT array_agg(token), array_agg(DISTINCT group_key) FILTER (WHERE group_key IS NOT NULL)
+    INTO v_acked, v_groups FROM deleted;
+    IF v_groups IS NOT NULL THEN
+        INSERT INTO dirty_groups (queue, group_key) SELECT p_queue, unnest(v_groups);
+    END IF;
+    PERFORM _compact_ranges_after_delete(p_queue, cardinality(v_acked));
+    IF cardinality(v_acked) = cardinality(p_ids) THEN
+        RETURN '{}';
+    END IF;
+    RETURN _settle(p_now, p_queue, ARRAY(
+        SELECT ROW(id, token, 'ack', NULL, NULL, NULL, NULL, NULL)::settlement
+        FROM unnest(p_ids, p_tokens) AS lease (id, token) WHERE token NOT IN (SELECT unnest(v_acked))), false, false);
+END $$;
+
+-- Renews leases and returns their deadlines, with NULL for each lost lease. A job that another transaction has locked
+-- keeps its deadline, even a past one, because that transaction may be settling it.
+CREATE OR REPLACE FUNCTION heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean)
+RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+    v_leases lease_renewal[] := ARRAY(SELECT lease FROM json_populate_recordset(NULL::lease_renewal, p_leases) lease);
+    v_rows tid[] := ARRAY(
+        SELECT (SELECT ctid FROM jobs WHERE queue = p_queue AND id = lease.id AND token = lease.token
+            FOR UPDATE SKIP LOCKED)
+        FROM unnest(v_leases) lease);
+    v_now bigint := clock(p_now);
+BEGIN
+    UPDATE jobs j SET claim_expires_at = v_now + extend, sort_key = _lease_key(v_now + extend, j.id),
+        progress = coalesce(lease.progress, j.progress)
+    FROM unnest(v_rows, v_leases) AS lease (row_id) WHERE j.ctid = row_id AND _is_leased(j, v_now);
+    PERFORM _notify_waiters(array_agg(id)) FROM unnest(v_leases) WHERE progress IS NOT NULL;
+    IF NOT p_in_transaction THEN
+        PERFORM _compact_ranges_if_needed(p_queue);
+    END IF;
+    RETURN ARRAY(
+        SELECT (SELECT claim_expires_at FROM jobs j WHERE queue = p_queue AND id = lease.id AND token = lease.token
+            AND stage = 'running' AND (row_id IS NULL OR _is_leased(j, v_now)))
+        FROM unnest(v_rows, v_leases) AS lease (row_id));
+END $$;
