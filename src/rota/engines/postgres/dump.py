@@ -55,7 +55,8 @@ _LOADS: dict[DumpKind, str] = {
     "rate": f"SELECT {{schema}}.load_rates({JSON})",
     "batch": f"SELECT {{schema}}.load_batches(now, {JSON}) FROM clock",
     "audit": f"""INSERT INTO {{schema}}.audit_log (at, who, command, queue, outcome, ids)
-        SELECT at, who, command, queue, outcome, ids FROM json_populate_recordset(NULL::{{schema}}.audit_log, {JSON})""",
+        SELECT at, who, command, queue, outcome, ids
+        FROM json_populate_recordset(NULL::{{schema}}.audit_log, {JSON})""",
     "pause": f"""INSERT INTO {{schema}}.pauses
         SELECT * FROM json_populate_recordset(NULL::{{schema}}.pauses, {JSON}) ON CONFLICT DO NOTHING""",
 }

@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 import psycopg
 
 from rota.core import rules
-from rota.core.models import LimitRow
+from rota.core.models import LimitRow, NextDue
 from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerEngine
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres import diagnostics, limits, migrations
+from rota.engines.base.statements import Steps
+from rota.engines.postgres import claim, diagnostics, limits, migrations, queries
 from rota.engines.postgres.batches import PostgresBatches
 from rota.engines.postgres.config import Config
-from rota.engines.postgres.connection import SERVER_TIME, SLOW_STATEMENT_TIMEOUT
+from rota.engines.postgres.connection import SERVER_TIME, SLOW_STATEMENT_TIMEOUT, Connection
+from rota.engines.postgres.dump import PostgresDump
 from rota.engines.postgres.errors import PostgresErrors
 from rota.engines.postgres.executor import PostgresExecutor
 from rota.engines.postgres.external import ExternalTransaction, StoreIdentity
-from rota.engines.postgres.monitoring import PostgresWatching
+from rota.engines.postgres.monitoring import PostgresMonitoring
 from rota.engines.postgres.notifier import NOTIFY, PostgresNotifier
 from rota.engines.postgres.queue import PostgresQueue
 from rota.engines.postgres.schedules import PostgresSchedules
@@ -33,8 +34,7 @@ from rota.engines.protocol import (
     QueueEngine,
     ScheduleEngine,
 )
-
-_QUEUES = Statement('SELECT name FROM {schema}.queue_names() AS n (name) ORDER BY name COLLATE "C"')
+from rota.errors import EngineUnavailable
 
 
 class PostgresEngine(ServerEngine):
@@ -47,7 +47,7 @@ class PostgresEngine(ServerEngine):
         """Connect, check the server, and create or migrate the schema if the settings allow it."""
         super().__init__(now)
         self.url = config.url
-        self.place = config.store_id
+        self.store_id = config.store_id
         self.schema = config.schema
         self._errors = PostgresErrors(config.url, config.schema, config.secrets)
         self.executor = PostgresExecutor(config, self._errors)
@@ -55,6 +55,10 @@ class PostgresEngine(ServerEngine):
         self._context = TransactionContext(config, self._errors, self.executor, self.notifier, self.injected_now)
         self._transactions = TransactionManager(self._context)
         self._identity = StoreIdentity(self.executor)
+        self.batches = cast(BatchEngine, PostgresBatches(self.executor, self.injected_now))
+        self.schedules = cast(ScheduleEngine, PostgresSchedules(self.executor, self.injected_now))
+        self.monitoring = cast(MonitoringEngine, PostgresMonitoring(self.executor, self.injected_now))
+        self.transfer = cast(DumpEngine, PostgresDump(self.executor, self.injected_now))
         try:
             self._open(config)
         except BaseException:
@@ -68,66 +72,55 @@ class PostgresEngine(ServerEngine):
             diagnostics.check_server(connection, config)
             self.clock.synchronize(lambda: connection.run(SERVER_TIME, timeout=timeout)[0][0])
             if config.migrate or config.create:
-                with connection.time_limit(SLOW_STATEMENT_TIMEOUT):
-                    migrations.migrate(connection, self.schema, self._errors, only_create=not config.migrate)
+                self._migrate(connection, only_create=not config.migrate)
             with connection.time_limit(timeout):
-                version = migrations.read_version(connection, self.schema, self._errors)
+                version = migrations.read_version(connection, self.schema)
             migrations.check_version(version, self.schema, self.url)
         except psycopg.Error as error:
             raise self._errors.refused(error) from self._errors.cause(error)
         finally:
             checkout.release()
 
-    # -- Operations --------------------------------------------------------------------------------------------------
+    def _migrate(self, connection: Connection, *, only_create: bool) -> None:
+        try:
+            with connection.time_limit(SLOW_STATEMENT_TIMEOUT):
+                migrations.migrate(connection, self.schema, only_create=only_create)
+        except psycopg.errors.InsufficientPrivilege as error:
+            raise EngineUnavailable(
+                f"{self._errors.describe(error)}: this role may not change the schema; have its owner run "
+                "`rota migrate`, or the SQL that `rota migrate --sql` prints",
+                lasting=True,
+            ) from None
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
         """Return the operations of a queue."""
-        return cast(QueueEngine, PostgresQueue(self, name, options))
-
-    @property
-    def batches(self) -> BatchEngine:
-        """The batches of the store."""
-        return cast(BatchEngine, PostgresBatches(self))
-
-    @property
-    def schedules(self) -> ScheduleEngine:
-        """The schedules of the store."""
-        return cast(ScheduleEngine, PostgresSchedules(self))
-
-    @property
-    def monitoring(self) -> MonitoringEngine:
-        """What operators see of the store."""
-        return cast(MonitoringEngine, PostgresWatching(self))
-
-    @property
-    def moving(self) -> DumpEngine:
-        """The contents of the store, for another one."""
-        # It is imported here, because most programs never move a store.
-        from rota.engines.postgres.dump import PostgresMoving
-
-        return cast(DumpEngine, PostgresMoving(self))
+        channel = self.notifier.channel if self.notifier.enabled else None
+        return cast(QueueEngine, PostgresQueue(self.executor, self.injected_now, name, options, channel))
 
     @read_operation
     def queues(self) -> Steps[list[str]]:
-        """Return the names of the queues that have jobs, options or a suspension, in order."""
-        return [name for (name,) in (yield _QUEUES, ())]
+        """Return the sorted names of the queues that have jobs, options or a pause."""
+        return queries.queue_names(self.injected_now())
+
+    @read_operation
+    def poll(self, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:
+        """Return when each queue may have work."""
+        return claim.poll(self.injected_now(), queues)
 
     @operation
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> Steps[None]:
-        """Define a limit that queues share, or change it."""
+        """Create or replace a shared limit."""
         yield from limits.define(self.injected_now(), rules.shared_limit(name), max_running, rate)
 
     @read_operation
     def limits(self) -> Steps[list[LimitRow]]:
-        """Return the limits that queues can share, by name."""
+        """Return the shared limits, sorted by name."""
         return (yield from limits.list_shared(self.injected_now()))
 
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:
         """Notify the listeners of a channel."""
         yield NOTIFY, self.notifier.notification(channel, payload)
-
-    # -- Transactions ------------------------------------------------------------------------------------------------
 
     def begin(self) -> EngineTransaction:
         """Begin a transaction."""
@@ -145,7 +138,7 @@ class PostgresEngine(ServerEngine):
     def diagnostics(self) -> Steps[dict[str, Any]]:
         """Return the data for `rota doctor`."""
         return (yield from diagnostics.gather()) | {
-            "place": self.place,
+            "store_id": self.store_id,
             "schema": self.schema,
             "clock_ahead_seconds": self.clock.offset_seconds,
             "pooler": self.executor.pool.is_behind_pooler,

@@ -16,7 +16,6 @@ from psycopg.rows import tuple_row
 from rota.engines.base.adapters import CallerConnection, CallersTransaction, recognise, wrong_engine
 from rota.engines.base.operations import BoundOperation, Executor, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
-from rota.engines.postgres.arrays import Array
 from rota.engines.postgres.connection import ENCODINGS, AsyncCursor, Cursor, with_schema
 from rota.engines.postgres.errors import sqlstate
 from rota.engines.postgres.transaction import BaseTransaction, TransactionContext
@@ -154,7 +153,7 @@ class ExternalTransaction(CallersTransaction, BaseTransaction):
     def _render(self, statement: Statement, values: Sequence[Any]) -> tuple[Statement, Sequence[Any]]:
         sql = with_schema(statement.text, self._schema)
         if self._adapter.numbers_parameters:
-            sql = _number_placeholders(sql, tuple(value.type if isinstance(value, Array) else None for value in values))
+            sql = _number_placeholders(sql)
         return statement._replace(text=sql), values
 
     @contextmanager
@@ -172,18 +171,10 @@ class ExternalTransaction(CallersTransaction, BaseTransaction):
 
 
 @lru_cache(maxsize=1024)
-def _number_placeholders(sql: str, array_types: tuple[str | None, ...]) -> str:
-    """Replace `%s` by `$1`, `$2` and so on. Array literals are cast from text, or asyncpg would expect lists."""
+def _number_placeholders(sql: str) -> str:
+    """Replace `%s` by `$1`, `$2` and so on."""
     numbers = itertools.count(1)
-
-    def replace(match: re.Match[str]) -> str:
-        if match[0] == "%%":
-            return "%"
-        number = next(numbers)
-        array_type = array_types[number - 1]
-        return f"${number}" if array_type is None else f"${number}::text::{array_type}"
-
-    return re.sub("%[s%]", replace, sql)
+    return re.sub("%[s%]", lambda match: "%" if match[0] == "%%" else f"${next(numbers)}", sql)
 
 
 def _packages(instance: object) -> set[str]:

@@ -33,7 +33,7 @@ PREPARE_THRESHOLD = 5
 
 # The function keeps job IDs and lease tokens from repeating after the server has lost recent commits.
 CHECK_SESSION = Statement(
-    "SELECT {schema}.protect_counter(), current_setting('default_transaction_isolation'), pg_backend_pid()"
+    "SELECT {schema}.protect_id_sequence(), current_setting('default_transaction_isolation'), pg_backend_pid()"
 )
 # Without this, a statement that timed out while waiting for a lock would keep its server process.
 DETECT_DISCONNECTS = Statement("SET client_connection_check_interval = '5s'", returns_rows=False)
