@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from rota.core import rules
@@ -11,6 +12,7 @@ from rota.core.models import JobFilter, Position, RedriveRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits, queries
 from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, to_bigints, to_json, without_nulls
+from rota.errors import EngineBusy, OutcomeUnknown, RotaError
 
 CANCEL = Statement(f"SELECT {{schema}}.cancel(%s, %s, {BIGINTS})")
 RUN_NOW = Statement("SELECT {schema}.run_now(%s, %s, %s)")
@@ -66,7 +68,8 @@ def purge(now: int | None, queue: str, where: JobFilter) -> Steps[int]:
     encoded = queries.encode_filter(where)
     total, cursor = 0, -1
     while cursor is not None:
-        ((count, cursor),) = yield PURGE_CHUNK, (now, queue, where.state, now, queue, encoded, cursor, end_id)
+        with _report_partial("purge", total):
+            ((count, cursor),) = yield PURGE_CHUNK, (now, queue, where.state, now, queue, encoded, cursor, end_id)
         total += count
     return total
 
@@ -75,12 +78,28 @@ def sweep(now: int | None, queue: str) -> Steps[int]:
     """Clean up in chunks, and return the number of expired jobs that were dead-lettered."""
     total, has_more = 0, True
     while has_more:
-        ((expired, has_more),) = yield SWEEP, (now, queue)
+        with _report_partial("sweep", total):
+            ((expired, has_more),) = yield SWEEP, (now, queue)
         total += expired
     cursor: Sequence[Any] = (-1, "")
     while cursor[0] is not None:
-        (cursor,) = yield SWEEP_KEYS, (now, queue, *cursor)
+        with _report_partial("sweep", total):
+            (cursor,) = yield SWEEP_KEYS, (now, queue, *cursor)
     return total
+
+
+@contextmanager
+def _report_partial(action: str, count: int) -> Iterator[None]:
+    """Keep a chunk's error from claiming that nothing changed, once earlier chunks have committed."""
+    try:
+        yield
+    except RotaError as error:
+        if not count:
+            raise
+        kind = EngineBusy if isinstance(error, EngineBusy) else OutcomeUnknown
+        raise kind(
+            f"the {action} stopped after {count} jobs and can be repeated. Its next chunk failed: {error}"
+        ) from error
 
 
 def store_options(now: int | None, queue: str, options: dict[str, Any]) -> Steps[None]:

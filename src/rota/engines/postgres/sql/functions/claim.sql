@@ -79,14 +79,13 @@ END $$;
 
 -- Locks the first p_n claimable jobs, and returns them in queue order.
 CREATE OR REPLACE FUNCTION _lock_ready(p_now bigint, p_options queues, p_n bigint, p_min_priority bigint)
-RETURNS TABLE (row_id tid, priority integer, is_grouped boolean, is_last_attempt boolean) LANGUAGE plpgsql AS $$
+RETURNS SETOF candidate LANGUAGE plpgsql AS $$
 DECLARE
-    -- Halfway between the sort keys of p_min_priority and those of the next lower priority.
-    v_max_key numeric := coalesce((0.5 - p_min_priority) * 1e40, 'Infinity');
+    v_max_key numeric := coalesce(_priority_end(p_min_priority), 'Infinity');
     v_ranges key_range[];
     v_priorities_differ boolean;
 BEGIN
-    SELECT array_agg(r), max(high) - min(low) > 0.5e40 INTO v_ranges, v_priorities_differ
+    SELECT array_agg(r), max(high) - min(low) > _priority_end(0) INTO v_ranges, v_priorities_differ
     FROM _ranges(p_options.name, 'ready') r WHERE low < v_max_key;
     IF p_options.transport AND v_priorities_differ THEN
         -- In a transport, priority filters but does not sort. Interleave the first jobs of all ranges, with some to
@@ -98,7 +97,7 @@ BEGIN
     END IF;
     RETURN QUERY
     SELECT ready.* FROM unnest(v_ranges) r, LATERAL (
-        SELECT ctid, j.priority, group_key IS NOT NULL, (attempts + 1 >= max_attempts) IS TRUE FROM jobs j
+        SELECT ctid, priority, group_key, _group_order(j, p_options.ordered), _is_last_attempt(j) FROM jobs j
         WHERE _in_range(j, r) AND sort_key < v_max_key AND NOT _is_expired(j, p_now)
             -- Invariant 4 in groups.sql.
             AND (group_key IS NULL OR NOT EXISTS (
@@ -110,6 +109,20 @@ BEGIN
     LIMIT p_n;
 END $$;
 
+-- Continues the round robin beyond p_heads, which are all of the ready heads of one priority, in a queue without group
+-- limits. This spares a refresh for every job when a few groups have most of the work.
+CREATE OR REPLACE FUNCTION _lock_successors(p_now bigint, p_heads candidate[], p_n bigint) RETURNS SETOF candidate
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN QUERY
+    SELECT successor.* FROM unnest(p_heads) WITH ORDINALITY head, LATERAL (
+        SELECT ctid, priority, group_key, sort_key, _is_last_attempt(j) FROM jobs j
+        WHERE group_key = head.group_key AND stage = 'blocked' AND NOT _is_expired(j, p_now)
+            AND sort_key BETWEEN head.group_order AND _priority_end(head.priority)
+        ORDER BY sort_key LIMIT ceil(p_n::numeric / cardinality(p_heads)) FOR UPDATE SKIP LOCKED) successor
+    ORDER BY row_number() OVER (PARTITION BY head.ordinality ORDER BY sort_key), head.ordinality LIMIT p_n;
+END $$;
+
 -- Locks the jobs for one round of a claim: at most p_n, of which those after the first p_required are prefetched.
 -- o_has_successors says whether leasing them can make other jobs of their groups claimable.
 CREATE OR REPLACE FUNCTION _choose_jobs(
@@ -117,18 +130,26 @@ CREATE OR REPLACE FUNCTION _choose_jobs(
     OUT o_rows tid[], OUT o_has_successors boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    v_job record;
-    v_successor_priority integer;
+    v_jobs candidate[];
+    v_head_priority integer;
+    v_job candidate;
 BEGIN
-    FOR v_job IN SELECT * FROM _lock_ready(p_now, p_options, p_n, p_min_priority) WITH ORDINALITY LOOP
+    SELECT array_agg(job), max(priority) FILTER (WHERE group_key IS NOT NULL) INTO v_jobs, v_head_priority
+    FROM _lock_ready(p_now, p_options, p_n, p_min_priority) job;
+    o_has_successors := v_head_priority IS NOT NULL AND p_options.max_running_per_group IS DISTINCT FROM 1;
+    IF o_has_successors THEN
         -- A successor goes to the back of its priority, which is still ahead of all lower priorities.
-        EXIT WHEN v_job.priority < v_successor_priority OR v_job.ordinality > p_required AND v_job.is_last_attempt;
-        o_rows := o_rows || v_job.row_id;
-        IF v_job.is_grouped AND p_options.max_running_per_group IS DISTINCT FROM 1 THEN
-            v_successor_priority := v_job.priority;
+        v_jobs := ARRAY(SELECT job FROM unnest(v_jobs) job WHERE priority >= v_head_priority);
+        IF p_options.max_running_per_group IS NULL AND p_options.group_rate_interval IS NULL THEN
+            v_jobs := v_jobs || ARRAY(SELECT _lock_successors(
+                p_now, ARRAY(SELECT job FROM unnest(v_jobs) job WHERE group_key IS NOT NULL), p_n - cardinality(v_jobs)));
         END IF;
+    END IF;
+    o_rows := '{}';
+    FOREACH v_job IN ARRAY coalesce(v_jobs, '{}') LOOP
+        EXIT WHEN cardinality(o_rows) >= p_required AND v_job.is_last_attempt;
+        o_rows := o_rows || v_job.row_id;
     END LOOP;
-    o_has_successors := v_successor_priority IS NOT NULL;
 END $$;
 
 -- Leases up to p_n jobs, and then up to p_prefetch more that are not on their last attempt. The stage of each returned
@@ -170,11 +191,11 @@ BEGIN
         v_wanted := _reserve_capacity(p_now, v_options.limit_keys, v_wanted);
     END IF;
 
-    -- Each round leases at most one job per group.
+    -- Leasing a head can make its successor claimable, so a queue with groups may need several rounds.
     FOR round IN 1 .. c_max_rounds LOOP
         EXIT WHEN v_wanted = 0 OR v_status = 'again';
         v_chosen := _choose_jobs(clock(p_now), v_options, v_wanted - v_leased, p_n - v_leased, p_min_priority);
-        EXIT WHEN v_chosen.o_rows IS NULL;
+        EXIT WHEN v_chosen.o_rows = '{}';
         v_now := clock(p_now);
         RETURN QUERY
         WITH leased AS (

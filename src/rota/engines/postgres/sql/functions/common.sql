@@ -34,6 +34,11 @@ CREATE OR REPLACE FUNCTION _due_key(p_now bigint) RETURNS numeric LANGUAGE sql I
     SELECT sort_key(0, p_now + 1, 0)
 $$;
 
+-- Lies between the sort keys of a priority and those of the next lower one.
+CREATE OR REPLACE FUNCTION _priority_end(p_priority bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS $$
+    SELECT (0.5 - p_priority) * 1e40
+$$;
+
 -- The time in a sort key that has no priority.
 CREATE OR REPLACE FUNCTION _key_time(p_key numeric) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
     SELECT div(p_key, 1e20)::bigint
@@ -63,6 +68,11 @@ $$;
 
 CREATE OR REPLACE FUNCTION _is_leased(j jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT j.stage = 'running' AND j.claim_expires_at >= p_now AND NOT j.is_lease_revoked
+$$;
+
+-- Whether claiming the job would use its last attempt.
+CREATE OR REPLACE FUNCTION _is_last_attempt(j jobs) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT (j.attempts + 1 >= j.max_attempts) IS TRUE
 $$;
 
 -- Whether the lease of the job's last attempt has expired.

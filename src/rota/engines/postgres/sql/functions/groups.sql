@@ -1,6 +1,6 @@
 -- Groups: round robin, strict ordering and per-group limits.
 --
--- Only one job of a group, its head, competes in the queue. The others are blocked, where claims never read them.
+-- Only one job of a group, its head, competes in the queue. The others are blocked, so they cost other groups nothing.
 --
 -- Enqueues and settlements may run in an application's long transaction, so they must not lock anything that a group
 -- shares. They only append to dirty_groups. The next claim refreshes those groups: it consumes the rows, and promotes or
@@ -8,8 +8,8 @@
 --
 --   1. Only the holder of the queue's group lock promotes jobs or writes the groups table. So a group has one head at
 --      most.
---   2. A job is promoted only while its group is below max_running_per_group, and only a head can be claimed. So the
---      limit holds although claims do not need the lock. An expired lease counts until its job has been requeued.
+--   2. A job is promoted only while its group is below max_running_per_group, and in such a group only the head can be
+--      claimed. So the limit holds although claims do not need the lock. An expired lease counts until it is requeued.
 --   3. Every change that could call for a different head commits with a row in dirty_groups. So no job is stranded,
 --      however enqueues and settlements interleave.
 --   4. A head cannot be claimed while such a row invalidates it, or announces a job that sorts before it. So order,
@@ -94,6 +94,15 @@ END $$;
 
 -- Refresh
 
+-- A queue's oldest rows in dirty_groups.
+CREATE OR REPLACE FUNCTION _dirty_chunk(p_queue text) RETURNS TABLE (row_id tid, group_key text)
+LANGUAGE sql STABLE AS $$
+    SELECT dirty.* FROM _ranges(p_queue, 'dirty_groups') r, LATERAL (
+        SELECT ctid, group_key FROM dirty_groups WHERE queue = p_queue AND sort_key BETWEEN r.low AND r.high
+        ORDER BY sort_key) dirty
+    LIMIT {CLEANUP_LIMIT}
+$$;
+
 -- Folds rows of dirty_groups, oldest first, into a group's state.
 CREATE OR REPLACE FUNCTION _apply_changes(p_options queues, p_state groups, p_changes dirty_groups[]) RETURNS groups
 LANGUAGE plpgsql IMMUTABLE AS $$
@@ -120,7 +129,8 @@ CREATE OR REPLACE FUNCTION _current_group_state(p_options queues, p_group_key te
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN _apply_changes(p_options, (SELECT g FROM _group_state(p_group_key) g),
-        ARRAY(SELECT d FROM dirty_groups d WHERE group_key = p_group_key ORDER BY sort_key));
+        ARRAY(SELECT d FROM dirty_groups d WHERE group_key = p_group_key
+            AND sort_key >= (SELECT min(low) FROM _ranges(p_options.name, 'dirty_groups')) ORDER BY sort_key));
 END $$;
 
 -- The stage and sort key that a job would have as its group's head. NULL while the group is paused indefinitely.
@@ -268,7 +278,7 @@ BEGIN
 END $$;
 
 -- Refreshes one chunk of dirty groups without waiting for any lock. Returns 'done', 'again' if there may be more, or
--- 'busy' if another transaction holds the group lock. Never call this in an application's transaction.
+-- 'busy' if another transaction holds the group lock. It needs a snapshot taken after the lock.
 CREATE OR REPLACE FUNCTION _refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     v_options queues;
@@ -276,16 +286,11 @@ DECLARE
     v_plans group_plan[];
     v_now bigint;
 BEGIN
-    IF NOT _try_group_lock(p_queue) THEN
+    IF NOT _is_read_committed() OR NOT _try_group_lock(p_queue) THEN
         RETURN 'busy';
     END IF;
     WITH consumed AS (
-        DELETE FROM dirty_groups d WHERE ctid = ANY (ARRAY(
-            SELECT dirty.ctid FROM _ranges(p_queue, 'dirty_groups') r, LATERAL (
-                SELECT ctid FROM dirty_groups WHERE queue = p_queue AND sort_key BETWEEN r.low AND r.high
-                ORDER BY sort_key) dirty
-            LIMIT {CLEANUP_LIMIT}))
-        RETURNING d
+        DELETE FROM dirty_groups d WHERE ctid = ANY (ARRAY(SELECT row_id FROM _dirty_chunk(p_queue))) RETURNING d
     )
     SELECT array_agg(d) INTO v_changes FROM consumed;
     IF v_changes IS NULL THEN

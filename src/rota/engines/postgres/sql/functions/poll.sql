@@ -12,6 +12,15 @@ BEGIN
         (SELECT min(until) FROM pauses WHERE queue = p_queue AND until > p_since));
 END $$;
 
+-- The earliest start that a rate limit imposes on a dirty group, whose head has no timer yet.
+CREATE OR REPLACE FUNCTION _next_dirty_group_start(p_now bigint, p_options queues) RETURNS bigint
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT min(_group_starts_at(p_now, p_options, _current_group_state(p_options, group_key)))
+        FROM (SELECT DISTINCT group_key FROM _dirty_chunk(p_options.name)) dirty
+        WHERE p_options.group_rate_interval IS NOT NULL);
+END $$;
+
 -- When to repeat a claim that started p_elapsed ago and found nothing. Mirrors rota.core.rules.next_due.
 CREATE OR REPLACE FUNCTION next_due(
     p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_running_limit boolean
@@ -29,7 +38,7 @@ BEGIN
     SELECT until INTO o_due_at FROM _active_pause(v_since, p_queue, '');
     v_is_paused := FOUND;
     IF NOT v_is_paused THEN
-        o_due_at := _next_timer(p_queue, v_since);
+        o_due_at := least(_next_timer(p_queue, v_since), _next_dirty_group_start(o_now, v_options));
     END IF;
 
     SELECT max(_next_start(o_now, rate_full_at, rate_interval, rate_burst)), count(max_running) > 0

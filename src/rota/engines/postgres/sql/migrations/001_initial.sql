@@ -362,6 +362,9 @@ CREATE TYPE lease_renewal AS (id bigint, token bigint, extend bigint, progress t
 -- An inclusive range of sort keys.
 CREATE TYPE key_range AS (queue text, kind text, low numeric, high numeric);
 
+-- A job that a claim has locked.
+CREATE TYPE candidate AS (row_id tid, priority integer, group_key text, group_order numeric, is_last_attempt boolean);
+
 -- What a refresh is going to do to one group.
 CREATE TYPE group_plan AS (
     state groups,
