@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import ctypes
 import multiprocessing
 import os
+import signal
 import sys
+import traceback
 from collections.abc import Callable
 from typing import Any
 
@@ -45,3 +48,23 @@ def _call(reader: Any, function: Callable[..., object], arguments: tuple[Any, ..
     reader.close()
     sys.stdin = os.fdopen(0, closefd=False)
     function(*arguments)
+
+
+def fork(action: Callable[[], object], *, in_c: bool = False) -> int:
+    """Run an action in a fork of this process and return its PID. `in_c` bypasses Python's fork hooks, like uWSGI."""
+    pid: int = ctypes.PyDLL(None).fork() if in_c else os.fork()
+    if pid:
+        return pid
+    signal.alarm(int(PATIENCE))
+    try:
+        action()
+    except BaseException:
+        traceback.print_exc()
+        os._exit(1)
+    os._exit(0)
+
+
+def join(pid: int) -> None:
+    """Wait for a child of `fork` and check that it succeeded."""
+    _, status = os.waitpid(pid, 0)
+    assert os.waitstatus_to_exitcode(status) == 0

@@ -80,9 +80,9 @@ def test_connection_of_another_engine(engine: str, queue: Any, tmp_path: Path, e
     alchemy = sqlalchemy.create_engine(url)
 
     with alchemy.connect() as other:
-        with pytest.raises(TypeError, match="does not lead to"):
+        with pytest.raises(TypeError, match="another kind of database"):
             queue.enqueue("job", tx=other)
-        with pytest.raises(TypeError, match="does not lead to"):
+        with pytest.raises(TypeError, match="another kind of database"):
             queue.enqueue("job", tx=other.connection.driver_connection)
     alchemy.dispose()
 

@@ -1,14 +1,13 @@
-"""Engines on a file of the test, with a clock that the test moves."""
-
-from __future__ import annotations
+"""Stores on a temporary database file."""
 
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from rota.engines.sqlite import SqliteEngine, open_sqlite
+import rota
 from rota.testing import ManualClock
 
 
@@ -18,25 +17,23 @@ def clock() -> ManualClock:
 
 
 @pytest.fixture
-def path(tmp_path: Path) -> str:
-    return str(tmp_path / "rota.db")
+def path(tmp_path: Path) -> Path:
+    return tmp_path / "rota.db"
 
 
 @pytest.fixture
-def opening(path: str, clock: ManualClock) -> Iterator[Callable[..., SqliteEngine]]:
-    """Open the file once more. All engines are closed after the test."""
-    engines: list[SqliteEngine] = []
-
-    def open_it(**options: Any) -> SqliteEngine:
-        options = {"now": clock.now_microseconds, "durability": "normal", "busy_timeout": 20} | options
-        engines.append(open_sqlite(path, url=f"sqlite:///{path}", **options))
-        return engines[-1]
-
-    yield open_it
-    for engine in engines:
-        engine.close()
+def open_store(path: Path, clock: ManualClock) -> Iterator[Callable[..., rota.Store]]:
+    """Open another store on the same file. It has its own connections, as another process would."""
+    defaults: dict[str, Any] = {"clock": clock, "durability": "normal", "busy_timeout": 60}
+    with ExitStack() as stack:
+        yield lambda **options: stack.enter_context(rota.open(f"sqlite:///{path}", **defaults | options))
 
 
 @pytest.fixture
-def engine(opening: Callable[..., SqliteEngine]) -> SqliteEngine:
-    return opening()
+def store(open_store: Callable[..., rota.Store]) -> rota.Store:
+    return open_store()
+
+
+@pytest.fixture
+def queue(store: rota.Store) -> Any:
+    return store.queue("mail")

@@ -1,267 +1,212 @@
-"""The cost of an operation does not grow with the backlog (C8), counted in steps of SQLite's virtual machine."""
-
-from __future__ import annotations
+"""Cost does not grow with the backlog, measured in SQLite's virtual machine instructions. Contract: C8."""
 
 import re
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from engines.sqlite.jobs import HOUR, JOB, SECOND, ack, claim_one, job
-from rota.core.models import Claim, JobFilter, Settlement
-from rota.core.rules import CLEANUP_LIMIT, DEFAULT_JOB_OPTIONS, GROUP_COUNT_LIMIT
-from rota.engines.sqlite import SqliteEngine
-from rota.engines.sqlite.finding import FEW
-from rota.engines.sqlite.queue import SqliteQueue
+import rota
+from rota.core import rules
+from rota.engines.sqlite import wal
 from rota.testing import ManualClock
+from support.sqlite import count_steps, traced_writes
 
-SMALL, LARGE = 200, 1_200
-# A deeper tree costs a few comparisons more, which are no steps of their own.
-GROWTH = 1.1
-ONE_ATTEMPT = DEFAULT_JOB_OPTIONS._replace(max_attempts=1)
-
-
-def count_steps(engine: SqliteEngine, action: Callable[[], Any]) -> int:
-    count = 0
-
-    def step() -> None:
-        nonlocal count
-        count += 1
-
-    engine.queues()
-    connections = [cursor.connection for cursor in (engine.writer._cursor, engine._reader._cursor) if cursor]
-    for connection in connections:
-        connection.set_progress_handler(step, 1)
-    action()
-    for connection in connections:
-        connection.set_progress_handler(None, 1)
-    assert count > 0
-    return count
+SIZES = (100, 700)
+HOUR = 3_600
+BACKLOGS = [
+    "ready",
+    "delayed",
+    "expired",
+    "running",
+    "lease expired",
+    "exhausted",
+    "retrying",
+    "dead",
+    "unique",
+    "one group",
+    "many groups",
+]
 
 
-def fill(queue: SqliteQueue, clock: ManualClock, backlog: str, number: int) -> None:
-    """Enqueue a backlog in front of, or around, one job that can be claimed."""
-    if backlog == "delayed":
-        queue.enqueue_many([job(delay=HOUR, priority=9)] * number)
-    elif backlog == "expired":
-        queue.enqueue_many([job(expires=SECOND, priority=9)] * number)
-        clock.advance(2)
-    elif backlog == "keyed":
-        queue.enqueue_many([job(key=str(key)) for key in range(number)])
-    elif backlog == "one group":
-        queue.enqueue_many([job(group="one")] * number)
-    elif backlog == "groups":
-        queue.enqueue_many([job(group=f"group {number}") for number in range(number)])
-    else:
-        queue.enqueue_many([job(stamp=ONE_ATTEMPT if backlog == "without attempts" else DEFAULT_JOB_OPTIONS)] * number)
-        if backlog != "ready":
-            visibility = HOUR if backlog == "running" else SECOND
-            assert len(queue.claim("worker", number, visibility, None)) == number
-            clock.advance(0 if backlog == "running" else 2)
-    queue.enqueue(JOB)
+def assert_constant(costs: list[int], label: str = "") -> None:
+    # The counter has a resolution of ten instructions per statement.
+    assert costs[1] <= 1.1 * costs[0] + 100, label
 
 
-BACKLOGS = ["ready", "delayed", "running", "expired", "lapsed", "without attempts", "keyed", "one group", "groups"]
+def fill(queue: Any, clock: ManualClock, backlog: str, size: int, **extra: Any) -> None:
+    def spec(index: int) -> rota.JobSpec:
+        options: dict[str, Any] = {
+            "delayed": {"delay": HOUR, "priority": 9},
+            "expired": {"expires": 1, "priority": 9},
+            "exhausted": {"max_attempts": 1},
+            "unique": {"unique_key": f"key {index}"},
+            "one group": {"group": "tenant"},
+            "many groups": {"group": f"tenant {index}"},
+        }
+        return rota.JobSpec(index, **options.get(backlog, {}), **extra)
+
+    queue.enqueue_many(map(spec, range(size)))
+    if backlog in ("running", "lease expired", "exhausted", "retrying", "dead"):
+        for job in queue.claim_batch("worker", size, visibility=HOUR if backlog == "running" else 1):
+            if backlog == "retrying":
+                job.retry("error", delay=HOUR)
+            elif backlog == "dead":
+                job.fail("error")
+    clock.advance(2)
+
+
+def cycle(queue: Any) -> None:
+    queue.enqueue("job")
+    assert queue.claim_one().ack()
 
 
 @pytest.mark.parametrize("limit", [None, 1, 3])
 @pytest.mark.parametrize("backlog", BACKLOGS)
-def test_claim_and_ack_cost_the_same_with_any_backlog(
-    engine: SqliteEngine, clock: ManualClock, backlog: str, limit: int | None
-) -> None:
-    """C8"""
+def test_enqueue_claim_and_ack(store: rota.Store, clock: ManualClock, backlog: str, limit: int | None) -> None:
     costs = []
-    for number in (SMALL, LARGE):
-        queue = engine.queue(f"queue {number}", {} if limit is None else {"max_running_per_group": limit})
-        fill(queue, clock, backlog, number)
-        # The claims that meet lapsed or expired jobs clean them in rounds, once.
-        for _ in range(LARGE // CLEANUP_LIMIT + 2):
-            queue.enqueue(JOB)
-            ack(queue, claim_one(queue))
-        costs.append(count_steps(engine, lambda queue=queue: ack(queue, claim_one(queue))))
+    for size in SIZES:
+        queue = store.queue(f"queue {size}", max_running_per_group=limit)
+        fill(queue, clock, backlog, size)
+        cycle(queue)  # Runs the timers that are due, which happens once per job.
+        costs.append(count_steps(store, partial(cycle, queue)))
 
-    assert costs[1] <= costs[0] * GROWTH
+    assert_constant(costs)
 
 
-OPERATIONS: dict[str, Callable[[SqliteQueue, Sequence[Claim]], Any]] = {
-    "enqueue": lambda queue, _: queue.enqueue(JOB),
-    "enqueue with a key": lambda queue, _: queue.enqueue(job(key="key")),
-    "enqueue in a group": lambda queue, _: queue.enqueue(job(group="one")),
-    "heartbeat": lambda queue, claims: queue.heartbeat(claims[:1], None),
-    "retry": lambda queue, claims: queue.settle([Settlement(claims[0], "retry", delay=SECOND, error="broken")]),
-    "fail": lambda queue, claims: queue.settle([Settlement(claims[0], "fail", error="broken")]),
-    "release": lambda queue, claims: queue.settle([Settlement(claims[0], "release")]),
-    "ack several": lambda queue, claims: ack(queue, *claims),
-    "cancel": lambda queue, claims: queue.cancel(claims[0].id),
-    "next_due": lambda queue, _: queue.next_due(),
-    "get": lambda queue, claims: queue.get(claims[0].id),
-    "peek": lambda queue, _: queue.peek(10),
-    "explain_input": lambda queue, _: queue.explain_input(None, "one"),
-    "pause": lambda queue, _: queue.pause("one", None, None),
+OPERATIONS: dict[str, Callable[[Any, Any], object]] = {
+    "enqueue with a key": lambda queue, job: queue.enqueue("job", unique_key="new"),
+    "enqueue in a group": lambda queue, job: queue.enqueue("job", group="tenant"),
+    "batch": lambda queue, job: queue.enqueue_batch(["job"], then=rota.JobSpec("callback")).cancel(),
+    "heartbeat": lambda queue, job: job.heartbeat(),
+    "retry": lambda queue, job: (job.retry("error", delay=1), queue.run_now(job.id)),
+    "redrive": lambda queue, job: (job.fail("error"), queue.redrive([job.id])),
+    "release": lambda queue, job: job.release(),
+    "ack by ID": lambda queue, job: queue.ack_batch([job.id], job.worker_id),
+    "cancel": lambda queue, job: queue.cancel(job.id),
+    "get": lambda queue, job: queue.get_job(job.id),
+    "peek": lambda queue, job: queue.peek(10),
+    "explain": lambda queue, job: queue.explain(group="tenant"),
+    "pause": lambda queue, job: (queue.pause("tenant"), queue.resume("tenant")),
+    "sweep": lambda queue, job: queue.sweep_expired(),
+    "first page": lambda queue, job: queue.jobs(limit=10),
+    "last page": lambda queue, job: queue.jobs(limit=10, newest_first=True),
+    "retrying jobs": lambda queue, job: queue.jobs("retrying", limit=10),
+    "scheduled jobs": lambda queue, job: queue.jobs("scheduled", limit=10),
+    "processing jobs": lambda queue, job: queue.jobs("processing"),
+    "dead jobs of a group": lambda queue, job: queue.dead_letters(where=rota.DeadLetterFilter(group="tenant")),
+    "recent dead jobs": lambda queue, job: queue.dead_letters(where=rota.DeadLetterFilter(since=job.claimed_at)),
+    "next due time": lambda queue, job: queue.context.engine.next_due(),
+    "poll": lambda queue, job: queue.context.session.engine.poll([queue.name, "empty"]),
 }
 
 
-def test_other_operations_cost_the_same_with_any_backlog(engine: SqliteEngine, clock: ManualClock) -> None:
-    """C8"""
-    costs: list[dict[str, int]] = []
-    for number in (SMALL, LARGE):
-        queue = engine.queue(f"queue {number}", {})
-        for backlog in ("ready", "delayed", "one group"):
-            fill(queue, clock, backlog, number)
-        costs.append({})
+def test_other_operations(store: rota.Store, clock: ManualClock) -> None:
+    costs = defaultdict(list)
+    for size in SIZES:
+        queue = store.queue(f"queue {size}")
+        for backlog in ("dead", "ready", "delayed", "one group", "many groups"):
+            fill(queue, clock, backlog, size)
         for name, operation in OPERATIONS.items():
-            claims = queue.claim("worker", 10, None, None)
-            queue.stats()
-            costs[-1][name] = count_steps(engine, partial(operation, queue, claims))
-        queue.purge(JobFilter())
+            costs[name].append(count_steps(store, partial(operation, queue, queue.claim_one())))
 
-    assert [name for name in OPERATIONS if costs[1][name] > costs[0][name] * GROWTH] == [], costs
+    for name in OPERATIONS:
+        assert_constant(costs[name], name)
 
 
-def test_a_page_of_jobs_reads_a_bounded_number_of_entries(engine: SqliteEngine) -> None:
-    """C8, Q14: also if the jobs of another queue come first."""
-    first, second = engine.queue("first", {}), engine.queue("second", {})
-    first.enqueue_many([JOB] * (2 * FEW))
-    second.enqueue_many([JOB] * FEW)
-    for queue in (first, second):
-        assert count_steps(engine, lambda queue=queue: queue.jobs(JobFilter(), 10, None)) < 20 * FEW
-    assert second.horizon(None) is None
-
-
-def test_a_page_of_a_task_that_has_no_jobs_costs_the_same_with_any_backlog(engine: SqliteEngine) -> None:
-    """C8, Q14"""
-    queue, costs = engine.queue("mail", {}), []
-
-    def look() -> None:
-        assert queue.jobs(JobFilter(name="none", last=queue.horizon(None)), 10, None) == []
-
+def test_counts_and_fruitless_searches_are_bounded(store: rota.Store, queue: Any) -> None:
+    """Contract: Q14."""
+    costs = []
     for _ in range(2):
-        queue.enqueue_many([JOB] * (FEW + 1))
-        costs.append(count_steps(engine, look))
-    assert costs[1] <= costs[0] * GROWTH
+        queue.enqueue_many(range(rules.SEARCH_LIMIT + 1))
+        costs.append(count_steps(store, lambda: (queue.page(name="missing"), queue.stats(), store.overview())))
+
+    assert_constant(costs)
 
 
-@pytest.mark.parametrize(
-    "backlog",
-    ["ready", "lapsed", *(pytest.param(name, marks=pytest.mark.long) for name in ("delayed", "expired", "running"))],
-)
-def test_a_look_at_a_group_costs_the_same_with_any_number_of_jobs(
-    engine: SqliteEngine, clock: ManualClock, backlog: str
-) -> None:
-    """Q14"""
+@pytest.mark.parametrize("backlog", ["ready", "delayed", "expired", "running", "lease expired"])
+def test_inspecting_a_group_is_bounded(store: rota.Store, queue: Any, clock: ManualClock, backlog: str) -> None:
+    """Contract: Q14."""
     costs = []
-    for number in (2 * GROUP_COUNT_LIMIT, 4 * GROUP_COUNT_LIMIT):
-        queue = engine.queue(f"queue {number}", {})
-        delay, expires = HOUR if backlog == "delayed" else None, SECOND if backlog == "expired" else None
-        ids = queue.enqueue_many([job(group="one", delay=delay, expires=expires)] * number)
-        if backlog in ("running", "lapsed"):
-            assert len(queue.claim("worker", number, HOUR if backlog == "running" else SECOND, None)) == number
-        clock.advance(2)
-        looks: list[Callable[[], Any]] = [
-            lambda queue=queue: queue.groups(10, None),
-            lambda queue=queue: queue.explain_input(None, "one"),
-            lambda queue=queue, ids=ids: queue.explain_input(ids[-1], None),
-        ]
-        costs.append([count_steps(engine, look) for look in looks])
-        assert queue.groups(10, None)[0].jobs == GROUP_COUNT_LIMIT
+    for _ in range(2):
+        queue.purge()
+        fill(queue, clock, backlog, (len(costs) + 1) * (rules.GROUP_COUNT_LIMIT + 1), group="tenant")
+        costs.append(count_steps(store, lambda: (queue.groups(), queue.explain(group="tenant"))))
 
-    assert all(later <= earlier * GROWTH for earlier, later in zip(*costs, strict=True)), costs
+    assert_constant(costs)
 
 
-@pytest.mark.parametrize("backlog", ["one group", "groups", "leased", "parked", "below the floor"])
-def test_a_transport_costs_the_same_with_any_backlog(engine: SqliteEngine, backlog: str) -> None:
-    """T2, C8"""
-    costs = []
-    for number in (SMALL, LARGE):
-        transport = engine.queue(f"transport {number}", {"transport": True})
+@pytest.mark.parametrize("backlog", ["one group", "many groups", "leased", "parked", "below the floor"])
+def test_transport_claim_and_ack(store: rota.Store, backlog: str) -> None:
+    """Contract: T2."""
+
+    def measure(size: int) -> int:
+        transport: Any = store.transport(f"transport {size}")
+        for index in range(size):
+            transport.publish("tenant" if backlog == "one group" else f"tenant {index}", "event")
+            if backlog == "leased":
+                transport.claim()
+            elif backlog == "parked":
+                transport.nack(transport.claim(), delay=HOUR)
+        transport.publish("urgent", "event", priority=5)
         floor = 1 if backlog == "below the floor" else None
-        transport.enqueue_many([job(group="one" if backlog == "one group" else f"group {n}") for n in range(number)])
-        if backlog in ("leased", "parked"):
-            leases = transport.claim("worker", number, HOUR, None)
-            assert len(leases) == number
-            if backlog == "parked":
-                transport.settle([Settlement(lease, "retry", delay=HOUR) for lease in leases])
-        transport.enqueue_many([job(group="urgent", priority=5)] * 5)
+        return count_steps(store, lambda: transport.ack(transport.claim(min_priority=floor)))
 
-        def cycle(transport: SqliteQueue = transport, floor: int | None = floor) -> None:
-            ack(transport, *transport.claim("worker", 1, SECOND, floor))
-
-        cycle()
-        costs.append(count_steps(engine, cycle))
-
-    assert costs[1] <= costs[0] * GROWTH
+    assert_constant([measure(size) for size in SIZES])
 
 
-def test_an_idle_look_is_a_handful_of_probes(engine: SqliteEngine) -> None:
-    """X8"""
-    queue = engine.queue("queue", {})
-    queue.enqueue_many([job(delay=HOUR)] * LARGE)
-    queue.claim("worker", 1, None, None)
+def test_group_rates(store: rota.Store, clock: ManualClock) -> None:
+    """Contract: R3."""
+    costs = []
+    for size in SIZES:
+        queue = store.queue(f"queue {size}", rate_per_group="1/h")
+        fill(queue, clock, "many groups", size)
+        queue.claim_batch("worker", size // 2)
+        costs.append(count_steps(store, queue.claim_one))
 
-    assert count_steps(engine, lambda: queue.claim("worker", 1, None, None)) < 200
-
-
-@pytest.mark.parametrize("backlog", ["expired", "without attempts"])
-def test_cleaning_goes_in_rounds_of_a_transaction_each(engine: SqliteEngine, clock: ManualClock, backlog: str) -> None:
-    """C8: other writers never wait for more than 1,000 jobs, and no batch comes back short."""
-    queue = engine.queue("queue", {})
-    fill(queue, clock, backlog, 3 * CLEANUP_LIMIT)
-    queue.enqueue_many([JOB] * 9)
-    statements: list[str] = []
-    assert engine.writer._cursor is not None
-    engine.writer._cursor.connection.set_trace_callback(statements.append)
-
-    assert len(queue.claim("worker", 10, None, None)) == 10
-
-    assert statements.count("COMMIT") >= 3
-    rounds = "\n".join(statements).split("COMMIT")
-    assert max(text.count("stage, running, place") for text in rounds) <= CLEANUP_LIMIT
+    assert_constant(costs)
 
 
-@pytest.mark.parametrize("options", [{}, {"ordered": True}, {"transport": True}], ids=["queue", "ordered", "transport"])
-def test_a_claim_does_not_write_the_payload_again(engine: SqliteEngine, options: dict[str, Any]) -> None:
-    queue = engine.queue("queue", options)
-    large = '"' + "x" * 1_000_000 + '"'
-    # The ids 0 and 1 are stored in fewer bytes than all others.
-    queue.cancel(queue.enqueue(job(group="first")))
-    queue.enqueue_many([job(large, group="one"), job(large, group="one"), job(large, group="two")])
-    size = engine.writer.checkpointer.log_size()
+def test_batched_claims_and_acks_take_a_fixed_number_of_statements(store: rota.Store, queue: Any) -> None:
+    queue.enqueue_many(range(500))
 
-    # The second claim needs the job that has stepped in after the first one.
-    ack(queue, claim_one(queue))
-    queue.claim("worker", 2, None, None)
+    with traced_writes(store) as statements:
+        assert queue.ack_batch(queue.claim_batch("worker", 500), "worker") == 500
 
-    assert engine.writer.checkpointer.log_size() - size < 200_000
+    assert len(statements) < 25
 
 
-def test_a_queue_without_limits_pays_nothing_for_them(engine: SqliteEngine) -> None:
-    """R5"""
-    engine.define_limit("shared", 5, "60/m")
-    engine.queue("limited", {"limits": ["shared"], "rate_per_group": "1/s"}).enqueue_many([job(group="one")] * 2)
-    queue = engine.queue("queue", {})
-    queue.enqueue_many([job(group="one"), JOB])
-    engine.queues()
-    statements: list[str] = []
-    assert engine.writer._cursor is not None
-    engine.writer._cursor.connection.set_trace_callback(statements.append)
+@pytest.mark.parametrize("backlog", ["expired", "exhausted"])
+def test_timers_run_in_short_transactions(store: rota.Store, queue: Any, clock: ManualClock, backlog: str) -> None:
+    fill(queue, clock, backlog, 3 * rules.CLEANUP_LIMIT)
+    queue.enqueue_many(range(10))
 
-    ack(queue, claim_one(queue))
-    assert queue.settle([Settlement(claim_one(queue), "retry", delay=SECOND)]) == [True]
+    with traced_writes(store) as statements:
+        assert len(queue.claim_batch("worker", 10)) == 10
+
+    assert statements.count("COMMIT") > 3
+
+
+def test_leases_and_retries_do_not_rewrite_the_payload(queue: Any, path: Path) -> None:
+    queue.enqueue("x" * 1_000_000, group="tenant")
+    size = wal.wal_size(str(path))
+
+    job = queue.claim_one()
+    job.heartbeat()
+    job.retry("error")
+
+    assert wal.wal_size(str(path)) - size < 200_000
+
+
+def test_a_queue_without_limits_never_reads_them(store: rota.Store, queue: Any) -> None:
+    """Contract: R5."""
+    queue.enqueue("job", group="tenant")
+
+    with traced_writes(store) as statements:
+        cycle(queue)
 
     assert statements
-    assert not [statement for statement in statements if re.search("rota_limit|rota_group_starts", statement)]
-
-
-@pytest.mark.parametrize("number", [LARGE, pytest.param(100_000, marks=pytest.mark.long)])
-def test_rates_of_groups_cost_little_however_many_groups_there_are(engine: SqliteEngine, number: int) -> None:
-    """R3"""
-    costs = []
-    for options in ({}, {"rate_per_group": "1/s"}):
-        queue = engine.queue(f"queue {options}", options)
-        queue.enqueue_many([job(group=f"group {group}") for group in range(number)])
-        queue.claim("worker", 100, None, None)
-        costs.append(count_steps(engine, lambda queue=queue: queue.claim("worker", 1, None, None)))
-
-    assert costs[1] <= 2 * costs[0]
+    assert not re.search("rota_limit|rota_group_rates", "".join(statements))

@@ -1,181 +1,104 @@
-"""A forked child opens connections of its own and leaves those of the parent alone."""
-
-from __future__ import annotations
+"""A forked child opens its own connections, whether or not Python's fork hooks ran."""
 
 import os
-import signal
-import sqlite3
-import subprocess
-import sys
 import threading
-import traceback
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
 
 import pytest
 
-from engines.sqlite.jobs import JOB, ack, claim_one
-from rota.core import forks
-from rota.core.notifier import ThreadWaiter
-from rota.engines.base import interrupts
-from rota.engines.sqlite import SqliteEngine, open_sqlite
-from rota.errors import EngineUnavailable
+import rota
+from support.forks import PROCESSES, fork, join
+from support.sqlite import OpenStore, count_jobs_externally
 from support.wait import PATIENCE
 
-pytestmark = [
-    pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork on this system"),
-    pytest.mark.filterwarnings("ignore:This process:DeprecationWarning"),
-]
+pytestmark = pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
+any_fork = pytest.mark.parametrize("in_c", [False, True], ids=["os.fork", "C fork"])
 
 
-def fork(action: Callable[[], object]) -> int:
-    """Run an action in a forked child that ends without the clean-up of the test runner."""
-    child = os.fork()
-    if child == 0:
-        signal.alarm(int(PATIENCE))
-        try:
-            action()
-        except BaseException:
-            traceback.print_exc()
-            os._exit(1)
-        os._exit(0)
-    return child
-
-
-def join(child: int) -> None:
-    _, status = os.waitpid(child, 0)
-    assert os.waitstatus_to_exitcode(status) == 0
-
-
-def in_child(action: Callable[[], object]) -> None:
-    join(fork(action))
-
-
-def test_a_child_goes_on_if_another_thread_looked_for_a_lock_that_was_left_behind(engine: SqliteEngine) -> None:
-    queue = engine.queue("queue", {})
-    queue.enqueue(JOB)
+@any_fork
+def test_each_child_gets_the_ids_of_its_own_jobs(queue: Any, path: Path, in_c: bool) -> None:
+    queue.enqueue("parent")
 
     def child() -> None:
-        engine.writer.lock.acquire()
-        queue.enqueue(JOB)
+        for index in range(50):
+            payload = [os.getpid(), index]
+            assert queue.get_job(queue.enqueue(payload)).payload == payload
 
-    with interrupts._deciding:
-        in_child(child)
+    for pid in [fork(child, in_c=in_c) for _ in range(3)]:
+        join(pid)
+
+    assert queue.claim_one().ack()
+    assert count_jobs_externally(path) == 150
 
 
-def test_parent_and_child_both_go_on(engine: SqliteEngine) -> None:
-    queue = engine.queue("queue", {})
-    queue.enqueue(JOB)
-    queue.stats()
+@any_fork
+def test_a_child_holds_its_own_file_locks(store: rota.Store, queue: Any, path: Path, in_c: bool) -> None:
+    """Otherwise the next process to close the file would delete the WAL that the child is writing to."""
+    parent_end, child_end = PROCESSES.Pipe()
 
     def child() -> None:
-        queue.enqueue(JOB)
-        ack(queue, claim_one(queue))
-        engine.close()
+        child_end.send(queue.enqueue("before"))
+        child_end.recv()
+        queue.enqueue("after")
 
-    in_child(child)
+    pid = fork(child, in_c=in_c)
+    assert parent_end.poll(PATIENCE)
+    store.close()
+    assert count_jobs_externally(path) == 1
+    parent_end.send("continue")
+    join(pid)
 
-    assert queue.stats().pending == 1
-    ack(queue, claim_one(queue))
-    assert engine.diagnostics()["quick_check"] == ["ok"]
-
-
-@pytest.fixture
-def told() -> Iterator[tuple[Callable[[], object], Callable[[], object]]]:
-    """A pipe: tell the other side, and wait for it."""
-    read, write = os.pipe()
-    yield lambda: os.write(write, b"!"), lambda: os.read(read, 1)
-    os.close(read)
-    os.close(write)
+    assert count_jobs_externally(path) == 2
 
 
-def test_jobs_of_the_child_outlive_the_parent(
-    engine: SqliteEngine, path: str, told: tuple[Callable[[], object], Callable[[], object]]
+@any_fork
+def test_a_late_child_preserves_a_newer_wal(
+    store: rota.Store, queue: Any, open_store: OpenStore, path: Path, in_c: bool
 ) -> None:
-    """Without locks of its own, the child would lose its log to a program that seems to be the last one."""
-    tell, wait = told
-    queue = engine.queue("queue", {})
-    queue.enqueue(JOB)
+    parent_end, child_end = PROCESSES.Pipe()
+    queue.enqueue("parent")
+    pid = fork(lambda: queue.enqueue(child_end.recv()), in_c=in_c)
+    store.close()
+    join(fork(lambda: open_store().queue().enqueue("from a process that exits without a checkpoint")))
 
-    def child() -> None:
-        queue.enqueue(JOB)
-        wait()
-        queue.enqueue(JOB)
-        engine.close()
+    parent_end.send("late child")
+    join(pid)
 
-    running = fork(child)
-    engine.close()
-    count_jobs(path)
-    tell()
-    join(running)
-
-    assert count_jobs(path) == 3
+    assert count_jobs_externally(path) == 3
 
 
-def count_jobs(path: str) -> int:
-    """Look into the file with another program, which moves the log if it seems to be the last one."""
-    program = (
-        "import sqlite3, sys; print(*sqlite3.connect(sys.argv[1]).execute('SELECT count(*) FROM rota_jobs').fetchone())"
-    )
-    return int(subprocess.run([sys.executable, "-c", program, path], check=True, capture_output=True).stdout)
-
-
-def test_a_fork_waits_for_the_operations_of_other_threads(engine: SqliteEngine) -> None:
-    queue, stop = engine.queue("queue", {}), threading.Event()
+def test_a_fork_waits_for_operations_in_other_threads(store: rota.Store, queue: Any) -> None:
+    stop = threading.Event()
 
     def work() -> None:
         while not stop.is_set():
-            queue.enqueue(JOB)
-            queue.stats()
+            queue.get_job(queue.enqueue("thread"))
 
-    threads = [threading.Thread(target=work) for _ in range(3)]
-    for thread in threads:
-        thread.start()
-    try:
-        for _ in range(10):
-            in_child(lambda: queue.enqueue(JOB))
-    finally:
-        stop.set()
-        for thread in threads:
-            thread.join()
+    with ThreadPoolExecutor() as threads:
+        workers = [threads.submit(work) for _ in range(3)]
+        try:
+            for _ in range(10):
+                join(fork(lambda: queue.enqueue("child")))
+        finally:
+            stop.set()
 
-    assert engine.diagnostics()["quick_check"] == ["ok"]
+    assert [worker.exception() for worker in workers] == [None] * 3
+    assert store.diagnostics()["quick_check"] == ["ok"]
 
 
+@any_fork
 def test_a_child_forked_in_a_transaction_refuses_the_file(
-    engine: SqliteEngine, path: str, monkeypatch: pytest.MonkeyPatch
+    store: rota.Store, queue: Any, open_store: OpenStore, path: Path, in_c: bool
 ) -> None:
-    monkeypatch.setattr(forks, "FORK_TIMEOUT", 0.05)
-    queue = engine.queue("queue", {})
-    transaction = engine.begin()
-    transaction.queue(queue).enqueue(JOB)
-
     def child() -> None:
-        with pytest.raises(EngineUnavailable, match="forked"):
-            queue.enqueue(JOB)
-        with pytest.raises(EngineUnavailable, match="open the store after the fork"):
-            open_sqlite(path, url="", now=engine.now)
+        for use in (queue.stats, open_store):
+            with pytest.raises(rota.EngineUnavailable, match="forked"):
+                use()
 
-    in_child(child)
-    transaction.commit(lambda: None)
+    with store.transaction() as tx:
+        queue.enqueue("job", tx=tx)
+        join(fork(child, in_c=in_c))
 
-    assert queue.stats().pending == 1
-    with closing(sqlite3.connect(path)) as connection:
-        assert connection.execute("PRAGMA quick_check").fetchone() == ("ok",)
-
-
-def test_parent_and_child_are_both_woken(engine: SqliteEngine) -> None:
-    waiter = ThreadWaiter("q:queue")
-    engine.notifier.add(waiter)
-
-    def child() -> None:
-        own = ThreadWaiter("q:queue")
-        engine.notifier.add(own)
-        engine.notifier.wake("q:queue")
-        assert own._event.wait(PATIENCE)
-        engine.close()
-
-    in_child(child)
-
-    assert waiter._event.wait(PATIENCE)
-    engine.notifier.remove(waiter)
+    assert count_jobs_externally(path) == 1

@@ -1,80 +1,106 @@
-"""Processes enqueue, claim and settle in one file, and some of them are killed."""
-
-from __future__ import annotations
+"""Processes enqueue, claim and settle concurrently while workers are killed with SIGKILL."""
 
 import json
+import os
 import random
+import select
+import sys
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
-from engines.sqlite.storm import Role, Run, enqueue, take_part, work
-from rota.engines.sqlite import SqliteEngine
+import rota
 from support.forks import Fork
+from support.sqlite import count_jobs_externally
+from support.wait import until
 
-WORKERS, KILLED = 4, 5
-
-
-class Storm:
-    """The processes and their logs."""
-
-    def __init__(self, path: str, folder: Path, options: dict[str, Any], seed: str) -> None:
-        self.path, self.folder, self.options, self.seed = path, folder, options, seed
-        self.started = 0
-
-    def start(self, role: Role) -> Fork:
-        self.started += 1
-        log = self.folder / f"{self.started}.log"
-        return Fork(take_part, role, self.path, f"{self.seed} {self.started}", log, self.options)
-
-    def run(self) -> None:
-        rng = random.Random(self.seed)
-        publishers = [self.start(enqueue) for _ in range(2)]
-        workers = [self.start(work) for _ in range(WORKERS)]
-        for _ in range(KILLED):
-            time.sleep(rng.uniform(0.1, 0.5))
-            workers.pop(0).kill()
-            workers.append(self.start(work))
-        for process in (*publishers, *workers):
-            process.finish()
-
-    def logged(self, name: str) -> list[Any]:
-        lines = [
-            line for log in self.folder.glob("*.log") for line in log.read_text().splitlines() if line.endswith("}")
-        ]
-        return [value for line in lines for value in json.loads(line).get(name, ())]
+PRODUCERS, WORKERS, KILLS = 2, 4, 5
+JOBS_PER_PRODUCER = 300
+GROUPS = 6
 
 
-@pytest.mark.parametrize(
-    "options", [{"ordered": True}, {"max_running_per_group": 3}, {}], ids=["ordered", "limit", "no limit"]
-)
-def test_no_job_is_lost_doubled_or_out_of_its_limit(
-    engine: SqliteEngine, tmp_path: Path, options: dict[str, Any], seed: str
-) -> None:
-    """Q13, L3, L5, L11"""
-    storm = Storm(engine.file.path, tmp_path, options, seed)
-    storm.run()
-    runs = sorted([Run(*run) for run in storm.logged("runs")], key=lambda run: run.began)
+class Run(NamedTuple):
+    """A period in which a worker certainly held a job's lease. All processes share the monotonic clock."""
+
+    start: float
+    end: float
+    job_id: int
+    group: str
+    outcome: str
+
+
+def produce(queue: Any, rng: random.Random) -> Iterator[dict[str, Any]]:
+    for _ in range(JOBS_PER_PRODUCER // 3):
+        jobs = [rota.JobSpec("job", group=f"tenant {rng.randrange(GROUPS)}") for _ in range(3)]
+        yield {"enqueued": queue.enqueue_many(jobs)}
+
+
+def work(queue: Any, rng: random.Random) -> Iterator[dict[str, Any]]:
+    """Process jobs until stdin is closed and the queue is empty."""
+    while not (select.select([sys.stdin], [], [], 0.002)[0] and not queue.jobs(limit=1)):
+        jobs = queue.claim_batch(f"worker {os.getpid()}", rng.choice([1, 1, 4]), visibility=2)
+        start = time.monotonic()
+        yield {"claimed": [job.id for job in jobs]}
+        for job in jobs:
+            time.sleep(0.002)
+            outcome = rng.choice(["ack", "ack", "ack", "retry", "release"])
+            end = time.monotonic()
+            if getattr(job, outcome)():
+                yield {"runs": [Run(start, end, job.id, job.group, outcome)]}
+
+
+def participate(role: Any, path: Path, options: dict[str, Any], seed: float) -> None:
+    with (
+        rota.open(f"sqlite:///{path}?durability=normal&busy_timeout=60") as store,
+        path.with_name(f"{os.getpid()}.log").open("a") as log,
+    ):
+        for entry in role(store.queue("storm", max_attempts=None, backoff=0, **options), random.Random(seed)):
+            print(json.dumps(entry), file=log, flush=True)
+
+
+def read_logs(directory: Path, key: str) -> list[Any]:
+    lines = [line for log in directory.glob("*.log") for line in log.read_text().splitlines() if line.endswith("}")]
+    return [value for line in lines for value in json.loads(line).get(key, ())]
+
+
+def peak_concurrency(runs: list[Run]) -> int:
+    return max(sum(other.start <= run.start < other.end for other in runs) for run in runs)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [{"ordered": True}, {"max_running_per_group": 3}, {}], ids=str)
+def test_no_job_is_lost_duplicated_or_over_its_limit(path: Path, options: dict[str, Any], seed: str) -> None:
+    """Contract: Q13, L3, L5, L11."""
+    rng = random.Random(seed)
+
+    def start(role: Any) -> Fork:
+        return Fork(participate, role, path, options, rng.random())
+
+    workers = [start(work) for _ in range(WORKERS)]
+    producers = [start(produce) for _ in range(PRODUCERS)]
+    for kill in range(1, KILLS + 1):
+        until(lambda kill=kill: len(read_logs(path.parent, "claimed")) > 80 * kill)
+        workers.pop(0).kill()
+        workers.append(start(work))
+    for process in (*producers, *workers):
+        process.finish()
+
     by_job, by_group = defaultdict(list), defaultdict(list)
-    for run in runs:
-        by_job[run.job].append(run)
+    for run in sorted(map(Run._make, read_logs(path.parent, "runs"))):
+        by_job[run.job_id].append(run)
         by_group[run.group].append(run)
-
-    # A process that was killed may have settled a job without logging it.
-    assert set(storm.logged("enqueued")) <= set(storm.logged("claimed"))
-    for one in by_job.values():
-        assert [run.outcome for run in one].count("ack") <= 1
-        assert all(earlier.ended <= later.began for earlier, later in pairwise(one))
-    for one in by_group.values():
-        limit = 1 if "ordered" in options else options.get("max_running_per_group", len(one))
-        most = max(sum(other.began <= run.began < other.ended for other in one) for run in one)
-        # Without a limit, more than one job of a group must run, or this test could not fail.
-        assert most > 1 if not options else most <= limit
-        if "ordered" in options:
-            assert [run.job for run in one] == sorted(run.job for run in one)
-    assert len(by_job) > 400
-    assert engine.diagnostics()["quick_check"] == ["ok"]
+    assert set(read_logs(path.parent, "enqueued")) == set(read_logs(path.parent, "claimed"))
+    acks = Counter(run.job_id for runs in by_job.values() for run in runs if run.outcome == "ack")
+    assert set(acks.values()) == {1}
+    assert len(acks) >= PRODUCERS * JOBS_PER_PRODUCER - KILLS  # A killed worker may not have logged its last ack.
+    assert max(map(peak_concurrency, by_job.values())) == 1
+    peak = max(map(peak_concurrency, by_group.values()))
+    assert peak <= options.get("max_running_per_group", 1) if options else peak > 1
+    if "ordered" in options:
+        assert all(earlier.job_id <= later.job_id for runs in by_group.values() for earlier, later in pairwise(runs))
+    assert count_jobs_externally(path) == 0

@@ -23,6 +23,11 @@ class Mutex:
         self._lock = threading.RLock()
         self._is_running = False
 
+    @property
+    def is_held(self) -> bool:
+        """Whether any thread is running a function under the lock."""
+        return self._is_running
+
     def run(self, timeout: float, function: Callable[[*Ts], T], *args: *Ts) -> T:
         """Call `function(*args)` while holding the lock.
 

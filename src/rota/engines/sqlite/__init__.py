@@ -1,12 +1,13 @@
-"""The SQLite engine: one file, many threads and processes."""
+"""The SQLite engine: one database file, shared by any number of threads and processes.
 
-from __future__ import annotations
+Start with `sql/001_initial.sql` for the data model, then follow a job through `enqueue`, `claim` and `settle`.
+Operations are plain functions that take a `Database`, and `connection` wraps each call in a transaction.
+"""
 
 from collections.abc import Callable
-from typing import Literal
 
 from rota.engines.sqlite.engine import SqliteEngine
-from rota.engines.sqlite.opening import DatabaseFile
+from rota.engines.sqlite.file import DatabaseFile, Durability
 
 __all__ = ["SqliteEngine", "open_sqlite"]
 
@@ -16,16 +17,26 @@ def open_sqlite(
     *,
     url: str,
     now: Callable[[], int],
-    durability: Literal["full", "normal"] = "full",
+    durability: Durability = "full",
     busy_timeout: float = 5.0,
     create: bool = True,
 ) -> SqliteEngine:
-    """Open a database file. Create it and bring its tables up to date if necessary.
+    """Open a database file and apply any pending migrations.
 
-    With ``durability="full"`` a commit is on the disk when it returns; with ``"normal"`` a power cut may take the
-    newest commits. ``busy_timeout`` is how many seconds a call waits for other writers.
+    Args:
+        path: Path of the file. Its directory must exist.
+        url: The store's URL, for display.
+        now: Returns the current time in microseconds since the Unix epoch.
+        durability: `"full"` syncs every commit to disk. With `"normal"`, a power failure can lose the latest commits.
+        busy_timeout: Maximum time to wait for other writers, in seconds.
+        create: Whether to create a missing file and missing tables.
 
-    Raises ``EngineUnavailable`` (no such folder, not a database, ``create=False`` and no file, SQLite too old),
-    ``SchemaMismatch`` (written by a newer Rota) or ``EngineBusy``.
+    Returns:
+        The open engine.
+
+    Raises:
+        EngineUnavailable: If the file cannot be opened or created, or the SQLite library is too old.
+        EngineBusy: If another writer blocks the migrations for longer than `busy_timeout`.
+        SchemaMismatch: If an incompatible version of Rota wrote the file.
     """
     return SqliteEngine(DatabaseFile(path, durability, busy_timeout, create=create), url=url, now=now)

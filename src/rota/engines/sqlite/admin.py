@@ -1,161 +1,115 @@
-"""Calls of people: cancel, run now, pause, resume, purge (L7, Q10, Q14)."""
+"""Operator actions and housekeeping: cancel, run now, purge, redrive and sweep."""
 
-from __future__ import annotations
+from collections.abc import Sequence
+from itertools import zip_longest
 
 from rota.core import rules
-from rota.core.models import JobFilter, JobRow
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite import batches
-from rota.engines.sqlite.dead import DROP, FORGET, end
-from rota.engines.sqlite.finding import listing
-from rota.engines.sqlite.lines import PAUSE_GROUP, PAUSE_QUEUE, Handle, is_paused, read_line
-from rota.engines.sqlite.options import open_line
-from rota.engines.sqlite.places import COLUMNS, Job, put_back, refresh
-
-FIND = Statement(f"SELECT {COLUMNS} FROM rota_jobs WHERE id = ? AND queue = ?")
-FREE_KEY = Statement(
-    """DELETE FROM rota_keys WHERE queue = ?1 AND job = ?2 AND key = (SELECT key FROM rota_jobs WHERE id = ?2)""", False
-)
-RUN_NOW = Statement("UPDATE rota_jobs SET run_at = ? WHERE id = ?", False)
+from rota.core.models import JobFilter, JobRow, Position, RedriveRow
+from rota.engines.sqlite import batches, enqueue, finish, pauses, placement, search, unique_keys
+from rota.engines.sqlite.database import Database, to_json
+from rota.engines.sqlite.options import read_queue
+from rota.engines.sqlite.rows import IDS, StoredQueue, get_job, get_live_job
 
 
-def cancel(now: int, handle: Handle, job_id: int) -> Steps[bool]:
+def cancel(db: Database, queue: StoredQueue, job_id: int) -> bool:
     """Delete a pending or processing job."""
-    line = yield from open_line(now, handle)
-    for row in (yield FIND, (job_id, line.queue)):
-        yield FREE_KEY, (line.queue, job_id)
-        yield from end(now, line, Job._make(row), None)
-        return True
-    return False
+    if get_live_job(db, queue, job_id) is None:
+        return False
+    finish.discard(db, queue, [job_id])
+    return True
 
 
-def run_now(now: int, handle: Handle, job_id: int) -> Steps[bool]:
-    """Make a waiting job ready now."""
-    line = yield from open_line(now, handle)
-    for row in (yield FIND, (job_id, line.queue)):
-        job = Job._make(row)
-        if job.token is None and job.run_at > now and not rules.is_expired(job.expires_at, now):
-            yield RUN_NOW, (now, job_id)
-            yield from put_back(now, line, job._replace(run_at=now))
-            return True
-    return False
+def cancel_batch(db: Database, batch_id: int) -> int:
+    """Cancel a batch's callback and one chunk of its pending jobs. Returns the size of the chunk."""
+    row = db.first("SELECT queue, callback_queue, callback_id FROM rota_batches WHERE id = :id", id=batch_id)
+    if row is None:
+        return 0
+    queue_name, callback_queue_name, callback_id = row
+    batches.cancel_callback(db, batch_id)
+    if db.first("SELECT 1 FROM rota_jobs WHERE id = :id AND token IS NULL", id=callback_id):
+        finish.discard(db, read_queue(db, callback_queue_name), [callback_id])
+    job_ids = db.column(
+        "SELECT id FROM rota_jobs WHERE batch_id = :batch_id AND token IS NULL LIMIT :limit",
+        batch_id=batch_id,
+        limit=rules.CLEANUP_LIMIT,
+    )
+    finish.discard(db, read_queue(db, queue_name), job_ids)
+    return len(job_ids)
 
 
-# -- Pauses -------------------------------------------------------------------------------------------------------
-
-_RESUME = "paused_at = NULL, paused_until = NULL, suspension_reason = NULL"
-QUEUE_IS_PAUSED = Statement(f"SELECT {is_paused('?')} FROM rota_queues WHERE id = ?")
-RESUME_QUEUE = Statement(f"UPDATE rota_queues SET {_RESUME} WHERE id = ?", False)
-
-# Until its first job arrives, a paused group has a number below all ids.
-ADD_GROUP = Statement(
-    """INSERT OR IGNORE INTO rota_groups (id, queue, name)
-    SELECT min(0, coalesce((SELECT min(id) FROM rota_groups), 0)) - 1, ?, ?""",
-    False,
-)
-FIND_GROUP = Statement(f"SELECT id, {is_paused('?')} FROM rota_groups WHERE queue = ? AND name = ?")
-RESUME_GROUP = Statement(f"UPDATE rota_groups SET {_RESUME} WHERE id = ?", False)
+def run_now(db: Database, queue: StoredQueue, job_id: int) -> bool:
+    """Make a delayed or retrying job ready."""
+    job = get_live_job(db, queue, job_id)
+    if job is None or job.token is not None or job.run_at <= db.now or rules.is_expired(job.expires_at, db.now):
+        return False
+    placement.requeue(db, queue, job, db.now)
+    return True
 
 
-def pause(now: int, handle: Handle, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
-    """Hand out no more jobs of a group or of the queue; return whether it was not paused."""
-    line = yield from open_line(now, handle)
-    if group is None:
-        ((was_paused,),) = yield QUEUE_IS_PAUSED, (now, line.queue)
-        yield PAUSE_QUEUE, (now, until, reason, line.queue)
-        return not was_paused
-    yield ADD_GROUP, (line.queue, group)
-    ((number, was_paused),) = yield FIND_GROUP, (now, line.queue, group)
-    yield PAUSE_GROUP, (now, until, reason, number)
-    yield from refresh(now, line, number)
-    return not was_paused
+def purge(db: Database, queue: StoredQueue, where: JobFilter, after: int, max_id: int) -> tuple[int, int | None]:
+    """Delete one page of matching jobs, up to `max_id`. Returns their number and the next page's cursor."""
+    job_ids, cursor = search.find_ids(db, queue, where, rules.CLEANUP_LIMIT, after)
+    job_ids = [job_id for job_id in job_ids if job_id <= max_id]
+    deleted = db.all(
+        f"DELETE FROM rota_finished_jobs WHERE id IN {IDS} RETURNING state, batch_id", ids=to_json(job_ids)
+    )
+    for batch_id in {batch_id for state, batch_id in deleted if state == "dead" and batch_id is not None}:
+        batches.on_member_discarded(db, batch_id)
+    finish.discard(db, queue, job_ids)
+    return len(job_ids), cursor
 
 
-def prolong_suspension(now: int, handle: Handle, group: str | None, until: int, reason: str) -> Steps[None]:
-    """Pause a group or the queue, unless it is paused for longer."""
-    line = yield from open_line(now, handle)
-    values = (until - 1, line.queue) if group is None else (until - 1, line.queue, group)
-    rows = yield QUEUE_IS_PAUSED if group is None else FIND_GROUP, values
-    if not (rows and rows[0][-1]):
-        yield from pause(now, handle, group, reason, until)
+def redrive(
+    db: Database, queue: StoredQueue, ids: Sequence[int], position: Position, times: Sequence[int]
+) -> list[RedriveRow]:
+    """Requeue the dead jobs among `ids`."""
+    redriven = []
+    for job_id, run_at in zip_longest(ids, times, fillvalue=db.now):
+        job = get_job(db, queue, job_id)
+        if job is not None and job.state == "dead":
+            redriven.append(_redrive_job(db, queue, job, db.allocate_ids() if position == "tail" else job.id, run_at))
+    return redriven
 
 
-def resume(now: int, handle: Handle, group: str | None) -> Steps[bool]:
-    """End a suspension; return whether there was one."""
-    line = yield from open_line(now, handle)
-    if group is None:
-        ((was_paused,),) = yield QUEUE_IS_PAUSED, (now, line.queue)
-        yield RESUME_QUEUE, (line.queue,)
-        return bool(was_paused)
-    for number, was_paused in (yield FIND_GROUP, (now, line.queue, group)):
-        yield RESUME_GROUP, (number,)
-        yield from refresh(now, line, number)
-        return bool(was_paused)
-    return False
+def _redrive_job(db: Database, queue: StoredQueue, job: JobRow, new_id: int, run_at: int) -> RedriveRow:
+    unique_until = db.scalar("DELETE FROM rota_finished_jobs WHERE id = :id RETURNING unique_until", id=job.id)
+    holder = None if job.unique_key is None else unique_keys.find_holder(db, queue, job.unique_key)
+    is_key_taken = holder is not None and holder.id != job.id
+    unique_key = None if is_key_taken else job.unique_key
+    if unique_key is not None:
+        unique_keys.acquire(db, queue, unique_key, new_id, unique_until)
+    pending = job._replace(id=new_id, run_at=run_at, expires_at=None, attempts=0, progress=None, unique_key=unique_key)
+    (group_id,) = enqueue.join_groups(db, queue, [job.group], job.priority)
+    enqueue.restore(db, queue, pending, unique_until, group_id)
+    is_paused = job.group is not None and pauses.get_pause(db, queue, job.group) is not None
+    return RedriveRow(new_id, job.id, job.group, is_paused, job.unique_key, is_key_taken)
 
 
-# -- Purge -------------------------------------------------------------------------------------------------------------
-
-GROUPS_OF = Statement(
-    """SELECT DISTINCT group_number FROM rota_jobs
-    WHERE id IN (SELECT value FROM json_each(?)) AND group_number IS NOT NULL"""
-)
-
-
-def purge(now: int, handle: Handle, selected: JobFilter, last: int) -> Steps[int]:
-    """Delete one round of the selected jobs up to the id ``last``, and return how many there were."""
-    line = yield from open_line(now, handle)
-    live: list[JobRow] = []
-    ended: list[JobRow] = []
-    for statement in listing(selected, only_ids=False):
-        for row in (yield statement, (line.queue, -1, rules.CLEANUP_LIMIT, *selected)):
-            job = JobRow._make(row)
-            # As a condition of the statement, this could mislead the planner.
-            if job.id <= last:
-                (live if job.finished_at is None else ended).append(job)
-    if ended:
-        yield FORGET, [(job.id,) for job in ended]
-    if live:
-        groups = yield GROUPS_OF, (str([job.id for job in live]),)
-        keys = [(line.queue, job.id) for job in live if job.key is not None]
-        if keys:
-            yield FREE_KEY, keys
-        yield DROP, [(job.id,) for job in live]
-        for (group,) in groups:
-            yield from refresh(now, line, group)
-    for batch in {job.batch for job in live + ended if job.batch is not None}:
-        yield from batches.callback_if_ended(now, batch)
-    return len(live) + len(ended)
+def dead_letter_expired(db: Database, queue: StoredQueue) -> int:
+    """Dead-letter one chunk of expired jobs and return its size."""
+    job_ids = db.column(
+        "SELECT id FROM rota_jobs WHERE queue_id = :queue_id AND expires_at <= :now ORDER BY expires_at LIMIT :limit",
+        queue_id=queue.id,
+        limit=rules.CLEANUP_LIMIT,
+    )
+    for job_id in job_ids:
+        finish.dead_letter(db, queue, job_id, rules.EXPIRED)
+    return len(job_ids)
 
 
-# -- Batches -----------------------------------------------------------------------------------------------------------
-
-FOLLOW_UP = Statement(
-    f"""SELECT {COLUMNS} FROM rota_jobs
-    WHERE token IS NULL AND id = (SELECT callback_id FROM rota_batches WHERE id = ?)"""
-)
-END_BATCH = Statement(
-    "UPDATE rota_batches SET finished_at = ?, callback = NULL WHERE id = ? AND finished_at IS NULL", False
-)
-# They held back the callback, and were kept for that.
-RELEASE_DEAD = Statement(
-    "UPDATE rota_ended_jobs SET kept_until = finished_at + keep_dead WHERE batch = ? AND state = 'dead'", False
-)
-PENDING = Statement(
-    f"SELECT {COLUMNS} FROM rota_jobs WHERE batch = ? AND +token IS NULL ORDER BY id LIMIT {rules.CLEANUP_LIMIT}"
-)
-OPTIONS = Statement("SELECT id, options FROM rota_queues WHERE id = ?")
-
-
-def cancel_batch(now: int, batch: int) -> Steps[int]:
-    """Cancel the callback and one round of the pending jobs of a batch, and return how many there were."""
-    callback = yield FOLLOW_UP, (batch,)
-    if (yield END_BATCH, (now, batch)):
-        yield RELEASE_DEAD, (batch,)
-    pending = yield PENDING, (batch,)
-    for row in callback + pending:
-        job = Job._make(row)
-        ((number, options),) = yield OPTIONS, (job.queue,)
-        yield FREE_KEY, (job.queue, job.id)
-        yield from end(now, read_line(number, options), job, None)
-    return len(pending)
+def prune(db: Database, queue: StoredQueue) -> int:
+    """Delete stale pauses and rates, and one chunk of finished jobs past their retention. Returns the chunk's size."""
+    db.execute("DELETE FROM rota_pauses WHERE queue_id = :queue_id AND until <= :now", queue_id=queue.id)
+    db.execute(
+        "DELETE FROM rota_group_rates WHERE queue_id = :queue_id AND full_at < :cutoff",
+        queue_id=queue.id,
+        cutoff=db.now - rules.MAX_LATENESS,
+    )
+    job_ids = db.column(
+        "SELECT id FROM rota_finished_jobs WHERE queue_id = :queue_id AND kept_until <= :now LIMIT :limit",
+        queue_id=queue.id,
+        limit=rules.CLEANUP_LIMIT,
+    )
+    batches.retain_dead_members(db, job_ids)
+    db.execute(f"DELETE FROM rota_finished_jobs WHERE id IN {IDS} AND kept_until <= :now", ids=to_json(job_ids))
+    return len(job_ids)

@@ -1,101 +1,138 @@
-"""Batches (section B).
-
-SQLite has one writer, so each operation that ends a job sees whether another job of the batch is left.
-"""
-
-from __future__ import annotations
+"""Batches. SQLite has a single writer, so the transaction that finishes the last member enqueues the callback."""
 
 import json
 from collections.abc import Sequence
 
-from rota.core import rules
+from rota.core import deferred, rules
 from rota.core.models import BatchRow, NewBatch, NewJob
-from rota.engines.base import deferred
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite import enqueue
-from rota.engines.sqlite.lines import Handle, take_number
-from rota.engines.sqlite.options import open_line
+from rota.engines.sqlite.database import MAX_INTEGER, Database, select_list, to_json
+from rota.engines.sqlite.enqueue import enqueue
+from rota.engines.sqlite.options import QueueHandle
+from rota.engines.sqlite.rows import IDS, StoredQueue
 
-# The jobs that this transaction has enqueued after the number was drawn. Those whose keys were taken are older.
-JOIN = Statement("UPDATE rota_jobs SET batch = ?1 WHERE id > ?1", False)
-ADD = Statement(
-    """INSERT INTO rota_batches (id, name, queue, waits_for, enqueued_at, total, callback_queue, callback)
-    VALUES (?, ?, ?, ?, ?, ?, ?, ?)""",
-    False,
+OPEN_MEMBERS = "rota_jobs WHERE batch_id = batch.id"
+DEAD_MEMBERS = "rota_finished_jobs WHERE batch_id = batch.id AND state = 'dead'"
+BATCH_ROW = select_list(
+    BatchRow._fields,
+    when="waits_for",
+    open=f"(SELECT count(*) FROM {OPEN_MEMBERS})",
+    dead=f"(SELECT count(*) FROM {DEAD_MEMBERS})",
 )
 
 
-def enqueue_batch(now: int, handle: Handle, jobs: Sequence[NewJob], new: NewBatch) -> Steps[int]:
-    """Store all jobs and their batch, and return its id."""
-    line = yield from open_line(now, handle)
-    if new.options:
-        yield from open_line(now, Handle(new.queue, new.options))
-    number = yield from take_number()
-    yield from enqueue.enqueue_many(now, handle, jobs)
-    total = yield JOIN, (number,)
-    callback = json.dumps(deferred.to_document(new.callback))
-    yield ADD, (number, new.name, line.queue, new.when, now, total, new.queue, callback)
-    yield from callback_if_ended(now, number)
-    return number
+def enqueue_batch(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch: NewBatch) -> int:
+    """Store a batch with its jobs and return its ID."""
+    QueueHandle(batch.queue, batch.options).open(db)
+    queue = QueueHandle(queue.name).open(db)  # The callback's options may have changed this queue too.
+    batch_id = db.allocate_ids()
+    enqueue(db, queue, jobs, batch_id)
+    db.insert(
+        "rota_batches",
+        id=batch_id,
+        name=batch.name,
+        queue=queue.name,
+        waits_for=batch.when,
+        enqueued_at=db.now,
+        total=len(jobs),
+        callback_queue=batch.queue,
+        callback=json.dumps(deferred.to_document(batch.callback)),
+    )
+    enqueue_callback_if_due(db, batch_id)
+    return batch_id
 
 
-# Nothing holds back the callback.
-ENDED = Statement(
-    """SELECT callback_queue, callback FROM rota_batches WHERE id = ?1 AND finished_at IS NULL
-        AND NOT EXISTS (SELECT 1 FROM rota_jobs WHERE batch = ?1)
-        AND NOT (waits_for = 'done' AND EXISTS (SELECT 1 FROM rota_ended_jobs WHERE batch = ?1 AND state = 'dead'))"""
-)
-END = Statement("UPDATE rota_batches SET finished_at = ?, callback_id = ?, callback = NULL WHERE id = ?", False)
+def enqueue_callback_if_due(db: Database, batch_id: int) -> None:
+    """Enqueue a batch's callback unless a member still holds it back."""
+    row = db.first(
+        f"""SELECT callback_queue, callback FROM rota_batches AS batch
+        WHERE id = :id AND finished_at IS NULL AND NOT EXISTS (SELECT 1 FROM {OPEN_MEMBERS})
+            AND (waits_for = 'settled' OR NOT EXISTS (SELECT 1 FROM {DEAD_MEMBERS}))""",
+        id=batch_id,
+    )
+    if row is None:
+        return
+    queue_name, document = row
+    queue = QueueHandle(queue_name).open(db)
+    callback = deferred.from_document(json.loads(document))
+    headers = json.loads(callback.headers or "{}") | {rules.BATCH_HEADER: str(batch_id)}
+    callback = callback._replace(headers=to_json(headers))
+    if callback.group is None and queue.options.transport:
+        callback = callback._replace(group=str(batch_id))
+    (result,) = enqueue(db, queue, [callback])
+    db.execute(
+        "UPDATE rota_batches SET finished_at = :now, callback = NULL, callback_id = :callback_id WHERE id = :id",
+        id=batch_id,
+        callback_id=result.id,
+    )
 
 
-def callback_if_ended(now: int, batch: int) -> Steps[None]:
-    """Enqueue the callback of a batch if its last job has ended. To be called after the end of each of its jobs."""
-    for queue, text in (yield ENDED, (batch,)):
-        handle, job = Handle(queue, {}), deferred.from_document(json.loads(text))
-        if job.group is None and (yield from open_line(now, handle)).transport:
-            job = job._replace(group=str(batch))
-        yield END, (now, (yield from enqueue.enqueue(now, handle, job)), batch)
+def on_member_discarded(db: Database, batch_id: int) -> None:
+    """Handle the deletion of a member that did not succeed."""
+    if db.scalar("SELECT waits_for FROM rota_batches WHERE id = :id", id=batch_id) == "done":
+        cancel_callback(db, batch_id)
+    else:
+        enqueue_callback_if_due(db, batch_id)
 
 
-# -- Old batches and inspection ----------------------------------------------------------------------------------------
-
-FORGET = Statement(
-    f"""DELETE FROM rota_batches WHERE id IN (
-        SELECT id FROM rota_batches WHERE finished_at <= ? LIMIT {rules.CLEANUP_LIMIT})""",
-    False,
-)
-HAS_BATCHES = Statement("SELECT EXISTS (SELECT 1 FROM rota_batches)")
-_COUNTS = {
-    "queue": "(SELECT name FROM rota_queues WHERE id = queue)",
-    "when": "waits_for",
-    "open": "(SELECT count(*) FROM rota_jobs WHERE batch = b.id)",
-    "dead": "(SELECT count(*) FROM rota_ended_jobs WHERE batch = b.id AND state = 'dead')",
-}
-_FIELDS = ", ".join(_COUNTS.get(field, field) for field in BatchRow._fields)
-GET = Statement(f"SELECT {_FIELDS} FROM rota_batches AS b WHERE id = ?")
-FIND = Statement(
-    f"""SELECT {_FIELDS} FROM rota_batches AS b WHERE (?1 IS NULL OR name = ?1) AND (?2 IS NULL OR id < ?2)
-    ORDER BY id DESC LIMIT ?3"""
-)
+def cancel_callback(db: Database, batch_id: int) -> None:
+    """Finish a batch without its callback, unless it has already finished."""
+    if db.execute(
+        "UPDATE rota_batches SET finished_at = :now, callback = NULL WHERE id = :id AND finished_at IS NULL",
+        id=batch_id,
+    ):
+        _release_dead_members(db, batch_id)
 
 
-def next_look(now: int) -> Steps[int | None]:
-    """Return when to forget old batches again, or ``None`` if there are no batches."""
-    return now + rules.BATCH_CLEANUP_INTERVAL if (yield HAS_BATCHES, ())[0][0] else None
+def retain_dead_members(db: Database, job_ids: list[int]) -> None:
+    """Exempt dead batch members from `keep_dead`, because they block the callback or are counted by it."""
+    db.execute(
+        f"""UPDATE rota_finished_jobs SET kept_until = NULL
+        WHERE id IN {IDS} AND state = 'dead' AND EXISTS (
+            SELECT 1 FROM rota_batches AS batch
+            WHERE batch.id = batch_id AND (batch.finished_at IS NULL OR batch.callback_id IS NOT NULL))""",
+        ids=to_json(job_ids),
+    )
 
 
-def forget_old(now: int) -> Steps[int]:
-    """Forget one round of old batches, and return how many there were."""
-    forgotten: int = yield FORGET, (now - rules.BATCH_RETENTION,)
-    return forgotten
+def _release_dead_members(db: Database, batch_id: int) -> None:
+    db.execute(
+        """UPDATE rota_finished_jobs SET kept_until = finished_at + keep_dead
+        WHERE batch_id = :id AND state = 'dead' AND keep_dead IS NOT NULL""",
+        id=batch_id,
+    )
 
 
-def get(now: int, batch_id: int) -> Steps[BatchRow | None]:
+def get(db: Database, batch_id: int) -> BatchRow | None:
     """Return a batch."""
-    rows = yield GET, (batch_id,)
-    return BatchRow._make(rows[0]) if rows else None
+    row = db.first(f"SELECT {BATCH_ROW} FROM rota_batches AS batch WHERE id = :id", id=batch_id)
+    return BatchRow(*row) if row else None
 
 
-def find(now: int, name: str | None, limit: int, before: int | None) -> Steps[list[BatchRow]]:
-    """Return batches, newest first."""
-    return [BatchRow._make(row) for row in (yield FIND, (name, before, limit))]
+def find(db: Database, name: str | None, limit: int, before: int | None) -> list[BatchRow]:
+    """Return a page of batches, newest first."""
+    name_filter = "" if name is None else "AND name = :name"
+    rows = db.all(
+        f"SELECT {BATCH_ROW} FROM rota_batches AS batch WHERE id < :before {name_filter} ORDER BY id DESC LIMIT :limit",
+        name=name,
+        before=MAX_INTEGER if before is None else before,
+        limit=limit,
+    )
+    return [BatchRow(*row) for row in rows]
+
+
+def next_maintenance(db: Database) -> int | None:
+    """Return when to prune again, or `None` if there are no batches."""
+    return db.now + rules.BATCH_CLEANUP_INTERVAL if db.count("rota_batches", 1) else None
+
+
+def prune(db: Database) -> int:
+    """Delete one chunk of old batches and return its size."""
+    batch_ids = db.column(
+        "SELECT id FROM rota_batches WHERE finished_at <= :cutoff LIMIT :limit",
+        cutoff=db.now - rules.BATCH_RETENTION,
+        limit=rules.CLEANUP_LIMIT,
+    )
+    for batch_id in batch_ids:
+        db.execute("DELETE FROM rota_batches WHERE id = :id", id=batch_id)
+        _release_dead_members(db, batch_id)
+    return len(batch_ids)

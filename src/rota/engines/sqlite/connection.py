@@ -1,334 +1,250 @@
-"""The two connections of a process: one that writes, and one that reads beside it.
+"""The engine's connections: one writer and one reader per process, shared by all threads."""
 
-Every write is one short ``BEGIN IMMEDIATE`` transaction, and the clock is read after it began (C7).
-"""
-
-from __future__ import annotations
-
+import random
 import sqlite3
-import threading
 import time
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import TypeVar, TypeVarTuple
 
+from rota.core import forks
 from rota.core.clock import monotonic
-from rota.engines.base.interrupts import starving, wait_for
-from rota.engines.base.statements import Steps
-from rota.engines.sqlite.errors import is_busy, is_too_old, translate
-from rota.engines.sqlite.opening import DatabaseFile, retry_while_busy
-from rota.engines.sqlite.parameters import start
+from rota.engines.base.mutex import Mutex
+from rota.engines.sqlite.database import Database
+from rota.engines.sqlite.errors import is_busy, is_stale_snapshot, translate
+from rota.engines.sqlite.file import CLOSE_TIMEOUT, DatabaseFile
 from rota.engines.sqlite.wal import Checkpointer
 from rota.errors import EngineBusy, EngineFull, StoreClosed
 
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
-# The size of the log is checked after so many commits of this process.
-_COMMITS_PER_CHECK = 8
-# After a transaction, the next one waits for this share of its duration, but at most twice as long as other processes
-# sleep between two tries. Otherwise they would find the database locked each time.
-_PAUSE_SHARE, _LONGEST_PAUSE = 0.05, 0.01
-# How long closing waits for an open transaction, or for the checkpoint of another process, in seconds.
-_CLOSING_TIMEOUT = 5.0
-
-
-def run_on(cursor: sqlite3.Cursor, steps: Steps[T]) -> T:
-    """Run an operation like ``run_steps``, with fewer calls. A list of values stands for one execution for each."""
-    execute, send = cursor.execute, steps.send
-    reply: Any = None
-    while True:
-        try:
-            (text, returns_rows, _), values = send(reply)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        if type(values) is list:
-            reply = cursor.executemany(text, values).rowcount
-        elif returns_rows:
-            reply = execute(text, values).fetchall()
-        else:
-            reply = execute(text, values).rowcount
+# Backoff while the database is locked, in seconds.
+MIN_RETRY_DELAY = 0.0002
+MAX_RETRY_DELAY = 0.005
+# Additional waiters retry less often, so they do not starve the lock holder of CPU.
+MAX_EAGER_WAITERS = 8
 
 
-_leaked: list[tuple[sqlite3.Cursor, sqlite3.Connection]] = []
+class _Locked(Exception):
+    """Makes `Connection.when_free` retry, and carries the error to raise on timeout."""
+
+    def __init__(self, error: Exception) -> None:
+        self.error = error
 
 
 class Connection:
-    """A connection that threads use in turns. It is opened when it is needed."""
+    """A lazily opened connection that threads use one at a time.
 
-    reading = False
+    The mutex covers single calls only. A store transaction instead *reserves* the connection through a weak
+    reference, so one that is abandoned (after Ctrl-C, for example) cannot block the store forever.
+    """
 
-    def __init__(self, file: DatabaseFile, url: str, now: Callable[[], int]) -> None:
+    def __init__(self, file: DatabaseFile, now: Callable[[], int], *, read_only: bool) -> None:
         self.file = file
-        self.closed = False
-        """Whether operations raise ``StoreClosed``."""
-        self._url = url
-        self._now = now
-        self._cursor: sqlite3.Cursor | None = None
-        self.lock = threading.Lock()
-        # Returns the open transaction that has the lock.
-        self.find_transaction: Callable[[], object] = lambda: None
+        self.now = now
+        self.mutex = Mutex()
+        self.driver: sqlite3.Connection | None = None
+        self.is_closed = False
+        self.next_transaction_at = 0.0
+        self._read_only = read_only
+        self._checkpointer = Checkpointer(file.path)
+        self._reservation: weakref.ref[object] | None = None
         self._is_forking = False
+        self._waiters = 0
 
-    def open(self) -> sqlite3.Cursor:
-        """Open the connection. The caller has the lock."""
-        if self.closed:
-            raise StoreClosed(f"{self._url} is closed: open the store again")
-        self._cursor = self.file.connect(reading=self.reading)
-        self.file.opened(self.reading)
-        return self._cursor
+    @property
+    def is_reserved(self) -> bool:
+        """Whether a store transaction is open."""
+        reservation = self._reservation
+        return reservation is not None and reservation() is not None
 
-    def _begin(self, command: str) -> sqlite3.Cursor:
-        """Begin a transaction. The caller has the lock."""
-        self.file.check()
-        cursor = self._cursor or self.open()
-        try:
+    def run(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        """Run an operation in its own transaction."""
+        forks.check()
+        return self.when_free(self.file.busy_timeout, lambda: self._run(operation, *args))
+
+    def when_free(self, timeout: float, action: Callable[[], T]) -> T:
+        """Call `action` under the mutex, retrying while the connection is reserved or the database is locked."""
+        deadline = monotonic() + timeout
+        delay = MIN_RETRY_DELAY
+        while True:
             try:
-                cursor.execute(command)
-            except sqlite3.Error as error:
-                cursor = self._begin_again(command, cursor, error)
-        except BaseException as error:
-            self.roll_back(cursor)
-            if isinstance(error, sqlite3.Error):
-                raise translate(error, self.file.path) from error
-            raise
-        return cursor
+                return self.mutex.run(timeout, self._unless_reserved, action)
+            except _Locked as locked:
+                if monotonic() >= deadline:
+                    raise locked.error from None
+            # Sleep without the mutex: one created before gevent's monkey patching does not tell greenlets apart.
+            self._waiters += 1
+            try:
+                time.sleep(delay * random.uniform(0.5, 1) * max(1, self._waiters / MAX_EAGER_WAITERS))
+            finally:
+                self._waiters -= 1
+            delay = min(2 * delay, MAX_RETRY_DELAY)
 
-    def _begin_again(self, command: str, cursor: sqlite3.Cursor, error: sqlite3.Error) -> sqlite3.Cursor:
-        if cursor.connection.in_transaction:
-            # An interrupted operation has left it.
-            cursor.execute("ROLLBACK")
-        elif not is_busy(error):
-            raise error
-        deadline = self.file.deadline()
-        try:
-            return retry_while_busy(lambda: cursor.execute(command), deadline)
-        except sqlite3.Error as later:
-            if not is_too_old(later):
-                raise
-        # A user of ``tx.connection`` has left a statement unfinished, which keeps the connection at an old snapshot.
-        self.discard()
-        fresh = self.open()
-        return retry_while_busy(lambda: fresh.execute(command), deadline)
-
-    def roll_back(self, cursor: sqlite3.Cursor) -> None:
-        """Leave the connection usable. SQLite may have rolled back by itself."""
-        try:
-            if cursor.connection.in_transaction:
-                cursor.execute("ROLLBACK")
-        except sqlite3.Error:
-            # Closing the connection releases its locks.
-            self.discard()
-
-    def discard(self) -> None:
-        """Close a connection that is of no more use."""
-        cursor, self._cursor = self._cursor, None
-        if cursor is not None:
-            self.file.closing(self.reading)
-            with suppress(sqlite3.Error):
-                cursor.connection.close()
-
-    def find_keeper(self) -> object:
-        """Return what keeps the lock between operations: an open transaction, or a fork."""
-        return self if self._is_forking else self.find_transaction()
-
-    def prepare_fork(self, timeout: float) -> bool:
-        """Wait for running operations, and keep the lock. Returns ``False`` if they take too long."""
-        lock = self.lock
-        try:
-            if not lock.acquire(False):
-                wait_for(lock, timeout, self.find_keeper)
-        except EngineBusy:
-            return False
-        self._is_forking = True
-        return True
-
-    def end_fork(self) -> None:
-        """Let operations go on in the parent."""
-        lock = self.lock
-        self._is_forking = False
-        lock.release()
+    def data_version(self) -> int | None:
+        """Return a number that changes when another connection commits, or `None` if this one is in use."""
+        with suppress(EngineBusy, sqlite3.Error, StoreClosed):
+            return self.when_free(0, self._read_data_version)
+        return None
 
     def close_when_free(self) -> None:
-        """Wait for running operations and close the connection."""
-        lock = self.lock
-        try:
-            if not lock.acquire(False):
-                wait_for(lock, _CLOSING_TIMEOUT, self.find_keeper)
-        except EngineBusy:
-            # A transaction that stays open closes the connection when it ends.
+        """Wait for running operations and disconnect. A transaction that outlasts the wait disconnects when it ends."""
+        with suppress(EngineBusy):
+            self.when_free(CLOSE_TIMEOUT, self.disconnect)
+
+    def before_fork(self, deadline: float) -> None:
+        """Disconnect and hold off new operations, so the child inherits nothing."""
+
+        def prepare() -> None:
+            self._is_forking = True
+            self.disconnect()
+
+        # The open transaction may belong to the forking thread, so waiting for it could be futile.
+        if not self.is_reserved:
+            with suppress(EngineBusy):
+                self.when_free(forks.left(deadline), prepare)
+
+    def after_fork(self, *, child: bool) -> None:
+        """Resume operations. A child first disposes of any connection it inherited."""
+        self._is_forking = False
+        if not child:
             return
-        try:
-            self.close()
-        finally:
-            lock.release()
+        inherited, self.driver = self.driver, None
+        if inherited is not None:
+            self.file.disconnect_inherited(inherited, was_in_use=self.is_reserved or self.mutex.is_held)
+        self.mutex = Mutex()
+        self._reservation = None
+        self._waiters = 0
 
-    def close(self) -> None:
-        """Close the connection. The caller has the lock."""
-        if self._cursor is None:
-            return
-        if self.file.can_close():
-            self.file.closing(self.reading)
-            self._close(self._cursor.connection)
-            self._cursor = None
-        else:
-            # Another file has the path now, or the path of the log, and closing would harm that one.
-            self.file.abandon()
-            self.leak()
+    # The remaining methods require the mutex.
 
-    def _close(self, connection: sqlite3.Connection) -> None:
-        connection.close()
-
-    def leak(self) -> bool:
-        """Keep the connection open for ever, also while the interpreter ends. Returns whether there was one."""
-        cursor, self._cursor = self._cursor, None
-        if cursor is None:
-            return False
-        self.file.closing(self.reading)
-        _leaked.append((cursor, cursor.connection))
-        try:
-            import ctypes
-        except ImportError:
-            return True
-        for thing in _leaked[-1]:
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object(thing))
-        return True
-
-
-class Reader(Connection):
-    """Runs operations on a snapshot each, beside any writer."""
-
-    reading = True
-
-    def run(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation that only reads, on a snapshot. The time is its first argument."""
-        return self.use(lambda cursor: run_on(cursor, start(operation(self._now(), *args, **kwargs))))
-
-    def use(self, action: Callable[[sqlite3.Cursor], T]) -> T:
-        """Do something with the connection while no other thread uses it."""
-        lock = self.lock
-        if lock in starving or not lock.acquire(False):
-            wait_for(lock, self.file.busy_timeout, self.find_keeper)
-        try:
-            cursor = self._begin("BEGIN")
+    def connect(self) -> sqlite3.Connection:
+        """Return the driver's connection, opening it if necessary."""
+        if self.is_closed:
+            raise StoreClosed(f"the store at {self.file.path} is closed: open it again")
+        self.file.check()
+        if self.driver is None:
             try:
-                return action(cursor)
+                self.driver = self.file.connect(read_only=self._read_only)
+            except EngineBusy as error:
+                raise _Locked(error) from error
             except sqlite3.Error as error:
-                raise translate(error, self.file.path) from error
-            finally:
-                self.roll_back(cursor)
-        finally:
-            lock.release()
+                raise self._translate(error) from error
+        return self.driver
 
-
-class Writer(Connection):
-    """Runs operations that write, each in a transaction of its own."""
-
-    def __init__(self, file: DatabaseFile, url: str, now: Callable[[], int]) -> None:
-        super().__init__(file, url, now)
-        self.checkpointer = Checkpointer(file.path)
-        self._commits = 0
-        self._pause_until = 0.0
-
-    def run(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation in a transaction of its own. The time is its first argument."""
-        lock = self.lock
-        if lock in starving or not lock.acquire(False):
-            wait_for(lock, self.file.busy_timeout, self.find_keeper)
-        try:
-            try:
-                return self._run(operation, args, kwargs)
-            except EngineFull:
-                if self._cursor is None or not self.checkpointer.make_room(self._cursor.connection):
-                    raise
-            return self._run(operation, args, kwargs)
-        finally:
-            lock.release()
-
-    def _run(self, operation: Callable[..., Steps[T]], args: tuple[Any, ...], kwargs: dict[str, Any]) -> T:
-        cursor = self.begin()
-        try:
-            result = run_on(cursor, start(operation(self._now(), *args, **kwargs)))
-        except BaseException as error:
-            self.roll_back(cursor)
-            if isinstance(error, sqlite3.Error):
-                raise translate(error, self.file.path) from error
-            raise
-        self.commit(cursor)
-        return result
-
-    def _close(self, connection: sqlite3.Connection) -> None:
-        self.checkpointer.close(connection, _CLOSING_TIMEOUT)
+    def disconnect(self) -> None:
+        """Close the driver's connection. The next operation opens a new one."""
+        driver, self.driver = self.driver, None
+        if driver is not None:
+            self.file.disconnect(driver)
 
     def begin(self) -> sqlite3.Cursor:
-        """Begin a transaction. The caller has the lock."""
-        return self._begin("BEGIN IMMEDIATE")
+        """Begin a transaction. The writer takes the database's write lock right away."""
+        self.rollback()  # An interrupted call may have left its transaction open.
+        try:
+            return self.connect().execute("BEGIN" if self._read_only else "BEGIN IMMEDIATE")
+        except sqlite3.Error as error:
+            if is_stale_snapshot(error):
+                # The application left a cursor open on `tx.connection`, which pins an old snapshot.
+                self.disconnect()
+            raise self._translate(error) from error
 
     def commit(self, cursor: sqlite3.Cursor) -> None:
-        """Commit, and now and then move the log."""
+        """Commit the transaction that `begin` returned."""
         try:
             cursor.execute("COMMIT")
         except sqlite3.Error as error:
-            self.roll_back(cursor)
-            raise translate(error, self.file.path, committing=True) from error
-        self._commits += 1
-        if not self._commits % _COMMITS_PER_CHECK:
-            self.checkpointer.check(cursor.connection)
+            raise translate(error, self.file.path, committing=not self._read_only) from error
+        if not self._read_only:
+            self._checkpointer.after_commit(cursor.connection)
 
-    # -- Transactions that stay open -----------------------------------------------------------------------------------
-
-    def let_others_write(self) -> None:
-        """Wait a moment after the last transaction, so that transactions in a row do not shut others out."""
-        pause = self._pause_until - monotonic()
-        if pause > 0:
-            time.sleep(pause)
-
-    def end_transaction(self, cursor: sqlite3.Cursor, begun_at: float, *, is_lent: bool) -> None:
-        """Make the connection usable again. ``is_lent``: the user had it."""
-        # An interrupted commit may not have begun.
-        self.roll_back(cursor)
-        now = monotonic()
-        self._pause_until = now + min((now - begun_at) * _PAUSE_SHARE, _LONGEST_PAUSE)
-        if cursor is not self._cursor:
-            return
-        if is_lent and not _reset(cursor):
-            self.discard()
-        if self.closed:
-            self.close()
-
-    def foreign_version(self) -> int | None:
-        """Return a number that changes when another connection commits, or ``None`` if this process is writing."""
-        lock = self.lock
-        if not lock.acquire(False):
-            return None
+    def rollback(self) -> None:
+        """Roll back the open transaction, if there is one."""
         try:
-            if self._cursor is None:
-                return None
-            version: int = self._cursor.execute("PRAGMA data_version").fetchone()[0]
-            return version
+            if self.driver is not None and self.driver.in_transaction:
+                self.driver.execute("ROLLBACK")
         except sqlite3.Error:
-            return None
-        finally:
-            lock.release()
+            self.disconnect()
+
+    def reserve(self, transaction: object) -> None:
+        """Keep other callers out until `release` is called or the transaction is garbage collected."""
+        self._reservation = weakref.ref(transaction, self._on_abandoned)
+
+    def release(self) -> None:
+        """End the reservation."""
+        self._reservation = None
+        if self.is_closed:
+            self.disconnect()
+
+    def _on_abandoned(self, reservation: object) -> None:
+        # Free the write lock for other processes. If the mutex is held, its holder rolls back in `begin`.
+        forks.check()
+        with suppress(EngineBusy):
+            self.when_free(0, self.rollback)
+
+    def _unless_reserved(self, action: Callable[[], T]) -> T:
+        if self._is_forking or self.is_reserved:
+            message = "an open transaction kept the store busy, so nothing was changed: pass it as tx= if it is yours"
+            raise _Locked(EngineBusy(message))
+        return action()
+
+    def _run(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        try:
+            return self._run_once(operation, *args)
+        except EngineFull:
+            # A checkpoint lets SQLite reuse the WAL, so workers can drain the queue even on a full disk.
+            if not self._checkpointer.checkpoint(self.connect()):
+                raise
+        return self._run_once(operation, *args)
+
+    def _run_once(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        try:
+            cursor = self.begin()
+            # Read the clock only now, after any wait for the write lock.
+            result = operation(Database(cursor, self.now()), *args)
+            self.commit(cursor)
+        except BaseException as error:
+            self.rollback()
+            if isinstance(error, sqlite3.Error):
+                raise self._translate(error) from error
+            raise
+        return result
+
+    def _read_data_version(self) -> int | None:
+        return None if self.driver is None else int(self.driver.execute("PRAGMA data_version").fetchone()[0])
+
+    def _translate(self, error: sqlite3.Error) -> Exception:
+        translated = translate(error, self.file.path)
+        return _Locked(translated) if is_busy(error) else translated
 
 
-def _reset(cursor: sqlite3.Cursor) -> bool:
-    """Undo what a user has set on a connection. Returns whether it can be used again."""
-    try:
-        connection = cursor.connection
-        connection.row_factory = None
-        connection.text_factory = str
-        if connection.isolation_level is not None:
-            connection.isolation_level = None
-        connection.set_authorizer(None)
-        connection.set_progress_handler(None, 0)
-        connection.set_trace_callback(None)
-        # This fails if the user has left a statement that writes. Nothing can be committed until it ends.
-        cursor.execute("SAVEPOINT rota_probe")
-        cursor.execute("RELEASE rota_probe")
-        # Resetting these would make SQLite prepare all statements again.
-        ((reads_only,),) = cursor.execute("PRAGMA query_only").fetchall()
-        ((mode,),) = cursor.execute("PRAGMA locking_mode").fetchall()
-        return not reads_only and mode == "normal"
-    except sqlite3.Error:
-        return False
+class Connections:
+    """The engine's `Executor`. In WAL mode, the reader never waits for a writer."""
+
+    def __init__(self, file: DatabaseFile, now: Callable[[], int]) -> None:
+        self.writer = Connection(file, now, read_only=False)
+        self.reader = Connection(file, now, read_only=True)
+        forks.check()
+        forks.watch(self.writer)
+        forks.watch(self.reader)
+        # Connect now, so that opening the store reports problems with the file.
+        self.writer.when_free(file.busy_timeout, self.writer.connect)
+
+    def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        return self.writer.run(operation, *args)
+
+    def read(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        return self.reader.run(operation, *args)
+
+    def disconnect(self) -> None:
+        """Wait for running operations and close both connections. They reopen on demand."""
+        forks.check()
+        self.reader.close_when_free()
+        self.writer.close_when_free()
+
+    def close(self) -> None:
+        """Disconnect, and make all further operations raise `StoreClosed`."""
+        self.writer.is_closed = self.reader.is_closed = True
+        self.disconnect()

@@ -1,353 +1,208 @@
-"""The contents of a store, for another one (section M)."""
+"""Offline dump and load."""
 
-from __future__ import annotations
-
-import json
-import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Sequence
+from typing import Any
 
 from rota.core import rules
-from rota.core.models import AuditRow, JobRow
-from rota.engines.base.calls import only_reads
-from rota.engines.base.pagination import Page, read_page
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.protocol.moving import MOVED, DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedStart, HeldJob
-from rota.engines.sqlite import batches, keys
-from rota.engines.sqlite.admin import pause
-from rota.engines.sqlite.enqueue import StoredJob, store
-from rota.engines.sqlite.finding import ENDED_FIELDS, LIVE_FIELDS
-from rota.engines.sqlite.lines import SET_COUNTER, Handle, Line, is_paused, last_number
-from rota.engines.sqlite.migrations import migrations
-from rota.engines.sqlite.options import open_line
-from rota.engines.sqlite.places import first_ready, refresh
-from rota.engines.sqlite.settle import PARK
+from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
+from rota.core.models import AuditRow, JobRow, Pause
+from rota.engines.sqlite import batches, enqueue, groups, limits, pauses, placement, unique_keys
+from rota.engines.sqlite.database import Database, Executor, select_list
+from rota.engines.sqlite.options import QueueHandle, read_queue
+from rota.engines.sqlite.rows import FINISHED_ROW, LIVE_ROW, StoredQueue
 
-if TYPE_CHECKING:
-    from rota.engines.sqlite.queue import Runner
+Cursor = tuple[int, str]
 
-_QUEUE = "(SELECT name FROM rota_queues WHERE id = queue)"
+_QUEUE_NAME = "(SELECT name FROM rota_queues WHERE id = queue_id)"
+# The group ID, for the jobs that can be next in their group.
+_LEADS_GROUP = f"""iif(stage = 'active' OR id = (
+    SELECT id FROM rota_jobs AS other WHERE other.group_id = rota_jobs.group_id AND stage = 'ready'
+    ORDER BY {groups.GROUP_ORDER} LIMIT 1), group_id, NULL)"""
 
-# -- Reading -----------------------------------------------------------------------------------------------------------
-
-
-_IS_NEXT = f"group_number IS NOT NULL AND (running OR id = {first_ready('j.group_number')})"
-# The last claims of the group, for its next job. Some may be older ones with the same priority.
-_PRIORITY = "iif((SELECT json_extract(options, '$.transport') FROM rota_queues WHERE id = j.queue), 0, priority)"
-_TURNS = f"""CASE WHEN {_IS_NEXT} THEN (SELECT json_group_array(json_array(number, at, {_PRIORITY})) FROM (
-        SELECT last_number AS number, last_at AS at, priority FROM rota_groups WHERE id = j.group_number
-        UNION ALL SELECT number, at, priority FROM rota_turns WHERE group_number = j.group_number)
-    WHERE number IS NOT NULL) END"""
-_ACTION = ", ".join(AuditRow._fields)
-_PAGES = {
-    "job": Page(
-        (0,),
-        ("above", "last"),
-        Statement(
-            f"""SELECT id, {_QUEUE}, key_until, iif(running AND token IS NULL, valid_until, NULL),
-                {_TURNS}, {LIVE_FIELDS}
-            FROM rota_jobs AS j WHERE id > max(?1, ?2) AND id <= ?3
-            UNION ALL
-            SELECT id, {_QUEUE}, key_until, NULL, NULL, {ENDED_FIELDS}
-            FROM rota_ended_jobs WHERE id > max(?1, ?2) AND id <= ?3
-            ORDER BY 1 LIMIT ?4"""
-        ),
-    ),
-    "key": Page(
-        (0, ""),
-        ("above", "last", "now"),
-        Statement(
-            f"""SELECT k.queue, k.key, (SELECT name FROM rota_queues WHERE id = k.queue), k.key, job, until
-            FROM rota_keys AS k LEFT JOIN rota_jobs AS j ON {keys.HAS_KEY}
-            WHERE (k.queue, k.key) > (?1, ?2) AND job > ?3 AND job <= ?4 AND (j.id IS NOT NULL OR until > ?5)
-            ORDER BY k.queue, k.key LIMIT ?6"""
-        ),
-    ),
-    "start": Page(
-        (0, ""),
-        ("now",),
-        Statement(
-            f"""SELECT queue, name, {_QUEUE}, name, full_at FROM rota_group_starts
-            WHERE (queue, name) > (?1, ?2) AND full_at > ?3 - {rules.MAX_LATENESS} ORDER BY queue, name LIMIT ?4"""
-        ),
-    ),
-    "batch": Page(
-        (0,),
-        ("above", "last"),
-        Statement(
-            f"""SELECT id, {", ".join({"queue": _QUEUE}.get(field, field) for field in DumpedBatch._fields)}
-            FROM rota_batches WHERE id > max(?1, ?2) AND id <= ?3 ORDER BY id LIMIT ?4"""
-        ),
-    ),
-    "suspension": Page(
-        (0, ""),
-        ("now",),
-        Statement(
-            f"""SELECT queue, name, {_QUEUE}, name, paused_at, paused_until, suspension_reason FROM (
-                SELECT queue, name, paused_at, paused_until, suspension_reason FROM rota_groups
-                UNION ALL SELECT id, '', paused_at, paused_until, suspension_reason FROM rota_queues)
-            WHERE (queue, name) > (?1, ?2) AND {is_paused("?3")} ORDER BY queue, name LIMIT ?4"""
-        ),
-    ),
-    "action": Page((0,), (), Statement(f"SELECT id, {_ACTION} FROM rota_actions WHERE id > ?1 ORDER BY id LIMIT ?2")),
-}
-# The limits with their queues. There are few.
-LIMITS = Statement(
-    f"""SELECT coalesce(q.name, ''), iif(q.name IS NULL, substr(key, 8), ''), full_at FROM rota_limits
-        LEFT JOIN rota_queues AS q ON key = 'own:' || q.id WHERE full_at > ? - {rules.MAX_LATENESS} ORDER BY key"""
-)
-
-
-def _read(
-    now: int, kind: str, after: Sequence[Any] | None, above: int, last: int, limit: int
-) -> Steps[tuple[list[Any], Sequence[Any] | None]]:
-    rows, place = yield from read_page(_PAGES[kind], after, {"above": above, "last": last, "now": now}, limit)
-    records: list[Any] = [_moved_job(*row) if kind == "job" else MOVED[kind]._make(row) for row in rows]
-    if kind == "start" and after is None:
-        records += [DumpedStart._make(row) for row in (yield LIMITS, (now,))]
-    return records, place
-
-
-def _moved_job(
-    queue: str, key_until: int | None, parked_until: int | None, turns: str | None, *fields: Any
-) -> DumpedJob:
-    newest = {priority: (number, at, priority) for number, at, priority in sorted(json.loads(turns or "[]"))}
-    return DumpedJob(queue, JobRow._make(fields), key_until, parked_until, sorted(newest.values(), reverse=True))
-
-
-HELD = Statement(
-    f"""SELECT {_QUEUE}, id, worker_id, valid_until FROM rota_jobs
-    WHERE valid_until IS NOT NULL AND running AND token IS NOT NULL AND valid_until >= ?1 LIMIT ?2"""
-)
-
-
-def _held_jobs(now: int, limit: int) -> Steps[list[HeldJob]]:
-    return [HeldJob._make(row) for row in (yield HELD, (now, limit))]
-
-
-# -- Writing -----------------------------------------------------------------------------------------------------------
-
-RESTORE = Statement(
-    """UPDATE rota_jobs SET attempts = ?, releases = ?, last_error = ?, failures = ?, progress = ?, batch = ?
-    WHERE id = ?""",
-    False,
-)
-# The columns of an ended job that are fields of its row.
-_KEPT = [field for field in JobRow._fields if field not in ("group", "worker_id", "claimed_at", "claim_expires_at")]
-KEEP = Statement(
-    f"""INSERT INTO rota_ended_jobs (queue, group_name, key_until, kept_until, {", ".join(_KEPT)})
-    VALUES (?, ?, ?, ?, {", ".join("?" * len(_KEPT))})""",
-    False,
-)
-GROUP_OF = Statement("SELECT group_number FROM rota_jobs WHERE id = ?")
-SET_TURN = Statement(
-    """UPDATE rota_groups SET last_number = ?1, last_at = ?2, priority = coalesce(?3, priority),
-        last_job = coalesce(?4, last_job)
-    WHERE id = ?5""",
-    False,
-)
-ADD_TURN = Statement(
-    "INSERT OR REPLACE INTO rota_turns (number, at, priority, group_number) VALUES (?, ?, ?, ?)", False
-)
-LEAVE_LINE = Statement(
-    """UPDATE rota_jobs SET place = NULL, turn = NULL, valid_until = NULL
-    WHERE group_number = ? AND turn IS NOT NULL""",
-    False,
-)
-
-
-def _write_jobs(now: int, jobs: Sequence[DumpedJob]) -> Steps[None]:
-    lines: dict[str, Line] = {}
-    ended = []
-    for job in jobs:
-        row = job.row
-        line = lines.get(job.queue)
-        if line is None:
-            line = lines[job.queue] = yield from open_line(now, Handle(job.queue, {}))
-        if row.finished_at is None:
-            yield from _write_live_job(now, line, job)
-            continue
-        ended.append((line.queue, row.group, job.key_until, job.kept_until, *[getattr(row, field) for field in _KEPT]))
-    if ended:
-        yield KEEP, ended
-
-
-_LIVE = [field for field in StoredJob._fields if field not in ("queue", "key_until")]
-
-
-def _write_live_job(now: int, line: Line, job: DumpedJob) -> Steps[None]:
-    row = job.row
-    fields = {field: getattr(row, field) for field in _LIVE}
-    yield from store(now, line, StoredJob(queue=line.queue, key_until=job.key_until, **fields), row.group, late=True)
-    details = row.attempts, row.releases, row.last_error, row.failures, row.progress, row.batch
-    if any(details):
-        yield RESTORE, (*details, row.id)
-    if job.turns:
-        ((group,),) = yield GROUP_OF, (row.id,)
-        (number, at, priority), *others = job.turns
-        last_job = None if job.parked_until is None else row.id
-        yield SET_TURN, (number, at, None if line.transport else priority, last_job, group)
-        if others:
-            yield ADD_TURN, [(*turn, group) for turn in others]
-        if job.parked_until is not None:
-            yield PARK, (job.parked_until, row.id)
-        yield LEAVE_LINE, (group,)
-        yield from refresh(now, line, group)
-
-
-def _write_keys(now: int, taken: Sequence[DumpedKey]) -> Steps[None]:
-    for key in taken:
-        line = yield from open_line(now, Handle(key.queue, {}))
-        yield keys.TAKE, (line.queue, key.key, key.job, key.until)
-
-
-SET_FULL_AT = Statement("UPDATE rota_limits SET full_at = ? WHERE key = ?", False)
-SET_START = Statement("INSERT OR REPLACE INTO rota_group_starts (queue, name, full_at) VALUES (?, ?, ?)", False)
-
-
-def _write_starts(now: int, starts: Sequence[DumpedStart]) -> Steps[None]:
-    for start in starts:
-        if not start.queue:
-            yield SET_FULL_AT, (start.full_at, rules.shared_limit(start.name))
-            continue
-        line = yield from open_line(now, Handle(start.queue, {}))
-        if start.name:
-            yield SET_START, (line.queue, start.name, start.full_at)
-        else:
-            yield SET_FULL_AT, (start.full_at, rules.own_limit(str(line.queue)))
-
-
-ADD_BATCH = Statement(
-    f"""INSERT INTO rota_batches ({", ".join(DumpedBatch._fields)})
-    VALUES ({", ".join("?" * len(DumpedBatch._fields))})""",
-    False,
-)
-KEEP_DEAD = Statement("UPDATE rota_ended_jobs SET kept_until = NULL WHERE batch = ? AND state = 'dead'", False)
-
-
-def _write_batches(now: int, moved: Sequence[DumpedBatch]) -> Steps[None]:
-    for batch in moved:
-        line = yield from open_line(now, Handle(batch.queue, {}))
-        yield ADD_BATCH, batch._replace(queue=line.queue)  # type: ignore[arg-type]
-        if batch.finished_at is None:
-            if batch.waits_for == "done":
-                yield KEEP_DEAD, (batch.id,)
-            yield from batches.callback_if_ended(now, batch.id)
-
-
-SET_BEGINNING = Statement("UPDATE rota_groups SET paused_at = ? WHERE queue = ? AND name = ?", False)
-SET_BEGINNING_OF_QUEUE = Statement("UPDATE rota_queues SET paused_at = ? WHERE id = ?", False)
-
-
-def _write_suspensions(now: int, suspensions: Sequence[DumpedPause]) -> Steps[None]:
-    for suspension in suspensions:
-        handle = Handle(suspension.queue, {})
-        yield from pause(now, handle, suspension.group or None, suspension.reason, suspension.until)
-        line = yield from open_line(now, handle)
-        if suspension.group:
-            yield SET_BEGINNING, (suspension.since, line.queue, suspension.group)
-        else:
-            yield SET_BEGINNING_OF_QUEUE, (suspension.since, line.queue)
-
-
-ADD_ACTION = Statement(f"INSERT INTO rota_actions ({', '.join(AuditRow._fields[1:])}) VALUES (?, ?, ?, ?, ?, ?)", False)
-
-
-def _write_actions(now: int, actions: Sequence[Any]) -> Steps[None]:
-    yield ADD_ACTION, [action[1:] for action in actions]
-
-
-_WRITERS: dict[str, Callable[[int, Sequence[Any]], Steps[None]]] = {
-    "job": _write_jobs,
-    "key": _write_keys,
-    "start": _write_starts,
-    "batch": _write_batches,
-    "suspension": _write_suspensions,
-    "action": _write_actions,
+# Keyset pagination: each row starts with its `Cursor`, and a page starts after (:id, :name).
+PAGE_QUERIES: dict[DumpKind, str] = {
+    "job": f"""
+        SELECT id, '', {_QUEUE_NAME}, unique_until, iif(stage = 'active' AND token IS NULL, valid_until, NULL),
+            {_LEADS_GROUP}, {LIVE_ROW}
+        FROM rota_jobs WHERE id > :id
+        UNION ALL
+        SELECT id, '', {_QUEUE_NAME}, unique_until, NULL, NULL, {FINISHED_ROW} FROM rota_finished_jobs WHERE id > :id
+        ORDER BY 1""",
+    "key": f"""
+        SELECT k.queue_id, k.unique_key, (SELECT name FROM rota_queues WHERE id = k.queue_id), k.unique_key, job_id, until
+        FROM {unique_keys.KEYS_WITH_JOBS}
+        WHERE (k.queue_id, k.unique_key) > (:id, :name) AND {unique_keys.IS_RETAINED} ORDER BY 1, 2""",
+    "rate": f"""
+        SELECT queue_id, group_name, {_QUEUE_NAME}, group_name, full_at FROM rota_group_rates
+        WHERE (queue_id, group_name) > (:id, :name) AND full_at > :now - {rules.MAX_LATENESS} ORDER BY 1, 2""",
+    "batch": f"""
+        SELECT id, '', {select_list(DumpedBatch._fields, when="waits_for")} FROM rota_batches
+        WHERE id > :id ORDER BY 1""",
+    "audit": f"SELECT id, '', {select_list(AuditRow._fields)} FROM rota_audit_log WHERE id > :id ORDER BY 1",
+    "pause": f"""
+        SELECT queue_id, group_name, {_QUEUE_NAME}, group_name, since, until, reason FROM rota_pauses
+        WHERE (queue_id, group_name) > (:id, :name) AND {pauses.IN_EFFECT} ORDER BY 1, 2""",
 }
 
-# -- The engine --------------------------------------------------------------------------------------------------------
-
-READ_NOTE = Statement("SELECT note FROM rota_move")
-FORGET_NOTE = Statement("DELETE FROM rota_move", False)
-ADD_NOTE = Statement("INSERT INTO rota_move (note) VALUES (?)", False)
-
-
-def _read_note(now: int) -> Steps[str | None]:
-    rows = yield READ_NOTE, ()
-    return rows[0][0] if rows else None
-
-
-def _set_note(now: int, text: str | None) -> Steps[None]:
-    yield FORGET_NOTE, ()
-    if text is not None:
-        yield ADD_NOTE, (text,)
-
-
-def _write(now: int, kind: str, records: Sequence[Any], before: str | None, note: str) -> Steps[bool]:
-    if (yield from _read_note(now)) != before:
-        return False
-    if records:
-        yield from _WRITERS[kind](now, records)
-    yield from _set_note(now, note)
-    return True
+# Listed explicitly, because the application's own tables may share the prefix.
+DATA_TABLES = (
+    "rota_queues",
+    "rota_jobs",
+    "rota_payloads",
+    "rota_finished_jobs",
+    "rota_groups",
+    "rota_group_claims",
+    "rota_pauses",
+    "rota_unique_keys",
+    "rota_limits",
+    "rota_limit_slots",
+    "rota_group_rates",
+    "rota_batches",
+    "rota_schedules",
+    "rota_workers",
+    "rota_task_metrics",
+    "rota_ready_samples",
+    "rota_audit_log",
+    "rota_notifications",
+)
 
 
-def _last_number(now: int) -> Steps[tuple[int, str]]:
-    return (yield from last_number(now)), ""
+class SqliteDump:
+    """Implements `DumpEngine`."""
 
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
 
-def _start_above(now: int, number: int) -> Steps[None]:
-    last, _ = yield from _last_number(now)
-    yield SET_COUNTER, (max(last, number),)
+    def dump(self, kind: DumpKind, after: Cursor | None, limit: int) -> tuple[list[Any], Cursor | None]:
+        return self._executor.read(_dump, kind, after, limit)
 
+    def load(self, kind: DumpKind, records: Sequence[Any]) -> None:
+        self._executor.write(_load, kind, records)
 
-def _clear(now: int) -> Steps[None]:
-    tables = re.findall(r"CREATE TABLE (\w+)", str(migrations()))
-    for table in tables:
-        if table not in ("rota_schema", "rota_counter"):
-            yield Statement(f"DELETE FROM {table}", False), ()
+    def last_id(self) -> int:
+        return self._executor.read(Database.last_id)
 
+    def set_last_id(self, last_id: int) -> None:
+        self._executor.write(Database.set_last_id, last_id)
 
-class SqliteMoving:
-    """``rota.engines.protocol.DumpEngine`` of a database file."""
+    def is_incomplete(self) -> bool:
+        return bool(self._executor.read(lambda db: db.scalar("SELECT is_incomplete FROM rota_meta")))
 
-    def __init__(self, runner: Runner) -> None:
-        self._runner = runner
-
-    @only_reads
-    def note(self) -> str | None:
-        return self._runner.read(_read_note)
-
-    def set_note(self, text: str | None) -> None:
-        self._runner.write(_set_note, text)
-
-    @only_reads
-    def last_number(self) -> tuple[int, str]:
-        return self._runner.read(_last_number)
-
-    def has_settled(self, mark: str) -> bool:
-        """Return true, because there is one writer, and reads see all that it has committed."""
-        return True
-
-    def start_above(self, number: int) -> None:
-        self._runner.write(_start_above, number)
+    def set_incomplete(self, incomplete: bool) -> None:
+        self._executor.write(lambda db: db.execute("UPDATE rota_meta SET is_incomplete = :value", value=incomplete))
 
     def clear(self) -> None:
-        self._runner.write(_clear)
+        self._executor.write(_clear)
 
-    def check_ids(self, partitions: Mapping[str, int], pages: Iterable[Sequence[DumpedJob]]) -> None:
-        """Accept all ids, because each queue is one line."""
 
-    @only_reads
-    def held_jobs(self, limit: int) -> list[HeldJob]:
-        return self._runner.read(_held_jobs, limit)
+def _dump(db: Database, kind: DumpKind, after: Cursor | None, limit: int) -> tuple[list[Any], Cursor | None]:
+    after_id, after_name = after or (0, "")
+    rows = db.all(f"{PAGE_QUERIES[kind]} LIMIT :limit", id=after_id, name=after_name, limit=limit)
+    records = [_dump_job(db, *fields) if kind == "job" else RECORD_TYPES[kind](*fields) for _, _, *fields in rows]
+    if kind == "rate" and after is None:
+        records += _dump_limit_rates(db)
+    return records, rows[-1][:2] if len(rows) == limit else None
 
-    @only_reads
-    def read(
-        self, kind: str, after: Sequence[Any] | None, above: int, last: int, limit: int
-    ) -> tuple[list[Any], Sequence[Any] | None]:
-        return self._runner.read(_read, kind, after, above, last, limit)
 
-    def write(self, kind: str, records: Sequence[Any], before: str | None, note: str) -> bool:
-        return self._runner.write(_write, kind, records, before, note)
+def _dump_job(
+    db: Database, queue: str, unique_until: int | None, parked_until: int | None, group_id: int | None, *fields: Any
+) -> DumpedJob:
+    group_claims = []
+    if group_id is not None:
+        group_claims = db.all(
+            """SELECT token, claimed_at, iif(:is_transport, 0, priority) FROM rota_group_claims
+            WHERE group_id = :group_id ORDER BY token DESC""",
+            group_id=group_id,
+            is_transport=read_queue(db, queue).options.transport,
+        )
+    return DumpedJob(queue, JobRow(*fields), unique_until, parked_until, group_claims)
+
+
+def _dump_limit_rates(db: Database) -> list[DumpedRate]:
+    owners = {rules.own_limit(str(queue_id)): name for queue_id, name in db.all("SELECT id, name FROM rota_queues")}
+    rows = db.all(
+        "SELECT key, full_at FROM rota_limits WHERE full_at > :cutoff ORDER BY key", cutoff=db.now - rules.MAX_LATENESS
+    )
+    return [DumpedRate(owners.get(key, ""), rules.limit_name(key) or "", full_at) for key, full_at in rows]
+
+
+def _load(db: Database, kind: DumpKind, records: Sequence[Any]) -> None:
+    for record in records:
+        LOADERS[kind](db, record)
+
+
+def _load_job(db: Database, job: DumpedJob) -> None:
+    queue = QueueHandle(job.queue).open(db)
+    row = job.row
+    if row.finished_at is not None:
+        _load_finished_job(db, queue, job)
+        return
+    if row.group is None:
+        enqueue.restore(db, queue, row, job.key_until, None)
+        return
+    group_id = groups.get_or_create(db, queue, [row.group], row.priority)[row.group]
+    for token, claimed_at, priority in job.group_claims:
+        groups.record_claim(db, group_id, row.priority if queue.options.transport else priority, claimed_at, token)
+    enqueue.restore(db, queue, row, job.key_until, group_id)
+    if job.parked_until is not None:
+        placement.park(db, queue, row.id, group_id, job.parked_until)
+
+
+def _load_finished_job(db: Database, queue: StoredQueue, job: DumpedJob) -> None:
+    not_columns = ("group", "batch", "worker_id", "claimed_at", "claim_expires_at", "token")
+    db.insert(
+        "rota_finished_jobs",
+        queue_id=queue.id,
+        group_name=job.row.group,
+        batch_id=job.row.batch,
+        unique_until=job.key_until,
+        kept_until=job.kept_until,
+        **{field: value for field, value in job.row._asdict().items() if field not in not_columns},
+    )
+
+
+def _load_key(db: Database, key: DumpedKey) -> None:
+    unique_keys.acquire(db, QueueHandle(key.queue).open(db), key.unique_key, key.job, key.until)
+
+
+def _load_rate(db: Database, rate: DumpedRate) -> None:
+    if not rate.queue:
+        limits.set_full_at(db, rules.shared_limit(rate.name), rate.full_at)
+        return
+    queue = QueueHandle(rate.queue).open(db)
+    if rate.name:
+        limits.set_group_full_at(db, queue, rate.name, rate.full_at)
+    else:
+        limits.set_full_at(db, rules.own_limit(str(queue.id)), rate.full_at)
+
+
+def _load_batch(db: Database, batch: DumpedBatch) -> None:
+    values = batch._asdict()
+    values["waits_for"] = values.pop("when")
+    db.insert("rota_batches", **values)
+    # Other engines may leave a due callback to their next maintenance run.
+    batches.enqueue_callback_if_due(db, batch.id)
+
+
+def _load_audit_entry(db: Database, entry: AuditRow) -> None:
+    db.insert("rota_audit_log", **entry._asdict() | {"id": None})
+
+
+def _load_pause(db: Database, pause: DumpedPause) -> None:
+    queue = QueueHandle(pause.queue).open(db)
+    pauses.set_pause(db, queue, pause.group or None, Pause(pause.since, pause.until, pause.reason))
+
+
+def _clear(db: Database) -> None:
+    for table in DATA_TABLES:
+        db.execute(f"DELETE FROM {table}")
+
+
+LOADERS: dict[DumpKind, Callable[[Database, Any], None]] = {
+    "job": _load_job,
+    "key": _load_key,
+    "rate": _load_rate,
+    "batch": _load_batch,
+    "audit": _load_audit_entry,
+    "pause": _load_pause,
+}

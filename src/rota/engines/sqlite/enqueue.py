@@ -1,137 +1,21 @@
-"""New jobs (Q1, Q2)."""
+"""Inserting jobs."""
 
-from __future__ import annotations
-
-from collections.abc import Sequence
-from functools import lru_cache
+from collections.abc import Iterable, Sequence
+from itertools import groupby
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from rota.core import rules
-from rota.core.models import NewJob
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite import keys
-from rota.engines.sqlite.arriving import Groups
-from rota.engines.sqlite.lines import SET_COUNTER, Handle, Line
-from rota.engines.sqlite.options import open_line_and_counter
-from rota.engines.sqlite.places import DELAYED, EXPIRED, READY, SPARE, Place, order_in_group, spare_bytes
+from rota.core.models import EnqueueResult, JobRow, NewJob
+from rota.engines.sqlite import groups, placement, unique_keys
+from rota.engines.sqlite.database import Database, placeholders, to_json
+from rota.engines.sqlite.rows import LIVE_JOB_COLUMNS, LiveJob, StoredQueue
+from rota.errors import DuplicateJob
 
 
-def enqueue(now: int, handle: Handle, job: NewJob) -> Steps[int]:
-    """Store a job and return its id, or minus the id of the job that has its key."""
-    line, last_number = yield from open_line_and_counter(now, handle)
-    if job.key is not None:
-        taken = yield from keys.use_taken(now, handle, line, job)
-        if taken is not None:
-            return -taken
-    number = last_number + 1
-    yield SET_COUNTER, (number,)
-    if _is_plain(job):
-        yield from _store_plain(now, handle, line, number, [job])
-    else:
-        yield from _store_any(now, handle, line, number, job)
-    return number
+class _Template(NamedTuple):
+    """The column values that the jobs of one `INSERT` have in common."""
 
-
-def enqueue_many(now: int, handle: Handle, jobs: Sequence[NewJob]) -> Steps[list[int]]:
-    """Store all jobs or none."""
-    if not jobs:
-        return []
-    common = _get_common(jobs[0])
-    if not (_is_plain(jobs[0]) and all(_get_common(job) == common for job in jobs)):
-        ids = []
-        for job in jobs:
-            ids.append((yield from enqueue(now, handle, job)))
-        return ids
-    line, last_number = yield from open_line_and_counter(now, handle)
-    yield SET_COUNTER, (last_number + len(jobs),)
-    yield from _store_plain(now, handle, line, last_number + 1, jobs)
-    return [*range(last_number + 1, last_number + 1 + len(jobs))]
-
-
-def _check_group(handle: Handle, line: Line, group: str | None) -> None:
-    if group is None and line.transport:
-        raise rules.missing_group(handle.name)
-
-
-# -- Jobs that are ready now -------------------------------------------------------------------------------------------
-
-# Jobs that are enqueued together often differ only in these fields.
-_OWN_FIELDS = ("payload", "group")
-_get_common = attrgetter(*[field for field in NewJob._fields if field not in _OWN_FIELDS])
-_ROWS = 20
-
-
-def _is_plain(job: NewJob) -> bool:
-    """Return whether a job is ready now, does not expire and has no key."""
-    return job.delay is None and job.run_at is None and job.expires is None and job.key is None
-
-
-@lru_cache
-def _insert_plain(rows: int, grouped: bool) -> Statement:
-    """Return a statement that inserts jobs with consecutive ids.
-
-    What they share is bound once, because binding takes more time than all the rest. Binding ``None`` takes longest, so
-    0 stands for a job that does not stand in the line.
-    """
-    shared = """queue, priority, run_at, enqueued_at, place, group_rank, group_time, visibility, max_attempts, backoff,
-        keep_done, keep_dead, name, headers, stage"""
-    values = f"?2, ?3, ?4, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, {READY}"
-    columns = f"{shared}, id, payload, group_number, turn, spare"
-    if rows == 1:
-        own = f"?17, nullif(?18, 0), zeroblob(iif(?18, ?15, {SPARE}))" if grouped else "NULL, ?1, zeroblob(?15)"
-        return Statement(f"INSERT INTO rota_jobs ({columns}) VALUES ({values}, ?1, ?16, {own})", False)
-    own, size = "NULL, ?1 + column1, zeroblob(?15)", 1
-    if grouped:
-        own, size = f"column3, nullif(column4, 0), zeroblob(iif(column4, ?15, {SPARE}))", 3
-    marks = [", ".join([f"?{16 + size * row + column}" for column in range(size)]) for row in range(rows)]
-    return Statement(
-        f"""INSERT INTO rota_jobs ({columns}) SELECT shared.*, ?1 + column1, column2, {own}
-        FROM (SELECT {values}) AS shared
-        CROSS JOIN (VALUES {", ".join([f"({row}, {mark})" for row, mark in enumerate(marks)])})""",
-        False,
-    )
-
-
-def _store_plain(now: int, handle: Handle, line: Line, first: int, jobs: Sequence[NewJob]) -> Steps[None]:
-    """Store jobs that are ready now and differ only in payload and group."""
-    priority, stamp, name, headers = jobs[0].priority, jobs[0].stamp, jobs[0].name, jobs[0].headers
-    order = order_in_group(line, priority, now)
-    names = {job.group: priority for job in jobs if job.group is not None}
-    spare = spare_bytes(first) if names else SPARE
-    shared = line.queue, priority, now, 0 if line.transport else now, *order, *stamp, name, headers, spare
-    if not names:
-        _check_group(handle, line, None)
-        for start in range(0, len(jobs), _ROWS):
-            payloads = [job.payload for job in jobs[start : start + _ROWS]]
-            yield _insert_plain(len(payloads), False), (first + start, *shared, *payloads)
-        return
-    groups = Groups(line)
-    yield from groups.find(now, names)
-    if any(job.group is None for job in jobs) or (
-        line.transport and any(group.priority != priority for group in groups.known.values())
-    ):
-        for number, job in enumerate(jobs, first):
-            yield from _store_any(now, handle, line, number, job)
-        return
-    own: list[Any] = []
-    for number, job in enumerate(jobs, first):
-        group, stands = groups.join(job.group or "", number, priority, order, True)
-        own += job.payload, group.number, number if stands else 0
-    for start in range(0, len(jobs), _ROWS):
-        rows = min(_ROWS, len(jobs) - start)
-        yield _insert_plain(rows, True), (first + start, *shared, *own[start * 3 : (start + rows) * 3])
-    yield from groups.settle(now)
-
-
-# -- All other jobs ----------------------------------------------------------------------------------------------------
-
-
-class StoredJob(NamedTuple):
-    """What is stored of a new job, apart from its place. The fields are columns."""
-
-    id: int
-    queue: int
     priority: int
     run_at: int
     enqueued_at: int
@@ -141,66 +25,144 @@ class StoredJob(NamedTuple):
     backoff: int
     keep_done: int
     keep_dead: int | None
+    batch_id: int | None
     name: str | None
-    key: str | None
-    key_until: int | None
     headers: str | None
-    payload: str
+    unique_key: str | None
+    unique_until: int | None
 
 
-_COLUMNS = (*StoredJob._fields, *Place._fields, "group_number")
-INSERT = Statement(f"INSERT INTO rota_jobs ({', '.join(_COLUMNS)}) VALUES ({', '.join('?' * len(_COLUMNS))})", False)
+_COPIED_COLUMNS = [
+    *("queue_id", "stage", "valid_until", "group_rank", "group_time"),
+    *(field for field in _Template._fields if field != "priority"),
+]
+# Inserts one job per element of :group_ids, with consecutive IDs.
+INSERT_JOBS = f"""
+    INSERT INTO rota_jobs (id, group_id, priority, sort_key, sequence, {", ".join(_COPIED_COLUMNS)})
+    SELECT :first_id + job.key, g.id, coalesce(g.priority, :priority), :run_at,
+        iif(:is_claimable, :first_id + job.key, NULL), {placeholders(_COPIED_COLUMNS)}
+    FROM json_each(:group_ids) AS job LEFT JOIN rota_groups AS g ON g.id = job.value"""
+
+_get_settings = attrgetter(*(field for field in NewJob._fields if field not in ("payload", "group")))
 
 
-def _store_any(now: int, handle: Handle, line: Line, number: int, new: NewJob) -> Steps[None]:
-    _check_group(handle, line, new.group)
-    key_until = None if new.unique_for is None else now + new.unique_for
-    if new.key is not None:
-        yield keys.TAKE, (line.queue, new.key, number, key_until)
-    job = StoredJob(
-        number,
-        line.queue,
-        new.priority,
-        rules.ready_time(now, new.delay, new.run_at),
-        now,
-        None if new.expires is None else now + new.expires,
-        *new.stamp,
-        new.name,
-        new.key,
-        key_until,
-        new.headers,
-        new.payload,
+def enqueue(
+    db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch_id: int | None = None
+) -> list[EnqueueResult]:
+    """Store jobs. Consecutive ones that differ only in payload and group share a statement."""
+    results: list[EnqueueResult] = []
+    for _, run in groupby(jobs, key=lambda job: (_get_settings(job), job.group is None)):
+        similar = list(run)
+        unique_key = similar[0].unique_key
+        if unique_key is None:
+            results += map(EnqueueResult, _insert_new(db, queue, similar, batch_id))
+        else:
+            results += (_enqueue_unique(db, queue, job, unique_key, batch_id) for job in similar)
+    return results
+
+
+def restore(db: Database, queue: StoredQueue, job: JobRow, unique_until: int | None, group_id: int | None) -> None:
+    """Insert a redriven or dumped job as pending, with its ID and history."""
+    values = job._asdict() | {"batch_id": job.batch, "unique_until": unique_until}
+    _insert(db, queue, _Template._make(values[field] for field in _Template._fields), job.id, [job.payload], [group_id])
+    db.execute(
+        """UPDATE rota_jobs SET attempts = :attempts, releases = :releases, progress = :progress,
+            last_error = :last_error, failures = :failures
+        WHERE id = :id""",
+        **values,
     )
-    yield from store(now, line, job, new.group)
 
 
-def store(now: int, line: Line, job: StoredJob, group_name: str | None, *, late: bool = False) -> Steps[None]:
-    """Store a job and let it take its place. ``late``: its id may be lower than others of its group."""
-    in_ordered = line.ordered and group_name is not None
-    is_ready = False
-    if rules.is_expired(job.expires_at, now):
-        place = Place(EXPIRED, group_rank=0, group_time=0)
-    elif job.run_at > now and not in_ordered:
-        place = Place(DELAYED, valid_until=job.run_at - 1, group_rank=0, group_time=job.run_at)
-    else:
-        is_ready = job.run_at <= now
-        rank, time = order_in_group(line, job.priority, job.run_at)
-        place = Place(READY, group_rank=rank, group_time=time)
-    valid_until = None if job.expires_at is None else job.expires_at - 1
-    if group_name is None:
-        if is_ready:
-            place = place._replace(place=job.run_at, turn=job.id, valid_until=valid_until)
-        yield INSERT, (*job, *place, None)
-        return
-    groups = Groups(line)
-    yield from groups.find(now, {group_name: job.priority}, late=late)
-    order = place.group_rank or 0, place.group_time or 0
-    group, stands = groups.join(group_name, job.id, job.priority, order, is_ready)
-    if stands:
-        since = 0 if line.transport else max(job.run_at, job.enqueued_at)
-        place = place._replace(place=since, turn=job.id, valid_until=valid_until)
-    if line.transport:
-        # T2: a group has the priority of its first message.
-        job = job._replace(priority=group.priority)
-    yield INSERT, (*job, *place, group.number)
-    yield from groups.settle(now)
+def join_groups(db: Database, queue: StoredQueue, names: Sequence[str | None], priority: int) -> list[int | None]:
+    """Prepare groups to receive jobs, and return the group ID for each name."""
+    distinct_names = [name for name in dict.fromkeys(names) if name is not None]
+    if not distinct_names:
+        return [None] * len(names)
+    group_ids = groups.get_or_create(db, queue, distinct_names, priority)
+    groups.reset_idle(db, group_ids.values())
+    return [None if name is None else group_ids[name] for name in names]
+
+
+def _enqueue_unique(
+    db: Database, queue: StoredQueue, job: NewJob, unique_key: str, batch_id: int | None
+) -> EnqueueResult:
+    holder = unique_keys.find_holder(db, queue, unique_key)
+    if holder is None:
+        (job_id,) = _insert_new(db, queue, [job], batch_id)
+        unique_keys.acquire(db, queue, unique_key, job_id, _deadline(db.now, job.unique_for))
+        return EnqueueResult(job_id)
+    if batch_id is not None or job.on_conflict == "raise":
+        raise DuplicateJob(queue.name, unique_key, holder.id)
+    if job.on_conflict == "replace" and not (holder.is_pending and _replace(db, queue, holder.id, job)):
+        raise DuplicateJob(queue.name, unique_key, holder.id)
+    return EnqueueResult(holder.id, is_duplicate=True)
+
+
+def _replace(db: Database, queue: StoredQueue, job_id: int, new: NewJob) -> bool:
+    """Give a pending job a new payload and ready time. Returns False if it belongs to another task or to a batch."""
+    row = db.first(
+        f"""UPDATE rota_jobs SET run_at = :run_at WHERE id = :id AND name IS :name AND batch_id IS NULL
+        RETURNING {LIVE_JOB_COLUMNS}""",
+        id=job_id,
+        name=new.name,
+        run_at=rules.ready_time(db.now, new.delay, new.run_at),
+    )
+    if row is None:
+        return False
+    db.execute("UPDATE rota_payloads SET payload = :payload WHERE job_id = :id", id=job_id, payload=new.payload)
+    job = LiveJob(*row)
+    if job.stage != "active":  # A parked message stays parked.
+        placement.requeue(db, queue, job, job.run_at)
+    return True
+
+
+def _insert_new(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch_id: int | None) -> range:
+    first = jobs[0]
+    if first.group is None and queue.options.transport:
+        raise rules.missing_group(queue.name)
+    template = _Template(
+        priority=first.priority,
+        run_at=rules.ready_time(db.now, first.delay, first.run_at),
+        enqueued_at=db.now,
+        expires_at=_deadline(db.now, first.expires),
+        batch_id=batch_id,
+        name=first.name,
+        headers=first.headers,
+        unique_key=first.unique_key,
+        unique_until=_deadline(db.now, first.unique_for),
+        **first.options._asdict(),
+    )
+    first_id = db.allocate_ids(len(jobs))
+    group_ids = join_groups(db, queue, [job.group for job in jobs], first.priority)
+    _insert(db, queue, template, first_id, (job.payload for job in jobs), group_ids)
+    return range(first_id, first_id + len(jobs))
+
+
+def _insert(
+    db: Database,
+    queue: StoredQueue,
+    template: _Template,
+    first_id: int,
+    payloads: Iterable[str],
+    group_ids: list[int | None],
+) -> None:
+    """Insert jobs with consecutive IDs. Either all of them have a group, or none."""
+    where = placement.place(
+        queue, db.now, template.priority, template.run_at, template.expires_at, has_group=group_ids[0] is not None
+    )
+    db.execute(
+        INSERT_JOBS,
+        queue_id=queue.id,
+        first_id=first_id,
+        group_ids=to_json(group_ids),
+        **template._asdict(),
+        **where._asdict(),
+    )
+    db.execute_many("INSERT INTO rota_payloads VALUES (?, ?)", list(enumerate(payloads, first_id)))
+    for group_id in dict.fromkeys(group_ids):
+        if group_id is not None:
+            groups.update_head(db, queue, group_id)
+
+
+def _deadline(now: int, duration: int | None) -> int | None:
+    return None if duration is None else now + duration

@@ -1,11 +1,9 @@
-"""Operations on the caller's own connection to the store's file (X4)."""
-
-from __future__ import annotations
+"""External transactions: operations on the application's own connection to the database file."""
 
 import sqlite3
-import threading
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar, TypeVarTuple
+from weakref import WeakValueDictionary
 
 from rota.core import forks
 from rota.engines.base.adapters import (
@@ -15,193 +13,192 @@ from rota.engines.base.adapters import (
     recognise,
     wrong_engine,
 )
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite.connection import run_on
-from rota.engines.sqlite.errors import code_of, is_too_old, translate
-from rota.engines.sqlite.opening import DatabaseFile, identify
-from rota.engines.sqlite.parameters import start
-from rota.engines.sqlite.transaction import TransactionQueues
-from rota.errors import EngineBusy, RotaError, TransactionAborted, TransactionError
+from rota.engines.base.mutex import Mutex
+from rota.engines.base.statements import Statement
+from rota.engines.sqlite.database import Database
+from rota.engines.sqlite.errors import is_stale_snapshot, primary_code, translate
+from rota.engines.sqlite.file import DatabaseFile, file_id
+from rota.engines.sqlite.transaction import BaseTransaction
+from rota.errors import RotaError, TransactionAborted, TransactionError
 
 T = TypeVar("T")
-
-_FILES = Statement("PRAGMA database_list")
-# A row of both types that the tables have, as it is without converters.
-_EXAMPLE = Statement("SELECT name, version FROM rota_schema, sqlite_master WHERE name = 'rota_schema'")
-_BEGIN = Statement("BEGIN IMMEDIATE", returns_rows=False)
-# Makes an open transaction the writer before it reads. SQLite waits for the lock only in a transaction that has not
-# read.
-_BECOME_WRITER = Statement("DELETE FROM rota_jobs WHERE 0", returns_rows=False)
-_SAVEPOINT = Statement("SAVEPOINT rota_operation", returns_rows=False)
-_ROLLBACK_TO = Statement("ROLLBACK TO rota_operation", returns_rows=False)
-_RELEASE = Statement("RELEASE rota_operation", returns_rows=False)
-
-# With ``check_same_thread=False``, threads may share a connection. Their operations take turns. Otherwise, one that
-# fails would also undo what another one has done since then. The keys are ids, because a connection has no weak
-# references. A later connection with the same id may have the same turns.
-_turns: dict[int, Any] = {}
-forks.in_child(_turns.clear)
+Ts = TypeVarTuple("Ts")
 
 
-class Sqlite3Connection(CallerConnection):
-    """A ``sqlite3.Connection``."""
+class ConnectionMutexes:
+    """One mutex per connection in use. If threads interleaved savepoints, one's rollback would undo another's work."""
+
+    def __init__(self) -> None:
+        # Keyed by `id`, because `sqlite3.Connection` does not support weak references.
+        self._mutexes: WeakValueDictionary[int, Mutex] = WeakValueDictionary()
+        self._guard = Mutex()
+
+    def for_connection(self, connection: object, timeout: float) -> Mutex:
+        return self._guard.run(timeout, lambda: self._mutexes.setdefault(id(connection), Mutex()))
+
+
+_mutexes = forks.ProcessLocal(ConnectionMutexes)
+
+
+class Sqlite3Adapter(CallerConnection):
+    """Adapts a `sqlite3.Connection`."""
 
     advice = 'run connection.execute("BEGIN IMMEDIATE") first, and "COMMIT" at the end'
 
-    def execute(self, statement: Statement, values: Sequence[Any]) -> Any:
-        connection: sqlite3.Connection = self.given
-        factory = connection.text_factory
-        # A cursor that is made like this ignores the connection's row_factory.
-        cursor = sqlite3.Cursor(connection)
-        connection.text_factory = str
+    def execute(self, statement: Statement, values: Any) -> Any:
+        connection: sqlite3.Connection = self.driver
+        cursor = sqlite3.Cursor(connection)  # Unlike `connection.cursor()`, this ignores `row_factory`.
+        text_factory, connection.text_factory = connection.text_factory, str
         try:
-            return run_on(cursor, _single(statement, values))
+            if isinstance(values, list):
+                return cursor.executemany(statement.text, values).rowcount
+            cursor.execute(statement.text, values)
+            return cursor.fetchall() if statement.returns_rows else cursor.rowcount
         finally:
-            connection.text_factory = factory
+            connection.text_factory = text_factory
 
 
-class AdoptedConnection(CallersTransaction, TransactionQueues):
-    """The caller's connection. Rota never commits, rolls back or retries on it."""
+class ExternalDatabase(Database):
+    """Sends statements through the application's database library."""
 
-    def __init__(self, file: DatabaseFile, now: Callable[[], int], caller: CallerConnection) -> None:
+    def __init__(self, adapter: CallerConnection, now: int) -> None:
+        self._adapter = adapter
+        self.now = now
+
+    def all(self, sql: str, /, **params: object) -> list[Any]:
+        return list(self._adapter.execute(Statement(sql), {**params, "now": self.now}))
+
+    def execute(self, sql: str, /, **params: object) -> int:
+        return int(self._adapter.execute(Statement(sql, returns_rows=False), {**params, "now": self.now}))
+
+    def execute_many(self, sql: str, rows: list[Any]) -> None:
+        if rows:
+            self._adapter.execute(Statement(sql, returns_rows=False), rows)
+
+
+class SqliteExternalTransaction(CallersTransaction, BaseTransaction):
+    """Implements `EngineTransaction` on the application's connection. Rota never commits or retries on it."""
+
+    def __init__(self, file: DatabaseFile, now: Callable[[], int], connection: object, *, asynchronous: bool) -> None:
         self._file = file
         self._now = now
-        self._caller = caller
-        self.connection = caller.given
-        self.on_commit = caller.on_commit
+        self._adapter = recognise(
+            connection, {"sqlite3": Sqlite3Adapter}, f"sqlite:///{file.path}", asynchronous=asynchronous
+        )
+        self._db = ExternalDatabase(self._adapter, now())
+        self.connection = self._adapter.given
 
-    def write(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation. If it fails, nothing of it remains in the caller's transaction."""
-        return self._run(operation, args, kwargs, is_writing=True)
+    def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        return self._run(lambda db: operation(db, *args), needs_write_lock=True)
 
-    def read(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation that only reads, and does not wait for the lock of the writer."""
-        return self._run(operation, args, kwargs, is_writing=False)
-
-    def _run(
-        self, operation: Callable[..., Steps[T]], args: tuple[Any, ...], kwargs: dict[str, Any], *, is_writing: bool
-    ) -> T:
-        if not isinstance(self._caller, Sqlite3Connection):
-            return self._run_alone(operation, args, kwargs, is_writing=is_writing)
-        turn = _turns.setdefault(id(self.connection), threading.RLock())
-        if not turn.acquire(timeout=self._file.busy_timeout):
-            raise EngineBusy(
-                f"another thread has used the connection tx= for {self._file.busy_timeout:g} seconds, so nothing was "
-                "changed: give each thread its own connection"
-            )
-        try:
-            return self._run_alone(operation, args, kwargs, is_writing=is_writing)
-        finally:
-            turn.release()
-
-    def _run_alone(
-        self, operation: Callable[..., Steps[T]], args: tuple[Any, ...], kwargs: dict[str, Any], *, is_writing: bool
-    ) -> T:
-        run = self._caller.run
-        is_begun = False
-        try:
-            run(self._begin(is_writing))
-            is_begun = True
-            self._check_converters()
-            run(_single(_SAVEPOINT))
-            try:
-                result = run(start(operation(self._now(), *args, **kwargs)))
-            except BaseException:
-                if self._caller.driver.in_transaction:
-                    run(_single(_ROLLBACK_TO))
-                    run(_single(_RELEASE))
-                raise
-            run(_single(_RELEASE))
-            return result
-        except Exception as error:
-            original = getattr(error, "orig", None) or error
-            if isinstance(original, sqlite3.Error):
-                raise self._translate(original, is_begun) from error
-            raise
+    def read(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        return self._run(lambda db: operation(db, *args), needs_write_lock=False)
 
     def call_async(self, operation: Callable[..., T], *args: Any, **kwargs: Any) -> Awaitable[T]:
-        """Run an operation of this transaction without blocking the event loop."""
-        assert isinstance(self._caller, AsyncAlchemyConnection)
-        return self._caller.call_async(operation, *args, **kwargs)
+        assert isinstance(self._adapter, AsyncAlchemyConnection)
+        return self._adapter.call_async(operation, *args, **kwargs)
+
+    def on_commit(self, action: Callable[[], None]) -> None:
+        self._adapter.on_commit(action)
 
     def savepoint(self, name: str) -> None:
-        """Begin a part of the transaction that can be undone alone."""
-        self._caller.run(_single(Statement(f"SAVEPOINT {name}", returns_rows=False)))
+        self._db.execute(f"SAVEPOINT {name}")
 
     def release(self, name: str) -> None:
-        """End a savepoint and keep its changes."""
-        self._caller.run(_single(Statement(f"RELEASE {name}", returns_rows=False)))
+        self._db.execute(f"RELEASE {name}")
 
     def rollback_to(self, name: str) -> None:
-        """Undo what was done since the savepoint, and end it."""
-        self._caller.run(_single(Statement(f"ROLLBACK TO {name}", returns_rows=False)))
+        self._db.execute(f"ROLLBACK TO {name}")
         self.release(name)
 
-    def _begin(self, is_writing: bool) -> Steps[None]:
-        """Make sure that the connection leads to the store's file, in a transaction, and can write if it has to."""
-        self._caller.check()
-        driver = self._caller.driver
+    def _run(self, operation: Callable[[Database], T], *, needs_write_lock: bool) -> T:
+        timeout = self._file.busy_timeout
+        mutex = _mutexes.get().for_connection(self.connection, timeout)
+        return mutex.run(timeout, self._run_locked, operation, needs_write_lock)
+
+    def _run_locked(self, operation: Callable[[Database], T], needs_write_lock: bool) -> T:
+        has_joined = False
+        try:
+            with self._adapter.translate_errors():
+                self._check_database()
+                self._join_transaction(needs_write_lock)
+                has_joined = True
+                self._check_converters()
+                return self._run_in_savepoint(operation)
+        except Exception as error:
+            cause = getattr(error, "orig", None) or error  # SQLAlchemy wraps the driver's exceptions.
+            if isinstance(cause, sqlite3.Error):
+                raise self._translate(cause, has_joined) from error
+            raise
+
+    def _run_in_savepoint(self, operation: Callable[[Database], T]) -> T:
+        self.savepoint("rota_operation")
+        try:
+            result = operation(ExternalDatabase(self._adapter, self._now()))
+        except BaseException:
+            if self._adapter.driver.in_transaction:
+                self.rollback_to("rota_operation")
+            raise
+        self.release("rota_operation")
+        return result
+
+    def _check_database(self) -> None:
+        self._adapter.check()
+        driver = self._adapter.driver
         if not hasattr(driver, "in_transaction") or not hasattr(driver, "isolation_level"):
             raise wrong_engine(self.connection, self._file.path)
-        files = {name: path for _, name, path in (yield _FILES, ())}
-        # A connection that was opened before the file was replaced still has the same path.
+        path = next(path for _, name, path in self._db.all("PRAGMA database_list") if name == "main")
         self._file.check()
-        if not files["main"] or identify(files["main"]) != self._file.identity:
+        if file_id(path) != self._file.id:
             raise TransactionError(
-                f"tx= is a connection to {files['main'] or 'a database in memory'}, but the store is "
-                f"{self._file.path}: only in one file can both be committed together"
+                f"tx= is connected to {path or 'an in-memory database'}, but the store is {self._file.path}: jobs "
+                "can commit together with your data only in one file"
             )
+
+    def _join_transaction(self, needs_write_lock: bool) -> None:
+        driver = self._adapter.driver
         if driver.in_transaction:
-            if is_writing:
-                yield _BECOME_WRITER, ()
-        elif _commits_each_statement(driver):
+            if needs_write_lock:
+                # Take the write lock first: after a read, SQLite would fail instead of waiting for it.
+                self._db.execute("DELETE FROM rota_jobs WHERE false")
+        elif _is_autocommit(driver):
             raise TransactionError(
-                "tx= is a connection in autocommit mode and in no transaction, so each statement would be committed by "
-                f"itself: {self._caller.advice}"
+                "tx= is in autocommit mode with no open transaction, so each statement would be committed by itself: "
+                f"{self._adapter.advice}"
             )
         else:
-            # The driver would begin a transaction with the first statement that writes.
-            yield _BEGIN, ()
+            self._db.execute("BEGIN IMMEDIATE")
 
     def _check_converters(self) -> None:
-        """Refuse a connection with ``detect_types`` if the program's converters change what Rota reads."""
-        if {"INTEGER", "TEXT"}.isdisjoint(getattr(sqlite3, "converters", ())):
+        if {"INTEGER", "TEXT"}.isdisjoint(sqlite3.converters):
             return
         try:
-            ((name, version),) = self._caller.run(_single(_EXAMPLE))
+            name, last_id = self._db.first(
+                "SELECT name, last_id FROM rota_meta, sqlite_master WHERE name = 'rota_meta'"
+            )
         except (TypeError, ValueError, ArithmeticError, LookupError):
-            name = version = None
-        if name != "rota_schema" or type(version) is not int:
+            name = last_id = None
+        if name != "rota_meta" or type(last_id) is not int:
             raise TransactionError(
-                f"{self._file.path}: tx= is a connection with detect_types, and a converter for INTEGER or TEXT "
-                "changes what it reads: give its type another name, or use another connection"
+                "tx= uses detect_types with a converter for INTEGER or TEXT, which alters Rota's columns: register "
+                "the converter under another type name, or use another connection"
             )
 
-    def _translate(self, error: sqlite3.Error, is_begun: bool) -> RotaError:
+    def _translate(self, error: sqlite3.Error, has_joined: bool) -> RotaError:
         path = self._file.path
-        if is_too_old(error):
+        if is_stale_snapshot(error):
             return TransactionAborted(
-                f"{path}: others have written since this transaction first read, so it can only be rolled back: begin "
-                "it with BEGIN IMMEDIATE, and run it again"
+                f"{path}: another connection committed after this transaction's first read: roll it back and run it "
+                "again, starting with BEGIN IMMEDIATE"
             )
-        if isinstance(error, sqlite3.ProgrammingError) or code_of(error) == sqlite3.SQLITE_READONLY:
+        if isinstance(error, sqlite3.ProgrammingError) or primary_code(error) == sqlite3.SQLITE_READONLY:
             return TransactionError(f"tx= cannot be used here: {error}")
-        if is_begun and not self._caller.driver.in_transaction:
+        if has_joined and not self._adapter.driver.in_transaction:
             return TransactionAborted(f"{path}: {error}, so the transaction is rolled back: run it again")
         return translate(error, path)
 
 
-def adopt(file: DatabaseFile, now: Callable[[], int], given: Any, *, asynchronous: bool) -> AdoptedConnection:
-    """Return operations on a connection. Raises ``TypeError`` if it cannot lead to a SQLite file."""
-    caller = recognise(given, {"sqlite3": Sqlite3Connection}, f"sqlite:///{file.path}", asynchronous=asynchronous)
-    return AdoptedConnection(file, now, caller)
-
-
-def _single(statement: Statement, values: Sequence[Any] = ()) -> Steps[Any]:
-    return (yield statement, values)
-
-
-def _commits_each_statement(driver: Any) -> bool:
-    """Return whether Python's driver begins no transaction by itself. Python 3.12 has added ``autocommit``."""
-    autocommit = getattr(driver, "autocommit", -1)
-    return autocommit is True or (autocommit == -1 and driver.isolation_level is None)
+def _is_autocommit(driver: Any) -> bool:
+    # Since Python 3.12, a boolean `autocommit` overrides `isolation_level`.
+    autocommit = getattr(driver, "autocommit", None)
+    return autocommit if isinstance(autocommit, bool) else driver.isolation_level is None

@@ -1,9 +1,7 @@
-"""Creates the tables and brings them up to date."""
+"""Schema migrations. Each numbered file in `sql/` is one schema version."""
 
-from __future__ import annotations
-
-import re
 import sqlite3
+from collections.abc import Iterator
 from functools import cache
 from importlib.resources import files
 
@@ -11,68 +9,69 @@ from rota.errors import SchemaMismatch
 
 
 @cache
-def migrations() -> tuple[tuple[str, ...], ...]:
-    """Return the statements of each schema file, ``001_what.sql`` and so on."""
-    folder = files("rota.engines.sqlite").joinpath("schema")
-    entries = sorted((entry for entry in folder.iterdir() if entry.name.endswith(".sql")), key=lambda entry: entry.name)
-    return tuple([_split(entry.read_text(encoding="utf-8")) for entry in entries])
+def load_migrations() -> tuple[str, ...]:
+    """Return the migration scripts, oldest first."""
+    scripts = sorted(files("rota.engines.sqlite").joinpath("sql").iterdir(), key=lambda script: script.name)
+    return tuple(script.read_text(encoding="utf-8") for script in scripts if script.name.endswith(".sql"))
 
 
-def _split(text: str) -> tuple[str, ...]:
-    code = "\n".join(line for line in text.splitlines() if not line.lstrip().startswith("--"))
-    return tuple(part.strip() for part in re.split(r";\s*$", code, flags=re.MULTILINE) if part.strip())
+def schema_version(connection: sqlite3.Connection, path: str) -> int:
+    """Return the file's schema version, or 0 if it has no Rota tables.
 
-
-def schema_version(connection: sqlite3.Connection) -> int:
-    """Return the version of the tables in the file, or 0 if there are none."""
-    if not connection.execute("SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = 'rota_schema'").fetchone():
+    Raises:
+        SchemaMismatch: If this version of Rota cannot use or migrate the schema.
+    """
+    if _has_table(connection, "rota_schema"):
+        raise SchemaMismatch(
+            f"{path} was written by a pre-release version of Rota and cannot be migrated: drain it with that version, "
+            "and use a new file with this one"
+        )
+    if not _has_table(connection, "rota_meta"):
         return 0
-    version: int = connection.execute("SELECT version FROM rota_schema").fetchone()[0]
+    version: int = connection.execute("SELECT schema_version FROM rota_meta").fetchone()[0]
+    if version > len(load_migrations()):
+        raise SchemaMismatch(
+            f"{path} has schema version {version}, but this version of Rota supports {len(load_migrations())}: "
+            "run pip install --upgrade rota"
+        )
     return version
 
 
 def migrate(connection: sqlite3.Connection, path: str) -> None:
-    """Bring the tables up to date. Several processes may do so at the same time."""
-    if _is_up_to_date(connection, path):
+    """Apply pending migrations in one transaction. Safe to call from several processes at once."""
+    scripts = load_migrations()
+    if schema_version(connection, path) == len(scripts):
         return
-    connection.execute("BEGIN IMMEDIATE")
-    try:
-        # Another process may have been faster.
-        if not _is_up_to_date(connection, path):
-            for statements in migrations()[schema_version(connection) :]:
-                for statement in statements:
-                    connection.execute(statement)
-            connection.execute("DELETE FROM rota_schema")
-            connection.execute("INSERT INTO rota_schema VALUES (?)", (len(migrations()),))
-        connection.execute("COMMIT")
-    except BaseException:
-        if connection.in_transaction:
-            connection.execute("ROLLBACK")
-        raise
+    with connection:
+        connection.execute("BEGIN IMMEDIATE")
+        # Read the version again under the lock: another process may have migrated first.
+        for script in scripts[schema_version(connection, path) :]:
+            for statement in _split_statements(script):
+                connection.execute(statement)
+        connection.execute("UPDATE rota_meta SET schema_version = ?", (len(scripts),))
 
 
-def _is_up_to_date(connection: sqlite3.Connection, path: str) -> bool:
-    version, newest = schema_version(connection), len(migrations())
-    if version > newest:
-        raise SchemaMismatch(
-            f"{path} has schema version {version}, but this version of Rota works with {newest}: upgrade Rota to the "
-            "version that wrote the file (pip install --upgrade rota)"
-        )
-    return version == newest
+def delete_statistics(connection: sqlite3.Connection) -> None:
+    """Delete the planner statistics that an application's `ANALYZE` gathered for Rota's tables.
 
-
-def forget_statistics(connection: sqlite3.Connection) -> None:
-    """Delete what ANALYZE has stored about the tables of Rota.
-
-    In a store that was nearly empty then, SQLite would read whole tables after they have grown.
+    Queues are often nearly empty, and statistics from such a moment cause full table scans once a backlog builds up.
     """
-    tables = connection.execute(
-        "SELECT name FROM sqlite_master WHERE name IN ('sqlite_stat1', 'sqlite_stat4')"
-    ).fetchall()
-    about_rota = "tbl GLOB 'rota_*'"
-    found = [name for (name,) in tables if connection.execute(f"SELECT 1 FROM {name} WHERE {about_rota}").fetchone()]
-    for name in found:
-        connection.execute(f"DELETE FROM {name} WHERE {about_rota}")
-    if found:
-        # This connection has read them already.
-        connection.execute("ANALYZE sqlite_master")
+    for table in ("sqlite_stat1", "sqlite_stat4"):
+        statistics = f"{table} WHERE tbl GLOB 'rota_*'"
+        if _has_table(connection, table) and connection.execute(f"SELECT 1 FROM {statistics}").fetchall():
+            connection.execute(f"DELETE FROM {statistics}")
+            connection.execute("ANALYZE sqlite_master")  # Reloads the statistics.
+
+
+def _has_table(connection: sqlite3.Connection, name: str) -> bool:
+    return bool(connection.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (name,)).fetchall())
+
+
+def _split_statements(script: str) -> Iterator[str]:
+    # `executescript` would commit the open transaction first.
+    statement = ""
+    for line in script.splitlines(keepends=True):
+        statement += line
+        if sqlite3.complete_statement(statement):
+            yield statement
+            statement = ""

@@ -1,200 +1,156 @@
-"""What operators see (section W)."""
+"""Worker reports, metrics and the audit log."""
 
-from __future__ import annotations
-
+import json
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
-from rota.core import rules
-from rota.core.models import AuditRow, BacklogRow, MetricRow, OverviewRow, SearchRow, WorkerReport, WorkerRow
-from rota.engines.base.calls import only_reads
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite.finding import read_job
-from rota.engines.sqlite.keys import find_taken
-from rota.engines.sqlite.lines import Handle, is_paused
-from rota.engines.sqlite.options import find_line
-from rota.engines.sqlite.queries import find_queues, find_ready, read_suspension
+from rota.core import metrics, rules
+from rota.core.models import AuditRow, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
+from rota.engines.sqlite import queries
+from rota.engines.sqlite.database import MAX_INTEGER, Database, Executor, read_only, select_list, to_json
+from rota.engines.sqlite.options import read_queue
 
-if TYPE_CHECKING:
-    from rota.engines.sqlite.queue import Runner
-
-SEE_WORKER = Statement(
-    """INSERT INTO rota_workers VALUES (?1, ?2, ?2, ?3)
-        ON CONFLICT DO UPDATE SET seen_at = excluded.seen_at, about = excluded.about""",
-    False,
-)
-REMOVE_WORKER = Statement("DELETE FROM rota_workers WHERE id = ?", False)
-ADD_TALLY = Statement(
-    """INSERT INTO rota_tallies VALUES (?, ?, ?, ?, ?, ?, ?)
-        ON CONFLICT DO UPDATE SET done = done + excluded.done, failed = failed + excluded.failed,
-            retried = retried + excluded.retried, duration = duration + excluded.duration""",
-    False,
-)
-ADD_BACKLOG = Statement("INSERT OR IGNORE INTO rota_backlogs VALUES (?, ?, ?) RETURNING at, queue, ready")
-FORGET = tuple(
-    Statement(f"DELETE FROM {table} WHERE {at} < ?", False)
-    for table, at in (("rota_workers", "seen_at"), ("rota_tallies", "at"), ("rota_backlogs", "at"))
-)
-WORKERS = Statement(f"SELECT {', '.join(WorkerRow._fields)} FROM rota_workers ORDER BY id")
-TALLIES = Statement(
-    """SELECT at, queue, nullif(name, ''), done, failed, retried, duration FROM rota_tallies
-    WHERE at >= ?1 AND (?2 IS NULL OR queue = ?2) ORDER BY at, queue, name"""
-)
-TALLIES_OF_QUEUES = Statement(
-    """SELECT at, queue, NULL, sum(done), sum(failed), sum(retried), sum(duration) FROM rota_tallies
-    WHERE at >= ?1 AND (?2 IS NULL OR queue = ?2) GROUP BY at, queue ORDER BY at, queue"""
-)
-BACKLOGS = Statement(
-    "SELECT at, queue, ready FROM rota_backlogs WHERE at >= ?1 AND (?2 IS NULL OR queue = ?2) ORDER BY at, queue"
-)
-ADD_ACTION = Statement(
-    "INSERT INTO rota_actions (at, who, command, queue, outcome, ids) VALUES (?, ?, ?, ?, ?, ?)", False
-)
-FORGET_ACTIONS = Statement(
-    f"DELETE FROM rota_actions WHERE id <= (SELECT max(id) FROM rota_actions) - {rules.MAX_AUDIT_ENTRIES}", False
-)
-ACTIONS = Statement(f"SELECT {', '.join(AuditRow._fields)} FROM rota_actions WHERE id < ? ORDER BY id DESC LIMIT ?")
+IN_RANGE = "resolution = :resolution AND at >= :since AND (:queue IS NULL OR queue = :queue)"
 
 
-# Running jobs are among the first ones whose state changes by itself, unless very many others are.
-LOOK = Statement(
-    f"""SELECT
-        (SELECT count(*) FROM (SELECT running, token FROM rota_jobs WHERE valid_until IS NOT NULL AND queue = q.id
-            ORDER BY valid_until LIMIT {rules.COUNT_LIMIT}) WHERE running AND token IS NOT NULL),
-        EXISTS (SELECT 1 FROM rota_ended_jobs WHERE queue = q.id AND state = 'dead'),
-        EXISTS (SELECT 1 FROM rota_groups INDEXED BY rota_groups_paused WHERE queue = q.id AND {is_paused("?2")}),
-        paused_at, paused_until, suspension_reason
-    FROM rota_queues AS q WHERE id = ?1"""
-)
-# A group without a row may have dead jobs.
-FIND_GROUP = Statement(
-    f"""SELECT 1 FROM rota_groups AS g WHERE queue = ?1 AND name = ?2
-        AND ({is_paused("?3")} OR EXISTS (SELECT 1 FROM rota_jobs WHERE group_number = g.id))
-    UNION ALL SELECT 1 FROM rota_ended_jobs WHERE cause IS NOT NULL AND queue = ?1 AND group_name = ?2 LIMIT 1"""
-)
-_NEWEST = 2**63 - 1
+class SqliteMonitoring:
+    """Implements `MonitoringEngine`."""
 
+    def __init__(self, executor: Executor, ignore_last_commit: Callable[[], None]) -> None:
+        self._executor = executor
+        self._ignore_last_commit = ignore_last_commit
 
-class SqliteWatching:
-    """``rota.engines.protocol.MonitoringEngine`` in a database file."""
+    def report(self, report: WorkerReport) -> dict[str, int]:
+        # Counting is slow, so do it before taking the write lock.
+        samples = self._executor.read(_sample_ready, report.queues)
+        stored_samples = self._executor.write(_store_report, report, samples)
+        self._ignore_last_commit()
+        return stored_samples
 
-    def __init__(self, runner: Runner, wake_nobody: Callable[[], None]) -> None:
-        self._runner = runner
-        self._wake_nobody = wake_nobody
-
-    def report(self, report: WorkerReport) -> list[BacklogRow]:
-        # Counted first, because other writes wait for the transaction.
-        backlogs = self._runner.read(_count_backlogs, report.queues)
-        counted = self._runner.write(_report, report, backlogs)
-        # Otherwise, all workers would look for jobs when one of them reports.
-        self._wake_nobody()
-        return counted
-
-    @only_reads
+    @read_only
     def workers(self) -> tuple[int, list[WorkerRow]]:
-        return self._runner.read(_list_workers)
+        return self._executor.read(_list_workers)
 
-    @only_reads
-    def tallies(self, queue: str | None, minutes: int, by_task: bool) -> list[MetricRow]:
-        return self._runner.read(_find_tallies, queue, minutes, by_task)
+    @read_only
+    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> list[MetricRow]:
+        return self._executor.read(_task_metrics if by_task else _queue_metrics, queue, since, resolution)
 
-    @only_reads
-    def backlogs(self, queue: str | None, minutes: int) -> list[BacklogRow]:
-        return self._runner.read(_find_backlogs, queue, minutes)
-
-    @only_reads
+    @read_only
     def overview(self) -> tuple[int, list[OverviewRow]]:
-        return self._runner.read(_look_at_queues)
-
-    def memory(self) -> None:
-        """Return nothing, because no server has a limit for the jobs."""
-
-    @only_reads
-    def search(self, text: str, job_id: int) -> list[SearchRow]:
-        return self._runner.read(_search, text, job_id)
+        return self._executor.read(_overview)
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
-        self._runner.write(_log_action, who, command, queue, outcome, ids)
+        self._executor.write(_log_action, who, command, queue, outcome, ids)
 
-    @only_reads
+    @read_only
     def audit_log(self, limit: int, before: int | None) -> list[AuditRow]:
-        return self._runner.read(_list_actions, limit, before)
+        return self._executor.read(_audit_log, limit, before)
 
 
-def _count_backlogs(now: int, queues: Sequence[str]) -> Steps[list[BacklogRow]]:
-    """Count the ready jobs of the queues for which no worker has done so in this minute."""
-    minute = rules.minute_of(now)
-    known = {queue for _, queue, _ in (yield BACKLOGS, (minute, None))}
-    counted = []
-    for queue in queues:
-        if queue not in known:
-            line = yield from find_line(Handle(queue, {}))
-            ready = 0 if line is None else (yield from find_ready(now, line))[0]
-            counted.append(BacklogRow(minute, queue, ready))
-    return counted
+def _sampled_queues(db: Database) -> set[str]:
+    minute = metrics.interval_start(db.now, "minute")
+    return set(db.column("SELECT queue FROM rota_ready_samples WHERE resolution = 'minute' AND at = :at", at=minute))
 
 
-def _report(now: int, report: WorkerReport, backlogs: Sequence[BacklogRow]) -> Steps[list[BacklogRow]]:
+def _sample_ready(db: Database, names: Sequence[str]) -> dict[str, int]:
+    sampled = _sampled_queues(db)
+    return {name: queries.count_ready(db, read_queue(db, name))[0] for name in names if name not in sampled}
+
+
+def _store_report(db: Database, report: WorkerReport, samples: dict[str, int]) -> dict[str, int]:
     if report.about is None:
-        yield REMOVE_WORKER, (report.worker_id,)
+        db.execute("DELETE FROM rota_workers WHERE id = :id", id=report.worker_id)
     else:
-        yield SEE_WORKER, (report.worker_id, now, report.about)
-    for queue, name, *counts in report.tallies:
-        yield ADD_TALLY, (rules.minute_of(now), queue, name or "", *counts)
-    counted = []
-    for backlog in backlogs:
-        # Another worker may have counted meanwhile.
-        counted += [BacklogRow._make(row) for row in (yield ADD_BACKLOG, backlog)]
-    for statement in FORGET:
-        yield statement, (now - rules.REPORT_RETENTION,)
-    return counted
+        db.execute(
+            """INSERT INTO rota_workers VALUES (:id, :now, :now, :about)
+            ON CONFLICT DO UPDATE SET seen_at = :now, about = :about""",
+            id=report.worker_id,
+            about=report.about,
+        )
+    sampled = _sampled_queues(db)  # Another worker may have got there first.
+    samples = {name: ready for name, ready in samples.items() if name not in sampled}
+    for resolution in metrics.INTERVALS:
+        at = metrics.interval_start(db.now, resolution)
+        for metric in report.metrics:
+            _add_metric(db, resolution, at, metric)
+        db.execute_many(
+            """INSERT INTO rota_ready_samples VALUES (?, ?, ?, ?)
+            ON CONFLICT DO UPDATE SET ready = max(ready, excluded.ready)""",
+            [(resolution, at, name, ready) for name, ready in samples.items()],
+        )
+    _prune(db)
+    return samples
 
 
-def _list_workers(now: int) -> Steps[tuple[int, list[WorkerRow]]]:
-    return now, [WorkerRow._make(row) for row in (yield WORKERS, ())]
+def _add_metric(db: Database, resolution: Resolution, at: int, metric: NewMetric) -> None:
+    params = metric._asdict() | {"resolution": resolution, "at": at, "name": metric.name or ""}
+    stored = db.scalar(
+        """SELECT histogram FROM rota_task_metrics
+        WHERE resolution = :resolution AND at = :at AND queue = :queue AND name = :name""",
+        **params,
+    )
+    histogram = metrics.merge_histograms(dict(json.loads(stored or "[]")), metric.histogram)
+    db.execute(
+        """INSERT INTO rota_task_metrics
+        VALUES (:resolution, :at, :queue, :name, :done, :failed, :retried, :duration, :histogram)
+        ON CONFLICT DO UPDATE SET done = done + :done, failed = failed + :failed, retried = retried + :retried,
+            duration = duration + :duration, histogram = :histogram""",
+        **params | {"histogram": to_json(sorted(histogram.items()))},
+    )
 
 
-def _find_tallies(now: int, queue: str | None, minutes: int, by_task: bool) -> Steps[list[MetricRow]]:
-    rows = yield TALLIES if by_task else TALLIES_OF_QUEUES, (rules.first_minute(now, minutes), queue)
-    return [MetricRow._make(row) for row in rows]
+def _prune(db: Database) -> None:
+    db.execute("DELETE FROM rota_workers WHERE seen_at < :cutoff", cutoff=db.now - rules.REPORT_RETENTION)
+    cutoffs = [(resolution, db.now - retention) for resolution, retention in metrics.RETENTION.items()]
+    for table in ("rota_task_metrics", "rota_ready_samples"):
+        db.execute_many(f"DELETE FROM {table} WHERE resolution = ? AND at < ?", cutoffs)
 
 
-def _find_backlogs(now: int, queue: str | None, minutes: int) -> Steps[list[BacklogRow]]:
-    return [BacklogRow._make(row) for row in (yield BACKLOGS, (rules.first_minute(now, minutes), queue))]
+def _task_metrics(db: Database, queue: str | None, since: int, resolution: Resolution) -> list[MetricRow]:
+    rows = db.all(
+        f"""SELECT at, queue, nullif(name, ''), done, failed, retried, duration, histogram
+        FROM rota_task_metrics WHERE {IN_RANGE} ORDER BY at, queue, name""",
+        queue=queue,
+        since=since,
+        resolution=resolution,
+    )
+    return [MetricRow._make((*counts, dict(json.loads(histogram)), None)) for *counts, histogram in rows]
 
 
-def _look_at_queues(now: int) -> Steps[tuple[int, list[OverviewRow]]]:
-    rows = []
-    for name in (yield from find_queues(now)):
-        line = yield from find_line(Handle(name, {}))
-        assert line is not None
-        ready, oldest_ready_at = yield from find_ready(now, line)
-        ((running, has_dead, has_groups, *suspension),) = yield LOOK, (line.queue, now)
-        paused = read_suspension(now, *suspension)
-        rows.append(OverviewRow(name, ready, running, oldest_ready_at, bool(has_dead), bool(has_groups), paused))
-    return now, rows
+def _queue_metrics(db: Database, queue: str | None, since: int, resolution: Resolution) -> list[MetricRow]:
+    rows = db.all(
+        f"""SELECT at, queue, NULL, sum(done), sum(failed), sum(retried), sum(duration), max(ready) FROM (
+            SELECT at, queue, done, failed, retried, duration, NULL AS ready FROM rota_task_metrics WHERE {IN_RANGE}
+            UNION ALL
+            SELECT at, queue, 0, 0, 0, 0, ready FROM rota_ready_samples WHERE {IN_RANGE})
+        GROUP BY at, queue ORDER BY at, queue""",
+        queue=queue,
+        since=since,
+        resolution=resolution,
+    )
+    return [MetricRow._make((*counts, {}, ready)) for *counts, ready in rows]
 
 
-def _search(now: int, text: str, job_id: int) -> Steps[list[SearchRow]]:
-    found = []
-    for name in (yield from find_queues(now)):
-        line = yield from find_line(Handle(name, {}))
-        assert line is not None
-        taken = yield from find_taken(now, line, text)
-        jobs = []
-        for id in {job_id, job_id if taken is None else taken[0]}:
-            if (yield from read_job(line, id)):
-                jobs.append(id)
-        found += [SearchRow(name, id) for id in sorted(jobs)]
-        if (yield FIND_GROUP, (line.queue, text, now)):
-            found.append(SearchRow(name, None))
-    return found
+def _list_workers(db: Database) -> tuple[int, list[WorkerRow]]:
+    rows = db.all(f"SELECT {select_list(WorkerRow._fields)} FROM rota_workers ORDER BY id")
+    return db.now, [WorkerRow(*row) for row in rows]
 
 
-def _log_action(now: int, *action: str | None) -> Steps[None]:
-    yield ADD_ACTION, (now, *action)
-    yield FORGET_ACTIONS, ()
+def _overview(db: Database) -> tuple[int, list[OverviewRow]]:
+    return db.now, [queries.overview(db, read_queue(db, name)) for name in queries.queue_names(db)]
 
 
-def _list_actions(now: int, limit: int, before: int | None) -> Steps[list[AuditRow]]:
-    return [AuditRow._make(row) for row in (yield ACTIONS, (_NEWEST if before is None else before, limit))]
+def _log_action(db: Database, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
+    db.insert("rota_audit_log", at=db.now, who=who, command=command, queue=queue, outcome=outcome, ids=ids)
+    db.execute(
+        "DELETE FROM rota_audit_log WHERE id <= (SELECT max(id) FROM rota_audit_log) - :keep",
+        keep=rules.MAX_AUDIT_ENTRIES,
+    )
+
+
+def _audit_log(db: Database, limit: int, before: int | None) -> list[AuditRow]:
+    rows = db.all(
+        f"SELECT {select_list(AuditRow._fields)} FROM rota_audit_log WHERE id < :before ORDER BY id DESC LIMIT :limit",
+        before=MAX_INTEGER if before is None else before,
+        limit=limit,
+    )
+    return [AuditRow(*row) for row in rows]

@@ -1,207 +1,128 @@
-"""Wake-ups across processes (X7): datagrams, and beneath them a look at the version of the database.
+"""Cross-process wake-ups.
 
-While a call waits, one daemon thread of the engine listens. Where threads cannot be started, waiting claims poll.
+Writers announce their commits through a `Mailbox`. A listener thread also polls `PRAGMA data_version`, which catches
+unannounced commits: those on the application's own connection, those of other users, and all commits on Windows.
 """
 
-from __future__ import annotations
-
-import threading
 from collections.abc import Callable
 
+from rota.core import forks
 from rota.core.clock import monotonic
 from rota.core.notifier import Address, Notifier, Waiter
-from rota.engines.base.interrupts import wait_for
+from rota.engines.base.threads import BackgroundThread
 from rota.engines.sqlite import mailbox
-from rota.engines.sqlite.mailbox import EVERYBODY, JOBS, NOBODY, Mailbox, Sender
 
-# Seconds between two looks at the version: the first pause after a change, and the longest one while nothing changes.
-# With datagrams, a look only finds what they missed, such as another user's process.
-WITH_MAILBOX = (0.01, 0.05)
-WITHOUT_MAILBOX = (0.002, 0.005)
-# A listener ends after so many seconds without waiting calls.
+# All in seconds. Polling speeds up after a change and backs off while the database is idle.
+POLL_INTERVALS = (0.01, 0.05)
+POLL_INTERVALS_WITHOUT_MAILBOX = (0.002, 0.005)
 IDLE_TIMEOUT = 5.0
-_STARTING_TIMEOUT, _CLOSING_TIMEOUT = 5.0, 1.0
+STOP_TIMEOUT = 1.0
+
+# Any other message is an address to wake.
+JOBS_CHANGED = "j:"  # Followed by job IDs, unless there are too many.
+IGNORE_COMMIT = "-"
 
 
-class SqliteWakeups(Notifier):
-    """The waiters of one engine, which this and other processes wake."""
+class SqliteNotifier(Notifier):
+    """Wakes waiting calls in all processes that use one database file."""
 
-    def __init__(self, path: str, version: Callable[[], int | None]) -> None:
+    def __init__(self, path: str, data_version: Callable[[], int | None]) -> None:
         super().__init__()
-        self._version = version
-        self._sender = Sender(path) if mailbox.available() else None
-        self._listener: _Listener | None = None
-        self._starting = threading.Lock()
-        self.closed = False
+        self._path = path
+        self._data_version = data_version
+        self._seen_version: int | None = None
+        self._mailbox = self._open_mailbox()
+        self._listener = BackgroundThread("rota-sqlite-listener", self._listen, lambda: bool(self._waiters))
+        forks.watch(self)
 
     def add(self, waiter: Waiter) -> None:
-        """Register a waiter. From now on it misses no wake-up of its address."""
+        forks.check()
+        if not self._waiters:
+            # The waiter checks for work after this call, so only later commits concern it.
+            self._seen_version = self._data_version()
         super().add(waiter)
-        if self._listener is None:
-            self._start()
-        listener = self._listener
-        if isinstance(waiter.address, int) and listener is not None and listener.mailbox is not None:
-            listener.mailbox.await_jobs()
+        if self._mailbox is not None and not self._listener.is_stopping:
+            self._mailbox.bind(job_updates=isinstance(waiter.address, int))
+        self._listener.start()
 
     def wake(self, *addresses: Address) -> None:
-        """Wake the waiters of these addresses in every process."""
         super().wake(*addresses)
-        if self._sender is not None:
-            self._sender.send(*addresses)
+        if self._mailbox is None or not (peers := self._mailbox.peers()):
+            return
+        for address in addresses:
+            if isinstance(address, str):
+                self._mailbox.send(address, peers)
+        if peers := self._mailbox.peers(job_updates=True):
+            message = JOBS_CHANGED + " ".join(str(address) for address in addresses if isinstance(address, int))
+            if message != JOBS_CHANGED:
+                self._mailbox.send(message if len(message) <= mailbox.MAX_MESSAGE_BYTES else JOBS_CHANGED, peers)
 
-    def wake_after_change(self) -> None:
-        """Wake waiters after a commit that may have been for any of them.
-
-        If there are datagrams, calls that wait for a job get them, or else poll. Most commits are about other jobs.
-        """
-        if self._sender is None:
-            self.wake_all()
-        else:
-            self.wake_local(*(address for address in list(self._waiters) if isinstance(address, str)))
-
-    def wake_nobody(self) -> None:
-        """Tell the other processes that the last commit gives no waiting call something to find."""
-        if self._sender is not None:
-            self._sender.send(NOBODY)
+    def ignore_last_commit(self) -> None:
+        """Tell other processes that the last commit is no reason to check for jobs."""
+        if self._mailbox is not None:
+            self._mailbox.send(IGNORE_COMMIT, self._mailbox.peers())
 
     def close(self) -> None:
-        """Wake all waiters and end the listener."""
-        self.closed = True
+        """Wake all local waiters and stop the listener."""
+        forks.check()
+        forks.forget(self)
         self.wake_all()
-        listener, self._listener = self._listener, None
-        if listener is not None:
-            listener.end()
-        if self._sender is not None:
-            self._sender.close()
+        self._listener.stop()
+        if self._mailbox is not None:
+            self._mailbox.interrupt()
+        self._listener.join(STOP_TIMEOUT)
+        if self._mailbox is not None:
+            self._mailbox.close()
 
-    def forked(self) -> None:
-        """Forget the waiters and the listener in a forked child, because their threads do not exist there."""
-        super().forked()
-        self._starting = threading.Lock()
-        listener, self._listener = self._listener, None
-        if listener is not None and listener.mailbox is not None:
-            listener.mailbox.close(unlink=False)
-        if self._sender is not None:
-            self._sender.own = None
-            self._sender.close()
+    def before_fork(self, deadline: float) -> None:
+        """Do nothing: the notifier has no locks."""
 
-    def has_waiters(self) -> bool:
-        """Return whether a call waits."""
-        return bool(self._waiters)
+    def after_fork(self, *, child: bool) -> None:
+        """In the child, drop the parent's waiters and socket."""
+        if child:
+            self.forked()
+            if self._mailbox is not None:
+                self._mailbox.close(unlink=False)
+                self._mailbox = self._open_mailbox()
 
-    def leave(self, listener: _Listener) -> bool:
-        """Return whether the listener may end because no call waits."""
-        lock = self._starting
-        if not lock.acquire(False):
-            return False
+    def _open_mailbox(self) -> mailbox.Mailbox | None:
         try:
-            # In this order, because a new waiter either finds no listener, or is found here.
-            self._listener = None
-            if self._waiters:
-                self._listener = listener
-                return False
-            return True
-        finally:
-            lock.release()
-
-    def _start(self) -> None:
-        lock = self._starting
-        if not lock.acquire(False):
-            # Another thread starts the listener.
-            wait_for(lock, _STARTING_TIMEOUT)
-        try:
-            if self._listener is None and not self.closed:
-                listener = _Listener(self, self._version, self._open_mailbox())
-                if listener.start():
-                    self._listener = listener
-        finally:
-            lock.release()
-
-    def _open_mailbox(self) -> Mailbox | None:
-        if self._sender is None:
-            return None
-        try:
-            box = Mailbox(self._sender.folder)
+            return mailbox.Mailbox(self._path) if mailbox.is_supported() else None
         except OSError:
-            # There is no place for a socket, so the looks at the version have to do.
             return None
-        self._sender.own = box.path
-        return box
-
-
-class _Listener:
-    """The thread that listens for one engine."""
-
-    def __init__(self, notifier: SqliteWakeups, version: Callable[[], int | None], box: Mailbox | None) -> None:
-        self.mailbox = box
-        self._notifier = notifier
-        self._version = version
-        # Read before the waiter looks for work, so that a later commit shows. ``None`` differs from all versions.
-        self._seen = version()
-        self._ending = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="rota-sqlite-listener", daemon=True)
-
-    def start(self) -> bool:
-        """Start the thread. Returns ``False`` where threads cannot be started."""
-        try:
-            self._thread.start()
-        except RuntimeError:
-            if self.mailbox is not None:
-                self.mailbox.close()
-            return False
-        return True
-
-    def end(self) -> None:
-        """End the thread and wait for it."""
-        self._ending.set()
-        if self.mailbox is not None:
-            self.mailbox.ring()
-        if self._thread is not threading.current_thread():
-            self._thread.join(_CLOSING_TIMEOUT)
-
-    def _run(self) -> None:
-        try:
-            self._listen()
-        finally:
-            if self.mailbox is not None:
-                self.mailbox.close()
 
     def _listen(self) -> None:
-        shortest, longest = WITH_MAILBOX if self.mailbox is not None else WITHOUT_MAILBOX
-        pause = longest
-        needed_at = monotonic()
-        look_at = needed_at + pause
-        while not (self._ending.is_set() or self._notifier.closed):
-            self._wait(max(look_at - monotonic(), 0))
-            now = monotonic()
-            if self._notifier.has_waiters():
-                needed_at = now
-            elif now - needed_at > IDLE_TIMEOUT and self._notifier.leave(self):
-                return
-            if now < look_at:
-                continue
-            found = self._version()
-            if found is not None and found != self._seen:
-                # The version does not tell what has changed.
-                self._seen, pause = found, shortest
-                self._notifier.wake_after_change()
+        inbox = self._mailbox if self._mailbox is not None and self._mailbox.is_bound else None
+        min_interval, max_interval = POLL_INTERVALS if inbox else POLL_INTERVALS_WITHOUT_MAILBOX
+        interval = max_interval
+        last_needed_at = last_poll_at = monotonic()
+        while not self._listener.is_stopping and monotonic() - last_needed_at < IDLE_TIMEOUT:
+            if inbox:
+                for message in inbox.receive(max(last_poll_at + interval - monotonic(), 0)):
+                    self._dispatch(message)
             else:
-                pause = min(pause * 1.5, longest)
-            look_at = now + pause
+                self._listener.sleep(interval)
+            if self._waiters:
+                last_needed_at = monotonic()
+            if monotonic() >= last_poll_at + interval:
+                has_changed = self._poll(wake_job_waiters=inbox is None)
+                interval = min_interval if has_changed else min(1.5 * interval, max_interval)
+                last_poll_at = monotonic()
 
-    def _wait(self, seconds: float) -> None:
-        if self.mailbox is None:
-            self._ending.wait(seconds)
-            return
-        woken = self.mailbox.wait(seconds)
-        if NOBODY in woken:
-            # If this hides another commit, the waiting calls find it by polling.
-            self._seen = self._version() or self._seen
-        if EVERYBODY in woken:
-            self._notifier.wake_all()
+    def _dispatch(self, message: str) -> None:
+        if message == IGNORE_COMMIT:
+            # This can hide a concurrent commit, which waiting calls then find by their own polling.
+            self._seen_version = self._data_version() or self._seen_version
+        elif message.startswith(JOBS_CHANGED):
+            self.wake_local_jobs(message.removeprefix(JOBS_CHANGED))
         else:
-            for address in woken:
-                if address.startswith(JOBS):
-                    self._notifier.wake_local_jobs(address.removeprefix(JOBS))
-                else:
-                    self._notifier.wake_local(address)
+            self.wake_local(message)
+
+    def _poll(self, *, wake_job_waiters: bool) -> bool:
+        """Wake the local waiters if another connection has committed, and return whether one has."""
+        version = self._data_version()
+        if version is None or version == self._seen_version:
+            return False
+        self._seen_version = version
+        self.wake_local(*(address for address in list(self._waiters) if wake_job_waiters or isinstance(address, str)))
+        return True

@@ -1,85 +1,84 @@
-"""The options of queues (L9)."""
-
-from __future__ import annotations
+"""Queue lookup and stored queue options."""
 
 import json
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
-from rota.core import rules
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite import limits
-from rota.engines.sqlite.lines import Handle, Line, named_options, read_line
-from rota.engines.sqlite.places import change_limit
+from rota.core import rates, rules
+from rota.engines.sqlite import groups, limits
+from rota.engines.sqlite.database import Database
+from rota.engines.sqlite.rows import StoredQueue
 
-FIND = Statement("SELECT id, options, value FROM rota_queues CROSS JOIN rota_counter WHERE name = ?")
-ADD = Statement("INSERT OR IGNORE INTO rota_queues (name, options) VALUES (?, '{}')", False)
-STORE = Statement("UPDATE rota_queues SET options = ? WHERE id = ?", False)
-HAS_LIVE_JOBS = Statement(
-    """SELECT EXISTS (SELECT 1 FROM rota_jobs WHERE turn IS NOT NULL AND queue = ?1)
-        OR EXISTS (SELECT 1 FROM rota_jobs WHERE valid_until IS NOT NULL AND queue = ?1)
-        OR EXISTS (SELECT 1 FROM rota_jobs WHERE expires_at IS NOT NULL AND queue = ?1)
-        OR EXISTS (SELECT 1 FROM rota_groups AS g JOIN rota_jobs ON group_number = g.id WHERE g.queue = ?1)"""
-)
+UNKNOWN_QUEUE = (0, "{}")  # No row has this ID, so reads simply find nothing.
 
 
-def find_line(handle: Handle) -> Steps[Line | None]:
-    """Return the line of a queue without writing, or ``None`` if nothing is stored."""
-    for number, text, _ in (yield FIND, (handle.name,)):
-        return read_line(number, text)
-    return None
+class QueueHandle:
+    """A queue's name and the options that the application passed when opening it."""
+
+    def __init__(self, name: str, options: Mapping[str, Any] | None = None) -> None:
+        self.name = name
+        self._options = dict(options or {})
+        self._reconciled_row: tuple[int, str] | None = None
+
+    def open(self, db: Database) -> StoredQueue:
+        """Return the queue for writing, creating it and storing this handle's options if necessary."""
+        row = _select(db, self.name)
+        if row != self._reconciled_row:
+            if row == UNKNOWN_QUEUE:
+                db.insert("rota_queues", name=self.name, options="{}")
+            self._reconcile(db, json.loads(row[1]))
+            row = self._reconciled_row = _select(db, self.name)
+        return parse_queue(self.name, *row)
+
+    def _reconcile(self, db: Database, stored: dict[str, Any]) -> None:
+        options = self._options
+        if self._reconciled_row is not None:
+            # After the first write, a different value comes from `configure` and wins. A missing one was rolled back.
+            options = {name: value for name, value in options.items() if name not in stored}
+        if options:
+            rules.merge_options(self.name, _without_defaults(stored), options)
+            configure(db, read_queue(db, self.name), options)
 
 
-def open_line(now: int, handle: Handle) -> Steps[Line]:
-    """Return the line of a queue. Store the queue, and the options that the handle names, if they are new."""
-    line, _ = yield from open_line_and_counter(now, handle)
-    return line
+def read_queue(db: Database, name: str) -> StoredQueue:
+    """Return a queue for reading. One that does not exist is empty and has default options."""
+    return parse_queue(name, *_select(db, name))
 
 
-def open_line_and_counter(now: int, handle: Handle) -> Steps[tuple[Line, int]]:
-    """Return the line of a queue like ``open_line``, and the last number that was given to a job or a claim."""
-    for number, text, counter in (yield FIND, (handle.name,)):
-        line = handle.line(number, text)
-        if line is not None:
-            return line, counter
-    yield from _agree(now, handle)
-    return (yield from open_line_and_counter(now, handle))
+@lru_cache(maxsize=1024)
+def parse_queue(name: str, queue_id: int, options_json: str) -> StoredQueue:
+    """Parse a row of `rota_queues`."""
+    options = rules.resolve_options(_without_defaults(json.loads(options_json)))
+    group_rate = None if options.rate_per_group is None else rates.parse(options.rate_per_group)
+    return StoredQueue(queue_id, name, options, rules.limit_keys(str(queue_id), options), group_rate)
 
 
-def _agree(now: int, handle: Handle) -> Steps[None]:
-    """Store what is new, and let the handle know the line."""
-    yield ADD, (handle.name,)
-    ((number, text, _),) = yield FIND, (handle.name,)
-    stored = json.loads(text)
-    named = handle.named
-    if handle.known is not None:
-        # The handle has stored its options before. Another value comes from ``configure``, and counts for this handle,
-        # too. If the option is missing, the transaction that stored it was rolled back.
-        named = {option: value for option, value in named.items() if option not in stored}
-    rules.merge_options(handle.name, named_options(text), named)
-    line = yield from _change(now, handle, (number, text), stored | named)
-    ((_, text, _),) = yield FIND, (handle.name,)
-    handle.known = number, text, line
+def configure(db: Database, queue: StoredQueue, changes: dict[str, Any]) -> None:
+    """Change a queue's options and apply them to its jobs.
+
+    `None` restores a default. It is stored as such, so that open handles do not bring back their own value.
+    """
+    stored = json.loads(_select(db, queue.name)[1])
+    options = stored | changes
+    if options == stored:
+        return
+    options_json = json.dumps(options, sort_keys=True)
+    updated = parse_queue(queue.name, queue.id, options_json)
+    error = rules.nonempty_queue_error(queue.name, stored, options)
+    if error is not None and db.count("rota_jobs WHERE queue_id = :queue_id", 1, queue_id=queue.id):
+        raise error
+    db.execute("UPDATE rota_queues SET options = :options WHERE id = :id", options=options_json, id=queue.id)
+    limits.apply_options(db, updated)
+    if updated.group_rate != queue.group_rate:
+        limits.apply_group_rate(db, updated)
+    if updated.options.max_running_per_group != queue.options.max_running_per_group:
+        groups.apply_limit(db, updated)
 
 
-def configure(now: int, handle: Handle, changes: dict[str, Any]) -> Steps[None]:
-    """Change options of a queue. ``None`` means the default. It is stored, because other handles may name a value."""
-    yield from open_line(now, handle)
-    ((number, text, _),) = yield FIND, (handle.name,)
-    yield from _change(now, handle, (number, text), json.loads(text) | changes)
+def _select(db: Database, name: str) -> tuple[int, str]:
+    return db.first("SELECT id, options FROM rota_queues WHERE name = :name", name=name) or UNKNOWN_QUEUE
 
 
-def _change(now: int, handle: Handle, row: tuple[int, str], wanted: dict[str, Any]) -> Steps[Line]:
-    """Replace the options of a queue, and let its groups follow them."""
-    before, text = read_line(*row), json.dumps(wanted, sort_keys=True)
-    line = read_line(before.queue, text)
-    refusal = rules.find_refusal(handle.name, json.loads(row[1]), wanted)
-    if refusal is not None and (yield HAS_LIVE_JOBS, (line.queue,))[0][0]:
-        raise refusal
-    yield from limits.check_known(handle.name, line)
-    if line != before or text != row[1]:
-        yield STORE, (text, line.queue)
-        if line.limits or line.group_rate != before.group_rate:
-            yield from limits.follow_options(now, line)
-    if line.limit != before.limit:
-        yield from change_limit(now, line)
-    return line
+def _without_defaults(options: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in options.items() if value is not None}

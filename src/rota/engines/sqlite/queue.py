@@ -1,153 +1,193 @@
-"""One queue of one database file. Each operation is a generator of statements in the module that is named here."""
-
-from __future__ import annotations
+"""`QueueEngine` and `BatchEngine` for SQLite. Each method runs an operation from a sibling module."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
+from typing import Any, TypeVar, TypeVarTuple
 
-from rota.core import rules
-from rota.core.models import BatchRow, Claim, JobFilter, JobRow, Settlement
-from rota.engines.base.calls import only_reads
-from rota.engines.base.statements import Steps
-from rota.engines.sqlite import admin, batches, causes, dead, finding, options, queries
-from rota.engines.sqlite import claim as claiming
-from rota.engines.sqlite import enqueue as enqueueing
-from rota.engines.sqlite import settle as settling
-from rota.engines.sqlite.lines import Handle, last_number
+from rota.core.models import (
+    BatchRow,
+    Claim,
+    ClaimResult,
+    EnqueueResult,
+    ErrorGroupRow,
+    ExplainInput,
+    GroupRow,
+    JobFilter,
+    JobRow,
+    NewBatch,
+    NewJob,
+    NextDue,
+    Position,
+    QueueOptions,
+    RedriveRow,
+    Settlement,
+    StatsRow,
+)
+from rota.engines.sqlite import admin, batches, claim, enqueue, pauses, queries, search, settle, unique_keys
+from rota.engines.sqlite.database import Database, Executor, read_only, write_in_chunks
+from rota.engines.sqlite.options import QueueHandle, configure, read_queue
+from rota.engines.sqlite.rows import StoredQueue, get_job
+from rota.errors import EngineBusy
 
-P = ParamSpec("P")
 T = TypeVar("T")
-
-
-class Runner(Protocol):
-    """Runs operations: the engine, a transaction, or the caller's own connection."""
-
-    def write(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation that may write. It happens completely or not at all. The time is its first argument."""
-
-    def read(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation that only reads."""
-
-
-def writing(operation: Callable[Concatenate[int, Handle, P], Steps[T]]) -> Callable[Concatenate[SqliteQueue, P], T]:
-    """Return a method that runs an operation which may write."""
-
-    def run(queue: SqliteQueue, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return queue.runner.write(operation, queue.handle, *args, **kwargs)
-
-    return run
-
-
-def reading(operation: Callable[Concatenate[int, Handle, P], Steps[T]]) -> Callable[Concatenate[SqliteQueue, P], T]:
-    """Return a method that runs an operation which only reads."""
-
-    def run(queue: SqliteQueue, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return queue.runner.read(operation, queue.handle, *args, **kwargs)
-
-    return only_reads(run)
+Ts = TypeVarTuple("Ts")
 
 
 class SqliteQueue:
-    """One queue. ``named`` has the options of the line that its handle names (L9)."""
+    """Implements `QueueEngine`."""
 
-    def __init__(self, runner: Runner, name: str, named: dict[str, Any]) -> None:
-        self.name = name
-        self.handle = Handle(name, named)
-        self.runner = runner
-        self._swept_keys = ""
+    def __init__(self, executor: Executor, handle: QueueHandle) -> None:
+        self.name = handle.name
+        self._executor = executor
+        self._handle = handle
+        self._key_sweep_cursor = ""
 
-    def on(self, runner: Runner) -> SqliteQueue:
-        """Return the same queue with operations that another runner runs."""
-        queue = SqliteQueue(runner, self.name, {})
-        queue.handle = self.handle
-        return queue
+    def bind(self, executor: Executor) -> "SqliteQueue":
+        """Return this queue on another executor, such as a transaction."""
+        return SqliteQueue(executor, self._handle)
 
-    enqueue = writing(enqueueing.enqueue)
-    enqueue_many = writing(enqueueing.enqueue_many)
-    enqueue_batch = writing(batches.enqueue_batch)
-    ack = writing(settling.ack)
-    settle = writing(settling.settle)
-    ack_ids = writing(settling.ack_ids)
-    heartbeat = writing(settling.heartbeat)
-    cancel = writing(admin.cancel)
-    run_now = writing(admin.run_now)
-    pause = writing(admin.pause)
-    resume = writing(admin.resume)
-    redrive = writing(dead.redrive)
-    plan = writing(dead.plan)
-    configure = writing(options.configure)
-    get = watch = reading(finding.get)
-    jobs = reading(finding.jobs)
-    find = reading(finding.find)
-    horizon = reading(finding.horizon)
-    find_key = reading(finding.find_key)
-    failures = reading(causes.failures)
-    foresee = reading(dead.foresee)
-    groups = reading(queries.groups)
-    explain_input = reading(queries.explain_input)
-    stats = reading(queries.stats)
-    next_due = reading(queries.next_due)
+    def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
+        return self._write(enqueue.enqueue, jobs) if jobs else []
 
-    def claim(self, worker_id: str, n: int, visibility: int | None, min_priority: int | None) -> list[Claim]:
-        claims: list[Claim] | None = [] if n <= 0 else None
-        while claims is None:
-            claims = self.runner.write(claiming.claim, self.handle, worker_id, n, visibility, min_priority)
-        return claims
+    def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> int:
+        return self._write(batches.enqueue_batch, jobs, batch)
 
-    def ack_many(self, claims: Sequence[Claim], *, strict: bool = False) -> list[bool]:
+    def claim(
+        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+    ) -> ClaimResult:
+        if n + prefetch <= 0:
+            return ClaimResult([])
+        request = claim.ClaimRequest(worker_id, n, visibility, min_priority, prefetch)
+        claims, dead_ids = self._write(claim.claim, request)
         try:
-            return self.runner.write(settling.ack_many, self.handle, claims, strict)
-        except settling.NotAllDeleted:
-            return self.settle([Settlement(claim, "ack") for claim in claims], strict=strict)
+            while claims is None:
+                claims, more_dead_ids = self._write(claim.claim, request)
+                dead_ids += more_dead_ids
+        except EngineBusy:
+            # Earlier chunks are committed, and no other caller would report their dead letters.
+            if not dead_ids:
+                raise
+        return ClaimResult(claims or [], tuple(dead_ids))
+
+    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
+        return self._write(settle.settle, settlements, strict)
+
+    def heartbeat(
+        self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
+    ) -> list[int | None]:
+        return self._write(settle.heartbeat, claims, extend, progress)
+
+    def cancel(self, job_id: int) -> bool:
+        return self._write(admin.cancel, job_id)
+
+    def run_now(self, job_id: int) -> bool:
+        return self._write(admin.run_now, job_id)
+
+    def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
+        return self._write(pauses.pause, group, reason, until)
+
+    def resume(self, group: str | None) -> bool:
+        return self._write(pauses.resume, group)
 
     def sweep(self) -> int:
-        buried = in_rounds(self.runner, dead.bury_expired, self.handle)
-        in_rounds(self.runner, dead.forget_ended, self.handle)
-        forgotten = 1
-        while forgotten:
-            forgotten, self._swept_keys = self.runner.write(dead.forget_keys, self.handle, self._swept_keys)
-        return buried
+        expired = write_in_chunks(self._executor, lambda db: admin.dead_letter_expired(db, self._handle.open(db)))
+        write_in_chunks(self._executor, lambda db: admin.prune(db, self._handle.open(db)))
+        # Stop at a page without free keys. The next sweep resumes from there.
+        while True:
+            pruned, self._key_sweep_cursor = self._write(unique_keys.prune, self._key_sweep_cursor)
+            if not pruned:
+                return expired
 
-    def purge(self, selected: JobFilter) -> int:
-        # Jobs that come meanwhile stay, such as the callback of a batch that ends here.
-        last = self.runner.read(last_number)
-        return in_rounds(self.runner, admin.purge, self.handle, selected, last)
+    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> list[RedriveRow]:
+        return self._write(admin.redrive, ids, position, times)
+
+    def purge(self, where: JobFilter) -> int:
+        # Spare jobs that arrive meanwhile, such as the callback of a batch that this purge finishes.
+        max_id = self._executor.read(Database.last_id)
+        total = 0
+        cursor: int | None = 0
+        while cursor is not None and cursor < max_id:
+            deleted, cursor = self._write(admin.purge, where, cursor, max_id)
+            total += deleted
+        return total
+
+    def configure(self, changes: dict[str, Any]) -> None:
+        self._write(configure, changes)
+
+    @read_only
+    def options(self) -> QueueOptions:
+        return self._executor.read(read_queue, self.name).options
+
+    @read_only
+    def get(self, job_id: int) -> JobRow | None:
+        return self._read(get_job, job_id)
+
+    @read_only
+    def watch(self, job_id: int) -> JobRow | None:
+        return self.get(job_id)  # Every settlement is announced, so there is nothing to register.
 
     def peek(self, n: int) -> list[JobRow]:
-        rows = self.runner.read(queries.peek, self.handle, n)
-        return self.runner.write(queries.peek_behind, self.handle, n) if rows is None else rows
+        jobs = self._read(claim.peek, n)
+        while jobs is None:
+            jobs = self._executor.write(lambda db: claim.peek_by_dry_run(db, read_queue(db, self.name), n))
+        return jobs
+
+    @read_only
+    def list_jobs(
+        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
+    ) -> tuple[list[JobRow], int | None]:
+        return self._read(search.list_jobs, where, limit, after, newest_first)
+
+    @read_only
+    def find_key(self, unique_key: str) -> int | None:
+        holder = self._read(unique_keys.find_holder, unique_key)
+        return None if holder is None else holder.id
+
+    @read_only
+    def failures(self, where: JobFilter, limit: int) -> list[ErrorGroupRow]:
+        return self._read(search.failures, where, limit)
+
+    @read_only
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
+        return self._read(queries.list_groups, limit, after, paused)
+
+    @read_only
+    def explain_input(self, job_id: int | None, group: str | None) -> ExplainInput:
+        return self._read(queries.explain_input, job_id, group)
+
+    @read_only
+    def stats(self) -> StatsRow:
+        return self._read(queries.stats)
+
+    @read_only
+    def next_due(self, elapsed: int = 0) -> NextDue:
+        return self._read(queries.next_due, elapsed)
+
+    def _write(self, operation: Callable[[Database, StoredQueue, *Ts], T], *args: *Ts) -> T:
+        return self._executor.write(lambda db: operation(db, self._handle.open(db), *args))
+
+    def _read(self, operation: Callable[[Database, StoredQueue, *Ts], T], *args: *Ts) -> T:
+        return self._executor.read(lambda db: operation(db, read_queue(db, self.name), *args))
 
 
 class SqliteBatches:
-    """The batches of an engine."""
+    """Implements `BatchEngine`."""
 
-    def __init__(self, engine: Runner) -> None:
-        self._engine = engine
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
 
-    @only_reads
+    @read_only
     def get(self, batch_id: int) -> BatchRow | None:
-        return self._engine.read(batches.get, batch_id)
+        return self._executor.read(batches.get, batch_id)
 
-    @only_reads
+    @read_only
     def find(self, name: str | None, limit: int, before: int | None) -> list[BatchRow]:
-        return self._engine.read(batches.find, name, limit, before)
+        return self._executor.read(batches.find, name, limit, before)
 
     def cancel(self, batch_id: int) -> int:
-        return in_rounds(self._engine, admin.cancel_batch, batch_id)
+        return write_in_chunks(self._executor, admin.cancel_batch, batch_id)
 
-    def look(self) -> int | None:
-        """Forget old batches. The callbacks need no look, because each settlement decides on them."""
-        next_look = self._engine.read(batches.next_look)
-        if next_look is not None:
-            in_rounds(self._engine, batches.forget_old)
-        return next_look
-
-
-def in_rounds(runner: Runner, operation: Callable[..., Steps[int]], *args: Any) -> int:
-    """Repeat an operation that handles one round, and return how many jobs or batches it has handled."""
-    total = 0
-    while True:
-        count = runner.write(operation, *args)
-        total += count
-        if count < rules.CLEANUP_LIMIT:
-            return total
+    def maintain(self) -> int | None:
+        next_at = self._executor.read(batches.next_maintenance)
+        if next_at is not None:
+            write_in_chunks(self._executor, batches.prune)
+        return next_at

@@ -1,84 +1,59 @@
-"""Schedules (section S)."""
-
-from __future__ import annotations
+"""Schedule storage."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
-from rota.core.models import NewJob, ScheduleRow
-from rota.engines.base.calls import only_reads
-from rota.engines.base.statements import Statement, Steps
-from rota.engines.sqlite import enqueue
-from rota.engines.sqlite.lines import Handle, take_number
-
-if TYPE_CHECKING:
-    from rota.engines.sqlite.queue import Runner
-
-_COLUMNS = ", ".join(ScheduleRow._fields)
-READ = Statement(f"SELECT {_COLUMNS} FROM rota_schedules WHERE name = ?")
-PAGE = Statement(f"SELECT {_COLUMNS} FROM rota_schedules WHERE name > ? ORDER BY name LIMIT ?")
-INSERT = Statement(
-    f"INSERT OR IGNORE INTO rota_schedules ({_COLUMNS}) VALUES ({', '.join('?' * len(ScheduleRow._fields))})", False
-)
-DELETE = Statement("DELETE FROM rota_schedules WHERE name = ? AND version = ?", False)
+from rota.core.models import EnqueueResult, NewJob, ScheduleRow
+from rota.engines.sqlite.database import Database, Executor, read_only, select_list, to_json
+from rota.engines.sqlite.enqueue import enqueue
+from rota.engines.sqlite.options import QueueHandle
 
 
 class SqliteSchedules:
-    """``rota.engines.protocol.ScheduleEngine`` in a database file."""
+    """Implements `ScheduleEngine`."""
 
-    def __init__(self, runner: Runner) -> None:
-        self._runner = runner
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
 
-    @only_reads
+    @read_only
     def read(self, name: str) -> tuple[int, ScheduleRow | None]:
-        return self._runner.read(_read, name)
+        now, schedules = self._select("name = :name", name=name)
+        return now, schedules[0] if schedules else None
 
-    @only_reads
+    @read_only
     def page(self, limit: int, after: str | None) -> list[ScheduleRow]:
-        return self._runner.read(_page, limit, after)
+        _, schedules = self._select("name > :after ORDER BY name LIMIT :limit", after=after or "", limit=limit)
+        return schedules
 
-    @only_reads
+    @read_only
     def upcoming(self, declared: Sequence[str], limit: int) -> tuple[int, list[ScheduleRow]]:
-        return self._runner.read(_upcoming, declared, limit)
+        return self._select(
+            """paused_at IS NULL AND (NOT declared OR name IN (SELECT value FROM json_each(:names)))
+            ORDER BY next_at LIMIT :limit""",
+            names=to_json(list(declared)),
+            limit=limit,
+        )
 
     def replace(
         self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], *, wait: bool = True
-    ) -> list[int] | None:
-        return self._runner.write(_replace, name, old, new, jobs)
+    ) -> list[EnqueueResult] | None:
+        return self._executor.write(_replace, name, old, new, jobs)
 
-
-def _read(now: int, name: str) -> Steps[tuple[int, ScheduleRow | None]]:
-    rows = yield READ, (name,)
-    return now, _row(rows[0]) if rows else None
-
-
-def _page(now: int, limit: int, after: str | None) -> Steps[list[ScheduleRow]]:
-    return [_row(row) for row in (yield PAGE, (after or "", limit))]
-
-
-def _upcoming(now: int, declared: Sequence[str], limit: int) -> Steps[tuple[int, list[ScheduleRow]]]:
-    statement = Statement(
-        f"""SELECT {_COLUMNS} FROM rota_schedules WHERE paused_at IS NULL
-            AND (NOT declared OR name IN ({", ".join("?" * len(declared))})) ORDER BY next_at LIMIT ?"""
-    )
-    return now, [_row(row) for row in (yield statement, (*declared, limit))]
+    def _select(self, where: str, **params: object) -> tuple[int, list[ScheduleRow]]:
+        query = f"SELECT {select_list(ScheduleRow._fields)} FROM rota_schedules WHERE {where}"
+        now, rows = self._executor.read(lambda db: (db.now, db.all(query, **params)))
+        return now, [row._replace(declared=bool(row.declared)) for row in map(ScheduleRow._make, rows)]
 
 
 def _replace(
-    now: int, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob]
-) -> Steps[list[int] | None]:
-    if old is not None and not (yield DELETE, (name, old.version)):
+    db: Database, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob]
+) -> list[EnqueueResult] | None:
+    expected_version = None if old is None else old.version
+    if db.scalar("SELECT version FROM rota_schedules WHERE name = :name", name=name) != expected_version:
         return None
-    ids: list[int] = []
-    if new is not None:
-        ids = yield from enqueue.enqueue_many(now, Handle(new.queue, {}), jobs)
-        version = yield from take_number()
-        new = new._replace(version=version, last_job=abs(ids[-1]) if ids else new.last_job)
-        if not (yield INSERT, new):
-            return None
-    return ids
-
-
-def _row(values: Sequence[object]) -> ScheduleRow:
-    row = ScheduleRow._make(values)
-    return row._replace(declared=bool(row.declared))
+    db.execute("DELETE FROM rota_schedules WHERE name = :name", name=name)
+    if new is None:
+        return []
+    results = enqueue(db, QueueHandle(new.queue).open(db), jobs)
+    new = new._replace(version=db.allocate_ids(), last_job=results[-1].id if results else new.last_job)
+    db.insert("rota_schedules", **new._asdict())
+    return results

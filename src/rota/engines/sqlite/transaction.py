@@ -1,268 +1,234 @@
-"""Transactions of the engine (X1, X2), which keep the writing connection until they end.
-
-Each operation runs in a savepoint, so that an operation that fails or is interrupted leaves nothing.
-"""
-
-from __future__ import annotations
+"""Store transactions, which reserve the engine's writer connection until they end."""
 
 import os
 import sqlite3
-import threading
-import weakref
+import time
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar, TypeVarTuple, cast
 
+from rota.core import forks
 from rota.core.clock import monotonic
-from rota.engines.base.calls import Calls
-from rota.engines.base.interrupts import wait_for
-from rota.engines.base.statements import Steps
+from rota.engines.base.threads import ThreadPool
+from rota.engines.protocol import QueueEngine
 from rota.engines.sqlite import channels
-from rota.engines.sqlite.connection import Writer, run_on
-from rota.engines.sqlite.errors import is_busy, translate
-from rota.engines.sqlite.lines import READ_COUNTER, SET_COUNTER
-from rota.engines.sqlite.parameters import start
+from rota.engines.sqlite.connection import MAX_RETRY_DELAY, Connection
+from rota.engines.sqlite.database import Database
+from rota.engines.sqlite.errors import translate
 from rota.engines.sqlite.queue import SqliteQueue
 from rota.engines.sqlite.schedules import SqliteSchedules
 from rota.errors import RotaError, TransactionAborted, TransactionError
 
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
-_OPERATION = "rota_operation"
-_WHOLE = "rota_transaction"
+# Other writers poll for the lock, so back-to-back transactions would starve them. Each transaction therefore delays
+# the next by this fraction of its duration.
+COOLDOWN_RATIO = 0.05
+MAX_COOLDOWN = 2 * MAX_RETRY_DELAY
 
 
-class TransactionQueues:
-    """What all transactions share: their queues, and notifications."""
+class BaseTransaction(ABC):
+    """An `Executor` whose operations join one transaction."""
 
-    def write(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation in the transaction."""
-        raise NotImplementedError
+    @abstractmethod
+    def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        """Run an operation in a savepoint, so that a failure leaves the transaction unchanged."""
 
-    def read(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation that only reads, and sees the changes of the transaction."""
-        return self.write(operation, *args, **kwargs)
+    def read(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        return self.write(operation, *args)
 
-    def queue(self, queue: Any) -> SqliteQueue:
-        """Return the same queue with operations that belong to this transaction."""
-        return cast(SqliteQueue, queue).on(self)
+    def queue(self, queue: QueueEngine) -> SqliteQueue:
+        return cast(SqliteQueue, queue).bind(self)
 
     @property
     def schedules(self) -> SqliteSchedules:
-        """The schedules of the store, with operations that belong to this transaction."""
         return SqliteSchedules(self)
 
     def notify(self, channel: str, payload: str | None) -> None:
-        """Notify the listeners of a channel when the transaction commits."""
         self.write(channels.notify, channel, payload)
 
 
-class SqliteTransaction(TransactionQueues):
-    """A transaction on the writing connection of the engine. ``begin`` returns it."""
+def begin(writer: Connection, thread: ThreadPool) -> "SqliteTransaction":
+    """Wait for the write lock and begin a transaction. Its async calls run in `thread`."""
 
-    def __init__(self, writer: Writer, cursor: sqlite3.Cursor, now: Callable[[], int], calls: Calls) -> None:
+    def start() -> SqliteTransaction:
+        try:
+            return SqliteTransaction(writer, thread)
+        except BaseException as error:
+            writer.rollback()
+            writer.release()
+            if isinstance(error, sqlite3.Error):
+                raise translate(error, writer.file.path) from error
+            raise
+
+    forks.check()
+    if (cooldown := writer.next_transaction_at - monotonic()) > 0:
+        time.sleep(cooldown)
+    return writer.when_free(writer.file.busy_timeout, start)
+
+
+class SqliteTransaction(BaseTransaction):
+    """Implements `EngineTransaction` on the engine's writer connection."""
+
+    def __init__(self, writer: Connection, thread: ThreadPool) -> None:
         self._writer = writer
-        self._cursor = cursor
-        self._now = now
-        self._calls = calls
-        self._path = writer.file.path
-        self._process = os.getpid()
-        self._begun_at = monotonic()
+        self._thread = thread
+        self._cursor = writer.begin()
+        self._cursor.execute("SAVEPOINT rota_transaction")
+        self._pid = os.getpid()
+        self._started_at = monotonic()
         self._is_open = True
-        self._is_broken = False
-        # Whether an operation has begun a savepoint and not ended it.
-        self._in_operation = False
-        # Threads that use one transaction take turns.
-        self._lock = threading.Lock()
-        self._connection = cursor.connection
-        # Whether the user had the connection, and may have changed its settings.
-        self._is_lent = False
-        execute = cursor.execute
-        execute(f"SAVEPOINT {_WHOLE}")
-        ((self._first_number,),) = execute(READ_COUNTER.text).fetchall()
-
-    @property
-    def is_open(self) -> bool:
-        """Whether it still keeps the writing connection."""
-        return self._is_open
+        self._is_aborted = False
+        self._has_partial_operation = False
+        self._is_connection_exposed = False
+        writer.reserve(self)
 
     @property
     def connection(self) -> sqlite3.Connection:
-        """The connection, for statements of the user."""
-        self._is_lent = True
-        return self._connection
+        """The driver's connection, for the application's own statements."""
+        self._is_connection_exposed = True
+        return self._cursor.connection
 
-    # -- Operations ----------------------------------------------------------------------------------------------------
+    def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
+        def run() -> T:
+            self._has_partial_operation = True
+            self._cursor.execute("SAVEPOINT rota_operation")
+            result = operation(Database(self._cursor, self._writer.now()), *args)
+            self._cursor.execute("RELEASE rota_operation")
+            self._has_partial_operation = False
+            return result
 
-    def write(self, operation: Callable[..., Steps[T]], *args: Any, **kwargs: Any) -> T:
-        """Run an operation in this transaction."""
-        result: T = self._alone(self._run, lambda now: operation(now, *args, **kwargs))
-        return result
-
-    def _run(self, operation: Callable[[int], Steps[T]]) -> T:
-        execute = self._cursor.execute
-        self._in_operation = True
-        execute(f"SAVEPOINT {_OPERATION}")
-        result: T = run_on(self._cursor, start(operation(self._now())))
-        execute(f"RELEASE {_OPERATION}")
-        self._in_operation = False
-        return result
+        return self._call(run)
 
     def savepoint(self, name: str) -> None:
-        """Begin a part of the transaction that can be undone alone."""
-        self._alone(self._cursor.execute, f"SAVEPOINT {name}")
+        self._call(lambda: self._cursor.execute(f"SAVEPOINT {name}"))
 
     def release(self, name: str) -> None:
-        """End a savepoint and keep its changes."""
-        self._alone(self._cursor.execute, f"RELEASE {name}")
+        self._call(lambda: self._cursor.execute(f"RELEASE {name}"))
 
     def rollback_to(self, name: str) -> None:
-        """Undo what was done since the savepoint, and end it."""
         try:
-            self._alone(self._undo_to, name)
-            self._alone(self._cursor.execute, f"RELEASE {name}")
+            self._call(lambda: self._rollback_keeping_ids(name))
+            self.release(name)
         except RotaError:
-            # The transaction is over. The commit says so.
-            self._is_broken = True
-
-    def _undo_to(self, name: str) -> int:
-        """Undo what was done since a savepoint, but keep the counter, so that no later job gets an id that was undone.
-
-        Returns the last number. Contract: C10.
-        """
-        execute = self._cursor.execute
-        ((number,),) = execute(READ_COUNTER.text).fetchall()
-        execute(f"ROLLBACK TO {name}")
-        execute(SET_COUNTER.text, (number,))
-        return int(number)
-
-    def _alone(self, action: Callable[..., T], *args: Any) -> T:
-        """Do something with the connection while no other thread uses it. A failure undoes the operation."""
-        lock = self._lock
-        if not lock.acquire(False):
-            wait_for(lock, self._writer.file.busy_timeout)
-        try:
-            self._check()
-            self._undo_operation()
-            try:
-                return action(*args)
-            except BaseException as error:
-                self._undo_operation()
-                if isinstance(error, sqlite3.Error):
-                    raise self._failure(error) from error
-                raise
-        finally:
-            lock.release()
-
-    def _undo_operation(self) -> None:
-        """Undo an operation that failed now, or that was interrupted earlier."""
-        if self._in_operation:
-            # The interrupt may have come before the savepoint, or after its release, when the operation was complete.
-            with suppress(sqlite3.Error):
-                self._cursor.execute(f"ROLLBACK TO {_OPERATION}")
-                self._cursor.execute(f"RELEASE {_OPERATION}")
-            self._in_operation = False
-
-    def _check(self) -> None:
-        if os.getpid() != self._process:
-            raise self._aborted("it belongs to the parent of this forked process")
-        if self._is_broken or not self._in_transaction():
-            raise self._lost()
-
-    def _in_transaction(self) -> bool:
-        try:
-            return self._is_open and self._connection.in_transaction
-        except sqlite3.ProgrammingError:
-            # The user of ``tx.connection`` has closed it.
-            return False
-
-    def _failure(self, error: sqlite3.Error) -> RotaError:
-        """Return the error to raise. SQLite ends the transaction by itself after some failures."""
-        if not self._in_transaction() and not is_busy(error):
-            self._is_broken = True
-            return self._aborted(str(error))
-        return translate(error, self._path)
-
-    def _lost(self) -> RotaError:
-        if self._is_broken:
-            return self._aborted("an operation failed")
-        return TransactionError(
-            f"{self._path}: a statement of yours on tx.connection has ended this transaction, or closed it; leave that "
-            "to the end of its block, or tx.rollback()"
-        )
-
-    def _aborted(self, why: str) -> TransactionAborted:
-        return TransactionAborted(f"{self._path}: {why}, so the transaction is rolled back: run it again")
-
-    # -- The end -------------------------------------------------------------------------------------------------------
+            # Do not mask the exception that caused the rollback. The commit will fail instead.
+            self._is_aborted = True
 
     def commit(self, then: Callable[[], None]) -> None:
-        """Commit, then call ``then``."""
-        self._check()
-        self._end(commit=True)
+        self._call(self._commit)
         then()
 
     def rollback(self) -> None:
-        """Undo everything. Does nothing if the transaction has ended."""
-        if os.getpid() == self._process:
-            self._end(commit=False)
-
-    def _end(self, *, commit: bool) -> None:
-        # While this method runs, the lock counts as used because of this name; see ``interrupts``.
-        lock = self._writer.lock
-        if not self._is_open:
-            return
-        try:
-            if commit:
-                self._undo_operation()
-                self._writer.commit(self._cursor)
-            else:
-                self._undo_all()
-        finally:
-            self._is_open = False
-            self._writer.end_transaction(self._cursor, self._begun_at, is_lent=self._is_lent)
-            lock.release()
-
-    def _undo_all(self) -> None:
-        """Roll back, and store the counter if it has moved."""
-        cursor = self._cursor
-        try:
-            if self._connection.in_transaction and self._undo_to(_WHOLE) > self._first_number:
-                cursor.execute("COMMIT")
-        except sqlite3.Error:
-            pass
-        self._writer.roll_back(cursor)
-
-    # -- Event loops ---------------------------------------------------------------------------------------------------
+        if self._is_open and os.getpid() == self._pid:
+            self._writer.mutex.run(self._lock_timeout, self._rollback)
 
     def call_async(self, operation: Callable[..., T], *args: Any, **kwargs: Any) -> Awaitable[T]:
-        """Run an operation of this transaction without blocking the event loop.
-
-        A cancelled task waits for its end, because the next operation must not overtake it, and a commit must be known.
-        """
-        return self._calls.call_or_undo(partial(operation, **kwargs), lambda result: None, *args)
+        # Shielded, so that a cancelled task still learns whether its commit succeeded.
+        return self._thread.run_shielded(partial(operation, *args, **kwargs))
 
     def on_commit(self, action: Callable[[], None]) -> None:
-        """Do nothing: the store knows when it commits."""
+        """Do nothing: the store commits this transaction itself, so it needs no hook."""
+
+    @property
+    def _lock_timeout(self) -> float:
+        # Waiting writers hold the mutex briefly, which must not fail a transaction with a tiny `busy_timeout`.
+        return max(self._writer.file.busy_timeout, 5.0)
+
+    def _call(self, action: Callable[[], T]) -> T:
+        if os.getpid() != self._pid:
+            raise self._aborted("it belongs to the parent of this forked process")
+        return self._writer.mutex.run(self._lock_timeout, self._call_locked, action)
+
+    def _call_locked(self, action: Callable[[], T]) -> T:
+        if self._is_aborted:
+            raise self._aborted("an earlier operation failed")
+        if not self._in_transaction():
+            raise TransactionError(
+                f"{self._writer.file.path}: the transaction was ended through tx.connection: let its block end it, "
+                "or call tx.rollback()"
+            )
+        self._undo_partial_operation()
+        try:
+            return action()
+        except sqlite3.Error as error:
+            if self._in_transaction():
+                raise translate(error, self._writer.file.path) from error
+            # SQLite rolls back by itself after some errors, such as a full disk.
+            self._is_aborted = True
+            raise self._aborted(str(error)) from error
+        finally:
+            self._undo_partial_operation()
+
+    def _undo_partial_operation(self) -> None:
+        if self._has_partial_operation:
+            # The savepoint does not exist if an interrupt came just before or after the operation.
+            with suppress(sqlite3.Error):
+                self._cursor.execute("ROLLBACK TO rota_operation")
+                self._cursor.execute("RELEASE rota_operation")
+            self._has_partial_operation = False
+
+    def _rollback_keeping_ids(self, savepoint: str) -> None:
+        """Roll back everything but the ID sequence, since the application has already seen those IDs."""
+        db = Database(self._cursor, self._writer.now())
+        last_id = db.last_id()
+        db.execute(f"ROLLBACK TO {savepoint}")
+        db.set_last_id(last_id)
+
+    def _commit(self) -> None:
+        try:
+            self._writer.commit(self._cursor)
+        finally:
+            self._end()
+
+    def _rollback(self) -> None:
+        try:
+            if self._in_transaction():
+                with suppress(sqlite3.Error):
+                    self._rollback_keeping_ids("rota_transaction")
+                    self._cursor.execute("COMMIT")
+        finally:
+            self._end()
+
+    def _end(self) -> None:
+        if not self._is_open:
+            return
+        self._writer.rollback()
+        if self._is_connection_exposed and not _reset(self._cursor.connection):
+            self._writer.disconnect()
+        now = monotonic()
+        self._writer.next_transaction_at = now + min((now - self._started_at) * COOLDOWN_RATIO, MAX_COOLDOWN)
+        self._is_open = False
+        self._writer.release()
+
+    def _in_transaction(self) -> bool:
+        try:
+            return self._is_open and self._cursor.connection.in_transaction
+        except sqlite3.ProgrammingError:  # The application closed `tx.connection`.
+            return False
+
+    def _aborted(self, reason: str) -> TransactionAborted:
+        return TransactionAborted(
+            f"{self._writer.file.path}: {reason}, so the transaction is rolled back: run it again"
+        )
 
 
-def begin(writer: Writer, now: Callable[[], int], calls: Calls) -> SqliteTransaction:
-    """Begin a transaction, which has the lock of the writing connection until it ends."""
-    lock = writer.lock
-    writer.let_others_write()
-    if not lock.acquire(False):
-        wait_for(lock, writer.file.busy_timeout, writer.find_keeper)
+def _reset(connection: sqlite3.Connection) -> bool:
+    """Undo the application's changes to the connection's settings, and return whether it can be reused."""
     try:
-        transaction = SqliteTransaction(writer, writer.begin(), now, calls)
-        # If an interrupt keeps the transaction from its caller, nothing refers to it, and the lock counts as left.
-        reference = weakref.ref(transaction)
-        writer.find_transaction = lambda: _if_open(reference())
-        return transaction
-    except BaseException:
-        lock.release()
-        raise
-
-
-def _if_open(transaction: SqliteTransaction | None) -> SqliteTransaction | None:
-    return transaction if transaction is not None and transaction.is_open else None
+        connection.row_factory = None
+        connection.text_factory = str
+        connection.isolation_level = None
+        connection.set_authorizer(None)
+        connection.set_progress_handler(None, 0)
+        connection.set_trace_callback(None)
+        # Fails if the application left a write statement unfinished, which would block every later commit.
+        connection.execute("SAVEPOINT rota_probe")
+        connection.execute("RELEASE rota_probe")
+        (is_read_only,) = connection.execute("PRAGMA query_only").fetchone()
+        (locking_mode,) = connection.execute("PRAGMA locking_mode").fetchone()
+    except sqlite3.Error:
+        return False
+    return not is_read_only and locking_mode == "normal"

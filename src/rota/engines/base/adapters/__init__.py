@@ -1,7 +1,6 @@
-"""The caller's own connections (X4), of any library that both SQL engines accept.
+"""Adapters for the connections that applications pass as `tx=`, shared by the SQL engines.
 
-Each library has a class that says how to run a statement, where the driver's own connection is, and how to find out
-about the commit. Nothing here begins, commits or rolls back a transaction.
+An adapter executes statements through one database library. It never commits or rolls back.
 """
 
 from rota.engines.base.adapters.connection import CallerConnection, CallersTransaction

@@ -1,8 +1,7 @@
-"""What the engines need of a caller's connection."""
+"""Base classes for adapters and external transactions."""
 
-from __future__ import annotations
-
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 from rota.engines.base.statements import Statement, Steps, run_steps
@@ -11,59 +10,64 @@ T = TypeVar("T")
 
 
 class CallerConnection:
-    """A connection that the caller has passed as ``tx=``. Each library has a subclass."""
+    """Wraps an application's connection. Subclasses implement `execute`, `execute_async` or both."""
 
     advice = "begin a transaction first"
-    """What to do if the connection would commit each statement by itself."""
+    """The remedy shown when the connection is in autocommit mode."""
 
-    def __init__(self, given: Any) -> None:
-        self.given = given
+    def __init__(self, connection: Any) -> None:
+        self.given = connection
 
     @property
     def driver(self) -> Any:
-        """The connection of the driver, such as ``psycopg.Connection``."""
+        """The underlying driver connection, such as a `psycopg.Connection`."""
         return self.given
 
     @property
     def numbers_parameters(self) -> bool:
-        """Whether parameters are written as ``$1`` and not as ``%s``."""
+        """Whether placeholders are written `$1` rather than `%s`."""
         return False
 
     def check(self) -> None:
-        """Raise the error that the library itself would raise for a statement of the caller."""
+        """Raise if the library would refuse to execute a statement now."""
 
-    def execute(self, statement: Statement, values: Sequence[Any]) -> Any:
-        """Run a statement, and return a list of tuples or the number of changed rows."""
+    def translate_errors(self) -> AbstractContextManager[None]:
+        """Translate the library's own exceptions. Database errors are left to the engine."""
+        return nullcontext()
+
+    def execute(self, statement: Statement, values: Any) -> Any:
+        """Execute a statement, and return its rows as tuples or the number of affected rows."""
         raise NotImplementedError
 
-    async def execute_async(self, statement: Statement, values: Sequence[Any]) -> Any:
-        """Run a statement on a connection for asyncio."""
+    async def execute_async(self, statement: Statement, values: Any) -> Any:
+        """Like `execute`, for an async connection."""
         raise NotImplementedError
 
     def run(self, steps: Steps[T]) -> T:
         """Run an operation."""
-        return run_steps(steps, self.execute)
+        with self.translate_errors():
+            return run_steps(steps, self.execute)
 
     async def run_async(self, steps: Steps[T]) -> T:
-        """Run an operation on a connection for asyncio."""
-        reply: Any = None
+        """Run an operation on an async connection."""
+        reply = None
         while True:
             try:
                 statement, values = steps.send(reply)
-            except StopIteration as end:
-                result: T = end.value
+            except StopIteration as stop:
+                result: T = stop.value
                 return result
             reply = await self.execute_async(statement, values)
 
     def on_commit(self, action: Callable[[], None]) -> None:
-        """Call ``action`` after the commit. Most drivers have no hook for it, so waiting calls find jobs by polling."""
+        """Call `action` after the commit. Plain drivers have no such hook, so waiting calls rely on polling."""
 
 
 class CallersTransaction:
-    """What the store never calls on an ``EngineTransaction`` of the caller, because the caller ends it."""
+    """The part of `EngineTransaction` that does not apply when the application owns the transaction."""
 
     def commit(self, then: Callable[[], None]) -> None:
-        raise AssertionError("only the caller commits")
+        raise AssertionError("only the application commits an external transaction")
 
     def rollback(self) -> None:
-        raise AssertionError("only the caller rolls back")
+        raise AssertionError("only the application rolls back an external transaction")

@@ -1,84 +1,75 @@
-"""Finds out what ``tx=`` was given, by the names of its classes, so that no library is imported."""
+"""Adapter selection. Connections are recognized by class name, so no database library has to be imported."""
 
-from __future__ import annotations
-
-from typing import Any
+from collections.abc import Mapping
 
 from rota.engines.base.adapters.connection import CallerConnection
-from rota.engines.base.adapters.django import DjangoConnection
-from rota.engines.base.adapters.sqlalchemy import AlchemyConnection, AsyncAlchemyConnection
+from rota.engines.base.adapters.django import DjangoAdapter
+from rota.engines.base.adapters.sqlalchemy import AsyncAlchemyConnection, SQLAlchemyAdapter
 
-_ACCEPTED = (
-    "a transaction of the store, sqlite3.Connection, psycopg.Connection or AsyncConnection, asyncpg.Connection, "
-    "SQLAlchemy's Connection, Session or their async forms, or Django's connection"
-)
-# Packages, their classes, and whether these are for asyncio. Subclasses count.
-_CLASSES = {
-    ("sqlite3", "Connection"): False,
-    ("psycopg", "Connection"): False,
-    ("psycopg", "AsyncConnection"): True,
-    ("asyncpg", "Connection"): True,
-    ("asyncpg", "PoolConnectionProxy"): True,
-    ("sqlalchemy", "Connection"): False,
-    ("sqlalchemy", "Session"): False,
-    ("sqlalchemy", "scoped_session"): False,
-    ("sqlalchemy", "AsyncConnection"): True,
-    ("sqlalchemy", "AsyncSession"): True,
-    ("sqlalchemy", "async_scoped_session"): True,
-    ("django", "BaseDatabaseWrapper"): False,
-    ("django", "ConnectionProxy"): False,
+SYNC_CLASSES = {
+    "sqlite3": ("Connection",),
+    "psycopg": ("Connection",),
+    "sqlalchemy": ("Connection", "Session", "scoped_session"),
+    "django": ("BaseDatabaseWrapper", "ConnectionProxy"),
+}
+ASYNC_CLASSES = {
+    "psycopg": ("AsyncConnection",),
+    "asyncpg": ("Connection", "PoolConnectionProxy"),
+    "sqlalchemy": ("AsyncConnection", "AsyncSession", "async_scoped_session"),
 }
 
 
 def recognise(
-    given: Any, drivers: dict[str, type[CallerConnection]], url: str, *, asynchronous: bool
+    connection: object, drivers: Mapping[str, type[CallerConnection]], url: str, *, asynchronous: bool
 ) -> CallerConnection:
-    """Return how to use a connection. ``drivers`` has the classes for the drivers of this engine.
+    """Return the adapter for a connection.
 
-    Raises ``TypeError`` if it is no connection, one of the other kind, or one that cannot lead to this engine.
+    Args:
+        connection: The value of `tx=`.
+        drivers: The engine's adapters for plain driver connections, by package name.
+        url: The store's URL, for error messages.
+        asynchronous: Whether the call is async.
+
+    Raises:
+        TypeError: If the value is not a connection that suits this engine and this kind of call.
     """
-    given = unwrap(given)
-    package, kind = _find_class(given)
-    if package is None:
-        raise TypeError(f"tx= must be {_ACCEPTED}, got {_name(given)}")
-    if _CLASSES[package, kind] is not asynchronous:
-        needed = (
-            "a sync call: task.enqueue(…), or one of store.as_sync()"
-            if asynchronous
-            else "an async call: `await task.aenqueue(…)`, or one of store.as_async()"
+    connection, package, is_async = _identify(connection)
+    if is_async != asynchronous:
+        remedy = (
+            "an async call: `await task.aenqueue(…)`, or store.as_async()"
+            if is_async
+            else "a sync call: `task.enqueue(…)`, or store.as_sync()"
         )
-        raise TypeError(f"tx= is a {_name(given)}, which needs {needed}")
+        raise TypeError(f"tx= is a {_type_name(connection)}, which needs {remedy}")
     if package == "sqlalchemy":
-        return AsyncAlchemyConnection(given) if asynchronous else AlchemyConnection(given)
+        return AsyncAlchemyConnection(connection) if is_async else SQLAlchemyAdapter(connection)
     if package == "django":
-        return DjangoConnection(given, lambda connection: recognise(connection, drivers, url, asynchronous=False))
+        return DjangoAdapter(connection, lambda driver: recognise(driver, drivers, url, asynchronous=False))
     if package not in drivers:
-        raise wrong_engine(given, url)
-    return drivers[package](given)
+        raise wrong_engine(connection, url)
+    return drivers[package](connection)
 
 
-def wrong_engine(given: Any, url: str) -> TypeError:
+def wrong_engine(connection: object, url: str) -> TypeError:
     """Return the error for a connection to another kind of database."""
-    return TypeError(f"tx= is a {_name(given)}, which does not lead to {url}")
+    return TypeError(f"tx= is a {_type_name(connection)} for another kind of database: pass a connection to {url}")
 
 
-def unwrap(given: Any) -> Any:
-    """Return the connection behind the proxy of an instrumentation, such as OpenTelemetry's."""
-    inner = given
-    while _find_class(inner)[0] is None:
-        inner = getattr(inner, "__wrapped__", None)
-        if inner is None:
-            return given
-    return inner
+def _identify(value: object) -> tuple[object, str, bool]:
+    """Return the connection behind any instrumentation proxies, its package, and whether it is async."""
+    connection = value
+    while connection is not None:
+        for cls in type(connection).__mro__:
+            package = cls.__module__.partition(".")[0]
+            is_async = cls.__name__ in ASYNC_CLASSES.get(package, ())
+            if is_async or cls.__name__ in SYNC_CLASSES.get(package, ()):
+                return connection, package, is_async
+        connection = getattr(connection, "__wrapped__", None)
+    raise TypeError(
+        "tx= must be a store transaction, a sqlite3, psycopg, asyncpg or Django connection, or a SQLAlchemy "
+        f"connection or session, got {_type_name(value)}"
+    )
 
 
-def _find_class(given: Any) -> tuple[str | None, str]:
-    for cls in type(given).__mro__:
-        found = cls.__module__.partition(".")[0], cls.__name__
-        if found in _CLASSES:
-            return found
-    return None, ""
-
-
-def _name(given: Any) -> str:
-    return f"{type(given).__module__}.{type(given).__qualname__}"
+def _type_name(value: object) -> str:
+    return f"{type(value).__module__}.{type(value).__qualname__}"

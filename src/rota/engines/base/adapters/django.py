@@ -1,9 +1,6 @@
-"""Django's connection."""
+"""The adapter for Django's database connections."""
 
-from __future__ import annotations
-
-import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any
 
 from rota.engines.base.adapters.connection import CallerConnection
@@ -11,38 +8,34 @@ from rota.engines.base.statements import Statement
 from rota.errors import TransactionAborted, TransactionError
 
 
-class DjangoConnection(CallerConnection):
-    """The connection of one alias in this thread. Statements go to its driver, because Django would log them."""
+class DjangoAdapter(CallerConnection):
+    """Sends statements directly to the driver, which keeps payloads out of Django's query log."""
 
-    advice = "Django would commit each statement by itself here, so write with transaction.atomic()"
+    advice = "wrap the call in `with transaction.atomic():`"
 
-    def __init__(self, given: Any, recognise_driver: Callable[[Any], CallerConnection]) -> None:
-        super().__init__(given)
-        # ``django.db.connection`` stands for the connection of the running thread.
-        proxied = getattr(given, "_connections", None)
-        self._wrapper = given if proxied is None else proxied[given._alias]
-        self._wrapper.ensure_connection()
-        self._driver = recognise_driver(self._wrapper.connection)
+    def __init__(self, connection: Any, adapt_driver: Callable[[Any], CallerConnection]) -> None:
+        super().__init__(connection)
+        connection.ensure_connection()
+        self._driver_adapter = adapt_driver(connection.connection)
 
     @property
     def driver(self) -> Any:
-        return self._driver.driver
+        return self._driver_adapter.driver
 
     def check(self) -> None:
-        if self._wrapper.needs_rollback:
+        if self.given.needs_rollback:
             raise TransactionAborted(
-                "an exception has left an inner block of this transaction.atomic(), so Django rolls it back: run it "
-                "again"
+                "an earlier exception broke this transaction.atomic() block, so Django rolls it back: run it again"
             )
         try:
-            self._wrapper.validate_thread_sharing()
+            self.given.validate_thread_sharing()
         except Exception as error:
             raise TransactionError(f"tx= cannot be used here: {error}") from error
 
-    def execute(self, statement: Statement, values: Sequence[Any]) -> Any:
-        return self._driver.execute(statement, values)
+    def execute(self, statement: Statement, values: Any) -> Any:
+        return self._driver_adapter.execute(statement, values)
 
     def on_commit(self, action: Callable[[], None]) -> None:
-        # Django calls it after the commit of the outermost block. Without a block, nothing is called.
-        if self._wrapper.in_atomic_block:
-            sys.modules["django.db"].transaction.on_commit(action, using=self._wrapper.alias, robust=True)
+        # Django has no commit hook for manually managed transactions.
+        if self.given.in_atomic_block:
+            self.given.on_commit(action, robust=True)

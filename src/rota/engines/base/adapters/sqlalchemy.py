@@ -1,93 +1,105 @@
-"""SQLAlchemy's connections and sessions.
+"""Adapters for SQLAlchemy connections and sessions.
 
-Every statement goes through SQLAlchemy, because its transaction begins with the first statement that it sees.
+Statements go through SQLAlchemy rather than the driver, because it begins its transaction on the first one it sees.
 """
 
-from __future__ import annotations
-
-import asyncio
 import logging
-import sys
-from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from rota.engines.base.adapters.connection import CallerConnection
 from rota.engines.base.statements import Statement, Steps
-from rota.errors import RotaError, TransactionAborted, TransactionError
+from rota.errors import TransactionAborted, TransactionError
+
+if TYPE_CHECKING:
+    import asyncio
 
 T = TypeVar("T")
 
-_KEY = "rota.after_commit"
-# Several tasks may use an async connection at the same time. Their operations take turns. Otherwise, one that fails
-# would also undo what another one has done since then.
-_turns: WeakKeyDictionary[Any, asyncio.Lock] = WeakKeyDictionary()
+logger = logging.getLogger("rota")
+
+HOOKS_KEY = "rota.commit_hooks"
+
+# If tasks sharing a connection interleaved their savepoints, one's rollback would undo another's work.
+_locks: "WeakKeyDictionary[Any, asyncio.Lock]" = WeakKeyDictionary()
 
 
-class AlchemyConnection(CallerConnection):
-    """A ``Connection``, ``Session`` or ``scoped_session``."""
+class SQLAlchemyAdapter(CallerConnection):
+    """Adapts a `Connection`, `Session` or `scoped_session`."""
 
-    advice = "use a connection with another isolation level than AUTOCOMMIT"
+    advice = "use an isolation level other than AUTOCOMMIT"
 
-    def __init__(self, given: Any) -> None:
-        super().__init__(given() if type(given).__name__.endswith("scoped_session") else given)
-        self._is_session = "Session" in type(self.given).__name__ or hasattr(self.given, "get_bind")
-        # The sync object, also while an operation runs on an async one.
-        self._inner: Any = self.given
-        # SQLAlchemy's transaction of the last statement.
+    def __init__(self, connection: Any) -> None:
+        is_scoped = hasattr(connection, "session_factory")
+        super().__init__(connection() if is_scoped else connection)
+        self._is_session = hasattr(self.given, "get_bind")
+        self._sync_target: Any = self.given
         self._transaction: Any = None
 
     @property
-    def _connection(self) -> Any:
-        # A session takes a connection from its engine.
-        return self._inner.connection() if self._is_session else self._inner
+    def _sync_connection(self) -> Any:
+        return self._sync_target.connection() if self._is_session else self._sync_target
 
     @property
     def driver(self) -> Any:
-        return self._connection.connection.driver_connection
+        return self._sync_connection.connection.driver_connection
 
     @property
     def numbers_parameters(self) -> bool:
-        return bool(self._connection.dialect.driver == "asyncpg")
+        return bool(self._sync_connection.dialect.driver == "asyncpg")
 
-    def execute(self, statement: Statement, values: Sequence[Any]) -> Any:
-        connection = self._connection
+    @contextmanager
+    def translate_errors(self) -> Iterator[None]:
+        from sqlalchemy import exc
+
+        try:
+            yield
+        except exc.PendingRollbackError as error:
+            raise TransactionAborted(f"tx= must be rolled back and run again: {error}") from error
+        except exc.UnboundExecutionError as error:
+            raise TransactionError(
+                "tx= is a session with several engines, or with none: pass its connection to the store's database, "
+                "as in tx=session.connection(bind_arguments={'mapper': Order})"
+            ) from error
+        except exc.MissingGreenlet as error:
+            raise TransactionError(
+                "tx= belongs to an async engine: pass the AsyncSession or AsyncConnection to an async call, or make "
+                "this call inside run_sync"
+            ) from error
+        except exc.InvalidRequestError as error:
+            raise TransactionError(f"tx= cannot be used here: {error}") from error
+
+    def execute(self, statement: Statement, values: Any) -> Any:
+        connection = self._sync_connection
         result = connection.exec_driver_sql(
             statement.text, values or None, execution_options={"preserve_rowcount": True}
         )
         self._transaction = connection.get_transaction()
-        return list(map(tuple, result.fetchall())) if statement.returns_rows else result.rowcount
-
-    def run(self, steps: Steps[T]) -> T:
-        try:
-            return super().run(steps)
-        except Exception as error:
-            refusal = _explain(error)
-            if refusal is None:
-                raise
-            raise refusal from error
+        return [tuple(row) for row in result] if statement.returns_rows else result.rowcount
 
     def on_commit(self, action: Callable[[], None]) -> None:
-        # A connection reports its commit before the database is asked for it. Only a session reports it afterwards.
+        # Only sessions have an event after the commit. A connection's fires before it.
         if self._is_session and self._transaction is not None:
-            session = getattr(self.given, "sync_session", self.given)
-            actions = session.info.get(_KEY)
-            if actions is None:
-                actions = session.info[_KEY] = _CommitActions(session)
-            actions.add(session, self._transaction, action)
+            session = self._sync_target
+            if HOOKS_KEY not in session.info:
+                session.info[HOOKS_KEY] = _CommitHooks(session)
+            session.info[HOOKS_KEY].add(session, self._transaction, action)
 
 
-class AsyncAlchemyConnection(AlchemyConnection):
-    """An ``AsyncConnection``, ``AsyncSession`` or ``async_scoped_session``."""
+class AsyncAlchemyConnection(SQLAlchemyAdapter):
+    """Adapts an `AsyncConnection`, `AsyncSession` or `async_scoped_session`."""
 
     async def call_async(self, function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
-        """Call a function that uses this connection as if it were sync."""
+        """Call a function that uses this adapter's sync methods, through SQLAlchemy's greenlet bridge."""
+        import asyncio  # Slow to import, and sync applications never need it.
 
-        def call(inner: Any) -> T:
-            self._inner = inner
+        def call(sync_target: Any) -> T:
+            self._sync_target = sync_target
             return function(*args, **kwargs)
 
-        async with _turns.setdefault(self.given, asyncio.Lock()):
+        async with _locks.setdefault(self.given, asyncio.Lock()):
             result: T = await self.given.run_sync(call)
         return result
 
@@ -95,66 +107,47 @@ class AsyncAlchemyConnection(AlchemyConnection):
         return await self.call_async(self.run, steps)
 
 
-def _explain(error: Exception) -> RotaError | None:
-    """Return the error for what SQLAlchemy refuses by itself, or ``None`` for an error of the database."""
-    kinds = {kind.__name__ for kind in type(error).__mro__ if kind.__module__.startswith("sqlalchemy.")}
-    if "InvalidRequestError" not in kinds:
-        return None
-    text = str(error.args[0]).rstrip(".") if error.args else type(error).__name__
-    if "PendingRollbackError" in kinds:
-        return TransactionAborted(f"{text}: the transaction is rolled back, run it again")
-    if "UnboundExecutionError" in kinds:
-        text = (
-            "it is a session with several engines, or with none: pass the connection to the store's database, as in "
-            "tx=session.connection(bind_arguments={'mapper': Order})"
-        )
-    elif "MissingGreenlet" in kinds:
-        text = (
-            "it belongs to an async engine: use an async store with the AsyncSession or AsyncConnection itself, or "
-            "make this call within its run_sync"
-        )
-    return TransactionError(f"tx= cannot be used here: {text}")
+class _Hook(NamedTuple):
+    action: Callable[[], None]
+    session_transaction: Any
+    connection_transaction: Any
 
 
-class _CommitActions:
-    """What to do after a session commits. An undone savepoint takes its actions along."""
+class _CommitHooks:
+    """The actions to run after a session commits. Rolling back a savepoint discards those added inside it."""
 
     def __init__(self, session: Any) -> None:
+        from sqlalchemy import event
+
         self._root: Any = None
-        # Each with the transaction of the session and that of its connection.
-        self._actions: list[tuple[Any, Any, Callable[[], None]]] = []
-        event = sys.modules["sqlalchemy"].event
+        self._hooks: list[_Hook] = []
         event.listen(session, "after_commit", self._after_commit)
         event.listen(session, "after_soft_rollback", self._after_rollback)
 
-    def add(self, session: Any, transaction: Any, action: Callable[[], None]) -> None:
+    def add(self, session: Any, connection_transaction: Any, action: Callable[[], None]) -> None:
         root = session.get_transaction()
         if root is not self._root:
-            # The session was closed without a commit or a rollback.
-            self._root, self._actions = root, []
-        self._actions.append((session.get_nested_transaction() or root, transaction, action))
+            # Closing a session ends its transaction without firing either event.
+            self._root, self._hooks = root, []
+        self._hooks.append(_Hook(action, session.get_nested_transaction() or root, connection_transaction))
 
     def _after_commit(self, session: Any) -> None:
-        # This is also called for savepoints.
         if session.in_nested_transaction() or session.get_transaction() is not self._root:
             return
-        actions, self._actions, self._root = self._actions, [], None
-        for _, transaction, action in actions:
-            # The session may have joined a transaction that is still open.
-            if not transaction.is_active:
-                try:
-                    action()
-                except Exception:
-                    # The caller's commit must not fail because of a hint.
-                    logging.getLogger("rota").warning("waking waiters after a commit failed", exc_info=True)
+        hooks, self._hooks, self._root = self._hooks, [], None
+        for hook in hooks:
+            if hook.connection_transaction.is_active:
+                continue  # The session joined an outer transaction, which has not committed.
+            try:
+                hook.action()
+            except Exception:
+                logger.warning("Failed to wake waiting calls after a commit", exc_info=True)
 
-    def _after_rollback(self, session: Any, previous: Any) -> None:
-        self._actions = [each for each in self._actions if previous not in _with_parents(each[0])]
+    def _after_rollback(self, session: Any, rolled_back: Any) -> None:
+        self._hooks = [hook for hook in self._hooks if rolled_back not in _ancestry(hook.session_transaction)]
 
 
-def _with_parents(transaction: Any) -> list[Any]:
-    found = []
+def _ancestry(transaction: Any) -> Iterator[Any]:
     while transaction is not None:
-        found.append(transaction)
+        yield transaction
         transaction = transaction.parent
-    return found

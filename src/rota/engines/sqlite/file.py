@@ -1,0 +1,202 @@
+"""The database file: creating it, and opening and closing connections safely.
+
+Only SQLite may open the file, because closing any descriptor drops all of the process's POSIX locks on it.
+This and the other hazards handled here are described at https://sqlite.org/howtocorrupt.html.
+"""
+
+import errno
+import os
+import sqlite3
+from contextlib import closing, suppress
+from typing import Literal
+from urllib.parse import quote
+
+from rota.core import forks
+from rota.core.clock import monotonic
+from rota.engines.base.mutex import Mutex
+from rota.engines.sqlite import migrations
+from rota.engines.sqlite.errors import is_busy
+from rota.engines.sqlite.wal import checkpoint_lock
+from rota.errors import EngineBusy, EngineUnavailable
+
+Durability = Literal["full", "normal"]
+FileId = tuple[int, int]  # Device and inode.
+
+MIN_SQLITE_VERSION = (3, 35, 0)  # For RETURNING.
+CLOSE_TIMEOUT = 5.0
+# Seconds between checks for a replaced file. Next to an fsync, the check is cheap enough to run every time.
+CHECK_INTERVALS = {"full": 0.0, "normal": 0.25}
+TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.ENOMEM, errno.EDQUOT, errno.EIO)
+
+# Keeps other threads from connecting while the descriptor that creates a file is open.
+_creation_mutex = forks.ProcessLocal(Mutex)
+# Why this process cannot use a file any more. New connections would share lock state with an abandoned one.
+_unusable_files: dict[FileId | None, str] = {}
+
+
+class DatabaseFile:
+    """One database file and its connection settings."""
+
+    def __init__(self, path: str, durability: Durability, busy_timeout: float, *, create: bool) -> None:
+        if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
+            required = ".".join(map(str, MIN_SQLITE_VERSION))
+            raise EngineUnavailable(
+                f"SQLite {sqlite3.sqlite_version} is too old: Rota needs {required} or newer", lasting=True
+            )
+        self.path = os.path.realpath(path)
+        self.durability = durability
+        self.busy_timeout = busy_timeout
+        self._create = create
+        _creation_mutex.get().run(busy_timeout, self._ensure_exists)
+        self.id = file_id(self.path)
+        self._wal_path = f"{self.path}-wal"
+        self._wal_ids: dict[sqlite3.Connection, FileId | None] = {}
+        self._modified_at = 0
+        self._next_check_at = 0.0
+
+    def _ensure_exists(self) -> None:
+        path, directory = self.path, os.path.dirname(self.path)
+        if os.path.isdir(path):
+            raise EngineUnavailable(f"{path} is a directory: use the path of a file", lasting=True)
+        if os.path.exists(path):
+            return
+        if not self._create:
+            message = f"{path} does not exist: the first command that stores something creates it"
+            raise EngineUnavailable(message) from FileNotFoundError(path)
+        if not os.path.isdir(directory):
+            raise EngineUnavailable(
+                f"the directory {directory} does not exist: create it, or use a path other than {path}", lasting=True
+            )
+        try:
+            # SQLite would make the file world-readable.
+            os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR, 0o600))
+        except FileExistsError:
+            pass  # Another process created it first.
+        except OSError as error:
+            message = f"{path} cannot be created: {error.strerror}"
+            raise EngineUnavailable(message, lasting=error.errno not in TRANSIENT_ERRNOS) from error
+
+    def connect(self, *, read_only: bool) -> sqlite3.Connection:
+        """Open a connection in WAL mode, with an up-to-date schema. Never waits for other writers."""
+        if self.id in _unusable_files:
+            raise EngineUnavailable(f"this process cannot use {self.path}: {_unusable_files[self.id]}", lasting=True)
+        connection = _creation_mutex.get().run(self.busy_timeout, self._open, "rw")
+        try:
+            self._configure(connection, read_only)
+        except BaseException:
+            connection.close()
+            raise
+        self._wal_ids[connection] = file_id(self._wal_path)
+        return connection
+
+    def _open(self, mode: str) -> sqlite3.Connection:
+        # SQLite's own busy handler ignores signals and blocks all greenlets, so `Connection` does the waiting.
+        return sqlite3.connect(
+            f"file:{quote(os.fsencode(self.path))}?mode={mode}",
+            uri=True,
+            timeout=0,
+            isolation_level=None,
+            check_same_thread=False,
+            cached_statements=256,
+        )
+
+    def _configure(self, connection: sqlite3.Connection, read_only: bool) -> None:
+        is_new = migrations.schema_version(connection, self.path) == 0
+        if is_new and not self._create:
+            raise EngineUnavailable(
+                f"{self.path} has no Rota tables: the first command that stores something creates them"
+            )
+        connection.execute(f"PRAGMA synchronous = {self.durability}")
+        # On macOS, a plain fsync does not flush the drive's cache. Other systems ignore these two.
+        connection.execute(f"PRAGMA fullfsync = {int(self.durability == 'full')}")
+        connection.execute("PRAGMA checkpoint_fullfsync = ON")
+        connection.execute("PRAGMA wal_autocheckpoint = 0")  # See `wal`.
+        connection.execute("PRAGMA cache_size = -16000")  # KiB
+        connection.execute("PRAGMA temp_store = MEMORY")
+        connection.execute("PRAGMA secure_delete = OFF")
+        if read_only:
+            connection.execute("PRAGMA query_only = ON")
+            return
+        try:
+            if connection.execute("PRAGMA journal_mode = WAL").fetchone()[0] != "wal":
+                raise EngineUnavailable(f"{self.path} does not support WAL mode: use a local file system", lasting=True)
+            migrations.migrate(connection, self.path)
+        except sqlite3.Error as error:
+            if is_new and is_busy(error):
+                raise EngineBusy(
+                    f"cannot create Rota's tables in {self.path} while another connection is writing to it: if that "
+                    "is your own transaction, open the store before it begins"
+                ) from error
+            raise
+        migrations.delete_statistics(connection)
+
+    def check(self) -> None:
+        """Raise `EngineUnavailable` if the file or its WAL was deleted or replaced, since writes would be lost."""
+        now = monotonic()
+        if now < self._next_check_at:
+            return
+        wal_ids = set(self._wal_ids.values())
+        with suppress(OSError):
+            status = os.stat(self.path)
+            if (status.st_dev, status.st_ino) == self.id and wal_ids <= {file_id(self._wal_path)}:
+                self._modified_at = status.st_mtime_ns
+                self._next_check_at = now + CHECK_INTERVALS[self.durability]
+                return
+        raise EngineUnavailable(
+            f"{self.path} or its WAL was deleted or replaced while the store was open, so nothing was changed: "
+            "restart the process, or close and reopen the store",
+            lasting=True,
+        )
+
+    def disconnect(self, connection: sqlite3.Connection) -> None:
+        """Close a connection. The last one to close checkpoints the WAL and deletes it."""
+        wal_id = self._wal_ids.pop(connection, None)
+        if self._can_checkpoint(wal_id):
+            with checkpoint_lock(self.path, CLOSE_TIMEOUT):
+                connection.close()
+        else:
+            self._close_without_checkpoint(connection)
+
+    def _can_checkpoint(self, wal_id: FileId | None) -> bool:
+        if file_id(self.path) != self.id:
+            return True  # SQLite detects a moved file and leaves its successor alone.
+        current_wal_id = file_id(self._wal_path)
+        if current_wal_id is not None:
+            return current_wal_id == wal_id
+        # A checkpoint rescues the commits of a deleted WAL, but would corrupt a backup copied over the file.
+        return os.stat(self.path).st_mtime_ns == self._modified_at
+
+    def disconnect_inherited(self, connection: sqlite3.Connection, *, was_in_use: bool) -> None:
+        """Dispose of the parent's connection in a forked child.
+
+        SQLite tracks locks per process. While an inherited connection is open, new ones would rely on locks that only
+        the parent holds.
+        """
+        self._wal_ids.pop(connection, None)
+        if not was_in_use:
+            self._close_without_checkpoint(connection)
+            return
+        # Closing would roll back the parent's transaction in shared memory, so leak it past interpreter shutdown.
+        import ctypes
+
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection))
+        _unusable_files[self.id] = (
+            "it was forked during a transaction: fork outside transactions, or open the store after the fork"
+        )
+
+    def _close_without_checkpoint(self, connection: sqlite3.Connection) -> None:
+        # Python 3.11 cannot set SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE. Instead, let a read-only connection close last:
+        # it can neither checkpoint nor delete the WAL.
+        with closing(connection), suppress(sqlite3.Error), closing(self._open("ro")) as guard:
+            with suppress(sqlite3.Error):
+                guard.execute("PRAGMA schema_version").fetchall()
+            connection.close()
+
+
+def file_id(path: str) -> FileId | None:
+    """Identify the file currently at `path`, if there is one."""
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_dev, status.st_ino

@@ -1,0 +1,99 @@
+"""Row types and SQL fragments shared by the operations."""
+
+from typing import Literal, NamedTuple
+
+from rota.core.models import JobRow, QueueOptions
+from rota.core.rates import Rate
+from rota.engines.sqlite.database import Database, select_list
+
+Stage = Literal["ready", "delayed", "active", "expired"]  # See `rota_jobs` in the schema.
+
+
+class StoredQueue(NamedTuple):
+    """A row of `rota_queues`, with its options parsed."""
+
+    id: int
+    name: str
+    options: QueueOptions
+    limit_keys: list[str]
+    group_rate: Rate | None
+
+
+class LiveJob(NamedTuple):
+    """The columns of `rota_jobs` that state transitions depend on."""
+
+    id: int
+    stage: Stage
+    priority: int
+    run_at: int
+    expires_at: int | None
+    token: int | None
+    group_id: int | None
+    attempts: int
+    max_attempts: int | None
+
+
+IDS = "(SELECT value FROM json_each(:ids))"
+NOT_EXPIRED = "(expires_at IS NULL OR expires_at > :now)"
+HAS_VALID_LEASE = "stage = 'active' AND token IS NOT NULL AND valid_until >= :now"
+
+# Subsets of one queue's jobs. The indexes are explicit, because the planner cannot know how small partial ones are.
+CLAIMABLE_JOBS = "rota_jobs INDEXED BY rota_jobs_claimable WHERE queue_id = :queue_id AND sequence IS NOT NULL"
+TIMERS = "rota_jobs INDEXED BY rota_jobs_timers WHERE queue_id = :queue_id AND valid_until IS NOT NULL"
+LEASED_JOBS = f"{TIMERS} AND stage = 'active' AND token IS NOT NULL"
+EXPIRED_LEASES = """rota_jobs INDEXED BY rota_jobs_lease_expired
+    WHERE queue_id = :queue_id AND lease_expired_at IS NOT NULL"""
+RETRYING_JOBS = "rota_jobs INDEXED BY rota_jobs_retrying WHERE queue_id = :queue_id AND token IS NULL AND attempts > 0"
+
+# Expressions over a row of `rota_jobs`.
+GROUP_NAME = "(SELECT name FROM rota_groups WHERE rota_groups.id = group_id)"
+PAYLOAD = "(SELECT payload FROM rota_payloads WHERE job_id = rota_jobs.id)"
+# Without `unique_for`, a job releases its key at its first claim.
+HELD_KEY = "iif(unique_until IS NULL AND claimed_at IS NOT NULL, NULL, rota_jobs.unique_key)"
+
+LIVE_JOB_COLUMNS = select_list(LiveJob._fields)
+LIVE_ROW = select_list(
+    JobRow._fields,
+    state="iif(token IS NULL, 'pending', 'processing')",
+    group=GROUP_NAME,
+    payload=PAYLOAD,
+    claimed_at="iif(token IS NULL, NULL, claimed_at)",
+    claim_expires_at="iif(token IS NULL, NULL, coalesce(lease_expired_at, valid_until))",
+    unique_key=HELD_KEY,
+    batch="batch_id",
+    result="NULL",
+    reason="NULL",
+    cause="NULL",
+    finished_at="NULL",
+)
+FINISHED_ROW = select_list(
+    JobRow._fields,
+    group="group_name",
+    batch="batch_id",
+    worker_id="NULL",
+    claimed_at="NULL",
+    claim_expires_at="NULL",
+    token="NULL",
+)
+
+
+def get_live_job(db: Database, queue: StoredQueue, job_id: int) -> LiveJob | None:
+    """Return a pending or processing job."""
+    row = db.first(
+        f"SELECT {LIVE_JOB_COLUMNS} FROM rota_jobs WHERE id = :id AND queue_id = :queue_id",
+        id=job_id,
+        queue_id=queue.id,
+    )
+    return LiveJob(*row) if row else None
+
+
+def get_job(db: Database, queue: StoredQueue, job_id: int) -> JobRow | None:
+    """Return a job in any state."""
+    row = db.first(
+        f"""SELECT {LIVE_ROW} FROM rota_jobs WHERE id = :id AND queue_id = :queue_id
+        UNION ALL
+        SELECT {FINISHED_ROW} FROM rota_finished_jobs WHERE id = :id AND queue_id = :queue_id""",
+        id=job_id,
+        queue_id=queue.id,
+    )
+    return JobRow(*row) if row else None

@@ -1,0 +1,83 @@
+"""SQLite failures raise Rota's exceptions and leave the store usable. Contract: E."""
+
+import sqlite3
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from support.sqlite import OpenStore, writer_of
+
+
+@pytest.fixture
+def fail_statement(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, int], None]:
+    """Make the next statement with a prefix fail with a result code. Applies to stores opened afterwards."""
+    failures: list[tuple[str, int]] = []
+
+    class Cursor(sqlite3.Cursor):
+        def execute(self, sql: str, params: Any = ()) -> Any:
+            if failures and sql.lstrip().startswith(failures[0][0]):
+                error = sqlite3.OperationalError("injected failure")
+                _, error.sqlite_errorcode = failures.pop(0)
+                raise error
+            return super().execute(sql, params)
+
+    class Connection(sqlite3.Connection):
+        def execute(self, sql: str, params: Any = ()) -> Any:
+            return Cursor(self).execute(sql, params)
+
+    monkeypatch.setattr(sqlite3, "connect", partial(sqlite3.connect, factory=Connection))
+    return lambda prefix, code: failures.append((prefix, code))
+
+
+@pytest.mark.parametrize(
+    ("prefix", "code", "expected"),
+    [
+        ("BEGIN", sqlite3.SQLITE_CANTOPEN, rota.EngineUnavailable),
+        ("BEGIN", sqlite3.SQLITE_LOCKED, rota.EngineBusy),
+        ("INSERT INTO rota_jobs", sqlite3.SQLITE_IOERR, rota.EngineUnavailable),
+        ("INSERT INTO rota_jobs", sqlite3.SQLITE_READONLY, rota.EngineUnavailable),
+        ("INSERT INTO rota_jobs", sqlite3.SQLITE_CORRUPT, rota.EngineUnavailable),
+        ("INSERT INTO rota_jobs", sqlite3.SQLITE_FULL, rota.EngineFull),
+        ("COMMIT", sqlite3.SQLITE_IOERR_FSYNC, rota.OutcomeUnknown),
+        ("COMMIT", sqlite3.SQLITE_BUSY, rota.EngineBusy),
+        ("COMMIT", sqlite3.SQLITE_FULL, rota.EngineFull),
+    ],
+)
+def test_a_failed_write_is_rolled_back(
+    fail_statement: Any, open_store: OpenStore, prefix: str, code: int, expected: type[Exception]
+) -> None:
+    queue = open_store(busy_timeout=0).queue()
+    fail_statement(prefix, code)
+    if expected is rota.EngineFull:
+        fail_statement(prefix, code)  # Also fail the retry after the checkpoint.
+
+    with pytest.raises(expected):
+        queue.enqueue("failed")
+
+    queue.enqueue("stored")
+    assert [job.payload for job in queue.jobs()] == ["stored"]
+
+
+def test_a_checkpoint_makes_room_for_an_ack_on_a_full_disk(fail_statement: Any, queue: Any, path: Path) -> None:
+    queue.enqueue("job")
+    job = queue.claim_one()
+    size = path.stat().st_size
+    fail_statement("COMMIT", sqlite3.SQLITE_FULL)
+
+    assert job.ack()
+    assert path.stat().st_size > size
+
+
+def test_a_full_database_can_still_be_drained(store: rota.Store, queue: Any) -> None:
+    queue.enqueue("small")
+    writer_of(store).execute(f"PRAGMA max_page_count = {store.diagnostics()['pages'] + 5}").fetchall()
+
+    with pytest.raises(rota.EngineFull, match="nothing was stored"):
+        queue.enqueue("x" * 100_000)
+
+    assert queue.claim_one().ack()
+    assert queue.stats().pending == 0

@@ -1,0 +1,85 @@
+"""Schema versions and migrations."""
+
+import time
+from pathlib import Path
+
+import pytest
+
+import rota
+from rota.engines.sqlite import migrations
+from support.forks import Fork
+from support.sqlite import OpenStore, connect
+
+
+def test_a_newer_schema_is_refused(open_store: OpenStore, path: Path) -> None:
+    open_store().close()
+    with connect(path) as connection:
+        connection.execute("UPDATE rota_meta SET schema_version = 99")
+
+    with pytest.raises(rota.SchemaMismatch, match=r"version 99.*upgrade"):
+        open_store()
+
+
+@pytest.mark.parametrize("create", [True, False])
+def test_a_pre_release_store_is_refused_and_left_unchanged(open_store: OpenStore, path: Path, create: bool) -> None:
+    with connect(path) as connection:
+        connection.execute("CREATE TABLE rota_schema AS SELECT 1 AS version")
+    before = path.read_bytes()
+
+    with pytest.raises(rota.SchemaMismatch, match="pre-release"):
+        open_store(create=create)
+    assert path.read_bytes() == before
+
+
+def test_a_migration_keeps_existing_jobs(open_store: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    open_store().queue().enqueue("job")
+    scripts = (*migrations.load_migrations(), "ALTER TABLE rota_queues ADD COLUMN owner TEXT;")
+    monkeypatch.setattr(migrations, "load_migrations", lambda: scripts)
+
+    store = open_store()
+
+    assert store.diagnostics()["schema_version"] == len(scripts)
+    assert store.queue().stats().pending == 1
+
+
+def test_a_failed_migration_is_rolled_back(open_store: OpenStore, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    open_store().close()
+    scripts = (*migrations.load_migrations(), "CREATE TABLE rota_partial (id);\n" * 2)
+    monkeypatch.setattr(migrations, "load_migrations", lambda: scripts)
+
+    with pytest.raises(rota.EngineUnavailable, match="already exists"):
+        open_store()
+
+    with connect(path) as connection:
+        assert migrations.schema_version(connection, str(path)) == len(scripts) - 1
+        assert not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'rota_partial'").fetchall()
+
+
+def open_and_enqueue(path: Path, start_at: float) -> None:
+    time.sleep(max(0, start_at - time.time()))
+    with rota.open(f"sqlite:///{path}?durability=normal&busy_timeout=60") as store:
+        store.queue().enqueue("job")
+
+
+def test_processes_can_race_to_create_the_schema(open_store: OpenStore, path: Path) -> None:
+    start_at = time.time() + 1
+    for process in [Fork(open_and_enqueue, path, start_at) for _ in range(6)]:
+        process.finish()
+
+    assert [job.id for job in open_store().queue().jobs()] == [1, 2, 3, 4, 5, 6]
+
+
+def test_a_transaction_that_blocks_schema_creation_is_explained(open_store: OpenStore, path: Path) -> None:
+    with connect(path) as connection:
+        connection.execute("BEGIN IMMEDIATE")
+        with pytest.raises(rota.EngineBusy, match="open the store before it begins"):
+            open_store(busy_timeout=0.05)
+
+
+def test_opening_drops_planner_statistics_for_rota_tables_only(open_store: OpenStore, path: Path) -> None:
+    """Contract: C8."""
+    open_store().queue().enqueue("job", group="tenant")
+    with connect(path) as connection:
+        connection.executescript("CREATE TABLE orders AS SELECT 1 AS id; ANALYZE")
+        open_store()
+        assert connection.execute("SELECT tbl FROM sqlite_stat1").fetchall() == [("orders",)]

@@ -1,0 +1,89 @@
+"""Store transactions on the shared writer connection."""
+
+import gc
+import sqlite3
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+import rota
+from support.sqlite import OpenStore
+
+
+def test_rolled_back_ids_are_not_reused(store: rota.Store, queue: Any) -> None:
+    """Contract: C10."""
+    ids = []
+    with store.transaction() as tx:
+        for _ in range(2):
+            with suppress(KeyError), tx.savepoint():
+                ids.append(queue.enqueue("job", tx=tx))
+                raise KeyError
+        tx.rollback()
+    ids.append(queue.enqueue("job"))
+
+    assert ids == sorted(set(ids))
+
+
+def test_other_threads_wait_for_the_transaction(store: rota.Store, queue: Any) -> None:
+    """Contract: X2."""
+    with ThreadPoolExecutor() as threads, store.transaction() as tx:
+        waiting = threads.submit(queue.enqueue, "second")
+        with pytest.raises(TimeoutError):
+            waiting.result(0.05)
+        queue.enqueue("first", tx=tx)
+
+    assert [job.payload for job in queue.jobs()] == ["first", "second"]
+
+
+def test_other_threads_give_up_after_busy_timeout(open_store: OpenStore) -> None:
+    """Contract: X2."""
+    store = open_store(busy_timeout=0.05)
+    with ThreadPoolExecutor() as threads, store.transaction(), pytest.raises(rota.EngineBusy):
+        threads.submit(store.queue().enqueue, "job").result()
+
+
+def test_an_abandoned_transaction_is_rolled_back(store: rota.Store, queue: Any, open_store: OpenStore) -> None:
+    """Contract: C11."""
+    queue.enqueue("job")
+    store.session.engine.begin().connection.execute("DELETE FROM rota_jobs")
+    gc.collect()
+
+    open_store(busy_timeout=0).queue("mail").enqueue("from another process")
+    queue.enqueue("from this process")
+    assert queue.stats().pending == 3
+
+
+@pytest.mark.parametrize("end", [sqlite3.Connection.commit, sqlite3.Connection.close])
+def test_ending_the_transaction_through_its_connection_is_an_error(store: rota.Store, queue: Any, end: Any) -> None:
+    """Contract: X1."""
+    with pytest.raises(rota.TransactionError, match=r"tx\.connection"), store.transaction() as tx:
+        end(tx.connection)
+
+    queue.enqueue("job")
+
+
+CHANGES: dict[str, Callable[[sqlite3.Connection], object]] = {
+    "row_factory": lambda connection: setattr(connection, "row_factory", lambda cursor, row: None),
+    "text_factory": lambda connection: setattr(connection, "text_factory", bytes),
+    "query_only": lambda connection: connection.execute("PRAGMA query_only = ON"),
+    "locking_mode": lambda connection: connection.execute("PRAGMA locking_mode = EXCLUSIVE").fetchall(),
+    "authorizer": lambda connection: connection.set_authorizer(lambda *_: sqlite3.SQLITE_DENY),
+    "progress_handler": lambda connection: connection.set_progress_handler(lambda: 1, 100),
+    "open cursor": lambda connection: connection.execute("SELECT * FROM sqlite_master"),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_connection_state_does_not_outlive_the_transaction(
+    store: rota.Store, queue: Any, open_store: OpenStore, change: str
+) -> None:
+    with store.transaction() as tx:
+        _kept_alive = CHANGES[change](tx.connection)
+        tx.rollback()
+
+    open_store(busy_timeout=0).queue("mail").enqueue("first")
+    queue.enqueue_many(range(100))
+    assert queue.claim_one().payload == "first"

@@ -1,0 +1,62 @@
+"""Access to the SQLite database beneath a store."""
+
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import rota
+
+OpenStore = Callable[..., rota.Store]
+
+
+def connect(path: Path) -> closing[sqlite3.Connection]:
+    """Connect as an unrelated program would, in autocommit mode."""
+    return closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False))
+
+
+def writer_of(store: Any) -> sqlite3.Connection:
+    """Return the connection that a store writes on."""
+    return store.session.engine.connections.writer.driver
+
+
+def count_steps(store: Any, action: Callable[[], object]) -> int:
+    """Return the number of instructions that SQLite's virtual machine executes for an action."""
+    steps = 0
+
+    def step() -> None:
+        nonlocal steps
+        steps += 10
+
+    connections = [writer_of(store), store.session.engine.connections.reader.driver]
+    for connection in connections:
+        connection.set_progress_handler(step, 10)
+    action()
+    for connection in connections:
+        connection.set_progress_handler(None, 0)
+    assert steps > 0
+    return steps
+
+
+@contextmanager
+def traced_writes(store: rota.Store) -> Iterator[list[str]]:
+    """Collect the statements on a store's writer connection."""
+    statements: list[str] = []
+    writer_of(store).set_trace_callback(statements.append)
+    yield statements
+    writer_of(store).set_trace_callback(None)
+
+
+def count_jobs_externally(path: Path) -> int:
+    """Count the live jobs from another process, which deletes the WAL on exit if it sees no other connection."""
+    program = """
+import sqlite3, sys
+connection = sqlite3.connect(sys.argv[1], timeout=60)
+assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+print(*connection.execute("SELECT count(*) FROM rota_jobs").fetchone())
+connection.close()
+"""
+    return int(subprocess.check_output([sys.executable, "-c", program, path]))
