@@ -48,7 +48,9 @@ def test_other_threads_give_up_after_busy_timeout(open_store: OpenStore) -> None
 def test_an_abandoned_transaction_is_rolled_back(store: rota.Store, queue: Any, open_store: OpenStore) -> None:
     """Contract: C11."""
     queue.enqueue("job")
-    store.session.engine.begin().connection.execute("DELETE FROM rota_jobs")
+    transaction = store.session.engine.begin()
+    transaction.connection.execute("DELETE FROM rota_jobs")
+    del transaction
     gc.collect()
 
     open_store(busy_timeout=0).queue("mail").enqueue("from another process")

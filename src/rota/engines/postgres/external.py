@@ -13,7 +13,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from rota.engines.base.adapters import CallerConnection, CallersTransaction, recognise, wrong_engine
+from rota.engines.base.adapters import ApplicationOwned, ConnectionAdapter, adapt, wrong_database_error
 from rota.engines.base.operations import BoundOperation, Executor, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
 from rota.engines.postgres.connection import ENCODINGS, AsyncCursor, Cursor, with_schema
@@ -38,48 +38,48 @@ IDENTIFY = Statement(
 _identities: weakref.WeakKeyDictionary[Any, dict[str, Identity]] = weakref.WeakKeyDictionary()
 
 
-class PsycopgAdapter(CallerConnection):
+class PsycopgAdapter(ConnectionAdapter):
     """Adapts a `psycopg.Connection` or `psycopg.AsyncConnection`."""
 
-    advice = "write with connection.transaction()"
+    autocommit_hint = "write with connection.transaction()"
 
     def check(self) -> None:
-        if self.given.closed and not self.given.broken:
+        if self.connection.closed and not self.connection.broken:
             raise TransactionError("tx= cannot be used here: the connection is closed")
-        setting = self.given.info.parameter_status
+        setting = self.connection.info.parameter_status
         if setting("server_encoding") == "SQL_ASCII" and setting("client_encoding") not in ENCODINGS:
             raise TransactionError(
-                f"tx= is a connection with the client_encoding {self.given.info.encoding}, but an SQL_ASCII database "
+                f"tx= is a connection with the client_encoding {self.connection.info.encoding}, but an SQL_ASCII database "
                 "does not convert text: use UTF8"
             )
 
     def execute(self, statement: Statement, values: Sequence[Any]) -> Any:
-        cursor = Cursor(self.given, row_factory=tuple_row)
+        cursor = Cursor(self.connection, row_factory=tuple_row)
         cursor.execute(statement.text, values)
         return cursor.fetchall() if statement.returns_rows else cursor.rowcount
 
     async def execute_async(self, statement: Statement, values: Sequence[Any]) -> Any:
-        cursor = AsyncCursor(self.given, row_factory=tuple_row)
+        cursor = AsyncCursor(self.connection, row_factory=tuple_row)
         await cursor.execute(statement.text, values)
         return await cursor.fetchall() if statement.returns_rows else cursor.rowcount
 
 
-class AsyncpgAdapter(CallerConnection):
+class AsyncpgAdapter(ConnectionAdapter):
     """Adapts an `asyncpg.Connection`."""
 
-    advice = "write async with connection.transaction()"
-    numbers_parameters = True
+    autocommit_hint = "write async with connection.transaction()"
+    uses_numbered_parameters = True
 
     @property
     def driver(self) -> Any:
         # asyncpg's pool lends a new proxy each time, and has no public way to unwrap it.
-        return getattr(self.given, "_con", self.given)
+        return getattr(self.connection, "_con", self.connection)
 
     async def execute_async(self, statement: Statement, values: Sequence[Any]) -> Any:
-        return await self.given.fetch(statement.text, *values)
+        return await self.connection.fetch(statement.text, *values)
 
 
-ADAPTERS: dict[str, type[CallerConnection]] = {"psycopg": PsycopgAdapter, "asyncpg": AsyncpgAdapter}
+ADAPTERS: dict[str, type[ConnectionAdapter]] = {"psycopg": PsycopgAdapter, "asyncpg": AsyncpgAdapter}
 
 
 class StoreIdentity:
@@ -100,7 +100,7 @@ class StoreIdentity:
             )
 
 
-class ExternalTransaction(CallersTransaction, BaseTransaction):
+class ExternalTransaction(ApplicationOwned, BaseTransaction):
     """Runs operations on the application's connection. Rota never commits, rolls back, retries or times out on it."""
 
     def __init__(
@@ -109,8 +109,8 @@ class ExternalTransaction(CallersTransaction, BaseTransaction):
         super().__init__(context)
         self._store = store
         self._schema = context.config.schema
-        self._adapter = recognise(connection, ADAPTERS, context.config.url, asynchronous=asynchronous)
-        self.connection = self._adapter.given
+        self._adapter = adapt(connection, ADAPTERS, context.config.url, asynchronous=asynchronous)
+        self.connection = self._adapter.connection
         self.on_commit = self._adapter.on_commit
 
     def run(self, steps: Steps[T], *, read_only: bool) -> T:
@@ -136,7 +136,7 @@ class ExternalTransaction(CallersTransaction, BaseTransaction):
         self._adapter.check()
         driver = self._adapter.driver
         if not DRIVERS & _packages(driver):
-            raise wrong_engine(self.connection, self._errors.url)
+            raise wrong_database_error(self.connection, self._errors.url)
         cache = _identities.setdefault(driver, {})
         if cache.get(self._schema) == self._store.value and _is_in_transaction(driver):
             return cache[self._schema]
@@ -145,14 +145,14 @@ class ExternalTransaction(CallersTransaction, BaseTransaction):
         if not _is_in_transaction(driver):
             raise TransactionError(
                 "tx= is a connection in autocommit mode and in no transaction, so each statement would be committed "
-                f"by itself: {self._adapter.advice}"
+                f"by itself: {self._adapter.autocommit_hint}"
             )
         cache[self._schema] = tuple(value.decode() if isinstance(value, bytes) else value for value in row)
         return cache[self._schema]
 
     def _render(self, statement: Statement, values: Sequence[Any]) -> tuple[Statement, Sequence[Any]]:
         sql = with_schema(statement.text, self._schema)
-        if self._adapter.numbers_parameters:
+        if self._adapter.uses_numbered_parameters:
             sql = _number_placeholders(sql)
         return statement._replace(text=sql), values
 

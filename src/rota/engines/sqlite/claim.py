@@ -1,12 +1,13 @@
 """Claiming: run the timers that are due, then lease jobs from the head of the queue."""
 
 import heapq
+from itertools import groupby
 from typing import Any, NamedTuple
 
 from rota.core import rules
 from rota.core.models import Claim, JobRow
 from rota.engines.sqlite import finish, groups, limits, pauses, placement
-from rota.engines.sqlite.database import MAX_INTEGER, Database, select_list, to_json
+from rota.engines.sqlite.database import MAX_INTEGER, Database, select_list
 from rota.engines.sqlite.rows import (
     CLAIMABLE_JOBS,
     GROUP_NAME,
@@ -38,9 +39,9 @@ SELECT_CANDIDATES = f"""
 
 LEASE_JOBS = """
     UPDATE rota_jobs SET stage = 'active', sequence = NULL, sort_key = NULL, attempts = attempts + 1,
-        token = :first_token + claimed.key, worker_id = :worker_id, claimed_at = :now, lease_expired_at = NULL,
+        token = id + :token_offset, worker_id = :worker_id, claimed_at = :now, lease_expired_at = NULL,
         valid_until = :now + coalesce(:visibility, visibility)
-    FROM json_each(:ids) AS claimed WHERE rota_jobs.id = claimed.value"""
+    WHERE id BETWEEN :first_id AND :last_id"""
 
 
 class ClaimRequest(NamedTuple):
@@ -165,18 +166,20 @@ def _stop_before_last_attempt(candidates: list[Claim], exempt: int) -> list[Clai
 
 def _store_leases(db: Database, queue: StoredQueue, request: ClaimRequest, claims: list[Claim]) -> None:
     db.set_last_id(claims[-1].token)
-    db.execute(
-        LEASE_JOBS,
-        ids=to_json([job.id for job in claims]),
-        first_token=claims[0].token,
-        worker_id=request.worker_id,
-        visibility=request.visibility,
-    )
+    # Tokens are consecutive, so each run of consecutive IDs has one offset. Usually there is just one run.
+    for token_offset, run in groupby(claims, key=lambda job: job.token - job.id):
+        jobs = list(run)
+        db.execute(
+            LEASE_JOBS,
+            first_id=jobs[0].id,
+            last_id=jobs[-1].id,
+            token_offset=token_offset,
+            worker_id=request.worker_id,
+            visibility=request.visibility,
+        )
     limits.record_claims(db, queue, claims)
-    for job in claims:
-        if job.group is not None and (group_id := groups.find_id(db, queue, job.group)) is not None:
-            groups.record_claim(db, group_id, job.priority, db.now, job.token)
-            groups.update_head(db, queue, group_id, max_expired=rules.CLEANUP_LIMIT)
+    if grouped_ids := [job.id for job in claims if job.group is not None]:
+        groups.after_claim(db, queue, grouped_ids)
 
 
 def _run_timers(db: Database, queue: StoredQueue, timers: str) -> tuple[int, list[int]]:

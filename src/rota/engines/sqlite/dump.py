@@ -29,7 +29,8 @@ PAGE_QUERIES: dict[DumpKind, str] = {
         SELECT id, '', {_QUEUE_NAME}, unique_until, NULL, NULL, {FINISHED_ROW} FROM rota_finished_jobs WHERE id > :id
         ORDER BY 1""",
     "key": f"""
-        SELECT k.queue_id, k.unique_key, (SELECT name FROM rota_queues WHERE id = k.queue_id), k.unique_key, job_id, until
+        SELECT k.queue_id, k.unique_key, (SELECT name FROM rota_queues WHERE id = k.queue_id),
+            k.unique_key, job_id, until
         FROM {unique_keys.KEYS_WITH_JOBS}
         WHERE (k.queue_id, k.unique_key) > (:id, :name) AND {unique_keys.IS_RETAINED} ORDER BY 1, 2""",
     "rate": f"""
@@ -142,7 +143,13 @@ def _load_job(db: Database, job: DumpedJob) -> None:
         return
     group_id = groups.get_or_create(db, queue, [row.group], row.priority)[row.group]
     for token, claimed_at, priority in job.group_claims:
-        groups.record_claim(db, group_id, row.priority if queue.options.transport else priority, claimed_at, token)
+        db.execute(
+            "INSERT OR REPLACE INTO rota_group_claims VALUES (:group_id, :priority, :claimed_at, :token)",
+            group_id=group_id,
+            priority=row.priority if queue.options.transport else priority,
+            claimed_at=claimed_at,
+            token=token,
+        )
     enqueue.restore(db, queue, row, job.key_until, group_id)
     if job.parked_until is not None:
         placement.park(db, queue, row.id, group_id, job.parked_until)

@@ -7,11 +7,11 @@ from weakref import WeakValueDictionary
 
 from rota.core import forks
 from rota.engines.base.adapters import (
-    AsyncAlchemyConnection,
-    CallerConnection,
-    CallersTransaction,
-    recognise,
-    wrong_engine,
+    ApplicationOwned,
+    AsyncSQLAlchemyAdapter,
+    ConnectionAdapter,
+    adapt,
+    wrong_database_error,
 )
 from rota.engines.base.mutex import Mutex
 from rota.engines.base.statements import Statement
@@ -40,10 +40,10 @@ class ConnectionMutexes:
 _mutexes = forks.ProcessLocal(ConnectionMutexes)
 
 
-class Sqlite3Adapter(CallerConnection):
+class Sqlite3Adapter(ConnectionAdapter):
     """Adapts a `sqlite3.Connection`."""
 
-    advice = 'run connection.execute("BEGIN IMMEDIATE") first, and "COMMIT" at the end'
+    autocommit_hint = 'run connection.execute("BEGIN IMMEDIATE") first, and "COMMIT" at the end'
 
     def execute(self, statement: Statement, values: Any) -> Any:
         connection: sqlite3.Connection = self.driver
@@ -61,7 +61,7 @@ class Sqlite3Adapter(CallerConnection):
 class ExternalDatabase(Database):
     """Sends statements through the application's database library."""
 
-    def __init__(self, adapter: CallerConnection, now: int) -> None:
+    def __init__(self, adapter: ConnectionAdapter, now: int) -> None:
         self._adapter = adapter
         self.now = now
 
@@ -76,17 +76,17 @@ class ExternalDatabase(Database):
             self._adapter.execute(Statement(sql, returns_rows=False), rows)
 
 
-class SqliteExternalTransaction(CallersTransaction, BaseTransaction):
+class SqliteExternalTransaction(ApplicationOwned, BaseTransaction):
     """Implements `EngineTransaction` on the application's connection. Rota never commits or retries on it."""
 
     def __init__(self, file: DatabaseFile, now: Callable[[], int], connection: object, *, asynchronous: bool) -> None:
         self._file = file
         self._now = now
-        self._adapter = recognise(
+        self._adapter = adapt(
             connection, {"sqlite3": Sqlite3Adapter}, f"sqlite:///{file.path}", asynchronous=asynchronous
         )
         self._db = ExternalDatabase(self._adapter, now())
-        self.connection = self._adapter.given
+        self.connection = self._adapter.connection
 
     def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
         return self._run(lambda db: operation(db, *args), needs_write_lock=True)
@@ -95,7 +95,7 @@ class SqliteExternalTransaction(CallersTransaction, BaseTransaction):
         return self._run(lambda db: operation(db, *args), needs_write_lock=False)
 
     def call_async(self, operation: Callable[..., T], *args: Any, **kwargs: Any) -> Awaitable[T]:
-        assert isinstance(self._adapter, AsyncAlchemyConnection)
+        assert isinstance(self._adapter, AsyncSQLAlchemyAdapter)
         return self._adapter.call_async(operation, *args, **kwargs)
 
     def on_commit(self, action: Callable[[], None]) -> None:
@@ -146,7 +146,7 @@ class SqliteExternalTransaction(CallersTransaction, BaseTransaction):
         self._adapter.check()
         driver = self._adapter.driver
         if not hasattr(driver, "in_transaction") or not hasattr(driver, "isolation_level"):
-            raise wrong_engine(self.connection, self._file.path)
+            raise wrong_database_error(self.connection, self._file.path)
         path = next(path for _, name, path in self._db.all("PRAGMA database_list") if name == "main")
         self._file.check()
         if file_id(path) != self._file.id:
@@ -164,7 +164,7 @@ class SqliteExternalTransaction(CallersTransaction, BaseTransaction):
         elif _is_autocommit(driver):
             raise TransactionError(
                 "tx= is in autocommit mode with no open transaction, so each statement would be committed by itself: "
-                f"{self._adapter.advice}"
+                f"{self._adapter.autocommit_hint}"
             )
         else:
             self._db.execute("BEGIN IMMEDIATE")

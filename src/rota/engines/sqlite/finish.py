@@ -51,6 +51,6 @@ def _delete(db: Database, queue: StoredQueue, ids: str) -> list[int]:
     owners = db.all(f"SELECT DISTINCT group_id, batch_id FROM rota_jobs WHERE id IN {IDS}", ids=ids)
     db.execute(f"DELETE FROM rota_jobs WHERE id IN {IDS}", ids=ids)
     db.execute(f"DELETE FROM rota_payloads WHERE job_id IN {IDS}", ids=ids)
-    for group_id in {group_id for group_id, _ in owners if group_id is not None}:
-        groups.update_head(db, queue, group_id)
+    if group_ids := {group_id for group_id, _ in owners if group_id is not None}:
+        groups.after_delete(db, queue, group_ids)
     return sorted({batch_id for _, batch_id in owners if batch_id is not None})

@@ -9,9 +9,12 @@ from typing import NamedTuple
 
 from rota.core import rules
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
-from rota.engines.sqlite.rows import NOT_EXPIRED, TIMERS, StoredQueue
+from rota.engines.sqlite.rows import IDS, NOT_EXPIRED, TIMERS, StoredQueue
 
 GROUP_ORDER = "group_rank, group_time, id"
+# Heads that are claimable or have a timer.
+HEADS = """rota_jobs INDEXED BY rota_jobs_group_head
+    WHERE stage = 'ready' AND coalesce(sequence, valid_until) IS NOT NULL"""
 # Bounds the cost of one head update. The next claim continues with any remaining expired jobs.
 MAX_EXPIRED_PER_UPDATE = 10
 
@@ -34,8 +37,7 @@ class _Head(NamedTuple):
 
 SELECT_HEAD = f"""
     SELECT job.id, job.run_at, job.enqueued_at, job.expires_at, job.token,
-        (SELECT id FROM rota_jobs INDEXED BY rota_jobs_group_head
-            WHERE group_id = g.id AND stage = 'ready' AND coalesce(sequence, valid_until) IS NOT NULL),
+        (SELECT id FROM {HEADS} AND group_id = g.id),
         iif(:max_running, EXISTS (
             SELECT 1 FROM rota_jobs WHERE group_id = g.id AND stage = 'active' LIMIT 1 OFFSET :max_running - 1), false),
         pause.since IS NOT NULL, pause.until, claim.claimed_at, claim.token
@@ -54,7 +56,8 @@ SELECT_IDLE = f"""
             WHERE group_id = g.value AND stage = 'active' AND (valid_until >= :now OR {NOT_EXPIRED}))
         AND NOT EXISTS (SELECT 1 FROM rota_jobs WHERE group_id = g.value AND stage = 'ready' AND {NOT_EXPIRED})
         AND NOT EXISTS (SELECT 1 FROM rota_jobs
-            WHERE group_id = g.value AND stage = 'delayed' AND group_rank = 0 AND group_time <= :now AND {NOT_EXPIRED})"""
+            WHERE group_id = g.value AND stage = 'delayed' AND group_rank = 0 AND group_time <= :now
+                AND {NOT_EXPIRED})"""
 
 
 def find_id(db: Database, queue: StoredQueue, name: str) -> int | None:
@@ -88,15 +91,26 @@ def reset_idle(db: Database, group_ids: Iterable[int]) -> None:
         db.execute("DELETE FROM rota_group_claims WHERE group_id = :group_id", group_id=group_id)
 
 
-def record_claim(db: Database, group_id: int, priority: int, claimed_at: int, token: int) -> None:
-    """Store a group's latest claim."""
-    db.execute(
-        "INSERT OR REPLACE INTO rota_group_claims VALUES (:group_id, :priority, :claimed_at, :token)",
-        group_id=group_id,
-        priority=priority,
-        claimed_at=claimed_at,
-        token=token,
+def after_claim(db: Database, queue: StoredQueue, job_ids: list[int]) -> None:
+    """Send the groups of newly leased jobs to the back of the queue."""
+    group_ids = db.column(
+        f"""INSERT OR REPLACE INTO rota_group_claims
+        SELECT group_id, priority, claimed_at, token FROM rota_jobs WHERE id IN {IDS} RETURNING group_id""",
+        ids=to_json(job_ids),
     )
+    if queue.options.max_running_per_group != 1:  # Otherwise they have no head until these jobs are settled.
+        for group_id in group_ids:
+            update_head(db, queue, group_id, max_expired=rules.CLEANUP_LIMIT)
+
+
+def after_delete(db: Database, queue: StoredQueue, group_ids: Iterable[int]) -> None:
+    """Update groups that lost jobs. A head that is still claimable is not affected."""
+    for group_id in db.column(
+        f"""SELECT g.value FROM json_each(:group_ids) AS g
+        WHERE NOT EXISTS (SELECT 1 FROM {HEADS} AND group_id = g.value AND sequence IS NOT NULL)""",
+        group_ids=to_json(list(group_ids)),
+    ):
+        update_head(db, queue, group_id)
 
 
 def update_head(db: Database, queue: StoredQueue, group_id: int, max_expired: int = MAX_EXPIRED_PER_UPDATE) -> int:

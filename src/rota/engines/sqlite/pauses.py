@@ -11,7 +11,8 @@ IN_EFFECT = "(until IS NULL OR until > :now)"
 def get_pause(db: Database, queue: StoredQueue, group: str | None = None) -> Pause | None:
     """Return the pause that is in effect, if any."""
     row = db.first(
-        f"SELECT since, until, reason FROM rota_pauses WHERE queue_id = :queue_id AND group_name = :group AND {IN_EFFECT}",
+        f"""SELECT since, until, reason FROM rota_pauses
+        WHERE queue_id = :queue_id AND group_name = :group AND {IN_EFFECT}""",
         queue_id=queue.id,
         group=group or "",
     )

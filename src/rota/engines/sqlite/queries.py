@@ -241,7 +241,7 @@ def explain_input(db: Database, queue: StoredQueue, job_id: int | None, group: s
 
 
 def _next_in_group(db: Database, queue: StoredQueue, group_id: int) -> JobRow | None:
-    """Return a parked message, or else the job that would be head once timers have run, or else the next delayed job."""
+    """Return a parked message, the job that would be head once timers have run, or else the next delayed job."""
     order = "id" if queue.options.ordered else "priority DESC, run_at, id"
     job_id = db.scalar(
         f"""SELECT coalesce(
@@ -261,7 +261,8 @@ def _first_in_group(stage: Stage) -> str:
     """Return a subquery for a group's first jobs in a stage, so that filtering them cannot scan the whole group."""
     return f"""(
         SELECT id, stage, priority, run_at, expires_at, token, valid_until FROM rota_jobs
-        WHERE group_id = :group_id AND stage = '{stage}' ORDER BY {groups.GROUP_ORDER} LIMIT {rules.GROUP_COUNT_LIMIT})"""
+        WHERE group_id = :group_id AND stage = '{stage}'
+        ORDER BY {groups.GROUP_ORDER} LIMIT {rules.GROUP_COUNT_LIMIT})"""
 
 
 def _earliest(*times: int | None) -> int | None:

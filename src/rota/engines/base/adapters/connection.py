@@ -9,22 +9,22 @@ from rota.engines.base.statements import Statement, Steps, run_steps
 T = TypeVar("T")
 
 
-class CallerConnection:
+class ConnectionAdapter:
     """Wraps an application's connection. Subclasses implement `execute`, `execute_async` or both."""
 
-    advice = "begin a transaction first"
+    autocommit_hint = "begin a transaction first"
     """The remedy shown when the connection is in autocommit mode."""
 
     def __init__(self, connection: Any) -> None:
-        self.given = connection
+        self.connection = connection
 
     @property
     def driver(self) -> Any:
         """The underlying driver connection, such as a `psycopg.Connection`."""
-        return self.given
+        return self.connection
 
     @property
-    def numbers_parameters(self) -> bool:
+    def uses_numbered_parameters(self) -> bool:
         """Whether placeholders are written `$1` rather than `%s`."""
         return False
 
@@ -63,7 +63,7 @@ class CallerConnection:
         """Call `action` after the commit. Plain drivers have no such hook, so waiting calls rely on polling."""
 
 
-class CallersTransaction:
+class ApplicationOwned:
     """The part of `EngineTransaction` that does not apply when the application owns the transaction."""
 
     def commit(self, then: Callable[[], None]) -> None:

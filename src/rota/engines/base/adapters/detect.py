@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
-from rota.engines.base.adapters.connection import CallerConnection
+from rota.engines.base.adapters.connection import ConnectionAdapter
 from rota.engines.base.adapters.django import DjangoAdapter
-from rota.engines.base.adapters.sqlalchemy import AsyncAlchemyConnection, SQLAlchemyAdapter
+from rota.engines.base.adapters.sqlalchemy import AsyncSQLAlchemyAdapter, SQLAlchemyAdapter
 
 SYNC_CLASSES = {
     "sqlite3": ("Connection",),
@@ -19,9 +19,9 @@ ASYNC_CLASSES = {
 }
 
 
-def recognise(
-    connection: object, drivers: Mapping[str, type[CallerConnection]], url: str, *, asynchronous: bool
-) -> CallerConnection:
+def adapt(
+    connection: object, drivers: Mapping[str, type[ConnectionAdapter]], url: str, *, asynchronous: bool
+) -> ConnectionAdapter:
     """Return the adapter for a connection.
 
     Args:
@@ -42,15 +42,15 @@ def recognise(
         )
         raise TypeError(f"tx= is a {_type_name(connection)}, which needs {remedy}")
     if package == "sqlalchemy":
-        return AsyncAlchemyConnection(connection) if is_async else SQLAlchemyAdapter(connection)
+        return AsyncSQLAlchemyAdapter(connection) if is_async else SQLAlchemyAdapter(connection)
     if package == "django":
-        return DjangoAdapter(connection, lambda driver: recognise(driver, drivers, url, asynchronous=False))
+        return DjangoAdapter(connection, lambda driver: adapt(driver, drivers, url, asynchronous=False))
     if package not in drivers:
-        raise wrong_engine(connection, url)
+        raise wrong_database_error(connection, url)
     return drivers[package](connection)
 
 
-def wrong_engine(connection: object, url: str) -> TypeError:
+def wrong_database_error(connection: object, url: str) -> TypeError:
     """Return the error for a connection to another kind of database."""
     return TypeError(f"tx= is a {_type_name(connection)} for another kind of database: pass a connection to {url}")
 

@@ -3,17 +3,17 @@
 from collections.abc import Callable
 from typing import Any
 
-from rota.engines.base.adapters.connection import CallerConnection
+from rota.engines.base.adapters.connection import ConnectionAdapter
 from rota.engines.base.statements import Statement
 from rota.errors import TransactionAborted, TransactionError
 
 
-class DjangoAdapter(CallerConnection):
+class DjangoAdapter(ConnectionAdapter):
     """Sends statements directly to the driver, which keeps payloads out of Django's query log."""
 
-    advice = "wrap the call in `with transaction.atomic():`"
+    autocommit_hint = "wrap the call in `with transaction.atomic():`"
 
-    def __init__(self, connection: Any, adapt_driver: Callable[[Any], CallerConnection]) -> None:
+    def __init__(self, connection: Any, adapt_driver: Callable[[Any], ConnectionAdapter]) -> None:
         super().__init__(connection)
         connection.ensure_connection()
         self._driver_adapter = adapt_driver(connection.connection)
@@ -23,12 +23,12 @@ class DjangoAdapter(CallerConnection):
         return self._driver_adapter.driver
 
     def check(self) -> None:
-        if self.given.needs_rollback:
+        if self.connection.needs_rollback:
             raise TransactionAborted(
                 "an earlier exception broke this transaction.atomic() block, so Django rolls it back: run it again"
             )
         try:
-            self.given.validate_thread_sharing()
+            self.connection.validate_thread_sharing()
         except Exception as error:
             raise TransactionError(f"tx= cannot be used here: {error}") from error
 
@@ -37,5 +37,5 @@ class DjangoAdapter(CallerConnection):
 
     def on_commit(self, action: Callable[[], None]) -> None:
         # Django has no commit hook for manually managed transactions.
-        if self.given.in_atomic_block:
-            self.given.on_commit(action, robust=True)
+        if self.connection.in_atomic_block:
+            self.connection.on_commit(action, robust=True)

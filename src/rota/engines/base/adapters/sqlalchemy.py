@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
-from rota.engines.base.adapters.connection import CallerConnection
+from rota.engines.base.adapters.connection import ConnectionAdapter
 from rota.engines.base.statements import Statement, Steps
 from rota.errors import TransactionAborted, TransactionError
 
@@ -26,16 +26,16 @@ HOOKS_KEY = "rota.commit_hooks"
 _locks: "WeakKeyDictionary[Any, asyncio.Lock]" = WeakKeyDictionary()
 
 
-class SQLAlchemyAdapter(CallerConnection):
+class SQLAlchemyAdapter(ConnectionAdapter):
     """Adapts a `Connection`, `Session` or `scoped_session`."""
 
-    advice = "use an isolation level other than AUTOCOMMIT"
+    autocommit_hint = "use an isolation level other than AUTOCOMMIT"
 
     def __init__(self, connection: Any) -> None:
         is_scoped = hasattr(connection, "session_factory")
         super().__init__(connection() if is_scoped else connection)
-        self._is_session = hasattr(self.given, "get_bind")
-        self._sync_target: Any = self.given
+        self._is_session = hasattr(self.connection, "get_bind")
+        self._sync_target: Any = self.connection
         self._transaction: Any = None
 
     @property
@@ -47,7 +47,7 @@ class SQLAlchemyAdapter(CallerConnection):
         return self._sync_connection.connection.driver_connection
 
     @property
-    def numbers_parameters(self) -> bool:
+    def uses_numbered_parameters(self) -> bool:
         return bool(self._sync_connection.dialect.driver == "asyncpg")
 
     @contextmanager
@@ -88,7 +88,7 @@ class SQLAlchemyAdapter(CallerConnection):
             session.info[HOOKS_KEY].add(session, self._transaction, action)
 
 
-class AsyncAlchemyConnection(SQLAlchemyAdapter):
+class AsyncSQLAlchemyAdapter(SQLAlchemyAdapter):
     """Adapts an `AsyncConnection`, `AsyncSession` or `async_scoped_session`."""
 
     async def call_async(self, function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
@@ -99,8 +99,8 @@ class AsyncAlchemyConnection(SQLAlchemyAdapter):
             self._sync_target = sync_target
             return function(*args, **kwargs)
 
-        async with _locks.setdefault(self.given, asyncio.Lock()):
-            result: T = await self.given.run_sync(call)
+        async with _locks.setdefault(self.connection, asyncio.Lock()):
+            result: T = await self.connection.run_sync(call)
         return result
 
     async def run_async(self, steps: Steps[T]) -> T:
