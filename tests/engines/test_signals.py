@@ -39,6 +39,11 @@ OPERATIONS: dict[str, tuple[Callable[..., object], dict[str, int]]] = {
 }
 
 
+def is_caused_by_interrupt(error: BaseException | None) -> bool:
+    """A driver's interrupted cleanup code may raise another exception in place of the interrupt."""
+    return error is not None and (isinstance(error, KeyboardInterrupt) or is_caused_by_interrupt(error.__context__))
+
+
 def is_interrupted(operation: Callable[[], object], delay: float) -> bool:
     try:
         signal.signal(signal.SIGALRM, signal.default_int_handler)
@@ -46,11 +51,7 @@ def is_interrupted(operation: Callable[[], object], delay: float) -> bool:
         operation()
         signal.signal(signal.SIGALRM, signal.SIG_IGN)
     except BaseException as error:
-        # A driver's interrupted cleanup code may raise another exception in its place.
-        cause: BaseException | None = error
-        while cause is not None and not isinstance(cause, KeyboardInterrupt):
-            cause = cause.__context__
-        if cause is None:
+        if not is_caused_by_interrupt(error):
             raise
         return True
     signal.setitimer(signal.ITIMER_REAL, 0)

@@ -20,7 +20,7 @@ def connect(path: Path) -> closing[sqlite3.Connection]:
 
 def writer_of(store: Any) -> sqlite3.Connection:
     """Return the connection that a store writes on."""
-    return store.session.engine.connections.writer.driver
+    return store.session.engine.connections.writer.cursor.connection
 
 
 def count_steps(store: Any, action: Callable[[], object]) -> int:
@@ -31,7 +31,7 @@ def count_steps(store: Any, action: Callable[[], object]) -> int:
         nonlocal steps
         steps += 10
 
-    connections = [writer_of(store), store.session.engine.connections.reader.driver]
+    connections = [writer_of(store), store.session.engine.connections.reader.cursor.connection]
     for connection in connections:
         connection.set_progress_handler(step, 10)
     action()

@@ -1,4 +1,4 @@
-"""A store, and a program that uses its database with one of the libraries."""
+"""A store, and an application that connects to the same database through each supported library."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from support.blocking import Stores
 
-from .libraries import LIBRARIES, Caller
+from .libraries import LIBRARIES, Application
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -32,14 +32,14 @@ def engine(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def url(engine: str, tmp_path: Path, request: pytest.FixtureRequest) -> str:
-    """A database that only this test uses."""
+    """A private database for the test."""
     if engine == "postgresql":
         return str(request.getfixturevalue("warm_postgres_url"))
     return f"sqlite:///{tmp_path}/store.db"
 
 
 @pytest.fixture
-def stores(library: type[Caller]) -> Iterator[Stores]:
+def stores(library: type[Application]) -> Iterator[Stores]:
     stores = Stores("async" if library.asynchronous else "sync")
     yield stores
     stores.close()
@@ -56,8 +56,8 @@ def queue(store: Any) -> Any:
 
 
 @pytest.fixture
-def caller(url: str, library: type[Caller], store: Any, stores: Stores) -> Iterator[Caller]:
-    """A program with a connection to the store's database."""
-    caller = library(url, stores.loop)
-    yield caller
-    caller.close()
+def application(url: str, library: type[Application], store: Any, stores: Stores) -> Iterator[Application]:
+    """An application connected to the store's database."""
+    application = library(url, stores.loop)
+    yield application
+    application.close()

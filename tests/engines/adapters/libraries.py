@@ -1,4 +1,4 @@
-"""Connections of every library that ``tx=`` accepts, with the same methods."""
+"""One interface over every database library that `tx=` accepts."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from typing import Any
 from support.blocking import EventLoop
 
 
-class Caller:
-    """A program that uses a library. ``tx`` is its connection."""
+class Application:
+    """An application using one database library. `tx` is its connection."""
 
     asynchronous = False
-    reports_commits = False
-    """Whether the library says when it has committed, so that waiting claims wake up at once."""
+    has_commit_hook = False
+    """Whether the library has a commit hook, which wakes waiting claims immediately."""
 
     def __init__(self, url: str, loop: EventLoop | None) -> None:
         self.url = url
@@ -30,13 +30,13 @@ class Caller:
         raise NotImplementedError
 
     def begin(self) -> None:
-        """Begin a transaction, if the library does not do it by itself."""
+        """Begin a transaction, unless the library does so implicitly."""
 
     def execute(self, text: str) -> None:
         self.call(self.tx.execute, text)
 
     def savepoint(self) -> Callable[[], None]:
-        """Begin a savepoint, and return what undoes it."""
+        """Create a savepoint and return a function that rolls back to it."""
         self.execute("SAVEPOINT mine")
         return lambda: self.execute("ROLLBACK TO SAVEPOINT mine")
 
@@ -50,7 +50,7 @@ class Caller:
         self.call(self.tx.close)
 
 
-class Sqlite3(Caller):
+class Sqlite3(Application):
     def connect(self) -> Any:
         connection = sqlite3.connect(self.file, timeout=20, check_same_thread=False)
         connection.row_factory = sqlite3.Row
@@ -58,7 +58,7 @@ class Sqlite3(Caller):
         return connection
 
 
-class Sqlite3WithOwnBegin(Caller):
+class Sqlite3ExplicitBegin(Application):
     def connect(self) -> Any:
         return sqlite3.connect(self.file, timeout=20, isolation_level=None, check_same_thread=False)
 
@@ -66,14 +66,14 @@ class Sqlite3WithOwnBegin(Caller):
         self.execute("BEGIN IMMEDIATE")
 
 
-class Psycopg(Caller):
+class Psycopg(Application):
     def connect(self) -> Any:
         import psycopg
 
         return psycopg.connect(self.url, row_factory=psycopg.rows.dict_row)
 
 
-class AsyncPsycopg(Caller):
+class AsyncPsycopg(Application):
     asynchronous = True
 
     async def connect(self) -> Any:
@@ -82,7 +82,7 @@ class AsyncPsycopg(Caller):
         return await psycopg.AsyncConnection.connect(self.url)
 
 
-class Asyncpg(Caller):
+class Asyncpg(Application):
     asynchronous = True
 
     async def connect(self) -> Any:
@@ -101,7 +101,7 @@ class Asyncpg(Caller):
         self.call(self.transaction.rollback)
 
 
-class AlchemyConnection(Caller):
+class AlchemyConnection(Application):
     driver = "psycopg"
 
     def connect(self) -> Any:
@@ -131,7 +131,7 @@ class AlchemyConnection(Caller):
 
 
 class AlchemySession(AlchemyConnection):
-    reports_commits = True
+    has_commit_hook = True
 
     def open(self) -> Any:
         from sqlalchemy.orm import Session
@@ -155,7 +155,7 @@ class AsyncAlchemyConnection(AlchemyConnection):
 
 
 class AsyncAlchemySession(AsyncAlchemyConnection):
-    reports_commits = True
+    has_commit_hook = True
 
     async def open(self) -> Any:
         from sqlalchemy.ext.asyncio import AsyncSession
@@ -167,8 +167,8 @@ class AsyncAlchemyPsycopg(AsyncAlchemySession):
     driver = "psycopg"
 
 
-class Django(Caller):
-    reports_commits = True
+class Django(Application):
+    has_commit_hook = True
     numbers = itertools.count(1)
 
     def connect(self) -> Any:
@@ -183,11 +183,11 @@ class Django(Caller):
         if self.url.startswith("postgresql"):
             import psycopg
 
-            found = psycopg.conninfo.conninfo_to_dict(self.url)
-            database = {"ENGINE": "django.db.backends.postgresql", "NAME": found["dbname"], "USER": found["user"]}
-            database |= {"HOST": found["host"], "PORT": str(found["port"]), "PASSWORD": found.get("password", "")}
-        # Django keeps a connection for each alias, so an alias that is used again would lead to an earlier database.
-        self.alias = f"caller{next(self.numbers)}"
+            params = psycopg.conninfo.conninfo_to_dict(self.url)
+            database = {"ENGINE": "django.db.backends.postgresql", "NAME": params["dbname"], "USER": params["user"]}
+            database |= {"HOST": params["host"], "PORT": str(params["port"]), "PASSWORD": params.get("password", "")}
+        # Django caches connections by alias, so a reused alias would point to an earlier test's database.
+        self.alias = f"application{next(self.numbers)}"
         configured = connections.configure_settings({"default": {}, self.alias: database})
         connections.settings[self.alias] = configured[self.alias]
         return connections[self.alias]
@@ -219,12 +219,12 @@ class Django(Caller):
         from django.db import connections
 
         super().close()
-        # Django does something with each connection that it knows when settings change.
+        # Django touches every registered connection when settings change.
         del connections[self.alias], connections.settings[self.alias]
 
 
-BOTH = (AlchemyConnection, AlchemySession, Django, AsyncAlchemyConnection, AsyncAlchemySession)
-LIBRARIES: dict[str, tuple[type[Caller], ...]] = {
-    "sqlite": (Sqlite3, Sqlite3WithOwnBegin, *BOTH),
-    "postgresql": (Psycopg, AsyncPsycopg, Asyncpg, AsyncAlchemyPsycopg, *BOTH),
+ORMS = (AlchemyConnection, AlchemySession, Django, AsyncAlchemyConnection, AsyncAlchemySession)
+LIBRARIES: dict[str, tuple[type[Application], ...]] = {
+    "sqlite": (Sqlite3, Sqlite3ExplicitBegin, *ORMS),
+    "postgresql": (Psycopg, AsyncPsycopg, Asyncpg, AsyncAlchemyPsycopg, *ORMS),
 }

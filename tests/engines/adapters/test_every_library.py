@@ -1,4 +1,4 @@
-"""The caller's own connection as ``tx=`` (X4): what holds for every library."""
+"""Behaviour of `tx=` that is common to all database libraries. Contract: X4."""
 
 from __future__ import annotations
 
@@ -9,112 +9,112 @@ import pytest
 import rota
 from rota.errors import LeaseLost
 
-from .libraries import Caller
+from .libraries import Application
 
 
 def payloads(queue: Any) -> list[Any]:
     return [job.payload for job in queue.jobs()]
 
 
-def test_job_and_effect_commit_together(queue: Any, caller: Caller) -> None:
-    caller.begin()
-    caller.execute("CREATE TABLE effects (number bigint PRIMARY KEY)")
-    caller.commit()
-    caller.begin()
-    caller.execute("INSERT INTO effects VALUES (1)")
-    queue.enqueue("first", tx=caller.tx)
-    queue.enqueue_many(["second", "third"], tx=caller.tx)
+def test_job_and_effect_commit_together(queue: Any, application: Application) -> None:
+    application.begin()
+    application.execute("CREATE TABLE effects (number bigint PRIMARY KEY)")
+    application.commit()
+    application.begin()
+    application.execute("INSERT INTO effects VALUES (1)")
+    queue.enqueue("first", tx=application.tx)
+    queue.enqueue_many(["second", "third"], tx=application.tx)
     assert payloads(queue) == []
-    caller.commit()
+    application.commit()
 
     assert payloads(queue) == ["first", "second", "third"]
-    caller.begin()
+    application.begin()
     with pytest.raises(Exception, match=r"(?i)unique"):
-        caller.execute("INSERT INTO effects VALUES (1)")
-    caller.rollback()
+        application.execute("INSERT INTO effects VALUES (1)")
+    application.rollback()
 
 
-def test_rollback_leaves_nothing(queue: Any, caller: Caller) -> None:
+def test_rollback_leaves_nothing(queue: Any, application: Application) -> None:
     queue.enqueue("stays")
     job = queue.claim_one("worker")
 
-    caller.begin()
-    queue.enqueue("gone", tx=caller.tx)
-    assert job.ack(tx=caller.tx)
-    caller.rollback()
+    application.begin()
+    queue.enqueue("gone", tx=application.tx)
+    assert job.ack(tx=application.tx)
+    application.rollback()
 
     assert payloads(queue) == ["stays"]
     assert job.ack()
 
 
-def test_savepoint_undoes_what_came_after_it(queue: Any, caller: Caller) -> None:
-    caller.begin()
-    queue.enqueue("before", tx=caller.tx)
-    undo = caller.savepoint()
-    queue.enqueue("undone", tx=caller.tx)
+def test_savepoint_rollback_discards_later_jobs(queue: Any, application: Application) -> None:
+    application.begin()
+    queue.enqueue("before", tx=application.tx)
+    undo = application.savepoint()
+    queue.enqueue("undone", tx=application.tx)
     undo()
-    queue.enqueue("after", tx=caller.tx)
-    caller.commit()
+    queue.enqueue("after", tx=application.tx)
+    application.commit()
 
     assert payloads(queue) == ["before", "after"]
 
 
-def test_every_settlement_joins_the_transaction(queue: Any, caller: Caller) -> None:
+def test_every_settlement_joins_the_transaction(queue: Any, application: Application) -> None:
     queue.enqueue_many(range(5))
     jobs = queue.claim_batch("worker", 5)
 
-    caller.begin()
-    assert jobs[0].heartbeat(60, tx=caller.tx)
-    assert jobs[0].ack(tx=caller.tx)
-    assert jobs[1].retry("later", delay=60, tx=caller.tx)
-    assert jobs[2].fail("broken", tx=caller.tx)
-    assert jobs[3].release(tx=caller.tx)
-    assert queue.ack_batch(jobs[4:], "worker", tx=caller.tx) == 1
-    caller.commit()
+    application.begin()
+    assert jobs[0].heartbeat(60, tx=application.tx)
+    assert jobs[0].ack(tx=application.tx)
+    assert jobs[1].retry("later", delay=60, tx=application.tx)
+    assert jobs[2].fail("broken", tx=application.tx)
+    assert jobs[3].release(tx=application.tx)
+    assert queue.ack_batch(jobs[4:], "worker", tx=application.tx) == 1
+    application.commit()
 
     assert [(job.payload, job.state) for job in queue.jobs()] == [(1, "pending"), (2, "dead"), (3, "pending")]
 
 
-def test_schedules_join_the_transaction(store: Any, caller: Caller) -> None:
+def test_schedules_join_the_transaction(store: Any, application: Application) -> None:
     """Contract: S4, X4."""
     schedules = store.schedules
-    caller.begin()
-    schedules.put("gone", 60, rota.JobSpec("x"), tx=caller.tx)
-    caller.rollback()
+    application.begin()
+    schedules.put("gone", 60, rota.JobSpec("x"), tx=application.tx)
+    application.rollback()
     assert schedules.list() == []
 
-    caller.begin()
-    schedules.put("bill-ada", "0 6 1 * *", rota.JobSpec("ada", queue="bills"), tz="Europe/Prague", tx=caller.tx)
-    job = schedules.run_now("bill-ada", tx=caller.tx)
-    schedules.pause("bill-ada", reason="trial", tx=caller.tx)
-    caller.commit()
+    application.begin()
+    schedules.put("bill-ada", "0 6 1 * *", rota.JobSpec("ada", queue="bills"), tz="Europe/Prague", tx=application.tx)
+    job = schedules.run_now("bill-ada", tx=application.tx)
+    schedules.pause("bill-ada", reason="trial", tx=application.tx)
+    application.commit()
     assert schedules.get("bill-ada").reason == "trial"
     assert schedules.get("bill-ada").last_job == job == store.queue("bills").jobs()[0].id
 
 
-def test_lost_claim_raises(queue: Any, caller: Caller) -> None:
+def test_lost_lease_raises(queue: Any, application: Application) -> None:
     """Contract: X3."""
     queue.enqueue("job")
     job = queue.claim_one("worker")
     assert job.ack()
 
-    caller.begin()
+    application.begin()
     with pytest.raises(LeaseLost):
-        job.ack(tx=caller.tx)
-    caller.rollback()
+        job.ack(tx=application.tx)
+    application.rollback()
 
 
-def test_commit_wakes_waiting_claims(store: Any, queue: Any, caller: Caller) -> None:
+def test_commit_wakes_waiting_claims(store: Any, queue: Any, application: Application) -> None:
     """Contract: X7. A rollback wakes nobody."""
     woken: list[str] = []
     store.session.notifier.wake = woken.append
 
-    caller.begin()
-    queue.enqueue("job", tx=caller.tx)
-    caller.rollback()
-    caller.begin()
-    queue.enqueue("job", tx=caller.tx)
+    application.begin()
+    queue.enqueue("job", tx=application.tx)
+    application.rollback()
+    application.begin()
+    queue.enqueue("job", tx=application.tx)
     assert woken == []
-    caller.commit()
+    application.commit()
 
-    assert woken == (["q:mail"] if caller.reports_commits else [])
+    assert woken == (["q:mail"] if application.has_commit_hook else [])

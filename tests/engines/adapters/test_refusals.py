@@ -1,4 +1,4 @@
-"""Connections that ``tx=`` refuses, and what the error says (X4). In each case nothing is stored."""
+"""Connections that `tx=` rejects, without storing anything. Contract: X4."""
 
 from __future__ import annotations
 
@@ -46,19 +46,19 @@ def connect(url: str) -> Iterator[Callable[..., Any]]:
         connection.close()
 
 
-def test_autocommit(engine: str, queue: Any, connect: Callable[..., Any]) -> None:
+def test_autocommit_is_rejected(engine: str, queue: Any, connect: Callable[..., Any]) -> None:
     connection = connect(isolation_level=None) if engine == "sqlite" else connect(autocommit=True)
 
     with pytest.raises(TransactionError, match="each statement would be committed by itself"):
         queue.enqueue("job", tx=connection)
 
 
-def test_no_connection(queue: Any) -> None:
+def test_arbitrary_object_is_rejected(queue: Any) -> None:
     with pytest.raises(TypeError, match=r"tx= must be .* got builtins\.object"):
         queue.enqueue("job", tx=object())
 
 
-def test_connection_to_another_database(
+def test_another_database_is_rejected(
     engine: str, queue: Any, tmp_path: Path, empty_postgres_url: str, postgres_server: Any
 ) -> None:
     others: list[Any] = []
@@ -73,7 +73,7 @@ def test_connection_to_another_database(
         other.close()
 
 
-def test_connection_of_another_engine(engine: str, queue: Any, tmp_path: Path, empty_postgres_url: str) -> None:
+def test_another_engine_is_rejected(engine: str, queue: Any, tmp_path: Path, empty_postgres_url: str) -> None:
     url = f"sqlite:///{tmp_path}/other.db"
     if engine == "sqlite":
         url = empty_postgres_url.replace("postgresql:", "postgresql+psycopg:")
@@ -87,7 +87,7 @@ def test_connection_of_another_engine(engine: str, queue: Any, tmp_path: Path, e
     alchemy.dispose()
 
 
-def test_async_connection_in_a_sync_store(postgres_url: str) -> None:
+def test_sync_call_rejects_an_async_connection(postgres_url: str) -> None:
     async def enqueue() -> None:
         connection = await asyncpg.connect(postgres_url)
         with (
@@ -100,7 +100,7 @@ def test_async_connection_in_a_sync_store(postgres_url: str) -> None:
     asyncio.run(enqueue())
 
 
-def test_transaction_that_only_reads(engine: str, queue: Any, connect: Callable[..., Any]) -> None:
+def test_read_only_transaction_is_rejected(engine: str, queue: Any, connect: Callable[..., Any]) -> None:
     connection = connect()
     if engine == "sqlite":
         connection.execute("PRAGMA query_only = ON")
@@ -111,7 +111,7 @@ def test_transaction_that_only_reads(engine: str, queue: Any, connect: Callable[
         queue.enqueue("job", tx=connection)
 
 
-def test_closed_connection(queue: Any, connect: Callable[..., Any]) -> None:
+def test_closed_connection_is_rejected(queue: Any, connect: Callable[..., Any]) -> None:
     connection = connect()
     connection.close()
 
@@ -119,44 +119,44 @@ def test_closed_connection(queue: Any, connect: Callable[..., Any]) -> None:
         queue.enqueue("job", tx=connection)
 
 
-def test_session_without_a_database(queue: Any) -> None:
+def test_unbound_session_is_rejected(queue: Any) -> None:
     with Session() as session, pytest.raises(TransactionError, match="several engines, or with none"):
         queue.enqueue("job", tx=session)
 
 
-def test_django_block_that_will_be_rolled_back(url: str, queue: Any) -> None:
+def test_broken_atomic_block_is_rejected(url: str, queue: Any) -> None:
     from django.db import transaction
 
-    caller = Django(url, None)
-    with transaction.atomic(using=caller.alias):
-        with pytest.raises(KeyError), transaction.atomic(using=caller.alias, savepoint=False):
+    application = Django(url, None)
+    with transaction.atomic(using=application.alias):
+        with pytest.raises(KeyError), transaction.atomic(using=application.alias, savepoint=False):
             raise KeyError
         with pytest.raises(TransactionAborted, match="Django rolls it back"):
-            queue.enqueue("job", tx=caller.tx)
-    caller.close()
+            queue.enqueue("job", tx=application.tx)
+    application.close()
 
 
-def test_django_connection_of_another_thread(url: str, queue: Any) -> None:
-    caller = Django(url, None)
+def test_django_connection_from_another_thread_is_rejected(url: str, queue: Any) -> None:
+    application = Django(url, None)
     errors: list[BaseException] = []
 
     def enqueue() -> None:
         try:
-            queue.enqueue("job", tx=caller.tx)
+            queue.enqueue("job", tx=application.tx)
         except TransactionError as error:
             errors.append(error)
 
-    caller.begin()
+    application.begin()
     thread = threading.Thread(target=enqueue)
     thread.start()
     thread.join()
-    caller.rollback()
-    caller.close()
+    application.rollback()
+    application.close()
 
     assert len(errors) == 1
 
 
-def test_converters_that_change_what_rota_reads(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_converters_for_builtin_types_are_rejected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setitem(sqlite3.converters, "INTEGER", bytes)
     path = tmp_path / "store.db"
     with rota.open(f"sqlite:///{path}") as store:

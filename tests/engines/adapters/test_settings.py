@@ -1,4 +1,4 @@
-"""Settings of the caller's connection that do not change what Rota does (X4)."""
+"""The application's connection settings do not affect Rota. Contract: X4."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def payloads(queue: Any) -> list[Any]:
     return [job.payload for job in queue.jobs()]
 
 
-def test_types_that_the_program_has_registered(queue: Any, postgres_url: str) -> None:
+def test_custom_type_adapters_are_ignored(queue: Any, postgres_url: str) -> None:
     class DecimalLoader(psycopg.adapt.Loader):
         def load(self, data: Any) -> Decimal:
             return Decimal(bytes(data).decode())
@@ -49,7 +49,7 @@ def test_types_that_the_program_has_registered(queue: Any, postgres_url: str) ->
     assert payloads(queue) == ["job"]
 
 
-def test_cursors_and_settings(queue: Any, postgres_url: str) -> None:
+def test_cursor_factories_and_session_settings_are_ignored(queue: Any, postgres_url: str) -> None:
     for factory in (psycopg.ClientCursor, psycopg.RawCursor):
         with psycopg.connect(postgres_url, cursor_factory=factory, prepare_threshold=0) as connection:
             connection.execute("SET standard_conforming_strings TO off")
@@ -60,20 +60,20 @@ def test_cursors_and_settings(queue: Any, postgres_url: str) -> None:
     assert payloads(queue) == ["a\\b'c"] * 4
 
 
-def test_a_connection_of_a_subclass(store: Any, queue: Any, postgres_url: str) -> None:
+def test_connection_subclasses_are_accepted(store: Any, queue: Any, postgres_url: str) -> None:
     class Connection(psycopg.Connection[Any]):
-        """Programs write these to add methods of their own."""
+        """An application's own subclass."""
 
     with Connection.connect(postgres_url) as connection:
         queue.enqueue("own", tx=connection)
     with store.transaction() as tx:
-        # For a function that takes a connection and knows nothing of Rota's transaction.
+        # As a helper would that only receives the connection.
         queue.enqueue("the store's", tx=tx.connection)
 
     assert payloads(queue) == ["own", "the store's"]
 
 
-def test_pipeline(queue: Any, postgres_url: str) -> None:
+def test_pipeline_mode_works(queue: Any, postgres_url: str) -> None:
     with psycopg.connect(postgres_url) as connection, connection.pipeline():
         connection.execute("SELECT 1")
         queue.enqueue("job", tx=connection)
@@ -82,8 +82,8 @@ def test_pipeline(queue: Any, postgres_url: str) -> None:
 
 
 @pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
-def test_stricter_isolation(queue: Any, postgres_url: str, level: str) -> None:
-    """An operation that another session made impossible says that the transaction has to run again."""
+def test_stricter_isolation_levels_work(queue: Any, postgres_url: str, level: str) -> None:
+    """A serialization failure raises `TransactionAborted`."""
     queue.enqueue_many(["acked", "renewed"])
     acked, renewed = queue.claim_batch("worker", 2)
     engine = create_engine(postgres_url.replace("postgresql:", "postgresql+psycopg:"), isolation_level=level)
@@ -104,7 +104,7 @@ def test_stricter_isolation(queue: Any, postgres_url: str, level: str) -> None:
 
 
 def test_session_that_joined_an_open_transaction_wakes_nobody(store: Any, queue: Any, postgres_url: str) -> None:
-    """Test suites do so: the session reports a commit, but the connection has not committed."""
+    """A common test setup: the session reports a commit, but its connection has not committed."""
     woken: list[str] = []
     store.session.notifier.wake = woken.append
     engine = create_engine(postgres_url.replace("postgresql:", "postgresql+psycopg:"))
@@ -120,7 +120,7 @@ def test_session_that_joined_an_open_transaction_wakes_nobody(store: Any, queue:
     assert payloads(queue) == []
 
 
-def test_caller_waits_for_a_key_of_another_open_transaction(queue: Any, postgres_url: str) -> None:
+def test_enqueue_waits_for_an_uncommitted_unique_key(queue: Any, postgres_url: str) -> None:
     """Contract: Q15. After a rollback the key is free."""
     with psycopg.connect(postgres_url) as connection:
         queue.enqueue("rolled back", unique_key="k", tx=connection)

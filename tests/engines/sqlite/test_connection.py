@@ -48,6 +48,15 @@ def test_reads_do_not_wait_for_a_writer(store: rota.Store, queue: Any) -> None:
     assert store.session.engine.poll(["mail"]) == {}
 
 
+def test_peek_lists_group_heads_while_the_database_is_locked(open_store: OpenStore) -> None:
+    queue = open_store(busy_timeout=0).queue()
+    queue.enqueue_many([rota.JobSpec(index, group="tenant") for index in range(2)])
+
+    assert [job.payload for job in queue.peek(5)] == [0, 1]
+    with open_store().transaction():
+        assert [job.payload for job in queue.peek(5)] == [0]
+
+
 def test_a_claim_holds_the_write_lock_from_its_first_read(store: rota.Store, queue: Any, open_store: OpenStore) -> None:
     """Contract: L10, Q13."""
     queue.enqueue_many(["first", "second"])

@@ -134,7 +134,7 @@ def test_inspecting_a_group_is_bounded(store: rota.Store, queue: Any, clock: Man
     for _ in range(2):
         queue.purge()
         fill(queue, clock, backlog, (len(costs) + 1) * (rules.GROUP_COUNT_LIMIT + 1), group="tenant")
-        costs.append(count_steps(store, lambda: (queue.groups(), queue.explain(group="tenant"))))
+        costs.append(count_steps(store, lambda: (queue.groups(), queue.context.engine.explain_input(None, "tenant"))))
 
     assert_constant(costs)
 

@@ -26,8 +26,8 @@ def fail_statement(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, int], None
             return super().execute(sql, params)
 
     class Connection(sqlite3.Connection):
-        def execute(self, sql: str, params: Any = ()) -> Any:
-            return Cursor(self).execute(sql, params)
+        def cursor(self, factory: Any = Cursor) -> Any:
+            return super().cursor(factory)
 
     monkeypatch.setattr(sqlite3, "connect", partial(sqlite3.connect, factory=Connection))
     return lambda prefix, code: failures.append((prefix, code))

@@ -68,17 +68,21 @@ def claim(db: Database, queue: StoredQueue, request: ClaimRequest) -> tuple[list
     return _lease_jobs(db, queue, request), dead_ids
 
 
-def peek(db: Database, queue: StoredQueue, n: int) -> list[JobRow] | None:
-    """Return the jobs that a claim would get, or `None` if that takes `peek_by_dry_run`."""
+def peek(db: Database, queue: StoredQueue, n: int) -> tuple[list[JobRow], bool]:
+    """Return the first claimable jobs, and whether a claim would get exactly those. If not, see `peek_by_dry_run`."""
     if pauses.get_pause(db, queue):
-        return []
-    if db.count(DUE_TIMERS, 1, queue_id=queue.id) or limits.has_clock_moved_back(db, queue):
-        return None
+        return [], True
     capacity = rules.available_capacity(limits.usage(db, queue), db.now, n)
     candidates = _find_candidates(db, queue, ClaimRequest("peek", n), capacity)
-    if _may_add_heads(queue, candidates) or limits.throttled_jobs(db, queue, candidates):
-        return None
-    return _get_jobs(db, queue, candidates)
+    throttled = limits.throttled_jobs(db, queue, candidates)
+    is_exact = not (
+        throttled
+        or (n > 1 and _may_add_heads(queue, candidates))
+        or db.count(DUE_TIMERS, 1, queue_id=queue.id)
+        or limits.has_clock_moved_back(db, queue)
+    )
+    available = [job for job in candidates if job.id not in throttled and not rules.is_expired(job.expires_at, db.now)]
+    return _get_jobs(db, queue, available), is_exact
 
 
 def peek_by_dry_run(db: Database, queue: StoredQueue, n: int) -> list[JobRow] | None:

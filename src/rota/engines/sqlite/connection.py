@@ -45,7 +45,8 @@ class Connection:
         self.file = file
         self.now = now
         self.mutex = Mutex()
-        self.driver: sqlite3.Connection | None = None
+        # One cursor for everything: reusing it resets any statement that an interrupted call left half fetched.
+        self.cursor: sqlite3.Cursor | None = None
         self.is_closed = False
         self.next_transaction_at = 0.0
         self._read_only = read_only
@@ -111,34 +112,34 @@ class Connection:
         self._is_forking = False
         if not child:
             return
-        inherited, self.driver = self.driver, None
+        inherited, self.cursor = self.cursor, None
         if inherited is not None:
-            self.file.disconnect_inherited(inherited, was_in_use=self.is_reserved or self.mutex.is_held)
+            self.file.disconnect_inherited(inherited.connection, was_in_use=self.is_reserved or self.mutex.is_held)
         self.mutex = Mutex()
         self._reservation = None
         self._waiters = 0
 
     # The remaining methods require the mutex.
 
-    def connect(self) -> sqlite3.Connection:
-        """Return the driver's connection, opening it if necessary."""
+    def connect(self) -> sqlite3.Cursor:
+        """Return the cursor, connecting first if necessary."""
         if self.is_closed:
             raise StoreClosed(f"the store at {self.file.path} is closed: open it again")
         self.file.check()
-        if self.driver is None:
+        if self.cursor is None:
             try:
-                self.driver = self.file.connect(read_only=self._read_only)
+                self.cursor = self.file.connect(read_only=self._read_only).cursor()
             except EngineBusy as error:
                 raise _Locked(error) from error
             except sqlite3.Error as error:
                 raise self._translate(error) from error
-        return self.driver
+        return self.cursor
 
     def disconnect(self) -> None:
         """Close the driver's connection. The next operation opens a new one."""
-        driver, self.driver = self.driver, None
-        if driver is not None:
-            self.file.disconnect(driver)
+        cursor, self.cursor = self.cursor, None
+        if cursor is not None:
+            self.file.disconnect(cursor.connection)
 
     def begin(self) -> sqlite3.Cursor:
         """Begin a transaction. The writer takes the database's write lock right away."""
@@ -163,8 +164,8 @@ class Connection:
     def rollback(self) -> None:
         """Roll back the open transaction, if there is one."""
         try:
-            if self.driver is not None and self.driver.in_transaction:
-                self.driver.execute("ROLLBACK")
+            if self.cursor is not None and self.cursor.connection.in_transaction:
+                self.cursor.execute("ROLLBACK")
         except sqlite3.Error:
             self.disconnect()
 
@@ -195,7 +196,7 @@ class Connection:
             return self._run_once(operation, *args)
         except EngineFull:
             # A checkpoint lets SQLite reuse the WAL, so workers can drain the queue even on a full disk.
-            if not self._checkpointer.checkpoint(self.connect()):
+            if not self._checkpointer.checkpoint(self.connect().connection):
                 raise
         return self._run_once(operation, *args)
 
@@ -213,7 +214,7 @@ class Connection:
         return result
 
     def _read_data_version(self) -> int | None:
-        return None if self.driver is None else int(self.driver.execute("PRAGMA data_version").fetchone()[0])
+        return None if self.cursor is None else int(self.cursor.execute("PRAGMA data_version").fetchone()[0])
 
     def _translate(self, error: sqlite3.Error) -> Exception:
         translated = translate(error, self.file.path)

@@ -56,6 +56,7 @@ class Sqlite3Adapter(ConnectionAdapter):
             return cursor.fetchall() if statement.returns_rows else cursor.rowcount
         finally:
             connection.text_factory = text_factory
+            cursor.close()
 
 
 class ExternalDatabase(Database):

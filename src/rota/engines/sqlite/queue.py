@@ -1,6 +1,7 @@
 """`QueueEngine` and `BatchEngine` for SQLite. Each method runs an operation from a sibling module."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, TypeVar, TypeVarTuple
 
 from rota.core.models import (
@@ -126,9 +127,12 @@ class SqliteQueue:
         return self.get(job_id)  # Every settlement is announced, so there is nothing to register.
 
     def peek(self, n: int) -> list[JobRow]:
-        jobs = self._read(claim.peek, n)
-        while jobs is None:
-            jobs = self._executor.write(lambda db: claim.peek_by_dry_run(db, read_queue(db, self.name), n))
+        jobs, is_exact = self._read(claim.peek, n)
+        with suppress(EngineBusy):  # Behind a long transaction, settle for the approximation.
+            while not is_exact:
+                claimed = self._executor.write(lambda db: claim.peek_by_dry_run(db, read_queue(db, self.name), n))
+                if claimed is not None:
+                    return claimed
         return jobs
 
     @read_only

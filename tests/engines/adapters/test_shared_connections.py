@@ -1,4 +1,4 @@
-"""Several threads or asyncio tasks that use one connection of the caller."""
+"""Threads and asyncio tasks that share one application connection."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 import rota
 
 
-def test_a_failure_undoes_nothing_of_another_thread(tmp_path: Path) -> None:
-    """X4: all that returned an id is committed."""
+def test_a_failure_does_not_roll_back_other_threads(tmp_path: Path) -> None:
+    """Contract: X4. Every enqueue that returned an ID is committed."""
     connection = sqlite3.connect(tmp_path / "rota.db", check_same_thread=False)
     with rota.open(f"sqlite:///{tmp_path}/rota.db") as store, closing(connection), ThreadPoolExecutor(8) as threads:
         queue = store.queue("mails")
@@ -28,14 +28,14 @@ def test_a_failure_undoes_nothing_of_another_thread(tmp_path: Path) -> None:
                 queue.enqueue(number, group="ada", tx=connection, unique_key="taken", on_conflict="raise")
             return None
 
-        found = list(threads.map(enqueue, range(90)))
+        results = list(threads.map(enqueue, range(90)))
         connection.commit()
-        assert {job.id for job in queue.jobs()} == {first, *filter(None, found)}
+        assert {job.id for job in queue.jobs()} == {first, *filter(None, results)}
         assert queue.stats().pending == 31
 
 
-def test_a_failure_undoes_nothing_of_another_task(tmp_path: Path) -> None:
-    """X4: all that returned an id is committed."""
+def test_a_failure_does_not_roll_back_other_tasks(tmp_path: Path) -> None:
+    """Contract: X4. Every enqueue that returned an ID is committed."""
 
     async def enqueue_all(store: rota.AsyncStore) -> list[int | BaseException]:
         queue, engine = store.queue("mails"), create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/rota.db")
@@ -50,15 +50,17 @@ def test_a_failure_undoes_nothing_of_another_task(tmp_path: Path) -> None:
                 )
                 for number in range(30)
             ]
-            found = await asyncio.gather(*calls, return_exceptions=True)
+            results = await asyncio.gather(*calls, return_exceptions=True)
         await engine.dispose()
-        return found
+        return results
 
     async def main() -> None:
         async with rota.aopen(f"sqlite:///{tmp_path}/rota.db") as store:
-            found = await enqueue_all(store)
-            assert [isinstance(one, rota.DuplicateJob) for one in found] == [number % 3 > 0 for number in range(30)]
+            results = await enqueue_all(store)
+            assert [isinstance(result, rota.DuplicateJob) for result in results] == [
+                number % 3 > 0 for number in range(30)
+            ]
             stored = [job.id for job in await store.queue("mails").jobs(limit=100)]
-            assert stored[1:] == [one for one in found if isinstance(one, int)]
+            assert stored[1:] == [result for result in results if isinstance(result, int)]
 
     asyncio.run(main())
