@@ -24,11 +24,7 @@ def claim(
     prefetch: int,
 ) -> ClaimResult:
     """Dead-letter exhausted jobs, then lease up to `n + prefetch` ready jobs in queue order."""
-    dead_ids = sorted(job.id for job in queue.exhausted)
-    queue.exhausted.clear()
-    for job_id in dead_ids:
-        dead_letter(store, queue, queue.jobs[job_id], rules.MAX_ATTEMPTS, queue.now)
-
+    dead_ids = _dead_letter_exhausted(store, queue) if queue.exhausted else []
     capacity = limits.capacity(store, queue, n + prefetch)
     claims: list[Claim] = []
     while len(claims) < capacity and (job := queue.first_ready(min_priority)):
@@ -40,8 +36,15 @@ def claim(
     return ClaimResult(claims, dead_ids)
 
 
+def _dead_letter_exhausted(store: StoreState, queue: QueueState) -> list[int]:
+    ids = sorted(job.id for job in queue.exhausted)
+    for job_id in ids:
+        dead_letter(store, queue, queue.jobs[job_id], rules.MAX_ATTEMPTS, queue.now)
+    return ids
+
+
 def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: int) -> Claim:
-    if job.unique_until is None:
+    if job.unique_key is not None and job.unique_until is None:
         queue.release_key(job)
         job.unique_key = None
     if group := queue.group_of(job):
@@ -107,7 +110,7 @@ def next_due(store: StoreState, queue: QueueState, elapsed: int = 0) -> NextDue:
     """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
     next_timer = queue.timers.first()[0] if queue.timers else None
     due_at = queue.pauses[None].until if queue.is_paused else next_timer
-    has_ready = bool(queue.ready) and not queue.is_paused
+    has_ready = queue.first_ready() is not None and not queue.is_paused
     rates = [(limit.full_at, limit.rate) for limit in queue.limits]
     starts_at = rules.next_allowed_start(rates, queue.now, queue.now - elapsed)
     has_running_limit = any(limit.max_running is not None for limit in queue.limits)
@@ -121,6 +124,6 @@ def poll(store: StoreState, names: Sequence[str]) -> dict[str, NextDue]:
         if name in store.queues and store.queues[name].live_count:
             queue = store.queue(name)
             due = next_due(store, queue)
-            has_work = queue.exhausted or (queue.ready and limits.capacity(store, queue, 1))
+            has_work = queue.exhausted or (queue.first_ready() and limits.capacity(store, queue, 1))
             result[name] = due._replace(due_at=store.now) if has_work else due
     return result

@@ -77,7 +77,7 @@ class Connection:
         deadline = None
         while True:
             try:
-                return self.database.mutex.run(MUTEX_TIMEOUT, lambda: operation(self._current_state(), *args))
+                return self.database.mutex.run(MUTEX_TIMEOUT, self._call, operation, args)
             except EngineBusy as error:
                 deadline = deadline or monotonic() + BUSY_TIMEOUT
                 # The transaction may belong to another task on this event loop, so leave the wait to `call_async`.
@@ -96,12 +96,12 @@ class Connection:
 
         return self.run(run_atomically)
 
-    def _current_state(self) -> StoreState:
+    def _call(self, operation: Callable[[StoreState, *Ts], T], args: tuple[*Ts]) -> T:
         state = self.database.state
         if self.engine_id not in self.database.open_engines:
             raise StoreClosed(f"{self.url} is closed: open the store again")
         state.now = self.database.clock()
-        return state
+        return operation(state, *args)
 
 
 async def call_async(operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:

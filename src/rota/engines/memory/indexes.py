@@ -11,6 +11,7 @@ T = TypeVar("T")
 K = TypeVar("K")
 
 PAGE_SIZE = 1024
+MIN_GARBAGE = 16
 _REMOVED = object()
 _tiebreakers = count()
 
@@ -44,7 +45,8 @@ class Heap(Generic[T, K]):
 
     def push(self, item: T, key: K) -> None:
         """Add an item, or change its key."""
-        self.discard(item)
+        if item in self._entries:
+            self.discard(item)
         entry = self._entries[item] = [key, next(_tiebreakers), item]
         heapq.heappush(self._heap, entry)
 
@@ -53,7 +55,7 @@ class Heap(Generic[T, K]):
         if item not in self._entries:
             return
         self._entries.pop(item)[-1] = _REMOVED
-        if len(self._heap) > 2 * len(self._entries):
+        if len(self._heap) > 2 * len(self._entries) + MIN_GARBAGE:
             self._entries = dict(self._entries)  # A dict does not shrink when items are deleted.
             self._heap = list(self._entries.values())
             heapq.heapify(self._heap)

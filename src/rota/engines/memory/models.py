@@ -8,7 +8,7 @@ from typing import Any, Literal, NamedTuple
 from rota.core import rules
 from rota.core.models import Claim, JobOptions, JobRow, NewJob, Reason, State, When
 from rota.core.rates import Rate
-from rota.engines.memory.indexes import Heap
+from rota.engines.memory.indexes import Heap, K
 
 SortKey = tuple[int, ...]
 Resource = tuple[Literal["job", "unique key", "schedule"], str, int | str]
@@ -38,7 +38,8 @@ class Job:
 
     state: State = "pending"
     category: Category | None = None
-    """Where the job is currently indexed."""
+    indexes: list[set[Job] | Heap[Any, Any]] = field(default_factory=list)
+    """Together with `category`, where the job is currently indexed."""
     claim: Claim | None = None
     """Set while the job is processing, even if the lease has expired."""
     parked_until: int | None = None
@@ -58,6 +59,16 @@ class Job:
     def is_exhausted(self) -> bool:
         """Whether all attempts are used, counting the current one."""
         return rules.is_exhausted(self.attempts, self.options.max_attempts)
+
+    def add_to(self, index: set[Job]) -> None:
+        """Join a set until the job is next reindexed."""
+        index.add(self)
+        self.indexes.append(index)
+
+    def push_to(self, index: Heap[Any, K], key: K) -> None:
+        """Join a heap until the job is next reindexed."""
+        index.push(self, key)
+        self.indexes.append(index)
 
     def is_expired(self, now: int) -> bool:
         """Whether the job itself, as opposed to its lease, has expired."""
@@ -139,7 +150,7 @@ class Group:
     """The candidates for `head`."""
     head: Job | None = None
     """The one job that represents the group among the queue's ready jobs, or `None` if the group is blocked."""
-    running: dict[int, Job] = field(default_factory=dict)
+    running: set[Job] = field(default_factory=set)
     parked: Job | None = None
     last_claims: dict[int, LastClaim] = field(default_factory=dict)
     """Keyed by priority, because each priority has its own round robin."""

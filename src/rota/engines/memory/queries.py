@@ -126,7 +126,7 @@ def explain_input(store: StoreState, queue: QueueState, job_id: int | None, grou
         group_name = job.group
     group = None if group_name is None else queue.groups.get(group_name)
     next_job = group.next_job.to_row() if group and group.next_job else None
-    running = islice(group.running.values(), queue.options.max_running_per_group or 1) if group else ()
+    running = sorted(group.running, key=lambda job: job.id)[: queue.options.max_running_per_group or 1] if group else []
     return ExplainInput(
         now=store.now,
         options=queue.options,

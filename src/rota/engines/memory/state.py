@@ -43,7 +43,7 @@ class QueueState:
     """Each group's rate limiter state, which outlives the group."""
 
     ready: dict[int, Heap[Job, SortKey]] = field(default_factory=dict)
-    """Claimable jobs in claim order. See `_ready_heap_id`."""
+    """Claimable jobs in claim order. See `_ready_heap`."""
     running: set[Job] = field(default_factory=set)
     exhausted: set[Job] = field(default_factory=set)
     """Jobs whose last lease expired. The next claim dead-letters them."""
@@ -126,15 +126,15 @@ class QueueState:
         if job.finished_at is not None:
             keep = job.options.keep_done if job.state == "done" else job.options.keep_dead
             if keep is not None:
-                self.job_retention.push(job, job.finished_at + keep)
+                job.push_to(self.job_retention, job.finished_at + keep)
             return
 
         if (change_at := job.next_change(self.now)) is not None:
-            self.timers.push(job, change_at)
+            job.push_to(self.timers, change_at)
         if job.is_expired(self.now):
-            self.expired.add(job)
+            job.add_to(self.expired)
         elif job.state == "pending" and job.run_at <= self.now:
-            self.backlog.push(job, job.run_at)
+            job.push_to(self.backlog, job.run_at)
         self._index_for_claims(job, group)
         if group:
             self.update_head(group)
@@ -142,42 +142,37 @@ class QueueState:
     def _index_for_claims(self, job: Job, group: Group | None) -> None:
         # A locked job keeps running past its deadline, because its transaction may still commit.
         if job.claim and (job.id in self.locked or not rules.is_lease_expired(job.claim.claim_expires_at, self.now)):
-            self.running.add(job)
+            job.add_to(self.running)
             if group:
-                group.running[job.id] = job
+                job.add_to(group.running)
         elif group and job.parked_until is not None and job.parked_until >= self.now:
             group.parked = job
         elif job in self.expired:
             return
         elif job.claim and job.is_exhausted:
-            self.exhausted.add(job)
+            job.add_to(self.exhausted)
         elif group and self.options.ordered:
             # Delayed jobs are included, so that they block their successors.
-            group.waiting.push(job, (job.id,))
+            job.push_to(group.waiting, (job.id,))
         elif group and not job.is_delayed(self.now):
-            group.waiting.push(job, (-job.priority, job.run_at, job.id))
+            job.push_to(group.waiting, (-job.priority, job.run_at, job.id))
         elif not group and self.is_available(job):
-            self._add_ready(job, last_claim=None)
+            job.push_to(self._ready_heap(job), self.sort_key(job, None))
 
     def _unindex(self, job: Job, group: Group | None) -> None:
-        if job.category is None:
-            return
-        self.by_category[job.category].remove(job.id)
-        job.category = None
-        self._discard_ready(job)
-        for index in (self.running, self.exhausted, self.expired, self.backlog, self.timers, self.job_retention):
-            index.discard(job)
-        if group:
-            group.waiting.discard(job)
-            group.running.pop(job.id, None)
-            if group.parked is job:
-                group.parked = None
+        if job.category is not None:
+            self.by_category[job.category].remove(job.id)
+            job.category = None
+        while job.indexes:
+            job.indexes.pop().discard(job)
+        if group and group.parked is job:
+            group.parked = None
 
     # Claim order
 
-    def first_ready(self, min_priority: int | None) -> Job | None:
+    def first_ready(self, min_priority: int | None = None) -> Job | None:
         """Return the next job to claim, ignoring queue-wide limits and pauses."""
-        candidates = [heap.first() for heap in self.ready.values()]
+        candidates = [heap.first() for heap in self.ready.values() if heap]
         for _, job in sorted(candidates):
             if min_priority is None or job.priority >= min_priority:
                 return job
@@ -201,11 +196,11 @@ class QueueState:
     def update_head(self, group: Group) -> None:
         """Make a group's next job ready, unless something blocks it."""
         if group.head:
-            self._discard_ready(group.head)
+            self._ready_heap(group.head).discard(group.head)
             group.head = None
         if self.group_capacity(group) > 0 and (job := group.next_job) and self.is_available(job):
             group.head = job
-            self._add_ready(job, group.last_claims.get(job.priority))
+            self._ready_heap(job).push(job, self.sort_key(job, group.last_claims.get(job.priority)))
 
     def group_capacity(self, group: Group) -> int:
         """Return how many more of a group's jobs may start now."""
@@ -216,22 +211,13 @@ class QueueState:
             return capacity
         return min(capacity, rules.available_starts(self.group_full_at.get(group.name, 0), self.group_rate, self.now))
 
-    def _ready_heap_id(self, job: Job) -> int:
+    def _ready_heap(self, job: Job) -> Heap[Job, SortKey]:
         # A queue needs one heap. A transport filters by priority without sorting by it, so it needs one per priority.
-        return job.priority if self.options.transport else 0
-
-    def _add_ready(self, job: Job, last_claim: LastClaim | None) -> None:
-        heap_id = self._ready_heap_id(job)
-        if heap_id not in self.ready:
-            self.ready[heap_id] = Heap()
-        self.ready[heap_id].push(job, self.sort_key(job, last_claim))
-
-    def _discard_ready(self, job: Job) -> None:
-        heap_id = self._ready_heap_id(job)
-        if (heap := self.ready.get(heap_id)) is not None:
-            heap.discard(job)
-            if not heap:
-                del self.ready[heap_id]
+        level = job.priority if self.options.transport else 0
+        if level not in self.ready:
+            self.ready = {other: heap for other, heap in self.ready.items() if heap}
+            self.ready[level] = Heap()
+        return self.ready[level]
 
     # Time, pauses and group rates
 

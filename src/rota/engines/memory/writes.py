@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from functools import partial
-from typing import Any, NamedTuple, TypeVar, TypeVarTuple
+from typing import Any, TypeVar, TypeVarTuple
 
 from rota.core.models import Claim
 from rota.engines.memory.models import Job, Resource
@@ -21,7 +20,8 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
-class JobVersion(NamedTuple):
+@dataclass(slots=True)
+class JobVersion:
     """The part of a job's staged state that later operations in the same transaction depend on."""
 
     claim: Claim | None
@@ -34,13 +34,13 @@ class WriteSet:
 
     store: StoreState
     parent: WriteSet | None = None
-    steps: list[Callable[[], object]] = field(default_factory=list)
+    steps: list[tuple[Callable[..., object], tuple[Any, ...]]] = field(default_factory=list)
     versions: dict[Resource, Any] = field(default_factory=dict)
     """Staged values, which let a transaction read its own writes."""
 
     def defer(self, step: Callable[[*Ts], object], *args: *Ts) -> None:
         """Call `step(*args)` on commit. It must not fail."""
-        self.steps.append(partial(step, *args))
+        self.steps.append((step, args))
 
     def read(self, resource: Resource, committed: T) -> T:
         """Return a resource's staged value, or `committed` if there is none.
@@ -72,8 +72,8 @@ class WriteSet:
             _set_locked(self.store, self.versions, True)
         else:
             unlock(self.store, self.versions)
-            for step in self.steps:
-                step()
+            for step, args in self.steps:
+                step(*args)
 
     def rollback(self) -> None:
         """Release the locks that no enclosing write set holds."""
@@ -96,7 +96,8 @@ def check_unlocked(store: StoreState, resource: Resource) -> None:
 
 def unlock(store: StoreState, resources: Iterable[Resource]) -> None:
     """Release any locks on the resources."""
-    _set_locked(store, store.locks.intersection(resources), False)
+    if store.locks:
+        _set_locked(store, store.locks.intersection(resources), False)
 
 
 def _set_locked(store: StoreState, resources: Iterable[Resource], is_locked: bool) -> None:
