@@ -35,6 +35,14 @@ def test_unusual_file_names_work(tmp_path: Path, name: str) -> None:
     assert name in os.listdir(tmp_path)
 
 
+@pytest.mark.parametrize("scheme", ["sqlite", "sqlite+aiosqlite", "sqlite+pysqlite"])
+def test_sqlalchemy_urls_are_accepted(queue: Any, path: Path, scheme: str) -> None:
+    with rota.open(f"{scheme}:///{path}?timeout=20&check_same_thread=false") as store:
+        store.queue("mail").enqueue("job")
+
+    assert queue.stats().pending == 1
+
+
 @pytest.mark.parametrize("durability", ["full", "normal"])
 def test_durability_sets_the_sync_mode(open_store: OpenStore, durability: str) -> None:
     diagnostics = open_store(durability=durability).diagnostics()

@@ -49,8 +49,8 @@ class PsycopgAdapter(ConnectionAdapter):
         setting = self.connection.info.parameter_status
         if setting("server_encoding") == "SQL_ASCII" and setting("client_encoding") not in ENCODINGS:
             raise TransactionError(
-                f"tx= is a connection with the client_encoding {self.connection.info.encoding}, but an SQL_ASCII database "
-                "does not convert text: use UTF8"
+                f"tx= is a connection with the client_encoding {self.connection.info.encoding}, but an SQL_ASCII "
+                "database does not convert text: use UTF8"
             )
 
     def execute(self, statement: Statement, values: Sequence[Any]) -> Any:

@@ -15,7 +15,7 @@ from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.errors import is_busy, is_stale_snapshot, translate
 from rota.engines.sqlite.file import CLOSE_TIMEOUT, DatabaseFile
 from rota.engines.sqlite.wal import Checkpointer
-from rota.errors import EngineBusy, EngineFull, StoreClosed
+from rota.errors import EngineBusy, EngineFull, RotaError, StoreClosed
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -86,7 +86,7 @@ class Connection:
 
     def data_version(self) -> int | None:
         """Return a number that changes when another connection commits, or `None` if this one is in use."""
-        with suppress(EngineBusy, sqlite3.Error, StoreClosed):
+        with suppress(RotaError, sqlite3.Error):
             return self.when_free(0, self._read_data_version)
         return None
 
@@ -213,8 +213,9 @@ class Connection:
             raise
         return result
 
-    def _read_data_version(self) -> int | None:
-        return None if self.cursor is None else int(self.cursor.execute("PRAGMA data_version").fetchone()[0])
+    def _read_data_version(self) -> int:
+        cursor = self.cursor or self.connect()
+        return int(cursor.execute("PRAGMA data_version").fetchone()[0])
 
     def _translate(self, error: sqlite3.Error) -> Exception:
         translated = translate(error, self.file.path)
