@@ -47,7 +47,7 @@ def test_writes_succeed_without_pubsub_or_info(grant: Grant, rules: str) -> None
             (job,) = queue.claim_batch("worker", 5)
             assert job.ack()
         with store.transaction() as tx:
-            store.notify("news", "x", tx=tx)
+            tx.notify("news", "x")
             store.schedules.put("nightly", "@daily", JobSpec("x", queue="mail"), tx=tx)
             queue.enqueue("last", tx=tx)
 

@@ -19,8 +19,9 @@ PENDING, PROCESSING, PARKED, DONE, FAILED, EXHAUSTED, EXPIRED = range(7)
 STATES: dict[int, State] = {PENDING: "pending", PARKED: "pending", PROCESSING: "processing", DONE: "done"}
 DEAD_REASONS: dict[int, Reason] = {FAILED: rules.FAILED, EXHAUSTED: rules.MAX_ATTEMPTS, EXPIRED: rules.EXPIRED}
 
-# The numbers in a job record. Padding skips the fields that only Lua needs.
-RECORD_HEADER = Struct("<qB3xiIII11q9x")
+# The numbers in the two parts of a job record. Padding skips the fields that only Lua needs.
+STATE = Struct("<qBxiII6q8x")
+OPTIONS = Struct("<I5q")
 
 
 class Record(NamedTuple):
@@ -30,7 +31,6 @@ class Record(NamedTuple):
     state: int
     priority: int
     attempts: int
-    max_attempts: int
     releases: int
     enqueued_at: int
     run_at: int
@@ -38,15 +38,16 @@ class Record(NamedTuple):
     token: int
     claimed_at: int
     deadline: int
+    group: str
+    unique_key: str
+    worker: str
+    max_attempts: int
     visibility: int
     backoff: int
     keep_done: int
     keep_dead: int
     batch: int
-    group: str
     name: str
-    unique_key: str
-    worker: str
     headers: str
 
 
@@ -178,5 +179,7 @@ def decode_job(reply: Sequence[Any]) -> JobRow:
 
 
 def _decode_record(encoded: bytes) -> Record:
-    strings = encoded[RECORD_HEADER.size : -1].decode().split("\0")
-    return Record._make((*RECORD_HEADER.unpack_from(encoded), *strings))
+    group, unique_key, worker, options = encoded[STATE.size :].split(b"\0", 3)
+    name, headers, _ = options[OPTIONS.size :].decode().split("\0")
+    state = (*STATE.unpack_from(encoded), group.decode(), unique_key.decode(), worker.decode())
+    return Record._make((*state, *OPTIONS.unpack_from(options), name, headers))

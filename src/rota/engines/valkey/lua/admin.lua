@@ -166,7 +166,7 @@ end
 
 -- Returns the fields of a RedriveRow.
 local function redrive(queue, job, to_tail, run_at)
-    local old_id, key = job.id, job.unique_key
+    local old_id, key = job.id, job.unique_key or false
     local holder_id = key and unique.holder(queue, key)
     local is_key_taken = holder_id and holder_id ~= old_id
     lifecycle.unarchive(queue, job)

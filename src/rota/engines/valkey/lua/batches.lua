@@ -6,7 +6,7 @@
 local BATCH_HEADER = 'rota-batch'
 
 function batches.get(id)
-    return id ~= 0 and db.get_table(db.store_key('batches'), util.to_ref(id))
+    return id and db.get_table(db.store_key('batches'), util.to_ref(id))
 end
 
 function batches.get_callback(batch)
@@ -81,7 +81,7 @@ function batches.start(batch, callback, id)
 end
 
 function batches.on_finished(job)
-    local batch = batches.get(job.batch)
+    local batch = batches.get(job.options.batch)
     if batch then
         batch.open, batch.dead = batch.open - 1, batch.dead + (jobs.is_dead(job) and 1 or 0)
         update(batch)
@@ -89,7 +89,7 @@ function batches.on_finished(job)
 end
 
 function batches.on_redriven(job)
-    local batch = batches.get(job.batch)
+    local batch = batches.get(job.options.batch)
     if batch then
         batch.open, batch.dead = batch.open + 1, batch.dead - 1
         update(batch)
@@ -98,7 +98,7 @@ end
 
 -- A deleted member can no longer succeed.
 function batches.on_deleted(job)
-    local batch = job.state ~= DONE and batches.get(job.batch)
+    local batch = job.state ~= DONE and batches.get(job.options.batch)
     if not batch then
         return
     elseif jobs.is_dead(job) then
@@ -114,7 +114,7 @@ end
 
 -- Returns whether a job must outlive its keep_dead, because it blocks a callback or the callback may count it.
 function batches.retains(job)
-    local batch = jobs.is_dead(job) and batches.get(job.batch)
+    local batch = jobs.is_dead(job) and batches.get(job.options.batch)
     return batch and (not batch.finished_at or batch.callback_id ~= nil)
 end
 

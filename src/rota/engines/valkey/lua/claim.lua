@@ -12,7 +12,7 @@ local function lease(queue, job, token, request)
         job.unique_key = false
     end
     job.state, job.attempts, job.token, job.worker = PROCESSING, job.attempts + 1, token, request.worker
-    job.claimed_at, job.deadline = now, now + (request.visibility or job.visibility)
+    job.claimed_at, job.deadline = now, now + (request.visibility or job.options.visibility)
     lifecycle.acquire_slot(queue, job)
     timers.track_lease(queue, job)
     if job.group then
@@ -26,17 +26,18 @@ local function lease(queue, job, token, request)
 end
 
 -- Inserts an entry into the sorted candidates, at or after position "low".
-local function insert_candidate(queue, candidates, low, entry)
-    local high = #candidates + 1
+local function insert_candidate(queue, candidates, candidate_jobs, low, entry)
+    local job, high = jobs.load(queue, ready.ref_of(entry)), #candidates + 1
     while low < high do
         local middle = math.floor((low + high) / 2)
-        if ready.precedes(queue, entry, candidates[middle]) then
+        if ready.precedes(queue, entry, job.priority, candidates[middle], candidate_jobs[middle].priority) then
             high = middle
         else
             low = middle + 1
         end
     end
     table.insert(candidates, low, entry)
+    table.insert(candidate_jobs, low, job)
 end
 
 -- Leases up to "count" jobs in queue order, and adds them to "claim". Returns false if it stopped at a job that must
@@ -47,17 +48,15 @@ local function lease_ready_jobs(queue, count, request, claim)
     if #candidates == 0 then
         return true
     end
-    local refs = util.map(candidates, ready.ref_of)
-    jobs.load_many(queue, refs)
+    local candidate_jobs = jobs.load_many(queue, util.map(candidates, ready.ref_of))
     local token, step = queues.allocate_ids(queue, count)
     local leased, records = claim.jobs, claim.records
     local target = #leased + count
     for position = 1, window do
-        local entry = candidates[position]
+        local entry, job = candidates[position], candidate_jobs[position]
         if not entry or #leased == target then
             break
         end
-        local job = jobs.load(queue, ready.ref_of(entry))
         local group = job.group and groups.load(queue, job.group)
         if jobs.is_expired(job) then
             -- Its timer is among those that have not run yet.
@@ -76,7 +75,7 @@ local function lease_ready_jobs(queue, count, request, claim)
         end
         -- The group's new head competes with the remaining candidates.
         if group and group.entry and position < window and group.head.priority >= (request.min_priority or -NEVER) then
-            insert_candidate(queue, candidates, position + 1, group.entry)
+            insert_candidate(queue, candidates, candidate_jobs, position + 1, group.entry)
         end
     end
     return true

@@ -13,6 +13,7 @@ function dispatch(name, keys, args)
         args = args,
         transaction = request.transaction,
         queues = {},
+        job_options = {},
         buffers = {},
         is_dry_run = false,
     }

@@ -12,7 +12,6 @@ function enqueue.build_job(spec, id)
         state = PENDING,
         priority = spec.priority,
         attempts = 0,
-        max_attempts = spec.max_attempts or 0,
         releases = 0,
         enqueued_at = now,
         run_at = ready_time(spec),
@@ -20,16 +19,11 @@ function enqueue.build_job(spec, id)
         token = 0,
         claimed_at = 0,
         deadline = 0,
-        visibility = spec.visibility,
-        backoff = spec.backoff,
-        keep_done = spec.keep_done,
-        keep_dead = spec.keep_dead or NEVER,
-        batch = spec.batch or 0,
-        unique_until = spec.unique_for and now + spec.unique_for or unique.UNTIL_CLAIMED,
         group = spec.group,
-        name = spec.name,
+        worker = '',
         unique_key = spec.unique_key,
-        headers = spec.headers,
+        unique_until = spec.unique_for and now + spec.unique_for or unique.UNTIL_CLAIMED,
+        options = jobs.build_options(spec),
     }
 end
 
@@ -69,7 +63,7 @@ local function check_unique_key(queue, spec, earlier)
         return nil
     end
     local holder = earlier[key] or jobs.find(queue, holder_id)
-    local is_replaceable = enqueue.is_waiting(holder) and holder.batch == 0 and (holder.name or nil) == spec.name
+    local is_replaceable = enqueue.is_waiting(holder) and not holder.options.batch and holder.options.name == spec.name
     if spec.on_conflict == 'raise' or not is_replaceable then
         return {'duplicate', holder_id, key}
     end

@@ -1,54 +1,75 @@
 -- Job records: encoding, loading and saving.
+--
+-- A record is the job's state followed by its options. The options never change and are usually the same for many
+-- jobs, so a call decodes each distinct set only once. records.py mirrors both formats. "s" is a NUL-terminated string.
 
--- Mirrored in records.py. The fields are those of encode(), in order; each "s" is a NUL-terminated string.
-local RECORD = '<i8BBBBiIIIi8i8i8i8i8i8i8i8i8i8i8i8Bsssss'
+local STATE = '<i8BBiIIi8i8i8i8i8i8i8sss'
+local OPTIONS = '<Ii8i8i8i8i8ss'
+local HOLDS_SLOT, IS_LOCKED, IS_WATCHED, HAS_DETAILS = 1, 2, 4, 8
 local DETAILS = {'error', 'cause', 'failures', 'progress', 'result'}
 
+local function decode_options(encoded)
+    local options = context.job_options[encoded]
+    if not options then
+        local max_attempts, visibility, _, keep_done, keep_dead, batch, name = struct.unpack(OPTIONS, encoded)
+        options = {
+            encoded = encoded,
+            max_attempts = max_attempts == 0 and math.huge or max_attempts,
+            visibility = visibility,
+            keep_done = keep_done,
+            keep_dead = keep_dead,      -- NEVER: keep forever
+            batch = batch ~= 0 and batch,
+            name = name ~= '' and name or nil,
+        }
+        context.job_options[encoded] = options
+    end
+    return options
+end
+
+function jobs.build_options(spec)
+    return decode_options(struct.pack(OPTIONS, spec.max_attempts or 0, spec.visibility, spec.backoff, spec.keep_done,
+        spec.keep_dead or NEVER, spec.batch or 0, spec.name or '', spec.headers or ''))
+end
+
 local function encode(job)
-    return struct.pack(RECORD,
-        job.id, job.state, job.holds_slot and 1 or 0, job.is_locked and 1 or 0, job.is_watched and 1 or 0,
-        job.priority, job.attempts, job.max_attempts, job.releases,
-        job.enqueued_at, job.run_at, job.expires_at, job.token, job.claimed_at, job.deadline,
-        job.visibility, job.backoff, job.keep_done, job.keep_dead, job.batch, job.unique_until,
-        job.has_details and 1 or 0,
-        job.group or '', job.name or '', job.unique_key or '', job.worker or '', job.headers or '')
+    local flags = (job.holds_slot and HOLDS_SLOT or 0) + (job.is_locked and IS_LOCKED or 0)
+        + (job.is_watched and IS_WATCHED or 0) + (job.has_details and HAS_DETAILS or 0)
+    return struct.pack(STATE, job.id, job.state, flags, job.priority, job.attempts, job.releases, job.enqueued_at,
+        job.run_at, job.expires_at, job.token, job.claimed_at, job.deadline, job.unique_until or 0,
+        job.group or '', job.unique_key or '', job.worker) .. job.options.encoded
 end
 
 local function decode(ref, record)
-    local id, state, holds_slot, is_locked, is_watched, priority, attempts, max_attempts, releases,
-        enqueued_at, run_at, expires_at, token, claimed_at, deadline,
-        visibility, backoff, keep_done, keep_dead, batch, unique_until, has_details,
-        group, name, unique_key, worker, headers = struct.unpack(RECORD, record)
-    return {
+    local id, state, flags, priority, attempts, releases, enqueued_at, run_at, expires_at, token, claimed_at, deadline,
+        unique_until, group, unique_key, worker, options_start = struct.unpack(STATE, record)
+    local job = {
         id = id,
         ref = ref,
         state = state,
-        holds_slot = holds_slot == 1,   -- counts as running: it is leased, parked or locked
-        is_locked = is_locked == 1,     -- by an open transaction
-        is_watched = is_watched == 1,   -- a client waits for its next change
+        holds_slot = flags % 2 == HOLDS_SLOT,   -- counts as running: it is leased, parked or locked
         priority = priority,
         attempts = attempts,
-        max_attempts = max_attempts,    -- 0: unlimited
         releases = releases,
         enqueued_at = enqueued_at,
         run_at = run_at,
-        expires_at = expires_at,        -- may be NEVER
-        token = token,                  -- fencing token of the lease
+        expires_at = expires_at,                -- may be NEVER
+        token = token,                          -- fencing token of the lease
         claimed_at = claimed_at,
-        deadline = deadline,            -- when the lease ends, or when the job finished
-        visibility = visibility,
-        backoff = backoff,
-        keep_done = keep_done,
-        keep_dead = keep_dead,          -- NEVER: keep forever
-        batch = batch,                  -- 0: none
-        unique_until = unique_until,    -- may be unique.UNTIL_CLAIMED
-        has_details = has_details == 1,
+        deadline = deadline,                    -- when the lease ends, or when the job finished
         group = group ~= '' and group,
-        name = name ~= '' and name,
-        unique_key = unique_key ~= '' and unique_key,
         worker = worker,
-        headers = headers,
+        options = decode_options(record:sub(options_start)),
     }
+    -- The other fields stay nil for most jobs, because a 17th field doubles the size of a table.
+    if unique_key ~= '' then
+        job.unique_key, job.unique_until = unique_key, unique_until
+    end
+    if flags > HOLDS_SLOT then
+        job.is_locked = bit.band(flags, IS_LOCKED) > 0      -- by an open transaction
+        job.is_watched = bit.band(flags, IS_WATCHED) > 0    -- a client waits for its next change
+        job.has_details = bit.band(flags, HAS_DETAILS) > 0
+    end
+    return job
 end
 
 -- Returns a job, or false if it does not exist. Within a call, the same ref always gives the same table.
@@ -78,7 +99,7 @@ function jobs.save(queue, job)
 end
 
 function jobs.get_detail(queue, job, name)
-    return job.has_details and db.call('HGET', queue.keys.details, job.ref .. name)
+    return job.has_details and db.call('HGET', queue.keys.details, job.ref .. name) or false
 end
 
 -- The caller must save the job afterwards.
@@ -90,8 +111,8 @@ end
 -- Stores the parts of a new job that are not in its record.
 function jobs.create(queue, job, payload)
     db.write('HSET', queue.keys.payloads, job.ref, payload)
-    if job.batch ~= 0 then
-        db.write('ZADD', queue.keys.batch_members, '0', util.to_ref(job.batch) .. job.ref)
+    if job.options.batch then
+        db.write('ZADD', queue.keys.batch_members, '0', util.to_ref(job.options.batch) .. job.ref)
     end
 end
 
@@ -100,8 +121,8 @@ function jobs.erase(queue, job)
     queue.jobs[job.ref] = false
     db.write('HDEL', queue.keys.jobs, job.ref)
     db.write('HDEL', queue.keys.payloads, job.ref)
-    if job.batch ~= 0 then
-        db.write('ZREM', queue.keys.batch_members, util.to_ref(job.batch) .. job.ref)
+    if job.options.batch then
+        db.write('ZREM', queue.keys.batch_members, util.to_ref(job.options.batch) .. job.ref)
     end
     if job.has_details then
         for _, name in ipairs(DETAILS) do
@@ -148,5 +169,5 @@ function jobs.is_expired(job)
 end
 
 function jobs.attempts_left(job)
-    return job.max_attempts == 0 and math.huge or job.max_attempts - job.attempts
+    return job.options.max_attempts - job.attempts
 end

@@ -156,7 +156,7 @@ local function cause_member(queue, job)
 end
 
 function lifecycle.schedule_deletion(queue, job)
-    local retention = job.state == DONE and job.keep_done or job.keep_dead
+    local retention = job.state == DONE and job.options.keep_done or job.options.keep_dead
     if retention < NEVER then
         timers.retain(queue, job.deadline + retention, 'job', job.ref)
     end
@@ -195,7 +195,7 @@ end
 
 function lifecycle.complete(queue, job, result)
     finish(queue, job, DONE)
-    if job.keep_done == 0 then
+    if job.options.keep_done == 0 then
         jobs.erase(queue, job)
     else
         if result then

@@ -31,9 +31,7 @@ local function is_older(entry, other)
 end
 
 -- Returns whether one entry is claimed before another.
-function ready.precedes(queue, entry, other)
-    local priority = jobs.load(queue, ready.ref_of(entry)).priority
-    local other_priority = jobs.load(queue, ready.ref_of(other)).priority
+function ready.precedes(queue, entry, priority, other, other_priority)
     if priority ~= other_priority and not queue.config.transport then
         return priority > other_priority
     end

@@ -33,9 +33,9 @@ local function reserve_key(queue, key)
     local is_waiting = enqueue.is_waiting(job)
     return util.named_reply({
         holder = id,
-        name = job and job.name,
+        name = job and job.options.name or false,
         is_waiting = is_waiting,
-        is_in_batch = job and job.batch ~= 0,
+        is_in_batch = job and job.options.batch ~= false,
         outlives_job = not job or job.unique_until > now,
         lock = is_waiting and locks.lock_job(queue, job),
     })

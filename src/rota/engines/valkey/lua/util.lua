@@ -1,12 +1,14 @@
 -- Small helpers.
 
+local MAX_ID = 2 ^ 53
+
 function util.format_int(number)
     return string.format('%.0f', number)
 end
 
 -- Returns the "ref" of an ID: 7 big-endian bytes, which Redis sorts in numeric order.
 function util.to_ref(id)
-    return struct.pack('>I7', math.max(0, math.min(id, 2 ^ 53)))
+    return struct.pack('>I7', id < 0 and 0 or id > MAX_ID and MAX_ID or id)
 end
 
 function util.to_id(ref)
