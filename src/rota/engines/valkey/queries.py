@@ -126,23 +126,10 @@ def groups(
     """Return a page of groups, or of paused groups, by name."""
     rows: list[GroupRow] = []
     for prefix in prefixes:
-        names = yield from _scan_group_names(keyspace, prefix, "pauses")
-        if not paused:
-            names |= yield from _scan_group_names(keyspace, prefix, "groups")
-        # This also drops "", the name under which the whole queue is paused.
-        if page := sorted(name for name in names if name > (after or ""))[:limit]:
+        names = yield keyspace.call("list_group_names", prefix, after=after or "", limit=limit, paused_only=paused)
+        if page := sorted({name.decode() for name in names})[:limit]:
             rows += yield from _describe_groups(keyspace, prefix, page)
     return sorted(rows, key=lambda row: row.name)[:limit]
-
-
-def _scan_group_names(keyspace: Keyspace, prefix: str, source: str) -> Steps[set[str]]:
-    names: set[str] = set()
-    cursor = b"0"
-    while True:
-        cursor, page = yield keyspace.call("list_group_names", prefix, source=source, cursor=cursor.decode())
-        names.update(name.decode() for name in page)
-        if cursor == b"0":
-            return names
 
 
 def _describe_groups(keyspace: Keyspace, prefix: str, names: list[str]) -> Steps[list[GroupRow]]:

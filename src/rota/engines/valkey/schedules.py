@@ -28,14 +28,18 @@ class ValkeySchedules:
 
     @read_operation
     def page(self, limit: int, after: str | None) -> Steps[list[ScheduleRow]]:
-        _, rows = yield from self._list()
-        return [row for row in rows if after is None or row.name > after][:limit]
+        replies = yield self._keyspace.call("list_schedules", after=after or "", limit=limit)
+        return [_decode_schedule(reply) for reply in replies]
 
     @read_operation
     def upcoming(self, declared: Sequence[str], limit: int) -> Steps[tuple[int, list[ScheduleRow]]]:
-        now, rows = yield from self._list()
-        active = [row for row in rows if row.paused_at is None and (not row.declared or row.name in declared)]
-        return now, sorted(active, key=lambda row: row.next_at)[:limit]
+        window = limit
+        while True:
+            now, replies = yield self._keyspace.call("upcoming_schedules", limit=window)
+            rows = [row for row in map(_decode_schedule, replies) if not row.declared or row.name in declared]
+            if len(rows) >= limit or len(replies) < window:
+                return now, rows[:limit]
+            window *= 4  # Schedules that other applications declare were in the way.
 
     @operation
     def replace(
@@ -70,14 +74,13 @@ class ValkeySchedules:
         now, reply = yield self._keyspace.call("get_schedule", name=name)
         return now, reply and _decode_schedule(reply)
 
-    def _list(self) -> Steps[tuple[int, list[ScheduleRow]]]:
-        now, replies = yield self._keyspace.call("list_schedules")
-        return now, sorted(map(_decode_schedule, replies))
-
 
 def encode_change(name: str, new: ScheduleRow | None) -> dict[str, Any]:
     """Return a change for lua/schedules.lua. `None` deletes the schedule."""
-    return {"name": name} if new is None else without_none(name=name, row=json.dumps(new), last_job=new.last_job)
+    if new is None:
+        return {"name": name}
+    next_at = new.next_at if new.paused_at is None else None
+    return without_none(name=name, row=json.dumps(new), last_job=new.last_job, next_at=next_at)
 
 
 def _decode_schedule(reply: Sequence[Any]) -> ScheduleRow:

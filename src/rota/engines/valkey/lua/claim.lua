@@ -156,7 +156,8 @@ function api.peek(queue, request)
             claim.lookahead = claim.lookahead + 1
         end
     end
-    lease_ready_jobs(queue, capacity(queue, math.min(request.n, db.call('ZCARD', queue.keys.live))), request, claim)
+    local count = capacity(queue, math.min(request.n, db.call('ZCARD', queue.keys.live)))
+    lease_ready_jobs(queue, count, {n = count, worker = ''}, claim)
     return jobs.describe_all(queue, claim.jobs)
 end
 

@@ -80,6 +80,11 @@ function db.scan_fields(key, cursor)
     return next_cursor, fields
 end
 
+-- Returns a page of a sorted set whose scores are all 0.
+function db.members_after(key, after, limit)
+    return db.call('ZRANGEBYLEX', key, '(' .. after, '+', 'LIMIT', 0, util.format_int(math.min(limit, NEVER)))
+end
+
 function db.lowest_score(key)
     return tonumber(db.call('ZRANGE', key, 0, 0, 'WITHSCORES')[2]) or NEVER
 end

@@ -36,7 +36,7 @@ end
 -- Every command that the library needs, with its minimum number of arguments after the key.
 local REQUIRED_COMMANDS = {
     EXISTS = 0, GET = 0, SET = 1, UNLINK = 0,
-    HDEL = 1, HEXISTS = 1, HGET = 1, HGETALL = 0, HLEN = 0, HMGET = 1, HSCAN = 1, HSET = 2, HVALS = 0,
+    HDEL = 1, HEXISTS = 1, HGET = 1, HGETALL = 0, HMGET = 1, HSCAN = 1, HSET = 2, HVALS = 0,
     ZADD = 2, ZCARD = 0, ZCOUNT = 2, ZRANGE = 2, ZRANGEBYLEX = 2, ZRANGEBYSCORE = 2, ZREM = 1,
     ZREVRANGEBYLEX = 2, ZREVRANGEBYSCORE = 2, ZSCORE = 1,
 }

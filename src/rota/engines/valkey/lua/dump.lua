@@ -163,12 +163,12 @@ end
 -- Every key except "id_sequence" and "incomplete", which survive.
 local QUEUE_KEYS = {
     'abandoned', 'backlog', 'batch_members', 'causes', 'dead', 'delayed', 'details', 'done', 'exhausted', 'expired',
-    'group_rates', 'groups', 'jobs', 'leases', 'live', 'locks', 'meta', 'pauses', 'payloads', 'ready', 'retention',
-    'retrying', 'throttled', 'timers', 'unique_keys',
+    'group_names', 'group_rates', 'groups', 'jobs', 'leases', 'live', 'locks', 'meta', 'paused_groups', 'pauses',
+    'payloads', 'ready', 'retention', 'retrying', 'throttled', 'timers', 'unique_keys',
 }
 local STORE_KEYS = {
     'audit_log', 'batch_callbacks', 'batch_ids', 'batches', 'finished_batches', 'memory_samples', 'queue_names',
-    'schedule_rows', 'shared_limits', 'worker_rows', 'workers_seen',
+    'schedule_names', 'schedule_rows', 'schedule_times', 'shared_limits', 'worker_rows', 'workers_seen',
 }
 
 function api.clear_queue(queue)

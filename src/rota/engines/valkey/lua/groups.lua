@@ -49,8 +49,12 @@ function groups.save_all(queue)
             group.head and encode_summary(group.head), group.entry, group.history)
         if record and record ~= group.record then
             db.write('HSET', queue.keys.groups, name, record)
+            if not group.record then
+                db.write('ZADD', queue.keys.group_names, '0', name)
+            end
         elseif group.record and not record then
             db.write('HDEL', queue.keys.groups, name)
+            db.write('ZREM', queue.keys.group_names, name)
         end
         group.record = record
     end

@@ -100,9 +100,10 @@ end
 
 function limits.record_starts(queue, count)
     for _, limit in ipairs(limits.of_queue(queue)) do
-        if limit.rate then
-            limit.full_at = count > 0 and after_starts(limit.full_at, limit.rate, count)
-                or clamp(limit.full_at, limit.rate)
+        local full_at = limit.rate
+            and (count > 0 and after_starts(limit.full_at, limit.rate, count) or clamp(limit.full_at, limit.rate))
+        if full_at and full_at ~= limit.full_at then
+            limit.full_at = full_at
             limits.save(queue, limit)
         end
     end

@@ -25,6 +25,7 @@ function pauses.set(queue, name, pause)
         timers.cancel(queue, 'resume', name)
     end
     if name ~= pauses.QUEUE then
+        db.write('ZADD', queue.keys.paused_groups, '0', name)
         groups.withdraw_head(queue, groups.load(queue, name))
     end
 end
@@ -53,6 +54,7 @@ function pauses.resume(queue, name)
     end
     timers.cancel(queue, 'resume', name)
     if name ~= pauses.QUEUE then
+        db.write('ZREM', queue.keys.paused_groups, name)
         groups.offer_head(queue, groups.load(queue, name))
     end
     return true

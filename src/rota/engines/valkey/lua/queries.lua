@@ -166,7 +166,6 @@ end
 
 function api.stats(queue)
     local ready_count, pending, processing = queries.count_live(queue)
-    local pause = pauses.describe(queue, pauses.QUEUE)
     return util.named_reply({
         ready = ready_count,
         pending = pending,
@@ -175,8 +174,8 @@ function api.stats(queue)
         done = db.call('ZCARD', queue.keys.done),
         dead = db.call('ZCARD', queue.keys.dead),
         oldest_ready_at = oldest_ready_at(queue),
-        pause = pause,
-        paused_groups = db.call('HLEN', queue.keys.pauses) - (pause and 1 or 0),
+        pause = pauses.describe(queue, pauses.QUEUE),
+        paused_groups = db.call('ZCARD', queue.keys.paused_groups),
         next_due = describe_next_due(queue, now),
     })
 end
@@ -197,11 +196,15 @@ end
 
 -- Groups --------------------------------------------------------------------------------------------------------------
 
--- Returns the next cursor and a page of group names.
--- Request: source ("groups" or "pauses"), cursor
+-- Returns the next "limit" names of paused groups, followed by those of groups with jobs.
+-- Request: after, limit, paused_only
 function api.list_group_names(queue, request)
     timers.run(queue)
-    return {db.scan_fields(queue.keys[request.source], request.cursor)}
+    local names = db.members_after(queue.keys.paused_groups, request.after, request.limit)
+    if not request.paused_only then
+        util.extend(names, db.members_after(queue.keys.group_names, request.after, request.limit))
+    end
+    return names
 end
 
 -- Request: names

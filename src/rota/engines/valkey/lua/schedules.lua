@@ -10,13 +10,21 @@ function schedules.version(name)
     return schedule and schedule[1] or 0
 end
 
--- A change is {name, row?, last_job?}. Without a row, it deletes the schedule.
+-- A change is {name, row?, last_job?, next_at?}. Without a row, it deletes the schedule. A paused one has no next_at.
 function schedules.apply(change)
+    local name = change.name
     if change.row then
         local version = queues.allocate_ids(queues.open(db.store_key('')), 1)
-        db.set_table(db.store_key('schedule_rows'), change.name, {version, change.last_job or false, change.row})
+        db.set_table(db.store_key('schedule_rows'), name, {version, change.last_job or false, change.row})
+        db.write('ZADD', db.store_key('schedule_names'), '0', name)
     else
-        db.write('HDEL', db.store_key('schedule_rows'), change.name)
+        db.write('HDEL', db.store_key('schedule_rows'), name)
+        db.write('ZREM', db.store_key('schedule_names'), name)
+    end
+    if change.next_at then
+        db.write('ZADD', db.store_key('schedule_times'), change.next_at, name)
+    else
+        db.write('ZREM', db.store_key('schedule_times'), name)
     end
     db.publish_event('w')
 end
@@ -26,8 +34,16 @@ function api.get_schedule(_, request)
     return {now, get(request.name)}
 end
 
-function api.list_schedules()
-    return {now, util.map(db.call('HVALS', db.store_key('schedule_rows')), cmsgpack.unpack)}
+-- Request: after, limit
+function api.list_schedules(_, request)
+    return util.map(db.members_after(db.store_key('schedule_names'), request.after, request.limit), get)
+end
+
+-- Returns the time and the first "limit" unpaused schedules, by next fire time.
+-- Request: limit
+function api.upcoming_schedules(_, request)
+    local names = db.call('ZRANGEBYSCORE', db.store_key('schedule_times'), '-inf', '+inf', 'LIMIT', 0, request.limit)
+    return {now, util.map(names, get)}
 end
 
 -- Changes a schedule and enqueues its jobs.
