@@ -72,6 +72,7 @@ if TYPE_CHECKING:
     from rota.tasks.resources import Resource
     from rota.tasks.result import Result
     from rota.tasks.task import Task
+    from rota.worker.errors import WorkerLost
     from rota.worker.health import QueueHealth, WorkerHealth
 
 __version__ = "0.1.0"
@@ -127,6 +128,7 @@ _LAZY_IMPORTS = {
     "Transport": "rota.client._sync.transport",
     "TypedCodec": "rota.core.serialization",
     "WorkerHealth": "rota.worker.health",
+    "WorkerLost": "rota.worker.errors",
     "WorkerRecord": "rota.client.records",
     "aopen": "rota.client.connect",
     "current_job": "rota.tasks.context",
@@ -197,6 +199,7 @@ __all__ = [
     "Transport",
     "TypedCodec",
     "WorkerHealth",
+    "WorkerLost",
     "WorkerRecord",
     "aopen",
     "current_job",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -31,8 +32,8 @@ if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
     from rota.testing.apps import Testing
-    from rota.worker.health import WorkerHealth
-    from rota.worker.program import Program
+    from rota.worker.health import StopReason, WorkerHealth
+    from rota.worker.runner import Runner
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -94,7 +95,7 @@ class App:
         hints.check_options("App", [name for name in store_options if name in misplaced], (), misplaced)
         self._task_defaults = TaskOptions().merge(task_defaults or {}, "task_defaults")
         self._registry = Registry(Binding(store, **store_options), modules)
-        self._programs: dict[str, Program] = {}
+        self._runners: dict[int, Runner] = {}
 
     # Definitions
 
@@ -608,114 +609,196 @@ class App:
         return self
 
     def _check_idle(self) -> None:
-        if self._programs and self._program.is_running:
+        if self._runners and self._runner.is_running:
             raise RuntimeError("the app's worker is running: stop it before changing the store")
 
     def close(self) -> None:
         """Close the store, unless it was passed in already open. The next use opens it again."""
-        self._program.close()
+        self._runner.close()
         self._registry.binding.close()
 
-    # -- The worker ----------------------------------------------------------------------------------------------------
+    # Worker
 
     @property
-    def _program(self) -> Program:
-        """The worker. It is imported when it is first used, because a web process does not need it."""
-        if not self._programs:
-            from rota.worker.program import Program
+    def _runner(self) -> Runner:
+        """The worker is imported on first use, because producers do not need it. A forked child gets its own."""
+        from rota.worker.runner import Runner
 
-            # All threads get the same one, because this step is atomic.
-            self._programs.setdefault("worker", Program(self._registry))
-        return self._programs["worker"]
+        pid = os.getpid()
+        return self._runners.get(pid) or self._runners.setdefault(pid, Runner(self._registry))
 
     def run(
         self,
         *,
-        signals: bool = True,
-        health: int | str | None = None,
+        queues: Iterable[str] | None = None,
+        concurrency: int | None = None,
+        burst: bool = False,
+        max_jobs: int | None = None,
+        max_memory: int | str | None = None,
         grace: Duration | None = 25,
+        health: int | str | None = None,
         worker_id: str | None = None,
+        signals: bool = True,
     ) -> None:
-        """Run tasks until ``stop`` is called or, in the main thread, until SIGTERM or SIGINT comes.
+        """Run a worker until it is stopped by `stop`, a signal or one of its limits.
 
-        A stopped worker claims nothing more, releases jobs that wait for a free slot, and lets running tasks end for
-        ``grace`` seconds, or with ``None`` as long as they need. Then it cancels async tasks, kills processes, and
-        releases their jobs. A second signal does this at once.
+        On shutdown the worker stops claiming, releases prefetched jobs, and gives running jobs the grace period. It
+        then interrupts them and releases their jobs without consuming an attempt. A second signal skips the wait.
+        Store outages are retried indefinitely.
 
-        ``health`` is a port, or ``"HOST:PORT"``, on which ``/healthz``, ``/readyz`` and ``/metrics`` answer. With port
-        0 the system chooses one, see ``health_address``. ``worker_id`` has to be unique, and the default is.
+        Args:
+            queues: The queues to consume. Defaults to all of the app's queues.
+            concurrency: Maximum concurrent jobs per queue, overriding `App.queue`. Defaults to 10, of which at most
+                one per CPU runs in a child process.
+            burst: Return once no job is running or claimable, without waiting for delayed jobs or retries.
+            max_jobs: Recycle a process after it has run this many jobs. A child process is replaced. The worker itself
+                finishes its running jobs and returns, so that its supervisor can restart it.
+            max_memory: Likewise, recycle a process whose resident memory exceeds this after a job. Either bytes, or a
+                size such as `"500MB"`.
+            grace: Seconds that running jobs get to finish on shutdown. `None` waits indefinitely.
+            health: Port or `"HOST:PORT"` on which to serve `/healthz`, `/readyz` and `/metrics`. With port 0, read
+                the chosen port from `health_address`.
+            worker_id: A unique name for this worker. Defaults to the host, process ID and a random suffix.
+            signals: Stop on SIGTERM, SIGINT and SIGHUP. Only effective in the main thread.
 
-        A store that is busy or cannot be reached is tried again. Raises ``RuntimeError`` if the worker already runs or
-        there are no tasks; ``TypeError`` if the arguments of a task cannot be stored; ``StoreClosed`` if the store was
-        closed; and ``EngineUnavailable`` or ``SchemaMismatch`` if waiting would not help.
+        Raises:
+            ValueError: If an option is invalid or names an unknown queue.
+            TypeError: If a task's signature is not supported.
+            RuntimeError: If the worker is already running, the app has no tasks, a child process cannot start, or
+                too many threads hang after their timeout.
+            RotaError: If the store fails permanently, for example with `SchemaMismatch` or `StoreClosed`.
+
+        Example:
+            ```python
+            if __name__ == "__main__":
+                app.run(queues=["mail"], concurrency=20, max_memory="500MB")
+            ```
         """
-        from rota.worker import loops
+        from rota.worker.config import WorkerOptions
 
-        loops.run(self._program.work(signals=signals, health=health, grace=grace, worker_id=worker_id))
+        options = WorkerOptions(
+            queues=queues,
+            concurrency=concurrency,
+            burst=burst,
+            max_jobs=max_jobs,
+            max_memory=max_memory,
+            grace=grace,
+            health=health,
+            worker_id=worker_id,
+            signals=signals,
+        )
+        self._runner.run(options)
 
     async def arun(
         self,
         *,
-        signals: bool = True,
-        health: int | str | None = None,
+        queues: Iterable[str] | None = None,
+        concurrency: int | None = None,
+        burst: bool = False,
+        max_jobs: int | None = None,
+        max_memory: int | str | None = None,
         grace: Duration | None = 25,
+        health: int | str | None = None,
         worker_id: str | None = None,
+        signals: bool = True,
     ) -> None:
-        """Do what ``run`` does, on the running event loop. If the task is cancelled, the worker stops at once.
+        """Run a worker on the current event loop. Takes the same arguments and raises the same errors as `run`.
 
-        An error that ends the worker is logged, too, because your program may await the task much later. If your
-        program has its own handler for a signal that stops the worker, it gets the signal when the worker has ended.
+        Cancelling the call stops the worker without a grace period. Fatal errors are logged as well as raised. If your
+        program has its own handler for the signal that stopped the worker, it receives that signal afterwards.
         """
-        await self._program.arun(signals=signals, health=health, grace=grace, worker_id=worker_id)
+        from rota.worker.config import WorkerOptions
+
+        options = WorkerOptions(
+            queues=queues,
+            concurrency=concurrency,
+            burst=burst,
+            max_jobs=max_jobs,
+            max_memory=max_memory,
+            grace=grace,
+            health=health,
+            worker_id=worker_id,
+            signals=signals,
+        )
+        await self._runner.arun(options)
 
     def stop(self, *, now: bool = False) -> None:
-        """Stop the worker as SIGTERM does, or with ``now=True`` without grace. Any thread may call this.
+        """Start a graceful shutdown, as SIGTERM does, and return at once. Thread-safe.
 
-        A worker that has never run ends its first run at once, because the thread of that run may be about to begin.
+        If the worker has never run, its first run returns immediately.
+
+        Args:
+            now: Skip the grace period.
         """
-        self._program.order("now" if now else "stop")
+        self._runner.stop(now=now)
 
     def finish(self) -> None:
-        """Claim no more jobs, run the claimed ones, however long it takes, and stop. Any thread may call this."""
-        self._program.order("finish")
+        """Stop claiming, and shut down once the claimed jobs are done, however long that takes. Thread-safe."""
+        self._runner.stop(finish=True)
 
     def health(self) -> WorkerHealth:
-        """Return what the worker does and what became of its jobs. Any thread may call this."""
-        return self._program.health()
+        """Take a snapshot of the worker. Thread-safe.
+
+        Returns:
+            The state and per-queue totals of the current run, or of the calls to `drain` so far.
+        """
+        return self._runner.health()
+
+    @property
+    def stop_reason(self) -> StopReason | None:
+        """Why the last run ended: "requested", "signal", "burst", "max_jobs", "max_memory" or "error"."""
+        return self._runner.stop_reason
 
     @property
     def stopped_by(self) -> tuple[int, ...]:
-        """The numbers of the signals that stopped the last run."""
-        return self._program.stopped_by
+        """The numbers of the signals that the last run received."""
+        return tuple(self._runner.received_signals)
 
     @property
     def health_address(self) -> tuple[str, int] | None:
-        """Host and port on which ``run(health=…)`` answers."""
-        return self._program.health_address
+        """The host and port of the running health server, if any."""
+        return self._runner.health_address
 
-    # -- Tests ---------------------------------------------------------------------------------------------------------
+    # Testing
 
     def step(self, *, raises: bool = True) -> bool:
-        """Run one job that is ready, in this thread, and return whether there was one. See ``drain``."""
-        return self._program.stepper.drain(1, raises=raises) == 1
+        """Run one ready job in this thread, as `drain` would.
+
+        Args:
+            raises: Re-raise the task's exception after storing the outcome.
+
+        Returns:
+            Whether a job was ready.
+        """
+        return self._runner.inline().drain(1, raises=raises) == 1
 
     def drain(self, *, raises: bool = True, limit: int = 10_000) -> int:
-        """Run the jobs that are ready, in this thread, and return their number.
+        """Run all ready jobs and their hooks in this thread, one at a time. Intended for tests.
 
-        An exception in a task is recorded and then raised here, unless ``raises=False``. Nothing renews the claims,
-        only async tasks have a timeout, and tasks with ``processes=True`` run in this process.
+        Leases are not renewed, only async tasks can time out, and tasks with `processes=True` run in this process.
+
+        Args:
+            raises: Re-raise a task's exception after storing the outcome.
+            limit: Maximum number of jobs, as a guard against tasks that enqueue themselves.
+
+        Returns:
+            The number of attempts that ran.
+
+        Raises:
+            RuntimeError: If `limit` is reached, the worker is running, or this thread has a running event loop.
+
+        Example:
+            ```python
+            with app.testing():
+                send_receipt.enqueue(42)
+                assert app.drain() == 1
+            ```
         """
-        count = self._program.stepper.drain(limit, raises=raises)
-        if count == limit:
-            raise RuntimeError(f"{limit} jobs have run, and more may be ready: does a task enqueue itself?")
-        return count
+        return _check_drained(self._runner.inline().drain(limit, raises=raises), limit)
 
     async def adrain(self, *, raises: bool = True, limit: int = 10_000) -> int:
-        """Do what ``drain`` does, with async tasks on the running event loop and the others in a thread."""
-        count = await self._program.stepper.drain_async(limit, raises=raises)
-        if count == limit:
-            raise RuntimeError(f"{limit} jobs have run, and more may be ready: does a task enqueue itself?")
-        return count
+        """Like `drain`, with async tasks on the current event loop and sync tasks in a thread."""
+        return _check_drained(await self._runner.inline().adrain(limit, raises=raises), limit)
 
     @contextmanager
     def testing(self, url: str = "memory://") -> Generator[Testing]:
@@ -749,7 +832,7 @@ class App:
             try:
                 yield testing
             finally:
-                self._program.close()
+                self._runner.close()
                 testing.close()
 
     if not TYPE_CHECKING:  # Type checkers would accept any attribute.
@@ -767,3 +850,9 @@ def _check_specs(items: Iterable[JobSpec[R]], argument: str) -> list[JobSpec[R]]
         if not isinstance(spec, JobSpec):
             raise TypeError(f"{argument} must be a job spec from task.item(...), got {spec!r:.80}")
     return specs
+
+
+def _check_drained(count: int, limit: int) -> int:
+    if count == limit:
+        raise RuntimeError(f"{limit} jobs have run, and more may be ready: does a task enqueue itself?")
+    return count

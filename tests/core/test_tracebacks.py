@@ -12,7 +12,7 @@ import pytest
 
 from rota.core import tracebacks
 from rota.core.models import Reason
-from rota.worker.failures import error_text
+from rota.worker.errors import format_error
 
 HERE = f"{Path(__file__).parent.name}/{Path(__file__).name}"
 
@@ -67,7 +67,7 @@ def test_cause_is_the_innermost_application_frame(function: Callable[[], None], 
     with pytest.raises(BaseException) as caught:
         function()
 
-    error_type, where = tracebacks.parse_cause(tracebacks.error_cause(error_text(caught.value)))
+    error_type, where = tracebacks.parse_cause(tracebacks.error_cause(format_error(caught.value)))
 
     assert error_type == error
     assert where is not None

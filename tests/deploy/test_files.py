@@ -13,7 +13,7 @@ import pytest
 import rota
 from rota.cli.parser import COMMANDS, build_parser
 from support.wait import until
-from worker.http import Samples, samples
+from support.probes import Samples, samples
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json")

@@ -15,7 +15,7 @@ from support.wait import PATIENCE
 
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload(
-    ["rota.worker.program", "rota.client._sync.schedules", "rota.engines.sqlite", "rota.engines.postgres"]
+    ["rota.worker.runner", "rota.client._sync.schedules", "rota.engines.sqlite", "rota.engines.postgres"]
 )
 
 

@@ -10,66 +10,62 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
-from rota.worker import plan
-
-from .running import Program, Running, Worker
+from rota.worker import heartbeat
+from support.workers import WorkerProcess, WorkerThread
 
 
 @pytest.fixture
 def store(url: str) -> Iterator[rota.Store]:
-    """A store with the clock of its engine."""
     with rota.open(url) as store:
         yield store
 
 
 @pytest.fixture
 def clock() -> ManualClock:
-    """The clock of ``manual_store``."""
     return ManualClock()
 
 
 @pytest.fixture
 def manual_store(url: str, clock: ManualClock) -> Iterator[rota.Store]:
-    """A store whose clock the test moves."""
     with rota.open(url, clock=clock) as store:
         yield store
 
 
 @pytest.fixture
-def running() -> Iterator[Callable[..., Running]]:
-    """Start workers in threads. They stop after the test."""
-    started: list[Running] = []
+def running() -> Iterator[Callable[..., WorkerThread]]:
+    """Start workers in threads, and stop them after the test."""
+    workers: list[WorkerThread] = []
 
-    def start(worker: Worker, **options: Any) -> Running:
-        started.append(Running(worker, **options))
-        return started[-1]
+    def start(app: rota.App, **options: Any) -> WorkerThread:
+        workers.append(WorkerThread(app, **options))
+        return workers[-1]
 
     yield start
-    for one in started:
-        one.stop(now=True)
+    for worker in workers:
+        worker.stop(now=True)
 
 
 @pytest.fixture
-def start(url: str, tmp_path: Path) -> Iterator[Callable[..., Program]]:
-    """Start the program on the store of the test."""
-    started: list[Program] = []
+def start(url: str, tmp_path: Path) -> Iterator[Callable[..., WorkerProcess]]:
+    """Start workers in subprocesses, and kill them after the test."""
+    workers: list[WorkerProcess] = []
 
-    def start(how: str, seconds: float, grace: float | None, visibility: float = 30) -> Program:
-        started.append(Program(url, tmp_path / "notes", how, seconds, grace, visibility))
-        return started[-1]
+    def start(mode: str, seconds: float, grace: float | None, visibility: float = 30) -> WorkerProcess:
+        workers.append(WorkerProcess(url, tmp_path / "events", mode, seconds, grace, visibility))
+        return workers[-1]
 
     yield start
-    for one in started:
-        one.kill()
+    for worker in workers:
+        worker.kill()
 
 
 @pytest.fixture(params=["sync", "async"])
 def style(request: pytest.FixtureRequest) -> str:
-    """Whether the handler is a ``def`` or an ``async def``."""
+    """Whether the handler is a `def` or an `async def`."""
     return str(request.param)
 
 
 @pytest.fixture
 def frequent_renewals(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Renew claims of 60 seconds every 0.3 seconds. So none lapses on a busy machine."""
-    monkeypatch.setattr(plan, "_RENEWAL", 0.005)
+    """Renew 60-second leases every 0.3 seconds. Short leases would expire on a busy machine."""
+    monkeypatch.setattr(heartbeat, "RENEWAL_FRACTION", 0.005)

@@ -1,4 +1,4 @@
-"""What one process of a storm on queues with limits does.
+"""One process of the limit storm.
 
 It claims jobs until it is killed or its standard input is closed, and appends what it did to a log of its own.
 """
@@ -19,7 +19,7 @@ import rota
 QUEUES = ("mails", "reports")
 
 
-def take_part(url: str, seed: str, log_path: Path, visibility: float, longest: float) -> None:
+def run_worker(url: str, seed: str, log_path: Path, visibility: float, longest: float) -> None:
     rng = random.Random(seed)
     os.set_blocking(0, False)
     with rota.open(url) as store, open(log_path, "a", encoding="utf-8") as file:
@@ -35,8 +35,8 @@ def take_part(url: str, seed: str, log_path: Path, visibility: float, longest: f
                 log("claimed", job, job.claim_expires_at)
             for job in jobs:
                 time.sleep(rng.uniform(0, longest))
-                # From now on, the job may have ended.
+                # The lease may end at any moment from here on.
                 log("ending", job, time.time())
-                # If the server waits too long for a lock, the claim lapses.
+                # After a lock timeout, the lease simply expires.
                 with contextlib.suppress(rota.EngineBusy):
                     job.ack() if rng.random() < 0.7 else job.release()

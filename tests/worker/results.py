@@ -1,4 +1,4 @@
-"""Handlers that return their work instead of doing it. A process of a worker imports them."""
+"""Handlers that return their work instead of doing it."""
 
 from __future__ import annotations
 
@@ -64,21 +64,21 @@ FUNCTIONS: dict[str, Callable[[Any], Any]] = {
     "outcome": outcome,
 }
 MESSAGES = {
-    "coroutine": "returned a coroutine: write it and its decorators with async def, and await what they call",
+    "coroutine": "returned a coroutine that was never awaited",
     "generator": "returned a generator, so its body never ran",
     "async_generator": "returned a generator, so its body never ran",
-    "lazy": "returned a map, which has called nothing yet",
-    "awaitable": "returned a Request that is not awaited",
+    "lazy": "returned a lazy map",
+    "awaitable": "returned a Request that was never awaited",
     "outcome": "returned Fail(…): raise it",
 }
 
 
-class LoadsNowhere:
-    """A result that can be sent to another process, but not received there."""
+class Unloadable:
+    """A result that can be pickled but not unpickled."""
 
     def __reduce__(self) -> Any:
         return (int, ("no number",))
 
 
 def result_that_cannot_be_received(payload: Any) -> Any:
-    return LoadsNowhere()
+    return Unloadable()

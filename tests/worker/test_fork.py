@@ -1,4 +1,4 @@
-"""A process that forks while its worker runs: the child has none of it, and may run the same worker itself."""
+"""Forking while a worker runs."""
 
 from __future__ import annotations
 
@@ -10,24 +10,23 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import PATIENCE
-
-from .running import Running, Worker, until
+from support.wait import PATIENCE, until
+from support.workers import HandlerApp, WorkerThread
 
 pytestmark = pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_the_child_runs_it_too(store: rota.Store, url: str, running: Any) -> None:
+def test_forked_child_can_run_its_own_worker(store: rota.Store, url: str, running: Any) -> None:
     here, there = multiprocessing.Pipe()
-    worker = Worker(url)
+    worker = HandlerApp(url)
 
     @worker.handles("q")
     def handle(payload: Any) -> None:
         there.send((os.getpid(), payload))
         worker.stop()
 
-    one: Running = running(worker)
+    run: WorkerThread = running(worker)
     until(lambda: worker.health().state == "working")
 
     def child(to: Connection) -> None:
@@ -40,7 +39,7 @@ def test_the_child_runs_it_too(store: rota.Store, url: str, running: Any) -> Non
     assert here.poll(10)
     assert here.recv() == "idle"
     assert worker.health().state == "working"
-    one.stop()
+    run.stop()
     store.queue("q").enqueue("work")
     assert [here.recv() for _ in range(2) if here.poll(15)] == [(process.pid, "work"), "ended"]
     process.join(PATIENCE)
@@ -49,11 +48,10 @@ def test_the_child_runs_it_too(store: rota.Store, url: str, running: Any) -> Non
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-@pytest.mark.parametrize("how", ["thread", "loop"])
+@pytest.mark.parametrize("mode", ["thread", "loop"])
 @pytest.mark.parametrize("end", ["returns", "raises"])
-def test_a_child_of_a_handler_that_comes_back_is_ended(store: rota.Store, running: Any, how: str, end: str) -> None:
-    """It forgot to end, or the program it should become is not there. It must not go on with the worker's items."""
-    worker, ends = Worker(store), list[int]()
+def test_forked_child_that_returns_from_the_handler_exits(store: rota.Store, running: Any, mode: str, end: str) -> None:
+    worker, ends = HandlerApp(store), list[int]()
 
     def fork(payload: Any) -> Any:
         child = os.fork()
@@ -67,7 +65,7 @@ def test_a_child_of_a_handler_that_comes_back_is_ended(store: rota.Store, runnin
     async def afork(payload: Any) -> Any:
         return fork(payload)
 
-    worker.handles("q", concurrency=1)(fork if how == "thread" else afork)
+    worker.handles("q", concurrency=1)(fork if mode == "thread" else afork)
     queue = store.queue("q", keep_done=60)
     queue.enqueue_many(range(5))
     running(worker)

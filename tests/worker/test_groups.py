@@ -1,4 +1,4 @@
-"""Workers on ordered queues, on queues with limits, and on transports."""
+"""Workers on ordered queues, group limits and transports."""
 
 from __future__ import annotations
 
@@ -11,15 +11,14 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
-
-from .running import Worker, as_style, counts, is_empty, until
+from support.wait import until
+from support.workers import HandlerApp, as_style, counts, is_empty
 
 
 @pytest.mark.parametrize("kind", ["ordered queue", "transport"])
-def test_the_jobs_of_a_group_run_in_order_and_one_at_a_time(
+def test_ordered_groups_stay_in_order_across_retries_and_workers(
     store: rota.Store, running: Any, style: str, kind: str
 ) -> None:
-    """Also if some need several attempts, and two workers share the queue."""
     lock, order, active = threading.Lock(), defaultdict[str | None, list[Any]](list), defaultdict[str | None, int](int)
 
     def act(job: Any) -> None:
@@ -43,7 +42,7 @@ def test_the_jobs_of_a_group_run_in_order_and_one_at_a_time(
         items = [rota.JobSpec(number, group=f"g{number % 3}") for number in range(60)]
         store.queue("q", ordered=True).enqueue_many(items)
     for _ in range(2):
-        worker = Worker(store)
+        worker = HandlerApp(store)
         options: Any = {} if kind == "transport" else {"ordered": True}
         worker.handles("q", concurrency=4, **options)(act if style == "sync" else act_async)
         running(worker)
@@ -51,13 +50,13 @@ def test_the_jobs_of_a_group_run_in_order_and_one_at_a_time(
     assert order == {f"g{group}": list(range(group, 60, 3)) for group in range(3)}
 
 
-def test_a_limit_per_group_holds_for_all_workers(store: rota.Store, running: Any) -> None:
-    lock, active, most = threading.Lock(), defaultdict[str | None, int](int), defaultdict[str | None, int](int)
+def test_group_limit_holds_across_workers(store: rota.Store, running: Any) -> None:
+    lock, active, peak = threading.Lock(), defaultdict[str | None, int](int), defaultdict[str | None, int](int)
 
     def handle(job: rota.Job) -> None:
         with lock:
             active[job.group] += 1
-            most[job.group] = max(most[job.group], active[job.group])
+            peak[job.group] = max(peak[job.group], active[job.group])
         time.sleep(0.005)
         with lock:
             active[job.group] -= 1
@@ -65,16 +64,16 @@ def test_a_limit_per_group_holds_for_all_workers(store: rota.Store, running: Any
     queue = store.queue("q", max_running_per_group=2)
     queue.enqueue_many([rota.JobSpec(number, group="large") for number in range(40)])
     queue.enqueue_many([rota.JobSpec(number, group="small") for number in range(3)])
-    workers = [Worker(store), Worker(store)]
+    workers = [HandlerApp(store), HandlerApp(store)]
     for worker in workers:
         worker.handles("q", max_running_per_group=2, concurrency=5)(handle)
         running(worker)
     until(lambda: is_empty(queue))
-    assert most["large"] == 2 >= most["small"]
+    assert peak["large"] == 2 >= peak["small"]
 
 
-def test_a_worker_stores_the_options_of_the_line(manual_store: rota.Store) -> None:
-    worker = Worker(manual_store)
+def test_worker_stores_declared_queue_options(manual_store: rota.Store) -> None:
+    worker = HandlerApp(manual_store)
     worker.handles("q", max_running_per_group=1, on_dead="pause")(lambda payload: None)
     manual_store.queue("q").enqueue(1)
     assert worker.step()
@@ -82,8 +81,8 @@ def test_a_worker_stores_the_options_of_the_line(manual_store: rota.Store) -> No
         manual_store.queue("q", max_running_per_group=2).enqueue(1)
 
 
-def test_a_dead_job_pauses_its_group_if_the_queue_says_so(manual_store: rota.Store, clock: ManualClock) -> None:
-    worker, seen = Worker(manual_store), list[Any]()
+def test_dead_job_pauses_its_group_with_on_dead_pause(manual_store: rota.Store, clock: ManualClock) -> None:
+    worker, seen = HandlerApp(manual_store), list[Any]()
 
     @worker.handles("q", ordered=True, on_dead="pause")
     def handle(job: rota.Job) -> None:
@@ -103,8 +102,8 @@ def test_a_dead_job_pauses_its_group_if_the_queue_says_so(manual_store: rota.Sto
 
 
 @pytest.mark.parametrize("kind", ["queue", "transport"])
-def test_a_floor_leaves_jobs_with_a_lower_priority_to_others(manual_store: rota.Store, kind: str) -> None:
-    worker, seen = Worker(manual_store), list[int]()
+def test_min_priority_leaves_lower_priorities_alone(manual_store: rota.Store, kind: str) -> None:
+    worker, seen = HandlerApp(manual_store), list[int]()
     worker.handles("q", min_priority=5)(lambda job: seen.append(job.priority))
     for number in range(20):
         if kind == "queue":
@@ -115,9 +114,8 @@ def test_a_floor_leaves_jobs_with_a_lower_priority_to_others(manual_store: rota.
     assert seen == [5] * 10
 
 
-def test_a_lapsed_event_is_delivered_again(store: rota.Store, running: Any, style: str) -> None:
-    """The claims of a transport have the visibility of the worker, too."""
-    worker = Worker(store)
+def test_event_with_expired_lease_is_redelivered(store: rota.Store, running: Any, style: str) -> None:
+    worker = HandlerApp(store)
     worker.handles("t", visibility=5)(as_style(style, lambda payload: None))
     store.transport("t").publish("g", 1)
     assert store.transport("t").claim("crashed", visibility=0.2) is not None

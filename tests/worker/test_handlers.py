@@ -1,4 +1,4 @@
-"""Functions that handle the jobs of a queue from any producer, and outboxes (X5)."""
+"""Queue handlers, outboxes and draining."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from rota.testing import ManualClock
 def handle(job: rota.Job) -> None: ...
 
 
-def test_a_handler_gets_the_jobs_that_no_task_handles(manual_store: rota.Store) -> None:
+def test_queue_handler_receives_jobs_that_match_no_task(manual_store: rota.Store) -> None:
     app, seen = rota.App(manual_store), list[Any]()
 
     @app.handler("q")
@@ -32,8 +32,8 @@ def test_a_handler_gets_the_jobs_that_no_task_handles(manual_store: rota.Store) 
     assert seen == [1, ("other", "x"), (None, "y")]
 
 
-def test_an_outbox_is_delivered(manual_store: rota.Store, clock: ManualClock) -> None:
-    """By a worker on the store that has opened it, or by an app that names its function."""
+def test_outbox_is_delivered(manual_store: rota.Store, clock: ManualClock) -> None:
+    """Contract: X5."""
     tries: list[Any] = []
 
     def deliver(payload: Any) -> None:
@@ -56,7 +56,7 @@ def test_an_outbox_is_delivered(manual_store: rota.Store, clock: ManualClock) ->
     assert tries[-1] == 3
 
 
-def test_a_second_handler_of_the_same_queue_is_refused() -> None:
+def test_second_handler_for_a_queue_is_rejected() -> None:
     app = rota.App()
     app.handler("q")(handle)
     app.handler("q")(handle)
@@ -65,7 +65,7 @@ def test_a_second_handler_of_the_same_queue_is_refused() -> None:
 
 
 @pytest.mark.parametrize("decorator", ["handler", "outbox"])
-def test_a_decorator_without_the_name_of_the_queue(decorator: str) -> None:
+def test_handler_decorator_requires_a_queue_name(decorator: str) -> None:
     with pytest.raises(TypeError, match=r'name the queue, as in @app.handler\("name"\)'):
         getattr(rota.App(), decorator)(handle)
 
@@ -83,12 +83,12 @@ def test_a_decorator_without_the_name_of_the_queue(decorator: str) -> None:
     ],
     ids=str,
 )
-def test_options_of_a_queue_are_checked_at_once(options: Any, error: type[Exception]) -> None:
+def test_queue_options_are_validated_at_once(options: Any, error: type[Exception]) -> None:
     with pytest.raises(error):
         rota.App().queue("q", **options)
 
 
-def test_an_app_without_tasks_or_with_a_wrong_store() -> None:
+def test_misconfigured_app_is_rejected() -> None:
     app = rota.App("memory://")
     with pytest.raises(RuntimeError, match=r"no tasks: decorate functions with @app.task"):
         app.run()
@@ -98,7 +98,7 @@ def test_an_app_without_tasks_or_with_a_wrong_store() -> None:
         rota.App(modules="shop.mails")
 
 
-def test_outcomes_with_wrong_arguments() -> None:
+def test_retry_fail_and_snooze_validate_their_arguments() -> None:
     for make, error in (
         (lambda: rota.Retry(delay="x"), TypeError),  # type: ignore[arg-type]
         (lambda: rota.Retry(delay=float("nan")), ValueError),
@@ -109,10 +109,7 @@ def test_outcomes_with_wrong_arguments() -> None:
             make()
 
 
-# -- Draining ----------------------------------------------------------------------------------------------------------
-
-
-def test_queues_take_turns_in_the_thread_of_the_test(manual_store: rota.Store) -> None:
+def test_drain_visits_queues_round_robin(manual_store: rota.Store) -> None:
     app, seen = rota.App(manual_store), list[str]()
     for name in ("a", "b"):
         app.handler(name)(lambda job: seen.append(job.queue))
@@ -124,7 +121,7 @@ def test_queues_take_turns_in_the_thread_of_the_test(manual_store: rota.Store) -
     assert [(queue.name, queue.acked) for queue in app.health().queues] == [("a", 2), ("b", 2)]
 
 
-def test_a_running_event_loop_drains_with_await(manual_store: rota.Store) -> None:
+def test_running_event_loop_requires_adrain(manual_store: rota.Store) -> None:
     app = rota.App(manual_store)
     app.handler("q")(handle)
     manual_store.queue("q").enqueue(1)
@@ -138,7 +135,7 @@ def test_a_running_event_loop_drains_with_await(manual_store: rota.Store) -> Non
     asyncio.run(main())
 
 
-def test_ctrl_c_during_a_drain_is_a_failed_attempt(manual_store: rota.Store) -> None:
+def test_keyboard_interrupt_during_drain_fails_the_attempt_and_propagates(manual_store: rota.Store) -> None:
     app, queue = rota.App(manual_store), manual_store.queue("q")
 
     @app.handler("q")
@@ -152,7 +149,7 @@ def test_ctrl_c_during_a_drain_is_a_failed_attempt(manual_store: rota.Store) -> 
     assert job.attempts == 1
 
 
-def test_a_task_that_enqueues_itself_does_not_drain_for_ever(manual_store: rota.Store) -> None:
+def test_drain_stops_at_its_limit(manual_store: rota.Store) -> None:
     app = rota.App(manual_store)
 
     @app.task

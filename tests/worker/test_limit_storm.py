@@ -1,4 +1,4 @@
-"""Limits are never exceeded, whatever races or is killed (R1, R2, L10)."""
+"""Limits hold under races and crashes."""
 
 from __future__ import annotations
 
@@ -18,16 +18,13 @@ from rota.testing import ManualClock
 from support.forks import Fork
 from support.wait import until
 
-from .limit_storm import QUEUES, take_part
+from .limit_storm import QUEUES, run_worker
 
 VISIBILITY = 2.0
 
 
-# -- Rates -------------------------------------------------------------------------------------------------------------
-
-
 def assert_within(times: list[float], rate: rota.Rate) -> None:
-    """Check that no stretch of time has more starts than the rate allows, with half an interval of tolerance."""
+    """Assert that no time window exceeds the rate, with half an interval of tolerance."""
     gap = rate.per / rate.count
     for first in range(len(times)):
         for last in range(first, min(len(times), first + 2 * rate.count + rate.burst)):
@@ -36,13 +33,13 @@ def assert_within(times: list[float], rate: rota.Rate) -> None:
 
 
 @pytest.mark.parametrize("burst", [pytest.param(1, marks=pytest.mark.long), 5])
-def test_racing_threads_use_a_rate_and_do_not_exceed_it(
+def test_racing_threads_saturate_a_rate_without_exceeding_it(
     manual_store: rota.Store, clock: ManualClock, burst: int, seed: str
 ) -> None:
-    """Three minutes with 60 jobs each, while claims come up to 0.1 s late. Contract: R2."""
+    """Contract: R2."""
     rng, began = random.Random(seed), clock.now()
     rate = rota.Rate(60, per=60, burst=burst)
-    queues = [manual_store.queue("line", rate=rate) for _ in range(4)]
+    queues = [manual_store.queue("q", rate=rate) for _ in range(4)]
     queues[0].enqueue_many(range(400))
     times: list[float] = []
 
@@ -51,7 +48,7 @@ def test_racing_threads_use_a_rate_and_do_not_exceed_it(
 
     with ThreadPoolExecutor(4) as threads:
         while clock.now() < began + 180:
-            times += [claimed_at for found in threads.map(claim, queues) for claimed_at in found]
+            times += [claimed_at for collected in threads.map(claim, queues) for claimed_at in collected]
             next_due_at = queues[0].stats().next_due_at
             assert next_due_at is not None
             clock.set(max(next_due_at, clock.now()) + rng.uniform(0, 0.1))
@@ -61,8 +58,8 @@ def test_racing_threads_use_a_rate_and_do_not_exceed_it(
     assert len(times) >= 0.98 * 180
 
 
-def test_racing_threads_do_not_exceed_the_rate_of_a_group(store: rota.Store, seed: str) -> None:
-    """In queues with different limits, claims lapse, and jobs are retried and released. Contract: R2, L10."""
+def test_racing_threads_respect_group_rates(store: rota.Store, seed: str) -> None:
+    """Contract: R2, L10."""
     queues = [
         store.queue(f"{limit}", rate_per_group="20/s burst 2", max_running_per_group=limit, max_attempts=None)
         for limit in (1, 3, None)
@@ -72,26 +69,23 @@ def test_racing_threads_do_not_exceed_the_rate_of_a_group(store: rota.Store, see
     end = time.monotonic() + 1
 
     def work(number: int) -> list[tuple[str | None, float]]:
-        rng, found = random.Random(f"{seed} {number}"), []
+        rng, collected = random.Random(f"{seed} {number}"), []
         while time.monotonic() < end:
             queue = rng.choice(queues)
             for job in queue.claim_batch("worker", rng.randint(1, 12), visibility=rng.choice([0.01, 60])):
-                found.append((job.group, job.claimed_at))
+                collected.append((job.group, job.claimed_at))
                 rng.choice([job.ack, job.ack, job.release, lambda job=job: job.retry(delay=0), bool])()
-        return found
+        return collected
 
     times = defaultdict(list)
     with ThreadPoolExecutor(6) as threads:
-        for found in threads.map(work, range(6)):
-            for group, claimed_at in found:
+        for collected in threads.map(work, range(6)):
+            for group, claimed_at in collected:
                 times[group].append(claimed_at)
 
     assert len(times) == 30
     for starts in times.values():
         assert_within(sorted(starts), rota.Rate(20, per=1, burst=2))
-
-
-# -- Processes ---------------------------------------------------------------------------------------------------------
 
 
 class Storm:
@@ -105,7 +99,7 @@ class Storm:
     def start(self) -> None:
         self.started += 1
         log = self.folder / f"{self.started}.log"
-        self.processes.append(Fork(take_part, self.url, f"{self.seed} {self.started}", log, VISIBILITY, self.longest))
+        self.processes.append(Fork(run_worker, self.url, f"{self.seed} {self.started}", log, VISIBILITY, self.longest))
 
     def kill(self) -> None:
         self.processes.pop(0).kill()
@@ -115,13 +109,13 @@ class Storm:
             process.finish()
 
     def logged(self) -> dict[str, list[tuple[float, float]]]:
-        """Return when each claim began, and until when it was certainly valid, by queue."""
+        """Return the periods during which each lease was certainly valid, by queue."""
         spans: dict[tuple[Any, ...], tuple[float, float]] = {}
         for log in self.folder.glob("*.log"):
             for line in log.read_text().splitlines():
                 if line.endswith("]"):
-                    event, queue, id, claimed_at, until = json.loads(line)
-                    claim = queue, id, claimed_at
+                    event, queue, job_id, claimed_at, until = json.loads(line)
+                    claim = queue, job_id, claimed_at
                     spans[claim] = claimed_at, until if event == "claimed" else min(until, spans[claim][1])
         by_queue = defaultdict(list)
         for (queue, *_), span in spans.items():
@@ -137,22 +131,22 @@ def storm(url: str, tmp_path: Path, seed: str, request: pytest.FixtureRequest) -
         storm.kill()
 
 
-def most_at_once(spans: list[tuple[float, float]]) -> int:
-    """Return how many of these spans overlap at most."""
+def max_overlap(spans: list[tuple[float, float]]) -> int:
+    """Return the maximum number of overlapping spans."""
     changes = sorted([(begin, 1) for begin, end in spans if end > begin] + [(end, -1) for begin, end in spans])
-    running = most = 0
+    running = peak = 0
     for _, change in changes:
         running += change
-        most = max(most, running)
-    return most
+        peak = max(peak, running)
+    return peak
 
 
 @pytest.mark.parametrize(
     "engine", ["sqlite", "postgresql", pytest.param("valkey", marks=pytest.mark.long)], indirect=True
 )
 @pytest.mark.parametrize("storm", [0.1], indirect=True)
-def test_killed_workers_neither_exceed_a_limit_nor_keep_its_places(store: rota.Store, storm: Storm) -> None:
-    """Eight processes, two queues with a limit of 5 each, and one of 7 that they share. Contract: R1, L10."""
+def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.Store, storm: Storm) -> None:
+    """Contract: R1, L10."""
     store.limit("shared", max_running=7)
     for name in QUEUES:
         store.queue(name, max_running=5, limits=["shared"]).enqueue_many(
@@ -162,7 +156,7 @@ def test_killed_workers_neither_exceed_a_limit_nor_keep_its_places(store: rota.S
         storm.start()
 
     for _ in range(2):
-        # The places of killed workers are free again after their claims have lapsed.
+        # A killed worker's capacity is freed when its leases expire.
         until(lambda: store.limits()[0].running == 7)
         storm.kill()
         storm.start()
@@ -171,8 +165,8 @@ def test_killed_workers_neither_exceed_a_limit_nor_keep_its_places(store: rota.S
     storm.finish()
 
     spans = storm.logged()
-    assert all(most_at_once(spans[name]) <= 5 for name in QUEUES)
-    assert most_at_once([span for name in QUEUES for span in spans[name]]) <= 7
+    assert all(max_overlap(spans[name]) <= 5 for name in QUEUES)
+    assert max_overlap([span for name in QUEUES for span in spans[name]]) <= 7
 
 
 @pytest.mark.parametrize(
@@ -183,9 +177,7 @@ def test_killed_workers_neither_exceed_a_limit_nor_keep_its_places(store: rota.S
 @pytest.mark.parametrize(
     ("rate", "seconds"), [("20/s burst 3", 3), pytest.param("60/m", 50, marks=pytest.mark.long)], ids=str
 )
-def test_racing_processes_do_not_exceed_a_shared_rate(
-    store: rota.Store, storm: Storm, rate: str, seconds: float
-) -> None:
+def test_racing_processes_respect_a_shared_rate(store: rota.Store, storm: Storm, rate: str, seconds: float) -> None:
     """Contract: R2, L10."""
     store.limit("shared", rate=rate)
     for name in QUEUES:

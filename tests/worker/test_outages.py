@@ -1,4 +1,4 @@
-"""Workers go on after lost connections, restarts of the database, and writers that hold it for long."""
+"""Workers survive lost connections, database restarts and long-held locks."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ import rota
 from support.postgres import Server
 from support.proxy import proxy
 from support.valkey import Server as ValkeyServer
-
-from .running import Running, Worker, is_empty, until
+from support.wait import until
+from support.workers import SQLITE, HandlerApp, WorkerThread, is_empty
 
 POSTGRES = pytest.mark.parametrize("engine", ["postgresql"], indirect=True)
 
 
-def noting(target: str | rota.Store) -> tuple[Worker, list[Any]]:
-    worker, starts = Worker(target), list[Any]()
+def tracking_app(target: str | rota.Store) -> tuple[HandlerApp, list[Any]]:
+    worker, starts = HandlerApp(target), list[Any]()
 
     @worker.handles("q", visibility=3)
     async def handle(payload: Any) -> None:
@@ -36,9 +36,8 @@ def noting(target: str | rota.Store) -> tuple[Worker, list[Any]]:
 
 
 @POSTGRES
-def test_terminated_sessions(url: str, postgres_server: Server, running: Any) -> None:
-    """Also the session that listens for wake-ups."""
-    worker, starts = noting(url)
+def test_worker_survives_terminated_sessions(url: str, postgres_server: Server, running: Any) -> None:
+    worker, starts = tracking_app(url)
     running(worker)
     for payload in ("first", "second"):
         with rota.open(url) as store:
@@ -48,28 +47,27 @@ def test_terminated_sessions(url: str, postgres_server: Server, running: Any) ->
 
 
 @POSTGRES
-def test_swallowed_traffic_and_cut_connections(url: str) -> None:
-    with proxy(url) as between, rota.open(url) as store:
-        worker, starts = noting(between.url)
-        run = Running(worker)
+def test_worker_survives_dropped_traffic_and_reset_connections(url: str) -> None:
+    with proxy(url) as gateway, rota.open(url) as store:
+        worker, starts = tracking_app(gateway.url)
+        run = WorkerThread(worker)
         queue = store.queue("q")
         queue.enqueue("first")
         until(lambda: "first" in starts)
-        between.silent = True
+        gateway.silent = True
         time.sleep(1)
         queue.enqueue("swallowed")
         time.sleep(2)
         assert "swallowed" not in starts
-        between.silent = False
-        between.cut()
+        gateway.silent = False
+        gateway.cut()
         until(lambda: "swallowed" in starts)
         run.stop()
 
 
 @POSTGRES
-def test_sessions_that_end_again_and_again(url: str, postgres_server: Server, running: Any) -> None:
-    """Each job is delivered, and none becomes a dead letter."""
-    worker, starts = noting(url)
+def test_no_job_is_lost_while_sessions_keep_being_terminated(url: str, postgres_server: Server, running: Any) -> None:
+    worker, starts = tracking_app(url)
     over, database = threading.Event(), urlsplit(url).path.lstrip("/")
 
     def storm() -> None:
@@ -83,7 +81,7 @@ def test_sessions_that_end_again_and_again(url: str, postgres_server: Server, ru
         with rota.open(url) as store:
             queue = store.queue("q", max_attempts=50)
             for number in range(400):
-                # The key makes it safe to repeat a call whose outcome is not known.
+                # The unique key makes it safe to retry after `OutcomeUnknown`.
                 while True:
                     try:
                         queue.enqueue(number, unique_key=f"k{number}", unique_for=600)
@@ -102,12 +100,12 @@ def test_sessions_that_end_again_and_again(url: str, postgres_server: Server, ru
 
 
 @POSTGRES
-def test_a_worker_that_starts_before_its_database(url: str) -> None:
-    with proxy(url) as between:
-        address = between.url
+def test_worker_can_start_before_its_database(url: str) -> None:
+    with proxy(url) as gateway:
+        address = gateway.url
     with rota.open(url) as store:
         store.queue("q").enqueue("work")
-    worker, starts = noting(address)
+    worker, starts = tracking_app(address)
 
     async def give_up() -> None:
         with pytest.raises(TimeoutError):
@@ -115,7 +113,7 @@ def test_a_worker_that_starts_before_its_database(url: str) -> None:
 
     asyncio.run(give_up())
     assert worker.health().state == "idle"
-    run = Running(worker)
+    run = WorkerThread(worker)
     time.sleep(1)
     assert run.is_alive()
     with proxy(url, port=int(urlsplit(address).port or 0)):
@@ -123,11 +121,11 @@ def test_a_worker_that_starts_before_its_database(url: str) -> None:
         run.stop()
 
 
-@pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
-def test_a_writer_that_blocks_the_file_longer_than_the_busy_timeout(url: str, sqlite_file: Path) -> None:
+@SQLITE
+def test_worker_survives_locks_longer_than_the_busy_timeout(url: str, sqlite_file: Path) -> None:
     with rota.open(url, busy_timeout=0.1) as store, rota.open(url, busy_timeout=20) as patient:
-        worker, starts = noting(store)
-        run = Running(worker)
+        worker, starts = tracking_app(store)
+        run = WorkerThread(worker)
         queue = patient.queue("q", max_attempts=50)
         queue.enqueue_many(range(200))
         with closing(sqlite3.connect(sqlite_file, isolation_level=None, timeout=20)) as writer:
@@ -140,9 +138,6 @@ def test_a_writer_that_blocks_the_file_longer_than_the_busy_timeout(url: str, sq
         assert set(starts) == set(range(205))
         assert queue.stats().dead == 0
         run.stop()
-
-
-# -- Passwords ---------------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(params=["postgresql", "valkey"])
@@ -174,26 +169,26 @@ def replace_password(request: pytest.FixtureRequest) -> Iterator[tuple[str, Call
         yield server.dsn().replace("postgres@", "ada:right@"), replace
 
 
-def test_a_password_that_is_refused(
+def test_rejected_password_is_fatal_only_at_start_up(
     replace_password: tuple[str, Callable[[str], None]], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """It ends a worker that starts, but not one that runs, because the password may be being replaced."""
+    """A running worker keeps retrying, because the password may be mid-rotation."""
     url, replace = replace_password
     replace("wrong")
-    run = Running(noting(url)[0])
+    run = WorkerThread(tracking_app(url)[0])
     run.join()
     assert isinstance(run.error, rota.EngineUnavailable)
     assert re.search("WRONGPASS|password authentication failed", str(run.error))
 
     replace("right")
-    worker, starts = noting(url)
-    run = Running(worker)
+    worker, starts = tracking_app(url)
+    run = WorkerThread(worker)
     until(lambda: worker.health().state == "working")
 
     def is_noticed() -> bool:
-        # A session that was being opened during the last change is only ended by another one.
+        # A session that was connecting during the previous change survives it.
         replace("wrong")
-        return "store_failing" in caplog.text
+        return "store_unavailable" in caplog.text
 
     until(is_noticed)
     time.sleep(1)

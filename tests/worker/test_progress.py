@@ -1,4 +1,4 @@
-"""What tasks report about their progress. Contract: Q16."""
+"""Progress reports. Contract: Q16."""
 
 from __future__ import annotations
 
@@ -8,18 +8,16 @@ from collections.abc import Callable
 import pytest
 
 import rota
-from rota.worker import plan
-from support.wait import FOREVER, PATIENCE
+from rota.worker import heartbeat
+from support.wait import FOREVER, PATIENCE, until
+from support.workers import SQLITE, WorkerThread, counts
+from worker.process_app import act, app
 
-from .in_processes import act, app
-from .running import Running, counts, until
 
-
-def test_progress_is_stored_while_the_job_runs(
-    store: rota.Store, running: Callable[..., Running], monkeypatch: pytest.MonkeyPatch
+def test_progress_is_stored_before_the_lease_needs_renewal(
+    store: rota.Store, running: Callable[..., WorkerThread], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A renewal comes earlier than the claim needs it."""
-    monkeypatch.setattr(plan, "_RENEWAL", FOREVER)
+    monkeypatch.setattr(heartbeat, "RENEWAL_FRACTION", FOREVER)
     own, was_seen = rota.App(store), threading.Event()
 
     @own.task
@@ -39,8 +37,8 @@ def test_progress_is_stored_while_the_job_runs(
     assert (last.result, last.progress) == (100, (1.0, ""))
 
 
-@pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
-def test_progress_of_a_task_in_another_process(store: rota.Store, running: Callable[..., Running]) -> None:
+@SQLITE
+def test_child_process_can_report_progress(store: rota.Store, running: Callable[..., WorkerThread]) -> None:
     app.bind(store)
     result = act.enqueue("progress", [0.5, "half"])
     running(app)

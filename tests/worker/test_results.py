@@ -1,4 +1,4 @@
-"""What handlers return: results that are kept, and values that show that the work was not done."""
+"""Return values: stored results, and values which show that the work was never done."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 import rota
-
-from . import results
-from .running import Worker, as_style, counts, record, until
+from support.wait import until
+from support.workers import MEMORY, HandlerApp, as_style, counts, record
+from worker import results
 
 
 @dataclass
@@ -31,41 +31,39 @@ class Detached:
     [
         ({"pages": 3}, {"pages": 3}, None),
         (None, None, None),
-        ({"pages": {3}}, None, "dict with a set"),
+        ({"pages": {3}}, None, "dict"),
         (Detached(), None, "Detached"),
     ],
     ids=["dict", "None", "set", "row"],
 )
-def test_a_result_that_cannot_be_stored_is_dropped(
+def test_unstorable_result_is_dropped_and_the_job_succeeds(
     manual_store: rota.Store, style: str, result: Any, kept: Any, dropped: str | None, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The work is done, and must not be done again."""
-    worker, queue = Worker(manual_store), manual_store.queue("q", keep_done=60)
+    worker, queue = HandlerApp(manual_store), manual_store.queue("q", keep_done=60)
     worker.handles("q")(as_style(style, lambda payload: result))
-    id = queue.enqueue(5)
+    job_id = queue.enqueue(5)
     assert worker.drain() == 1
     worker.close()
-    job = record(queue, id)
+    job = record(queue, job_id)
     assert (job.state, job.result) == ("done", kept)
     logged = [(log.__dict__["returned"], log.__dict__["job_id"]) for log in caplog.records if "returned" in vars(log)]
-    assert logged == ([] if dropped is None else [(dropped, id)])
+    assert logged == ([] if dropped is None else [(dropped, job_id)])
 
 
 @pytest.mark.parametrize("result", [{"pages": 3}, Order(7), [1, "two"], "done", None])
-def test_a_typed_codec_does_not_bind_the_result(manual_store: rota.Store, result: Any) -> None:
+def test_typed_codec_does_not_constrain_results(manual_store: rota.Store, result: Any) -> None:
     codec = rota.TypedCodec(Order)
-    worker, queue = Worker(manual_store), manual_store.queue("q", keep_done=60, codec=codec)
+    worker, queue = HandlerApp(manual_store), manual_store.queue("q", keep_done=60, codec=codec)
     worker.handles("q", codec=codec)(lambda job: result)
     by_worker, by_hand = queue.enqueue_many([Order(5), Order(6)])
     assert worker.step()
     job = queue.claim_one()
     assert job is not None
     assert job.ack(result)
-    assert [record(queue, id).result for id in (by_worker, by_hand)] == [result, result]
+    assert [record(queue, job_id).result for job_id in (by_worker, by_hand)] == [result, result]
 
 
-def test_a_payload_that_cannot_be_decoded_makes_a_dead_letter(manual_store: rota.Store) -> None:
-    """The other jobs of the batch are handled."""
+def test_undecodable_payload_is_dead_lettered(manual_store: rota.Store) -> None:
 
     class Fragile:
         def encode(self, value: Any) -> str:
@@ -76,7 +74,7 @@ def test_a_payload_that_cannot_be_decoded_makes_a_dead_letter(manual_store: rota
                 raise ValueError("what is a 2?")
             return int(text)
 
-    worker, seen = Worker(manual_store), list[Any]()
+    worker, seen = HandlerApp(manual_store), list[Any]()
     worker.handles("q", codec=Fragile())(seen.append)
     queue = manual_store.queue("q", codec=Fragile())
     queue.enqueue_many([1, 2, 3])
@@ -87,26 +85,23 @@ def test_a_payload_that_cannot_be_decoded_makes_a_dead_letter(manual_store: rota
     assert "what is a 2?" in (dead.last_error or "")
 
 
-# -- Work that was not done --------------------------------------------------------------------------------------------
-
-
 @pytest.mark.filterwarnings("error")
-@pytest.mark.parametrize("engine", ["memory"], indirect=True)
+@MEMORY
 @pytest.mark.parametrize("what", results.MESSAGES)
-class TestWorkThatWasNotDone:
-    """An ack would lose the job. Python must not warn of a forgotten coroutine either."""
+class TestUnfinishedWork:
+    """An ack would lose the job. There must be no "never awaited" warning either."""
 
     def check(self, queue: rota.Queue) -> None:
         (dead,) = queue.dead_letters()
         assert results.MESSAGES[dead.name or ""] in (dead.last_error or "")
 
-    @pytest.mark.parametrize("how", ["step", "run"])
-    def test_in_a_worker(self, store: rota.Store, running: Any, style: str, what: str, how: str) -> None:
-        worker, queue = Worker(store), store.queue("q", max_attempts=1)
+    @pytest.mark.parametrize("mode", ["step", "run"])
+    def test_job_fails(self, store: rota.Store, running: Any, style: str, what: str, mode: str) -> None:
+        worker, queue = HandlerApp(store), store.queue("q", max_attempts=1)
         function = results.FUNCTIONS[what]
         worker.handles("q")(as_style(style, function))
         queue.enqueue("payload", name=what)
-        if how == "step":
+        if mode == "step":
             assert worker.step()
             worker.close()
         else:
@@ -115,9 +110,8 @@ class TestWorkThatWasNotDone:
         self.check(queue)
 
 
-def test_a_task_that_runs_is_a_result_like_any_other(manual_store: rota.Store) -> None:
-    """It cannot be stored, but the work was begun."""
-    worker = Worker(manual_store)
+def test_returning_a_running_asyncio_task_succeeds(manual_store: rota.Store) -> None:
+    worker = HandlerApp(manual_store)
 
     @worker.handles("q")
     async def handle(payload: Any) -> Any:
@@ -129,8 +123,7 @@ def test_a_task_that_runs_is_a_result_like_any_other(manual_store: rota.Store) -
     worker.close()
 
 
-def test_a_job_that_a_task_has_enqueued_is_a_result_like_any_other(manual_store: rota.Store) -> None:
-    """It can be awaited, but another attempt would enqueue it again."""
+def test_returning_an_enqueue_result_succeeds(manual_store: rota.Store) -> None:
     app = rota.App(manual_store)
 
     @app.task

@@ -1,7 +1,10 @@
-"""The worker, which claims jobs and calls their handlers.
+"""The worker: claims jobs, runs their handlers and stores the outcomes.
 
-``plan`` decides, as pure functions. ``registry`` and ``signature`` know the handlers. ``runtime`` starts the threads:
-``claiming`` claims jobs, ``coroutines``, ``threads`` and ``processes`` run their handlers, ``renewing`` renews the
-claims, ``recording`` records the outcomes, and ``sweeping`` sweeps the queues. ``stepping`` does all of this in one
-thread, for tests.
+A job passes through four stages:
+
+    Fetcher -> Dispatcher -> Executor -> Completer
+    (claim)    (await slot)  (run)       (settle)
+
+Meanwhile `Heartbeat` renews its lease and `Watchdog` enforces its timeout. Logs, metrics, tracing, reports and hooks
+subscribe to `Events`. `Worker` wires these parts together, and `Runner` connects it to an app.
 """

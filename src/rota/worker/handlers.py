@@ -1,210 +1,179 @@
-"""The functions that handle the jobs of a queue, as the worker calls them."""
+"""Calls tasks and queue handlers through their middleware, and turns what happens into a `Decision`."""
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import inspect
-from collections.abc import Callable, Sequence
+import random
+import sys
+import traceback
+from collections.abc import Callable
 from typing import Any, Literal
 
-from rota.client._sync.store import Store
-from rota.core import units
+from rota.client.awaited import Awaited
 from rota.core.codecs import Codec
+from rota.errors import PayloadError
 from rota.tasks.context import running_job
-from rota.tasks.registry import JobHandler, Registry, first_options, running_app
-from rota.tasks.resources import Resource, open_resources, aopen_resources
-from rota.tasks.task import TaskDefinition
+from rota.tasks.definitions import JobHandler, TaskDefinition
+from rota.tasks.outcomes import Fail, Retry, Snooze
+from rota.tasks.registry import Registry
+from rota.tasks.resources import aopen_resources, open_resources
 from rota.worker import django
-from rota.worker.failures import ProcessError, check_return_value
+from rota.worker.errors import UnknownTask, UnreadablePayload, unwrap_group
+from rota.worker.policy import Decision, decide_error, defer
 
-DEFAULT_CONCURRENCY = 10
-DEFAULT_VISIBILITY = 30
-OUTBOX_TIMEOUT = 30
-# The options of a queue that its jobs must obey wherever they run. They can change while workers run (L9).
-_CHANGEABLE = ("max_running", "max_running_per_group", "rate", "rate_per_group", "limits", "on_dead")
+ExecutorKind = Literal["thread", "asyncio", "process"]
 
 
 class Handler:
     """A function that handles jobs, with its options."""
 
-    def __init__(
-        self,
-        function: Callable[..., Any],
-        invoke: Callable[[Any], Any],
-        arounds: list[Resource[Any]],
-        *,
-        timeout: float | None = None,
-        codec: Codec | None = None,
-        cancel_on_lost: bool = True,
-        accepts: Callable[[str | None], bool] | None = None,
-    ) -> None:
-        self.label = label_of(function)
-        self.timeout = timeout
-        self.codec = codec
-        self.cancel_on_lost = cancel_on_lost
-        self.accepts = accepts
-        """Whether it handles jobs with this name. ``None``: all that no task handles."""
-        self.task: TaskDefinition | None = None
-        self.name: str | None = None
-        """Of the task."""
-        self.modules: list[str] = []
-        """What another process has to import to run the task."""
-        is_async = _is_async(function)
-        self.runs: Literal["loop", "thread", "process"] = "loop" if is_async else "thread"
-        """Where it runs: on the event loop of the worker, in a thread, or in another process, which can be killed."""
-        self.check = functools.partial(check_return_value, self.label)
-        """Returns a result, or raises ``TypeError`` if it shows that the work was not done."""
-        make_call = _async_call if is_async else _sync_call
-        self.call = make_call(invoke, self.check, [*django.arounds(is_async=is_async), *arounds])
-        """Calls the function for a job. What an async function returns is to be awaited, and then to be checked."""
+    timeout: float | None = None
+    codec: Codec | None = None
+    cancel_on_lost = True
 
-    def is_final(self, error: BaseException) -> bool:
-        """Return whether another attempt is not worth it after this error."""
-        if isinstance(error, ProcessError):
-            return error.is_final
-        return self.task is not None and self.task.options.is_final(error)
+    def __init__(self, function: Callable[..., Any], registry: Registry, task: TaskDefinition | None) -> None:
+        self.function = function
+        self.task = task
+        self.task_name = None if task is None else task.name
+        self.label = describe_function(function)
+        self.is_async = is_async_function(function)
+        self.executor: ExecutorKind = "asyncio" if self.is_async else "thread"
+        self.on_success = registry.hooks("on_success", task)
+        self.on_retry = registry.hooks("on_retry", task)
+        self.on_dead = registry.hooks("on_dead", task)
+        self._middleware = [*django.middleware(is_async=self.is_async), *registry.middleware(task)]
 
+    def call(self, job: Any) -> Any:
+        """Call the function for a job."""
+        return self.function(job)
 
-def _sync_call(
-    invoke: Callable[[Any], Any], check: Callable[[Any], Any], arounds: list[Resource[Any]]
-) -> Callable[[Any], Any]:
-    def call(job: Any) -> Any:
+    def run(self, job: Any) -> Decision:
+        """Run a sync handler. The caller provides a fresh `contextvars.Context`."""
         running_job.set(job)
-        if not arounds:
-            return check(invoke(job))
-        with open_resources(arounds):
-            job.returned = check(invoke(job))
-        return job.returned
+        try:
+            if self._middleware:
+                with open_resources(self._middleware):
+                    job.returned = self._check_result(self.call(job))
+            else:
+                job.returned = self._check_result(self.call(job))
+        except BaseException as error:
+            return self._decide(error)
+        return Decision("ack", result=job.returned)
 
-    return call
-
-
-def _async_call(
-    invoke: Callable[[Any], Any], check: Callable[[Any], Any], arounds: list[Resource[Any]]
-) -> Callable[[Any], Any]:
-    def call(job: Any) -> Any:
+    async def arun(self, job: Any) -> Decision:
+        """Run an async handler. The caller provides a fresh asyncio task."""
         running_job.set(job)
-        # A coroutine around that of the function would cost as much as a fifth of the call.
-        return call_within(job) if arounds else invoke(job)
+        try:
+            if self._middleware:
+                async with aopen_resources(self._middleware):
+                    job.returned = self._check_result(await self.call(job))
+            else:
+                job.returned = self._check_result(await self.call(job))
+        except BaseException as error:
+            return self._decide(error)
+        return Decision("ack", result=job.returned)
 
-    async def call_within(job: Any) -> Any:
-        async with aopen_resources(arounds):
-            job.returned = check(await invoke(job))
-        return job.returned
+    def _decide(self, error: BaseException) -> Decision:
+        if isinstance(error, MemoryError):
+            # The handler's locals are probably what filled the memory.
+            traceback.clear_frames(error.__traceback__)
+        error = unwrap_group(error)
+        return decide_error(error, is_final=self.task is not None and self.task.options.is_final(error))
 
-    return call
-
-
-def task_handler(task: TaskDefinition, app: Registry) -> Handler:
-    """Return the handler of a task. The ``around`` functions are those of its own app and of the one that runs it.
-
-    Raises ``TypeError`` if its arguments cannot be stored.
-    """
-    function, load = task.function, task.signature.decode
-    arounds = app.middleware(task)
-
-    def invoke(job: Any) -> Any:
-        args, kwargs = load(job.claim.payload, app.binding.codec)
-        return function(*args, **kwargs)
-
-    handler = Handler(function, _run_by(app, invoke), arounds, timeout=task.options.timeout)
-    handler.modules = app.setup_modules()
-    handler.task, handler.name = task, task.name
-    if task.options.processes:
-        handler.runs = "process"
-    return handler
-
-
-def _run_by(app: Registry, invoke: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Return a function that notes which app runs the job, if that makes a difference, and calls ``invoke``."""
-
-    def note_and_invoke(job: Any) -> Any:
-        running_app.set(app)
-        return invoke(job)
-
-    return note_and_invoke
+    def _check_result(self, value: Any) -> Any:
+        """Reject values which show that the work was never done, since an ack would lose the job."""
+        if value is None:
+            return None
+        kind = type(value).__name__
+        if inspect.iscoroutine(value):
+            value.close()
+        if inspect.isawaitable(value) and not isinstance(value, asyncio.Future | Awaited):
+            raise TypeError(
+                f"{self.label} returned a {kind} that was never awaited: define it and its decorators with async def, "
+                "and await what they call"
+            )
+        if isinstance(value, Retry | Fail | Snooze):
+            raise TypeError(f"{self.label} returned {kind}(…): raise it instead")
+        if inspect.isgenerator(value) or inspect.isasyncgen(value):
+            raise TypeError(f"{self.label} returned a generator, so its body never ran: use return instead of yield")
+        if isinstance(value, map | filter):
+            raise TypeError(f"{self.label} returned a lazy {kind} that was never consumed: wrap it in list()")
+        return value
 
 
-def _for_queue(handler: JobHandler, app: Registry) -> Handler:
-    function = handler.function
-    return Handler(
-        function,
-        _run_by(app, (lambda job: function(job.payload)) if handler.takes_payload else function),
-        app.middleware(None),
-        timeout=handler.timeout,
-        codec=handler.codec,
-        cancel_on_lost=handler.cancel_on_lost,
-        accepts=handler.accepts,
-    )
+class TaskHandler(Handler):
+    """Calls an `@app.task` function with the arguments stored in the payload."""
+
+    task: TaskDefinition
+
+    def __init__(self, task: TaskDefinition, registry: Registry) -> None:
+        super().__init__(task.function, registry, task)
+        self.timeout = task.options.timeout
+        if task.options.processes:
+            self.executor = "process"
+
+    def call(self, job: Any) -> Any:
+        """Call the task."""
+        try:
+            args, kwargs = self.task.signature.decode(job.claim.payload, job.store_codec)
+        except PayloadError as error:
+            raise UnreadablePayload(error) from error
+        return self.function(*args, **kwargs)
 
 
-def label_of(function: Any) -> str:
-    """Return the name of a function for messages."""
-    inner = function.func if isinstance(function, functools.partial) else function
-    return getattr(inner, "__qualname__", None) or type(inner).__qualname__
+class QueueHandler(Handler):
+    """Calls an `@app.handler` function with the job, or an outbox function with the payload."""
+
+    def __init__(self, definition: JobHandler, registry: Registry) -> None:
+        super().__init__(definition.function, registry, None)
+        self.timeout = definition.timeout
+        self.codec = definition.codec
+        self.cancel_on_lost = definition.cancel_on_lost
+        self.accepts = definition.accepts
+        self._takes_payload = definition.takes_payload
+
+    def call(self, job: Any) -> Any:
+        """Call the function."""
+        payload = job.payload
+        if isinstance(payload, PayloadError):
+            raise UnreadablePayload(payload) from payload
+        return self.function(payload if self._takes_payload else job)
 
 
-def _is_async(function: Any) -> bool:
+class UnknownTaskHandler(Handler):
+    """Releases jobs that no handler accepts. During a deployment, another worker may know their task."""
+
+    def __init__(self, registry: Registry) -> None:
+        super().__init__(_unknown_task_error, registry, None)
+
+    def run(self, job: Any) -> Decision:
+        """Defer the job, bypassing the middleware."""
+        decision = defer(job.releases, random.random())
+        decision.exception = self.call(job)
+        return decision
+
+
+def _unknown_task_error(job: Any) -> UnknownTask:
+    hint = "restart the worker if the task is new, or add its module to App(modules=…)"
+    main = sys.modules["__main__"]
+    if file := getattr(main, "__file__", None):
+        name = inspect.getmodulename(file) if main.__spec__ is None else main.__spec__.name
+        if sys.modules.get(name or "", main) is not main:
+            hint = f"{name} was imported twice, also as __main__, which created two apps: use `rota worker {name}`"
+    return UnknownTask(f"this worker has no task named {job.name!r}: {hint}")
+
+
+def describe_function(function: Any) -> str:
+    """Return a callable's name for messages."""
+    if isinstance(function, functools.partial):
+        function = function.func
+    return getattr(function, "__qualname__", None) or type(function).__qualname__
+
+
+def is_async_function(function: Any) -> bool:
+    """Return whether a function, partial or callable object is async."""
     while isinstance(function, functools.partial):
         function = function.func
     return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
-
-
-class QueueHandlers:
-    """The handlers of one queue, and how the worker works on it."""
-
-    def __init__(
-        self,
-        name: str,
-        tasks: list[Handler],
-        others: list[Handler],
-        options: dict[str, Any],
-        elsewhere: Sequence[Handler] = (),
-    ) -> None:
-        self.name = name
-        self.all = [*tasks, *others]
-        self.only = others[0] if len(self.all) == 1 and others and others[0].accepts is None else None
-        """The handler of all jobs, whatever their names."""
-        self.tasks: dict[str | None, Handler] = {one.task.name: one for one in tasks if one.task is not None}
-        """The handlers of tasks, by their names."""
-        # One that handles all jobs comes last.
-        self._others = sorted(others, key=lambda handler: handler.accepts is None)
-        self._elsewhere = {one.name: one for one in elsewhere}
-        self.possible_places = {one.runs for one in (*self.all, *elsewhere)}
-        """Where jobs of this queue may run."""
-        self.concurrency: int = options.get("concurrency", DEFAULT_CONCURRENCY)
-        self.visibility: int = options.get("visibility", DEFAULT_VISIBILITY * units.MICROSECONDS)
-        self.min_priority: int | None = options.get("min_priority")
-        self.first_options = first_options(options)
-        self.queue_options = {name: options[name] for name in _CHANGEABLE if name in options}
-
-    def find_other(self, name: str | None) -> Handler | None:
-        """Return the handler of jobs with this name, which no task of this queue has, or ``None``.
-
-        It may be a task that belongs to another queue, because jobs stay in their queue when their task moves.
-        """
-        handlers = (other for other in self._others if other.accepts is None or other.accepts(name))
-        return next(handlers, self._elsewhere.get(name))
-
-
-def find_handlers(registry: Registry, store: Store | None) -> list[QueueHandlers]:
-    """Return the queues that a worker works on, with those of outboxes that deliver (X5).
-
-    A queue that only ``app.queue`` names runs all tasks, so that it can be emptied after its tasks have moved. Raises
-    ``TypeError`` if the arguments of a task cannot be stored.
-    """
-    app = registry.root
-    tasks = [task_handler(task, app) for task in registry.tasks()]
-    queues = []
-    for name in registry.queues():
-        of_queue = [handler for handler in tasks if handler.task is not None and handler.task.options.queue == name]
-        others = [_for_queue(handler, app) for handler in registry.find_handlers(name)]
-        queues.append(
-            QueueHandlers(name, of_queue if of_queue or others else tasks, others, registry.queue_options(name), tasks)
-        )
-    known = registry.queues()
-    for name, outbox in (store.session.outboxes if store is not None else {}).items():
-        if name not in known:
-            deliver = JobHandler(outbox.deliver, takes_payload=True, timeout=OUTBOX_TIMEOUT, codec=outbox.codec)
-            queues.append(QueueHandlers(name, [], [_for_queue(deliver, app)], {}))
-    return [queue for queue in queues if queue.all]

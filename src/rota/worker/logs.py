@@ -1,120 +1,141 @@
-"""Log events of the worker. Their names and fields are stable, and no payload is among them."""
+"""Structured logging. Event names and fields are a stable interface, and never include payloads or results."""
 
 from __future__ import annotations
 
-import asyncio
 import logging
-import threading
 import traceback
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
 
-from rota._legacy.codecs import find_refused
-name_of = lambda kind: kind.__name__
-from rota.worker.failures import ProcessError, first_frame
-
-if TYPE_CHECKING:
-    from rota.worker.queues import Delivery
+from rota.client.session import Session
+from rota.errors import RotaError
+from rota.tasks.arguments import PayloadMismatch
+from rota.tasks.outcomes import Fail, Retry
+from rota.worker.errors import UnknownTask, UnreadablePayload, WorkerLost, markers, user_traceback
+from rota.worker.events import Events
+from rota.worker.execution import Execution
 
 logger = logging.getLogger("rota.worker")
 
 DEBUG, INFO, WARNING, ERROR = logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR
+MAX_FIELD_LENGTH = 200
 
 
-def log(level: int, event: str, failure: BaseException | None = None, /, **fields: Any) -> None:
-    """Log ``event field=value …`` and the traceback of a failure. An exception as a value stands for its text.
-
-    The record has ``event`` and the fields as attributes, too.
-    """
-    if logger.isEnabledFor(level):
-        _log(level, event, failure, fields)
-
-
-@contextmanager
-def harmless() -> Iterator[None]:
-    """Print what is raised in a block that logs, because the outcomes of jobs do not depend on the log.
-
-    The handlers and filters of the program may fail, and the process may have no memory or no files left. They may also
-    raise ``SystemExit``, which would end a thread or a task of the worker and not the program.
-    """
-    try:
-        yield
-    except BaseException as error:
-        # Only in the main thread outside of an event loop, it can be a Ctrl-C that is meant for the program.
-        is_main = threading.current_thread() is threading.main_thread() and asyncio._get_running_loop() is None
-        if is_main and not isinstance(error, Exception):
-            raise
-        with suppress(Exception):
-            traceback.print_exc()
-
-
-@harmless()
-def _log(level: int, event: str, failure: BaseException | None, fields: dict[str, Any]) -> None:
-    fields = {
-        name: f"{type(value).__name__}: {value}" if isinstance(value, BaseException) else value
-        for name, value in fields.items()
-    }
-    shown = " ".join(f"{name}={_short(value)}" for name, value in fields.items() if value is not None)
-    if isinstance(failure, ProcessError):
-        # Its text is the traceback of the other process.
-        logger.log(level, "%s %s\n%s", event, shown, failure, extra={"event": event, **fields})
+def log(level: int, event: str, exception: BaseException | None = None, /, **fields: Any) -> None:
+    """Log `event field=value ...`. The event name and the fields also become attributes of the record."""
+    if not logger.isEnabledFor(level):
         return
-    info = None if failure is None else (type(failure), failure, first_frame(failure))
-    logger.log(level, "%s %s", event, shown, extra={"event": event, **fields}, exc_info=info)
-
-
-def as_text(instant: float | None) -> str | None:
-    """Return an instant as the text of ISO 8601, in UTC."""
-    if instant is None:
-        return None
     try:
-        return datetime.fromtimestamp(instant, UTC).isoformat(timespec="seconds")
-    except (OverflowError, OSError, ValueError):
-        # The calendar of Python ends with the year 9999.
-        return f"{instant:.0f} s after 1970"
+        if isinstance(error := fields.get("error"), BaseException):
+            fields["error"] = f"{type(error).__name__}: {error}"
+        text = " ".join(f"{name}={_format_value(value)}" for name, value in fields.items() if value is not None)
+        exc_info = None if exception is None else (type(exception), exception, user_traceback(exception))
+        # Error trackers group records by their format string, so the event name has to be part of it.
+        logger.log(level, event + " %s", text, extra={"event": event, **fields}, exc_info=exc_info)
+    except (Exception, SystemExit):
+        # A broken log handler or filter must not affect any job.
+        traceback.print_exc()
 
 
-def job_fields(delivery: Delivery) -> dict[str, Any]:
-    """Return the fields that identify a job."""
-    claim = delivery.claim
-    return {
-        "queue": delivery.queue.name,
+def _format_value(value: Any) -> str:
+    if isinstance(value, list):
+        return f"[{', '.join(map(_format_value, value))}]"
+    # Stored text is untrusted, and must not be able to forge a log line.
+    text = value if isinstance(value, str) and value.isprintable() and " " not in value else repr(value)
+    return text if len(text) <= MAX_FIELD_LENGTH else text[:MAX_FIELD_LENGTH] + "…"
+
+
+def log_job(
+    level: int, event: str, execution: Execution, exception: BaseException | None = None, /, **fields: Any
+) -> None:
+    """Log an event about a job. Log filters see the job's context variables, such as a request ID."""
+    claim = execution.claim
+    identity = {
+        "queue": execution.queue,
         "job_id": claim.id,
         "job_name": claim.name,
         "group": claim.group,
         "attempts": claim.attempts,
     }
+    execution.context.copy().run(log, level, event, exception, **identity, **fields)
 
 
-def log_dropped_result(delivery: Delivery, error: str, kind: str) -> None:
-    """Log that the result of a job cannot be stored. The work is done and must not be done again."""
-    task = delivery.handler.task
-    if task is not None and not task.keep_done:
-        # The task keeps no result, and may return anything.
-        return
-    advice = "annotate the task with what it returns, or return JSON; in a test, app.drain() raises the full error"
-    log(WARNING, "result_dropped", error=error, returned=kind, **job_fields(delivery), see=advice)
+def log_dropped_result(execution: Execution, returned: str, error: str) -> None:
+    """Warn that a result of type `returned` cannot be stored, unless the task keeps no results anyway."""
+    task = execution.handler.task
+    if task is None or task.keep_done:
+        hint = "annotate the task's return type, or return JSON; in a test, app.drain() raises the full error"
+        log_job(WARNING, "result_dropped", execution, error=error, returned=returned, hint=hint)
 
 
-def describe_type(value: Any) -> str:
-    """Return the type of a value, and of its first part that JSON does not have. The log has no part of the value."""
-    kinds = [name_of(type(value))]
-    # This also calls ``__repr__`` of the program, which may fail.
-    with suppress(Exception):
-        refused = find_refused(value)
-        if refused is not None and refused.type not in (None, type(value)):
-            kinds.append(name_of(refused.type))
-    return " with a ".join(kinds)
+class JobLogger:
+    """Logs one line for each finished attempt."""
+
+    def __init__(self, session: Session, events: Events) -> None:
+        self._session = session
+        events.jobs_settled.subscribe(self._on_settled)
+
+    def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
+        if not logger.isEnabledFor(INFO):
+            executions = [
+                execution
+                for execution in executions
+                if execution.outcome != "ack" or execution.decision.exception is not None
+            ]
+        for execution in executions:
+            self._log_outcome(execution)
+        if dead := [execution for execution in executions if execution.is_dead and execution.claim.group is not None]:
+            self._log_paused_groups(queue, dead)
+
+    def _log_outcome(self, execution: Execution) -> None:
+        decision = execution.decision
+        duration = None if execution.duration is None else round(execution.duration, 4)
+        delay = None if decision.delay is None else round(decision.delay, 1)
+        if execution.outcome is None:
+            is_failure = decision.outcome in ("retry", "fail") and execution.interruption is None
+            error, exception = _describe_error(execution) if is_failure else (None, None)
+            log_job(WARNING, "lease_lost", execution, exception, duration=duration, error=error)
+        elif execution.is_dead:
+            self._log_failure(ERROR, "job_dead", execution, duration=duration)
+        elif execution.outcome == "retry":
+            self._log_failure(WARNING, "job_failed", execution, duration=duration, retry_in=delay)
+        elif decision.outcome in ("retry", "fail"):
+            self._log_failure(WARNING, "error_after_settlement", execution, duration=duration)
+        elif execution.outcome == "ack":
+            log_job(INFO, "job_succeeded", execution, duration=duration)
+        elif isinstance(decision.exception, UnknownTask):
+            log_job(WARNING, "unknown_task", execution, delay=delay, hint=str(decision.exception))
+        else:
+            log_job(DEBUG if duration is None else INFO, "job_released", execution, duration=duration, delay=delay)
+
+    def _log_failure(self, level: int, event: str, execution: Execution, **fields: Any) -> None:
+        error, exception = _describe_error(execution)
+        see = self._session.command("show", execution.claim.id)
+        log_job(level, event, execution, exception, **fields, error=error, see=see)
+
+    def _log_paused_groups(self, queue: str, dead: Sequence[Execution]) -> None:
+        with suppress(RotaError):
+            if self._session.engine.queue(queue, {}).options().on_dead == "pause":
+                for execution in dead:
+                    see = self._session.command("redrive", queue, execution.claim.id, "--resume")
+                    log_job(WARNING, "group_paused", execution, see=see)
 
 
-def error_type(error: BaseException) -> str:
-    """Return the type of the error of a payload, because its text may contain a part of the payload."""
-    return type(error if error.__cause__ is None else error.__cause__).__name__
-
-
-def _short(value: Any) -> str:
-    # Names and errors come from elsewhere, and none of them may look like another line of the log.
-    text = value if isinstance(value, str) and value.isprintable() and " " not in value else repr(value)
-    return text if len(text) <= 200 else text[:200] + "…"
+def _describe_error(execution: Execution) -> tuple[str | None, BaseException | None]:
+    """Return a short summary of a job's error, and the exception to attach to the record."""
+    error = execution.decision.exception
+    if error is None:
+        return None, None
+    summary = type(error).__name__
+    if isinstance(error, UnreadablePayload | PayloadMismatch):
+        redacted = type(error)("details omitted because they may quote the payload: see the job's last error")
+        vars(redacted).update(markers(error))
+        return summary, redacted
+    if isinstance(error, WorkerLost) or execution.interruption == "timeout":
+        return f"{summary}: {error}", error
+    if isinstance(error, Retry | Fail):
+        # A requested retry is routine, so it gets a traceback only if another error caused it.
+        has_traceback = execution.is_dead or error.__cause__ is not None
+        return f"{summary}: {error.reason}" if error.reason else summary, error if has_traceback else None
+    return summary, error

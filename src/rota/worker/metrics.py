@@ -1,86 +1,152 @@
-"""The page ``/metrics``, in the text format of Prometheus."""
+"""Counters and histograms for `App.health`, `/metrics` and the stored reports."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from itertools import accumulate
-from typing import TYPE_CHECKING, get_args
+import copy
+import sys
+import threading
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from functools import partial
 
-import rota
-from rota.core.models import State
-from rota.worker.health import DURATION_BOUNDS, QueueHealth, WorkerHealth
+from rota.core import units
+from rota.core.clock import monotonic
+from rota.core.metrics import BUCKET_BOUNDS
+from rota.core.models import Outcome
+from rota.worker.config import QueueConfig
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.health import DURATION_BOUNDS, QueueHealth
 
-if TYPE_CHECKING:
-    from rota import QueueStats
+TaskKey = tuple[str, str | None]
+"""A queue and a task name. The name is `None` for jobs that are not tasks, which keeps the cardinality bounded."""
 
-CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-
-Sample = tuple[Mapping[str, object], float]
-
-# The metrics that are fields of ``QueueHealth``: name, type, field, description.
-_QUEUE_FIELDS = (
-    ("concurrency", "gauge", "concurrency", "How many jobs of the queue this worker runs at the same time."),
-    ("running_jobs", "gauge", "running", "Jobs that run now."),
-    ("overdue_jobs", "gauge", "overdue", "Jobs that run although their time is over, because they cannot be ended."),
-    ("longest_running_seconds", "gauge", "longest_running", "For how long the oldest running job has run."),
-    ("claims_lost_total", "counter", "lost", "Claims that were lost before the outcome was recorded."),
-    ("timeouts_total", "counter", "timed_out", "Jobs that ran longer than their timeout."),
-)
-_DURATION = "rota_worker_job_duration_seconds"
-_OUTCOMES = {"ack": "acked", "retry": "retried", "fail": "failed", "release": "released"}
+# The store's last bucket takes any overflow.
+_STORED_BOUNDS = tuple(units.seconds(bound) for bound in BUCKET_BOUNDS[:-1])
 
 
-def page(health: WorkerHealth, stats: Mapping[str, QueueStats] | None) -> str:
-    """Return the page. ``stats`` has the counts of each queue, or is ``None`` if the store does not answer."""
-    lines: list[str] = []
-
-    def add(name: str, type_: str, description: str, samples: Iterable[Sample]) -> None:
-        lines.extend((f"# HELP {name} {description}", f"# TYPE {name} {type_}"))
-        lines.extend(_sample(name, labels, value) for labels, value in samples)
-
-    about = {"worker_id": health.worker_id, "version": rota.__version__}
-    add("rota_worker_info", "gauge", "Always 1.", [(about, 1)])
-    is_up = stats is not None and health.store_failing_since is None
-    add("rota_worker_store_up", "gauge", "Whether the store answers.", [({}, is_up)])
-    add("rota_worker_unrecorded_jobs", "gauge", "Jobs whose outcome is not recorded yet.", [({}, health.unrecorded)])
-    for name, type_, field, description in _QUEUE_FIELDS:
-        samples = [({"queue": queue.name}, getattr(queue, field)) for queue in health.queues]
-        add(f"rota_worker_{name}", type_, description, samples)
-    outcomes: list[Sample] = [
-        ({"queue": queue.name, "outcome": outcome}, getattr(queue, field))
-        for queue in health.queues
-        for outcome, field in _OUTCOMES.items()
-    ]
-    about_outcomes = "Jobs by the outcome that was recorded. A retry without attempts left makes a dead letter."
-    add("rota_worker_jobs_total", "counter", about_outcomes, outcomes)
-    add(_DURATION, "histogram", "How long handlers ran.", [])
-    for queue in health.queues:
-        lines.extend(_durations(queue))
-
-    if stats is not None:
-        counts: list[Sample] = [
-            ({"queue": name, "state": state}, getattr(one, state))
-            for name, one in stats.items()
-            for state in get_args(State)
-        ]
-        add("rota_queue_jobs", "gauge", "Jobs by state, counted up to 10000.", counts)
-        ages = [({"queue": name}, one.oldest_ready_age or 0) for name, one in stats.items()]
-        add("rota_queue_oldest_ready_seconds", "gauge", "For how long the oldest ready job has waited.", ages)
-        paused = [({"queue": name}, one.paused) for name, one in stats.items()]
-        add("rota_queue_paused", "gauge", "Whether the queue is paused.", paused)
-    return "\n".join(lines) + "\n"
+def rota_version() -> str:
+    """Return the package's version. Importing `rota` here would be a cycle."""
+    return str(sys.modules["rota"].__version__)
 
 
-def _durations(queue: QueueHealth) -> Iterable[str]:
-    bounds = [*map(str, DURATION_BOUNDS), "+Inf"]
-    for bound, count in zip(bounds, accumulate(queue.durations), strict=True):
-        yield _sample(f"{_DURATION}_bucket", {"queue": queue.name, "le": bound}, count)
-    yield _sample(f"{_DURATION}_sum", {"queue": queue.name}, queue.handler_seconds)
-    yield _sample(f"{_DURATION}_count", {"queue": queue.name}, sum(queue.durations))
+class Histogram:
+    """Counts values by inclusive upper bound. One extra bucket takes values above the last bound."""
+
+    def __init__(self, bounds: tuple[float, ...]) -> None:
+        self.bounds = bounds
+        self.counts: Counter[int] = Counter()
+        self.total = 0.0
+
+    def observe(self, values: Sequence[float]) -> None:
+        """Add values."""
+        self.counts.update(map(partial(bisect_left, self.bounds), values))
+        self.total += sum(values)
+
+    def copy(self) -> Histogram:
+        """Return an independent copy."""
+        clone = copy.copy(self)
+        clone.counts = self.counts.copy()
+        return clone
 
 
-def _sample(name: str, labels: Mapping[str, object], value: float) -> str:
-    # Names of queues have no control characters.
-    texts = [str(text).replace("\\", "\\\\").replace('"', '\\"') for text in labels.values()]
-    shown = ",".join(f'{label}="{text}"' for label, text in zip(labels, texts, strict=True))
-    return f"{name}{{{shown}}} {value:.15g}" if shown else f"{name} {value:.15g}"
+class TaskMetrics:
+    """The totals for one task in one queue."""
+
+    def __init__(self) -> None:
+        self.outcomes: Counter[Outcome | None] = Counter()
+        """`None` counts lost leases."""
+        self.dead = 0
+        self.timed_out = 0
+        self.waits = Histogram(DURATION_BOUNDS)
+        self.durations = Histogram(DURATION_BOUNDS)
+        self.fine_durations = Histogram(_STORED_BOUNDS)
+
+    def record(self, executions: Sequence[Execution]) -> None:
+        """Add settled jobs."""
+        self.outcomes.update([execution.outcome for execution in executions])
+        durations, waits = [], []
+        for execution in executions:
+            if execution.outcome != "ack":
+                self.dead += execution.is_dead
+                self.timed_out += execution.interruption == "timeout"
+            if execution.duration is not None and execution.outcome != "release":
+                claim = execution.claim
+                durations.append(execution.duration)
+                waits.append((claim.claimed_at - max(claim.run_at, claim.enqueued_at)) / units.MICROSECONDS)
+        self.waits.observe(waits)
+        self.durations.observe(durations)
+        self.fine_durations.observe(durations)
+
+    def copy(self) -> TaskMetrics:
+        """Return an independent copy."""
+        clone = copy.copy(self)
+        clone.outcomes = self.outcomes.copy()
+        clone.waits = self.waits.copy()
+        clone.durations = self.durations.copy()
+        clone.fine_durations = self.fine_durations.copy()
+        return clone
+
+
+class Metrics:
+    """A worker's totals since it started."""
+
+    def __init__(self, events: Events) -> None:
+        self._lock = threading.Lock()
+        self._claimed: Counter[str] = Counter()
+        self._tasks: defaultdict[TaskKey, TaskMetrics] = defaultdict(TaskMetrics)
+        self._snapshot: dict[TaskKey, TaskMetrics] = {}
+        self._changed: set[TaskKey] = set()
+        events.jobs_claimed.subscribe(self._on_claimed)
+        events.jobs_settled.subscribe(self._on_settled)
+
+    def declare(self, config: QueueConfig) -> None:
+        """Start a queue's series at zero, because Prometheus cannot compute an increase from a missing sample."""
+        with self._lock:
+            self._changed.update((config.name, handler.task_name) for handler in config.default_handlers)
+
+    def snapshot(self) -> dict[TaskKey, TaskMetrics]:
+        """Return a read-only copy of the totals. Unchanged tasks keep their object from the previous snapshot."""
+        with self._lock:
+            self._snapshot = self._snapshot | {key: self._tasks[key].copy() for key in self._changed}
+            self._changed.clear()
+            return self._snapshot
+
+    def queue_health(
+        self, config: QueueConfig, running: Sequence[Execution] = (), overdue: int = 0, buffered: int = 0
+    ) -> QueueHealth:
+        """Combine a queue's totals with its current jobs."""
+        tasks = [task for (queue, _), task in self.snapshot().items() if queue == config.name]
+        outcomes = sum((task.outcomes for task in tasks), Counter[Outcome | None]())
+        durations = sum((task.durations.counts for task in tasks), Counter[int]())
+        start_times = [execution.started_at for execution in running if execution.started_at is not None]
+        return QueueHealth(
+            name=config.name,
+            concurrency=config.concurrency,
+            running=len(start_times),
+            overdue=overdue,
+            waiting=buffered + len(running) - len(start_times),
+            longest_running=monotonic() - min(start_times) if start_times else 0.0,
+            claimed=self._claimed[config.name],
+            acked=outcomes["ack"],
+            retried=outcomes["retry"],
+            failed=outcomes["fail"],
+            released=outcomes["release"],
+            lost=outcomes[None],
+            timed_out=sum(task.timed_out for task in tasks),
+            handler_seconds=sum(task.durations.total for task in tasks),
+            durations=tuple(durations[bucket] for bucket in range(len(DURATION_BOUNDS) + 1)),
+        )
+
+    def _on_claimed(self, queue: str, executions: Sequence[Execution]) -> None:
+        self._claimed[queue] += len(executions)
+
+    def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
+        by_task: defaultdict[str | None, list[Execution]] = defaultdict(list)
+        for execution in executions:
+            by_task[execution.handler.task_name].append(execution)
+        with self._lock:
+            for name, group in by_task.items():
+                self._tasks[queue, name].record(group)
+                self._changed.add((queue, name))

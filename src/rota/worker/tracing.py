@@ -1,36 +1,42 @@
-"""A span around each run of a handler, if the application uses OpenTelemetry."""
+"""An OpenTelemetry span around each handler call."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from functools import partial
-from sys import modules
-from typing import TYPE_CHECKING, Any
 
-from rota.tasks.outcomes import Snooze
-from rota.worker.failures import ProcessError, qualified_name
-
-if TYPE_CHECKING:
-    from rota.worker.queues import Delivery
-
-API = "opentelemetry.trace"
-_ERROR_TYPES = {"lost": "claim_lost", "timeout": "timeout", "overdue": "timeout"}
+from rota import telemetry
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.policy import Decision
 
 
-def trace(delivery: Delivery, run: Callable[..., Any] | None = None) -> AbstractContextManager[object]:
-    """Return a block for the run of a handler. ``run`` is the method of its ``contextvars.Context``."""
-    if API not in modules:
-        return nullcontext()
-    from rota.telemetry import process
+class Tracer:
+    """Opens and closes spans, if the application had imported OpenTelemetry when the worker started."""
 
-    return process(delivery.queue.name, delivery.claim, partial(_error_type, delivery), run)
+    def __init__(self, events: Events) -> None:
+        self._spans: dict[Execution, AbstractContextManager[object]] = {}
+        if telemetry.is_enabled():
+            events.job_started.subscribe(self._on_started)
+            events.job_returned.subscribe(self._on_returned)
+
+    def _on_started(self, execution: Execution) -> None:
+        span = telemetry.process(execution.queue, execution.claim, partial(_error_type, execution))
+        self._spans[execution] = span
+        span.__enter__()
+
+    def _on_returned(self, execution: Execution, decision: Decision) -> None:
+        span, error = self._spans.pop(execution), decision.exception
+        if error is None or decision.outcome == "release":
+            span.__exit__(None, None, None)
+        else:
+            span.__exit__(type(error), error, error.__traceback__)
 
 
-def _error_type(delivery: Delivery, error: BaseException | None) -> str | None:
-    """Return which error the span shows. A job that is released and comes again has none."""
-    if delivery.ended_by in _ERROR_TYPES:
-        return _ERROR_TYPES[delivery.ended_by]
-    if error is None or delivery.ended_by is not None or isinstance(error, Snooze):
+def _error_type(execution: Execution, error: BaseException | None) -> str | None:
+    if execution.interruption is not None:
+        return None if execution.interruption == "shutdown" else execution.interruption
+    if error is None:
         return None
-    return error.type_name if isinstance(error, ProcessError) else qualified_name(type(error))
+    kind = type(error)
+    return kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"

@@ -8,7 +8,6 @@ import psycopg
 import pytest
 
 import rota
-from rota.worker.chores import look_at_batches
 
 
 @pytest.fixture
@@ -19,7 +18,7 @@ def store(postgres_url: str) -> Iterator[rota.Store]:
 
 def callbacks(store: rota.Store) -> int:
     """Return how many callbacks there are after a look of a worker."""
-    look_at_batches(store)
+    store.session.engine.batches.maintain()
     return store.queue("then").stats().pending
 
 

@@ -12,7 +12,7 @@ from django.utils import timezone
 from django.utils.module_loading import import_string
 
 from rota.contrib.django.framework import InvalidTask, Task, TaskError, TaskResult, TaskResultStatus, normalize_json
-from rota.worker.failures import error_text
+from rota.worker.errors import format_error
 
 # Holds the random part of a result ID, and marks a job as a django.tasks call.
 TOKEN_HEADER = "django-task"
@@ -112,7 +112,7 @@ def to_json(value: Any) -> Any:
 
 def encode_error(error: BaseException) -> str:
     """Format an exception for storage: its import path, then its traceback."""
-    return f"{type(error).__module__}.{type(error).__qualname__}\n{error_text(error)}\n"
+    return f"{type(error).__module__}.{type(error).__qualname__}\n{format_error(error)}\n"
 
 
 def decode_error(text: str) -> Any:

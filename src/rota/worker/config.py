@@ -1,0 +1,165 @@
+"""Worker options, and the per-queue configuration derived from them and from the app."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from rota.core import units, validation
+from rota.core.units import Duration
+from rota.tasks.definitions import JobHandler
+from rota.tasks.registry import Registry
+from rota.worker.handlers import Handler, QueueHandler, TaskHandler
+
+DEFAULT_CONCURRENCY = 10
+DEFAULT_VISIBILITY = 30 * units.MICROSECONDS
+OUTBOX_TIMEOUT = 30
+
+_MUTABLE_QUEUE_OPTIONS = ("max_running", "max_running_per_group", "rate", "rate_per_group", "limits", "on_dead")
+_SIZE = re.compile(r"(\d+(?:\.\d+)?) ?(?:([KMG])I?)?B?", re.IGNORECASE)
+_SIZE_UNITS = {"": 1, "K": 2**10, "M": 2**20, "G": 2**30}
+
+
+class WorkerOptions:
+    """The validated arguments of `App.run`, which documents them."""
+
+    def __init__(
+        self,
+        *,
+        queues: Iterable[str] | None = None,
+        concurrency: int | None = None,
+        burst: bool = False,
+        max_jobs: int | None = None,
+        max_memory: int | str | None = None,
+        grace: Duration | None = 25,
+        health: int | str | None = None,
+        worker_id: str | None = None,
+        signals: bool = True,
+    ) -> None:
+        if isinstance(queues, str):
+            raise TypeError(f"queues must be a list of names, got {queues!r}: write [{queues!r}]")
+        self.queues = None if queues is None else list(dict.fromkeys(queues))
+        if self.queues == []:
+            raise ValueError("queues is empty: name at least one queue, or pass None for all of them")
+        self.concurrency = None if concurrency is None else units.integer(concurrency, "concurrency", 1, 100_000)
+        self.burst = burst
+        self.max_jobs = None if max_jobs is None else units.integer(max_jobs, "max_jobs", 1)
+        self.max_memory = None if max_memory is None else parse_memory(max_memory)
+        self.grace = None if grace is None else units.seconds(units.not_negative(grace, "grace"))
+        self.health = None if health is None else parse_address(health)
+        self.worker_id = validation.optional_name(worker_id, "worker_id") or validation.new_worker_id()
+        self.signals = signals
+
+
+def parse_memory(value: int | str) -> int:
+    """Convert a size such as `"500MB"` to bytes. Units are binary."""
+    match = _SIZE.fullmatch(str(value))
+    size = int(float(match[1]) * _SIZE_UNITS[(match[2] or "").upper()]) if match else 0
+    if size < _SIZE_UNITS["M"]:
+        raise ValueError(f'max_memory must be at least 1 MB, in bytes or with a unit as in "500MB", got {value!r}')
+    return size
+
+
+def parse_address(value: int | str) -> tuple[str, int]:
+    """Split `8080`, `"HOST:8080"` or `"[::1]:8080"` into host and port. The host defaults to 127.0.0.1."""
+    host, _, port = str(value).rpartition(":")
+    if not port.isascii() or not port.isdecimal() or int(port) > 65_535:
+        raise ValueError(f'health must be a port from 0 to 65535 or "HOST:PORT", got {value!r}')
+    return host.strip("[]") or "127.0.0.1", int(port)
+
+
+def cpu_count() -> int:
+    """Return the number of CPUs that this process may use."""
+    if hasattr(os, "sched_getaffinity"):
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
+
+
+@dataclass(frozen=True)
+class QueueConfig:
+    """How a worker consumes one queue."""
+
+    name: str
+    tasks: Mapping[str | None, TaskHandler]
+    """All of the app's tasks by name and alias, because any task can be routed to any queue."""
+    handlers: list[QueueHandler]
+    default_handlers: list[Handler]
+    """The tasks and queue handlers whose jobs arrive here without routing."""
+    concurrency: int
+    max_processes: int
+    visibility: int
+    """Lease duration in microseconds."""
+    min_priority: int | None
+    fixed_options: dict[str, Any]
+    """Stored queue options that cannot change while the queue has jobs."""
+    mutable_options: dict[str, Any]
+    """Stored queue options that the worker overwrites at start-up."""
+
+    def find_handler(self, name: str | None) -> Handler | None:
+        """Return the handler for a job's name. Tasks take precedence over queue handlers."""
+        if task := self.tasks.get(name):
+            return task
+        for handler in self.handlers:
+            if handler.accepts is None or handler.accepts(name):
+                return handler
+        return None
+
+
+def configure_queues(registry: Registry, options: WorkerOptions) -> list[QueueConfig]:
+    """Import and check the app's tasks, and return the queues to consume.
+
+    Raises:
+        TypeError: If a task's signature is not supported.
+        ValueError: If `options` names a queue that the app does not define.
+    """
+    registry.import_modules()
+    registry.check()
+    tasks: dict[str | None, TaskHandler] = {}
+    for task in registry.tasks():
+        tasks |= dict.fromkeys([task.name, *task.aliases], TaskHandler(task, registry.root))
+
+    queues = {name: registry.find_handlers(name) for name in registry.queues()}
+    if (store := registry.binding.opened) is not None:
+        for name, outbox in store.session.outboxes.items():
+            deliver = JobHandler(outbox.deliver, takes_payload=True, timeout=OUTBOX_TIMEOUT, codec=outbox.codec)
+            queues[name] = queues.get(name) or [deliver]
+
+    for name in options.queues or ():
+        if name not in queues:
+            raise ValueError(
+                f"unknown queue {name!r}: choose from {sorted(queues)}, or declare it with app.queue({name!r})"
+            )
+    return [
+        _configure_queue(name, registry, tasks, queues[name], options.concurrency)
+        for name in options.queues or queues
+        if tasks or queues[name]
+    ]
+
+
+def _configure_queue(
+    name: str,
+    registry: Registry,
+    tasks: Mapping[str | None, TaskHandler],
+    definitions: list[JobHandler],
+    concurrency: int | None,
+) -> QueueConfig:
+    declared = registry.queue_options(name)
+    concurrency = concurrency or declared.get("concurrency")
+    handlers = [QueueHandler(definition, registry.root) for definition in definitions]
+    own_tasks = [handler for handler in dict.fromkeys(tasks.values()) if handler.task.options.queue == name]
+    only_processes = {handler.executor for handler in (*own_tasks, *handlers)} == {"process"}
+    return QueueConfig(
+        name=name,
+        tasks=tasks,
+        handlers=sorted(handlers, key=lambda handler: handler.accepts is None),  # The catch-all goes last.
+        default_handlers=[*own_tasks, *handlers],
+        concurrency=concurrency or (cpu_count() if only_processes else DEFAULT_CONCURRENCY),
+        max_processes=concurrency or cpu_count(),
+        visibility=declared.get("visibility", DEFAULT_VISIBILITY),
+        min_priority=declared.get("min_priority"),
+        fixed_options=registry.first_options(name),
+        mutable_options={option: declared[option] for option in _MUTABLE_QUEUE_OPTIONS if option in declared},
+    )

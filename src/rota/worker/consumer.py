@@ -1,0 +1,175 @@
+"""The store operations that a worker performs on one queue."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextvars import Context
+
+from rota.client.context import QueueContext
+from rota.client.session import Session
+from rota.core import rules, tracebacks, units
+from rota.core.clock import monotonic
+from rota.core.models import Claim, JobRow, QueueOptions, Settlement
+from rota.core.notifier import Address, queue_address
+from rota.tasks.registry import Registry
+from rota.worker.config import QueueConfig
+from rota.worker.errors import WorkerLost
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.handlers import Handler, UnknownTaskHandler
+from rota.worker.jobs import AsyncWorkerJob, WorkerJob
+from rota.worker.logs import ERROR, WARNING, log, log_dropped_result
+from rota.worker.policy import Decision
+
+WORKER_LOST = "the job's worker was lost: it crashed or froze, and the lease on the last attempt expired"
+
+
+class Consumer:
+    """Claims, renews and settles the jobs of one queue, and tracks the leases that the worker holds."""
+
+    def __init__(
+        self, config: QueueConfig, registry: Registry, session: Session, events: Events, worker_id: str
+    ) -> None:
+        self.config = config
+        self.name = config.name
+        self.visibility = units.seconds(config.visibility)
+        self.engine = session.engine.queue(config.name, config.fixed_options)
+        self.leases: set[Execution] = set()
+        """Jobs that are claimed and not yet settled. Several threads change this, so iterate over a copy."""
+        self._session = session
+        self._events = events
+        self._worker_id = worker_id
+        self._fallback = UnknownTaskHandler(registry)
+        self._queue_contexts: dict[Handler, QueueContext] = {}
+        self._unreported_dead: list[int] = []
+
+    def store_options(self) -> None:
+        """Store the queue options that the app declares, and warn about any that replace an operator's."""
+        if not self.config.mutable_options:
+            return
+        stored, defaults = self.engine.options()._asdict(), QueueOptions()._asdict()
+        changes = {name: value for name, value in self.config.mutable_options.items() if value != stored[name]}
+        if changes:
+            self.engine.configure(changes)
+        for name, value in changes.items():
+            if stored[name] != defaults[name]:
+                log(WARNING, "queue_option_changed", queue=self.name, option=name, old=stored[name], new=value)
+
+    def claim(self, context: Context, n: int, prefetch: int = 0) -> list[Execution]:
+        """Claim up to `n` jobs, and up to `prefetch` more that are not on their last attempt.
+
+        Each job gets its own copy of `context`. Call `report_dead` afterwards.
+        """
+        config, now = self.config, monotonic()
+        claims, dead_ids = self.engine.claim(self._worker_id, n, config.visibility, config.min_priority, prefetch)
+        self._unreported_dead += dead_ids
+        executions = [self._new_execution(claim, context, now) for claim in claims]
+        self.leases.update(executions)
+        self._events.jobs_claimed.emit(self.name, executions)
+        return executions
+
+    def _new_execution(self, claim: Claim, context: Context, now: float) -> Execution:
+        handler = self.config.find_handler(claim.name) or self._fallback
+        if handler not in self._queue_contexts:
+            self._queue_contexts[handler] = QueueContext(self._session, self.name, codec=handler.codec)
+        job = (AsyncWorkerJob if handler.is_async else WorkerJob)(self._queue_contexts[handler], claim)
+        job.task = handler.task
+        return Execution(self.name, handler, job, context.copy(), now)
+
+    def report_dead(self, context: Context) -> None:
+        """Emit events for the jobs that claims dead-lettered, since their own worker is gone."""
+        while self._unreported_dead:
+            row = self.engine.get(self._unreported_dead[-1])
+            job_id, error = self._unreported_dead.pop(), WorkerLost(WORKER_LOST)
+            if row is None:
+                log(ERROR, "job_dead", error, queue=self.name, job_id=job_id, error=error)
+                continue
+            execution = self._new_execution(_expired_claim(row), context, monotonic())
+            execution.finish(Decision("fail", exception=error))
+            execution.outcome = "fail"
+            self._events.jobs_settled.emit(self.name, [execution])
+
+    def renew(self, executions: Sequence[Execution]) -> list[Execution]:
+        """Renew leases and store reported progress. Return the jobs whose lease is gone."""
+        now = monotonic()
+        progress = [execution.job.unsaved_progress for execution in executions]
+        claims = [execution.claim for execution in executions]
+        deadlines = self.engine.heartbeat(claims, None, progress if any(progress) else ())
+        lost = []
+        for execution, deadline, text in zip(executions, deadlines, progress, strict=True):
+            if deadline is None:
+                lost.append(execution)
+                continue
+            execution.renewed_at = now
+            execution.job.record_heartbeat(deadline, text)
+            if text is not None:
+                self._session.notifier.wake(execution.claim.id)
+        return lost
+
+    def settle(self, executions: Sequence[Execution], *, maybe_stored: bool = False) -> None:
+        """Store the decisions of finished jobs in one call.
+
+        Args:
+            executions: The finished jobs.
+            maybe_stored: An earlier call raised `OutcomeUnknown`, so a missing lease means that it succeeded.
+        """
+        leased = [
+            execution
+            for execution in executions
+            if execution.interruption != "lease_lost" and not execution.job.is_settled
+        ]
+        if with_progress := [execution for execution in leased if execution.job.unsaved_progress]:
+            self.renew(with_progress)
+        if leased:
+            stored = self.engine.settle([self._settlement(execution) for execution in leased])
+            for execution, is_stored in zip(leased, stored, strict=True):
+                if is_stored or maybe_stored:
+                    execution.outcome = execution.decision.outcome
+            self._notify(leased)
+        for execution in executions:
+            execution.outcome = execution.outcome or execution.job.settled_as
+        self.forget(executions)
+
+    def forget(self, executions: Sequence[Execution]) -> None:
+        """Emit the final event for these jobs and stop tracking their leases."""
+        self._events.jobs_settled.emit(self.name, executions)
+        self.leases.difference_update(executions)
+        for execution in executions:
+            # The traceback refers back to the execution. Breaking the cycle frees the handler's locals at once.
+            execution.decision.exception = None
+
+    def _settlement(self, execution: Execution) -> Settlement:
+        claim, decision = execution.claim, execution.decision
+        if decision.outcome == "ack":
+            return Settlement(claim, "ack", result=None if decision.result is None else _encode_result(execution))
+        if decision.outcome == "retry" and decision.delay is None:
+            decision.delay = units.seconds(rules.backoff(claim.backoff, claim.attempts, self._session.rng.random()))
+        delay = None if decision.delay is None else round(decision.delay * units.MICROSECONDS)
+        return Settlement(claim, decision.outcome, delay, tracebacks.clean_error(decision.error), pause=decision.pause)
+
+    def _notify(self, executions: Sequence[Execution]) -> None:
+        addresses: list[Address] = [execution.claim.id for execution in executions]
+        if may_unblock_jobs(executions):
+            addresses.append(queue_address(self.name))
+        self._session.notifier.wake(*addresses)
+
+
+def may_unblock_jobs(executions: Sequence[Execution]) -> bool:
+    """Return whether settling these jobs can make a job claimable, concurrency limits aside."""
+    return any(execution.outcome != "ack" or execution.claim.group is not None for execution in executions)
+
+
+def _encode_result(execution: Execution) -> str | None:
+    job, result = execution.job, execution.decision.result
+    try:
+        return job.context.encode_result(job.dump_result(result))
+    except Exception as error:
+        # The work is done and must not be repeated, so the job succeeds without its result.
+        log_dropped_result(execution, type(result).__qualname__, type(error).__name__)
+        return None
+
+
+def _expired_claim(row: JobRow) -> Claim:
+    """Describe a dead job as a claim that can settle nothing."""
+    fields = row._asdict() | {"token": 0, "worker_id": row.worker_id or "", "claimed_at": 0, "claim_expires_at": 0}
+    return Claim._make(fields[name] for name in Claim._fields)

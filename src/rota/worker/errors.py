@@ -1,0 +1,76 @@
+"""The worker's exceptions, and traceback formatting."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import os
+import traceback
+from types import TracebackType
+
+from rota.core import tracebacks
+from rota.errors import RotaError
+from rota.tasks import outcomes
+
+# Long tracebacks lose their middle: the start says where the error happened, and the end what it was.
+HEAD_LENGTH = 16_000
+TAIL_LENGTH = 40_000
+
+_CALLER_PACKAGES = (__file__, outcomes.__file__, asyncio.__file__, concurrent.futures.__file__)
+_CALLER_PATHS = (*(os.path.dirname(file) + os.sep for file in _CALLER_PACKAGES), contextlib.__file__)
+
+
+class WorkerLost(RotaError):
+    """The worker or child process that ran a job crashed or froze. Passed to `on_retry` and `on_dead` hooks."""
+
+
+class UnreadablePayload(outcomes.Fail):
+    """A payload cannot be decoded, so a retry would be pointless."""
+
+
+class UnknownTask(LookupError):
+    """This worker has no handler for a job's name."""
+
+
+class ProcessStartError(RuntimeError):
+    """A child process cannot start. Every job would fail the same way, so the worker stops."""
+
+
+class RemoteError(Exception):
+    """Carries a child process's traceback as text, because tracebacks cannot be pickled."""
+
+
+class Interrupted(BaseException):
+    """Raised inside a handler by a signal, to unwind it. Like `CancelledError`, it bypasses `except Exception`."""
+
+
+def unwrap_group(error: BaseException) -> BaseException:
+    """Unwrap exception groups with a single member, such as those of `asyncio.TaskGroup`."""
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        (error,) = error.exceptions
+    return error
+
+
+def markers(error: BaseException) -> dict[str, object]:
+    """Return the attributes that integrations set on an error, such as "already reported to Sentry"."""
+    return {name: value for name, value in vars(error).items() if name.startswith("_rota_")}
+
+
+def user_traceback(error: BaseException) -> TracebackType | None:
+    """Return an error's traceback without the worker's leading frames."""
+    entry = error.__traceback__
+    while entry is not None and entry.tb_frame.f_code.co_filename.startswith(_CALLER_PATHS):
+        entry = entry.tb_next
+    return entry
+
+
+def format_error(error: BaseException) -> str:
+    """Format an error for storage. Never raises, since the job must be settled regardless."""
+    try:
+        text = "".join(traceback.format_exception(type(error), error, user_traceback(error))).rstrip()
+    except Exception:
+        text = tracebacks.clean_error(error) or type(error).__name__
+    if (excess := len(text) - HEAD_LENGTH - TAIL_LENGTH) > 0:
+        return f"{text[:HEAD_LENGTH]}\n[… {excess} characters omitted …]\n{text[-TAIL_LENGTH:]}"
+    return text

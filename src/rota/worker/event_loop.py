@@ -1,0 +1,94 @@
+"""The event loop of `App.run`."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import traceback
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from rota.worker.threads import ThreadPool, resolve
+
+CANCELLATION_TIMEOUT = 1.0
+MAX_THREADS = 32
+
+
+def is_running() -> bool:
+    """Return whether this thread is running an event loop."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+def blocking_runner(loop: asyncio.AbstractEventLoop) -> Callable[[Coroutine[Any, Any, Any]], Any]:
+    """Return a function with which other threads can run a coroutine on `loop` and wait for its result."""
+    return lambda coroutine: asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+
+
+def run(main: Coroutine[Any, Any, None]) -> None:
+    """Like `asyncio.run`, but never wait indefinitely for leftover tasks or `asyncio.to_thread` calls."""
+    loop = asyncio.new_event_loop()
+    loop.set_default_executor(_DaemonExecutor())
+    try:
+        asyncio.set_event_loop(loop)
+        _run_until_complete(loop, loop.create_task(main))
+    finally:
+        try:
+            _cancel_remaining_tasks(loop)
+            loop.run_until_complete(loop.shutdown_asyncgens())
+        finally:
+            asyncio.set_event_loop(None)
+            loop.close()
+
+
+def _run_until_complete(loop: asyncio.AbstractEventLoop, main: asyncio.Task[Any]) -> None:
+    """Run the loop until `main` is done, even if a handler's subtask exits or a handler calls `loop.stop()`."""
+    main.add_done_callback(lambda _: loop.stop())
+    while not main.done():
+        try:
+            loop.run_forever()
+        except (SystemExit, KeyboardInterrupt) as error:
+            frames = traceback.walk_tb(error.__traceback__)
+            if not any(frame.f_code.co_flags & inspect.CO_COROUTINE for frame, _ in frames):
+                raise
+    # Flush the callback above, in case something else stopped the loop first.
+    loop.stop()
+    loop.run_forever()
+    main.result()
+
+
+def _cancel_remaining_tasks(loop: asyncio.AbstractEventLoop) -> None:
+    tasks = asyncio.all_tasks(loop)
+    for task in tasks:
+        task.cancel()
+    if tasks:
+        _run_until_complete(loop, loop.create_task(asyncio.wait(tasks, timeout=CANCELLATION_TIMEOUT)))
+    for task in asyncio.all_tasks(loop):
+        # The worker has already logged abandoned handlers, so asyncio need not report them again.
+        loop.set_exception_handler(lambda loop, context: None)
+        # Unwind now rather than at garbage collection: the task may hold a transaction open.
+        with suppress(RuntimeError):
+            if (coroutine := task.get_coro()) is not None:
+                coroutine.close()
+
+
+class _DaemonExecutor(ThreadPoolExecutor):
+    """Backs `asyncio.to_thread` with daemon threads. asyncio insists on this base class."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._pool = ThreadPool("asyncio", MAX_THREADS)
+
+    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        future: Future[Any] = Future()
+        self._pool.submit(partial(resolve, future, partial(function, *args, **kwargs)))
+        return future
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        self._pool.close()

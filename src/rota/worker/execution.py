@@ -1,0 +1,57 @@
+"""The state of one attempt at a job."""
+
+from __future__ import annotations
+
+from contextvars import Context
+from typing import Literal
+
+from rota.core.clock import monotonic
+from rota.core.models import Outcome
+from rota.worker import policy
+from rota.worker.handlers import Handler
+from rota.worker.jobs import TrackedJob
+from rota.worker.policy import Decision
+
+Interruption = Literal["timeout", "lease_lost", "shutdown"]
+
+
+class Execution:
+    """One attempt at a job, from its claim to its settlement. Times are monotonic."""
+
+    decision: Decision
+    """How the worker intends to settle the job. Set by `finish`."""
+
+    def __init__(self, queue: str, handler: Handler, job: TrackedJob, context: Context, claimed_at: float) -> None:
+        self.queue = queue
+        self.handler = handler
+        self.job = job
+        self.claim = job.claim
+        self.context = context
+        """The job's private context variables, so that nothing leaks from one job to the next."""
+        self.claimed_at = claimed_at
+        self.renewed_at = claimed_at
+        self.started_at: float | None = None
+        self.duration: float | None = None
+        """Seconds that the handler ran. `None` if it has not finished, or never started."""
+        self.interruption: Interruption | None = None
+        self.outcome: Outcome | None = None
+        """What was stored. Remains `None` if the lease was lost."""
+
+    @property
+    def is_dead(self) -> bool:
+        """Whether the stored outcome dead-lettered the job."""
+        return self.outcome == "fail" or (self.outcome == "retry" and policy.is_last_attempt(self.claim))
+
+    def stop_timer(self) -> None:
+        """Fix the duration. From here on, the job can no longer time out."""
+        if self.started_at is not None and self.duration is None:
+            self.duration = monotonic() - self.started_at
+
+    def finish(self, decision: Decision) -> None:
+        """Record the handler's decision, unless an interruption overrides it."""
+        self.stop_timer()
+        if self.interruption == "timeout":
+            decision = policy.decide_timeout(self.handler.timeout, decision.exception)
+        elif self.interruption == "shutdown" and decision.outcome != "ack":
+            decision = Decision("release")
+        self.decision = decision

@@ -1,0 +1,245 @@
+"""The main loop of a child process that runs `processes=True` tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import json
+import multiprocessing
+import os
+import pickle
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from importlib import import_module
+from multiprocessing.connection import Connection
+from typing import Any
+
+from rota.client._sync.store import Store
+from rota.client.context import QueueContext
+from rota.core import forks, rules
+from rota.tasks.definitions import TaskDefinition
+from rota.tasks.registry import Registry, registry_of, running_app
+from rota.tasks.resources import open_resources, run_on_loop
+from rota.worker import django
+from rota.worker.errors import Interrupted, format_error, markers
+from rota.worker.executors import log_relay
+from rota.worker.executors.messages import ChildMessage, Finished, Interrupt, Progress, Ready, RunJob, Settling, Setup
+from rota.worker.handlers import TaskHandler
+from rota.worker.jobs import WorkerJob
+from rota.worker.policy import Decision, decide_error
+from rota.worker.recycler import MemoryLimit
+
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+
+def main(setup: Setup, connection: Connection, control: Connection) -> None:
+    """Run jobs until the worker sends `None` or disappears."""
+    _detach_from_terminal()
+    if sys.platform != "win32":
+        for pipe in (connection, control):
+            os.set_inheritable(pipe.fileno(), False)
+    # Daemonic processes may not have children, but tasks may want to use multiprocessing.
+    multiprocessing.current_process().daemon = False
+    Child(setup, connection, control).serve()
+
+
+def _detach_from_terminal() -> None:
+    """Start a new session, so that the task's subprocesses can be killed as a group.
+
+    A new process group alone would be a background job, which is suspended as soon as it touches the terminal.
+    """
+    if sys.platform != "win32":
+        os.setsid()
+    with open(os.devnull, "rb") as devnull:
+        os.dup2(devnull.fileno(), 0)
+
+
+class Child:
+    """Runs one job at a time in the main thread, while a second thread watches the control pipe."""
+
+    def __init__(self, setup: Setup, connection: Connection, control: Connection) -> None:
+        self._setup = setup
+        self._connection = connection
+        self._control = control
+        self._send_lock = threading.Lock()
+        self._memory = None if setup.max_memory is None else MemoryLimit(setup.max_memory)
+        self._pid = os.getpid()
+        self._is_running_job = False
+        self._interrupt: Interrupt | None = None
+        self._interrupted = threading.Event()
+
+    def serve(self) -> None:
+        """Load the app, open its resources and run jobs."""
+        # Service managers signal every process, but the worker decides when its children stop. SIG_IGN would be
+        # inherited by the task's subprocesses.
+        for number in STOP_SIGNALS:
+            signal.signal(number, self._on_signal)
+        forks.in_child(_restore_signals)
+        threading.Thread(target=self._watch_control_pipe, name="rota-control", daemon=True).start()
+
+        registry, tasks = _load_app(self._setup)
+        handlers = {task.name: TaskHandler(task, registry) for task in tasks}
+        log_relay.install(self._setup.loggers, self._send)
+        loop = asyncio.Runner()
+        run_on_loop.set(loop.run)
+        with closing(registry.binding), closing(loop), open_resources(registry.all_resources()):
+            # Resources may have added log handlers.
+            log_relay.install(self._setup.loggers, self._send)
+            with suppress(EOFError, OSError):
+                self._send(Ready())
+                while request := self._connection.recv():
+                    handler = handlers[request.task]
+                    job = ChildJob(request, handler.task, registry, self._interrupted, self._send)
+                    self._send(self._report(self._run(handler, job)))
+
+    def _run(self, handler: TaskHandler, job: ChildJob) -> Decision:
+        try:
+            self._is_running_job = True
+            decision = contextvars.copy_context().run(handler.run, job)
+            self._is_running_job = False
+        except Interrupted as error:
+            decision = decide_error(error)
+        if os.getpid() != self._pid:
+            os._exit(1)  # The task forked, and its child returned here.
+        return decision
+
+    def _report(self, decision: Decision) -> Finished:
+        error = decision.exception
+        value = decision.result if error is None else error
+        try:
+            pickled = pickle.dumps(value)
+        except Exception:
+            pickled = b""
+        decision.result = decision.exception = None
+        for stream in (sys.stdout, sys.stderr):
+            with suppress(AttributeError, OSError, ValueError):
+                stream.flush()
+        return Finished(
+            decision=decision,
+            value=pickled,
+            value_type=type(value).__qualname__,
+            traceback=None if error is None else format_error(error),
+            markers={} if error is None else markers(error),
+            is_over_memory=self._memory is not None and self._memory.is_exceeded(),
+        )
+
+    def _send(self, message: ChildMessage) -> None:
+        with self._send_lock:
+            self._connection.send_bytes(pickle.dumps(message))
+
+    def _watch_control_pipe(self) -> None:
+        with suppress(EOFError, OSError):
+            while True:
+                self._interrupt_main_thread(self._control.recv())
+        # The worker is gone, so the job's lease will expire and another worker will run it.
+        if sys.platform != "win32":
+            os.killpg(0, signal.SIGKILL)
+        os._exit(1)
+
+    def _interrupt_main_thread(self, message: Interrupt) -> None:
+        # Holding the lock keeps the exception from cutting a message in half.
+        with self._send_lock:
+            self._interrupt = message
+            if sys.platform == "win32":
+                signal.raise_signal(signal.SIGINT)
+            else:
+                signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            self._interrupted.wait(1)
+
+    def _on_signal(self, number: int, frame: object) -> None:
+        message, self._interrupt = self._interrupt, None
+        if message is not None:
+            self._interrupted.set()
+            if self._is_running_job:
+                raise Interrupted(message.reason)
+
+
+def _restore_signals() -> None:
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_DFL)
+
+
+def _load_app(setup: Setup) -> tuple[Registry, list[TaskDefinition]]:
+    if setup.uses_django:
+        django.set_up()
+    tasks: list[TaskDefinition] = pickle.loads(setup.tasks)
+    for module in setup.modules:
+        import_module(module)
+    # Several apps may include the same library of tasks.
+    apps = list(dict.fromkeys(root for task in tasks for root in registry_of(task).roots()))
+    for app in apps:
+        app.binding = app.binding.in_child(setup.store)
+    registry = next((app for app in apps if app.setup_modules() == setup.modules), apps[0])
+    running_app.set(registry)
+    return registry, tasks
+
+
+class ChildJob:
+    """The object behind `current_job()` in a child process. It connects to the store only if the task needs it."""
+
+    store_codec = None
+    returned: Any = None
+
+    def __init__(
+        self,
+        request: RunJob,
+        task: TaskDefinition,
+        registry: Registry,
+        lost: threading.Event,
+        send: Callable[[ChildMessage], None],
+    ) -> None:
+        self.claim = claim = request.claim
+        self.id = claim.id
+        self.queue = request.queue
+        self.name = claim.name
+        self.group = claim.group
+        self.attempts = claim.attempts
+        self.max_attempts = claim.max_attempts
+        self.lost = lost
+        self._task = task
+        self._registry = registry
+        self._send = send
+
+    @property
+    def payload(self) -> Any:
+        """The task's arguments as plain JSON values."""
+        return json.loads(self.claim.payload)
+
+    @property
+    def headers(self) -> Any:
+        """A copy of the headers."""
+        return json.loads(self.claim.headers or "{}")
+
+    @property
+    def store(self) -> Store:
+        """This process's own connection to the worker's store."""
+        return self._registry.binding.store
+
+    def progress(self, done: float, text: str = "") -> None:
+        """Validate a progress report and pass it to the worker."""
+        rules.encode_progress(done, text)
+        self._send(Progress(done, text))
+
+    def complete(self, tx: Any) -> bool:
+        """Acknowledge the job with the task's return value."""
+        with self._settling() as job:
+            return job.complete(tx)
+
+    async def acomplete(self, tx: Any) -> bool:
+        """Like `complete`, for async transactions."""
+        with self._settling() as job:
+            return await job.acomplete(tx)
+
+    @contextmanager
+    def _settling(self) -> Iterator[WorkerJob]:
+        job = WorkerJob(QueueContext(self.store.session, self.queue), self.claim)
+        job.task, job.returned = self._task, self.returned
+        # Tell the worker first, or its heartbeat would mistake the ack for a lost lease.
+        self._send(Settling("ack"))
+        try:
+            yield job
+        finally:
+            self._send(Settling(job.settled_as))

@@ -1,0 +1,183 @@
+"""Runs jobs one at a time in the caller's thread or event loop, for `App.drain` and `App.step`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from rota.client._sync.store import Store
+from rota.tasks.outcomes import Retry, Snooze
+from rota.tasks.registry import Registry, running_app
+from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
+from rota.worker import event_loop, hooks
+from rota.worker.config import WorkerOptions, configure_queues
+from rota.worker.consumer import Consumer
+from rota.worker.errors import UnreadablePayload, user_traceback
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.executors.base import execute, execute_async
+from rota.worker.health import WorkerHealth
+from rota.worker.logs import JobLogger
+from rota.worker.maintenance.batches import BatchMaintainer
+from rota.worker.maintenance.scheduler import Scheduler
+from rota.worker.maintenance.sweeper import sweep
+from rota.worker.metrics import Metrics
+from rota.worker.policy import Decision
+from rota.worker.service import Turnstile
+from rota.worker.tracing import Tracer
+
+# Makes pytest hide these frames, so that a failing test points at the task.
+__tracebackhide__ = True
+
+
+class InlineExecutor:
+    """A worker without background threads. Leases are not renewed, and only async handlers can time out."""
+
+    def __init__(self, registry: Registry, store: Store, worker_id: str) -> None:
+        self.store = store
+        self._registry = registry
+        self._worker_id = worker_id
+        self._consumers: dict[str, Consumer] = {}
+        self._order: deque[str] = deque()
+        self._version: tuple[int, int] | None = None
+        self._maintenance = [Scheduler(registry, store, Turnstile()), BatchMaintainer(store.session, Turnstile())]
+        self._runner = asyncio.Runner()
+        # Several threads may drain at once.
+        self._claim_lock = threading.RLock()
+        self._loop_lock = threading.Lock()
+        self._events = Events()
+        self._metrics = Metrics(self._events)
+        JobLogger(store.session, self._events)
+        Tracer(self._events)
+        self._events.jobs_settled.subscribe(_run_hooks)
+
+    def drain(self, limit: int, *, raises: bool) -> int:
+        """Run up to `limit` ready jobs and return how many ran."""
+        if event_loop.is_running():
+            raise RuntimeError("step() and drain() cannot be called from a running event loop: use await app.adrain()")
+        self._refresh()
+        with self._worker_context(self._run_coroutine), open_resources(self._registry.all_resources()):
+            for count in range(limit):
+                execution = self._claim()
+                if execution is None:
+                    return count
+                if execution.handler.is_async:
+                    decision = self._run_coroutine(execute_async(execution, self._events), execution.context)
+                else:
+                    decision = self._run_sync(execution)
+                if (error := self._settle(execution, decision, raises)) is not None:
+                    raise error.with_traceback(user_traceback(error))
+        return limit
+
+    async def adrain(self, limit: int, *, raises: bool) -> int:
+        """Like `drain`, with async handlers on the running event loop and everything else in threads."""
+        self._refresh()
+        with self._worker_context(event_loop.blocking_runner(asyncio.get_running_loop())):
+            async with aopen_resources(self._registry.all_resources()):
+                for count in range(limit):
+                    execution = await asyncio.to_thread(self._claim)
+                    if execution is None:
+                        return count
+                    if execution.handler.is_async:
+                        coroutine = execute_async(execution, self._events)
+                        decision = await asyncio.create_task(coroutine, context=execution.context)
+                    else:
+                        decision = await asyncio.to_thread(self._run_sync, execution)
+                    if (error := await asyncio.to_thread(self._settle, execution, decision, raises)) is not None:
+                        raise error.with_traceback(user_traceback(error))
+        return limit
+
+    def health(self) -> WorkerHealth:
+        """Return the totals of all drains so far."""
+        queues = tuple(self._metrics.queue_health(consumer.config) for consumer in self._consumers.values())
+        return WorkerHealth("idle", self._worker_id, queues=queues)
+
+    def close(self) -> None:
+        """Close the event loop that `drain` uses for async handlers."""
+        if event_loop.is_running():
+            # Closing a loop runs it, which is impossible in a thread that already runs another.
+            thread = threading.Thread(target=self._runner.close)
+            thread.start()
+            thread.join()
+        else:
+            self._runner.close()
+
+    @contextmanager
+    def _worker_context(self, run_coroutine: Callable[[Coroutine[Any, Any, Any]], Any]) -> Iterator[None]:
+        loop_token, app_token = run_on_loop.set(run_coroutine), running_app.set(self._registry.root)
+        try:
+            yield
+        finally:
+            run_on_loop.reset(loop_token)
+            running_app.reset(app_token)
+
+    def _refresh(self) -> None:
+        """Pick up tasks, hooks and outboxes that were defined since the last drain."""
+        session = self.store.session
+        with self._claim_lock:
+            if self._version == (self._registry.version, len(session.outboxes)):
+                return
+            self._consumers = {
+                config.name: Consumer(config, self._registry, session, self._events, self._worker_id)
+                for config in configure_queues(self._registry, WorkerOptions())
+            }
+            for consumer in self._consumers.values():
+                consumer.store_options()
+            self._order = deque(self._consumers)
+            self._version = self._registry.version, len(session.outboxes)
+
+    def _claim(self) -> Execution | None:
+        with self._claim_lock:
+            if execution := self._claim_round_robin():
+                return execution
+            for name in self._consumers:
+                sweep(self.store, name)
+            for service in self._maintenance:
+                service.catch_up()
+            return self._claim_round_robin()
+
+    def _claim_round_robin(self) -> Execution | None:
+        context = contextvars.copy_context()
+        for _ in range(len(self._order)):
+            consumer = self._consumers[self._order[0]]
+            self._order.rotate(-1)
+            executions = consumer.claim(context, 1)
+            consumer.report_dead(context)
+            if executions:
+                return executions[0]
+        return None
+
+    def _run_sync(self, execution: Execution) -> Decision:
+        return execution.context.run(execute, execution, self._events, execution.handler.run)
+
+    def _run_coroutine(self, coroutine: Coroutine[Any, Any, Any], context: contextvars.Context | None = None) -> Any:
+        with self._loop_lock:
+            return self._runner.run(coroutine, context=contextvars.copy_context() if context is None else context)
+
+    def _settle(self, execution: Execution, decision: Decision, raises: bool) -> BaseException | None:
+        """Store a job's outcome, and return the exception that the caller should raise."""
+        execution.finish(decision)
+        error = execution.decision.exception
+        self._consumers[execution.queue].settle([execution])
+        if not raises and not isinstance(error, KeyboardInterrupt):
+            return None
+        if isinstance(error, UnreadablePayload):
+            return error.__cause__
+        if isinstance(error, Retry) and execution.is_dead:
+            error.add_note(f"job {execution.claim.id} was dead-lettered, because this was its last attempt")
+            return error
+        job = execution.job
+        if error is None and job.task is not None and job.task.keep_done:
+            # A worker only logs a result that cannot be stored, but a test should see why.
+            job.context.encode_result(job.dump_result(decision.result))
+        return None if isinstance(error, Retry | Snooze) else error
+
+
+def _run_hooks(queue: str, executions: Sequence[Execution]) -> None:
+    for execution in executions:
+        hooks.run_hooks(execution, *hooks.select_hooks(execution))

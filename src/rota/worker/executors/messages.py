@@ -1,0 +1,94 @@
+"""The messages between the worker and its child processes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from rota.core.models import Claim, Outcome
+from rota.worker.policy import Decision
+
+
+@dataclass
+class LoggerConfig:
+    """The settings of one of the worker's loggers."""
+
+    name: str
+    level: int
+    propagate: bool
+    handlers: list[str]
+    """The `repr` of each handler, which identifies it across processes."""
+
+
+@dataclass
+class Setup:
+    """To the child: everything that it needs before its first job."""
+
+    tasks: bytes
+    """The pickled task definitions. Loading them imports their modules, which may need Django to be set up."""
+    modules: list[str]
+    store: Any
+    uses_django: bool
+    loggers: list[LoggerConfig]
+    max_memory: int | None
+
+
+@dataclass
+class RunJob:
+    """To the child: run a job. The claim's payload is JSON, whatever the store's codec."""
+
+    queue: str
+    task: str | None
+    claim: Claim
+
+
+@dataclass
+class Interrupt:
+    """To the child, on the control pipe: raise `Interrupted` in the running task."""
+
+    reason: str
+
+
+@dataclass
+class Ready:
+    """From the child: imports and resources are set up."""
+
+
+@dataclass
+class Log:
+    """From the child: a log record for one of the worker's log handlers."""
+
+    logger: str
+    handler: str
+    attributes: dict[str, Any]
+
+
+@dataclass
+class Progress:
+    """From the child: the task reported progress."""
+
+    done: float
+    text: str
+
+
+@dataclass
+class Settling:
+    """From the child: the task is settling its own job, or with `None` failed to."""
+
+    outcome: Outcome | None
+
+
+@dataclass
+class Finished:
+    """From the child: the task returned or raised."""
+
+    decision: Decision
+    """Without its result and exception. They travel in `value`, since they may fail to pickle or unpickle."""
+    value: bytes
+    value_type: str
+    traceback: str | None
+    markers: dict[str, object]
+    is_over_memory: bool
+
+
+ChildMessage = Ready | Log | Progress | Settling | Finished

@@ -1,0 +1,306 @@
+"""Runs `processes=True` tasks in child processes, which can be interrupted, killed and replaced one by one."""
+
+from __future__ import annotations
+
+import json
+import math
+import multiprocessing
+import multiprocessing.util  # Registers its exit handler now, so that the worker's runs first and stops the children.
+import os
+import pickle
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+
+from rota.core.clock import monotonic
+from rota.errors import PayloadError
+from rota.tasks.context import running_job
+from rota.tasks.registry import Registry
+from rota.worker import django
+from rota.worker.config import WorkerOptions
+from rota.worker.errors import ProcessStartError, RemoteError, UnreadablePayload, WorkerLost
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.executors import child, log_relay
+from rota.worker.executors.base import execute
+from rota.worker.executors.messages import (
+    ChildMessage,
+    Finished,
+    Interrupt,
+    Log,
+    Progress,
+    Ready,
+    RunJob,
+    Settling,
+    Setup,
+)
+from rota.worker.executors.thread import ThreadExecutor
+from rota.worker.logs import INFO, log, log_dropped_result
+from rota.worker.policy import Decision, decide_error
+from rota.worker.threads import ThreadPool
+
+POLL_INTERVAL = 0.1
+# Importing large libraries can take minutes on a busy machine.
+START_TIMEOUT = 600.0
+# Seconds that an interrupted task has for its `finally` blocks, and an exiting child for closing its resources.
+CLEANUP_TIMEOUT = 3.0
+
+
+class ChildProcess:
+    """The worker's handle on one child. Children are spawned, because forking a threaded process is unsafe."""
+
+    def __init__(self, setup: Setup) -> None:
+        self.jobs_run = 0
+        self.is_over_memory = False
+        context = multiprocessing.get_context("spawn")
+        # The worker may itself be a daemonic process, which would not be allowed to have children.
+        multiprocessing.current_process().daemon = False
+        self._connection, child_connection = context.Pipe()
+        child_control, self._control = context.Pipe(duplex=False)
+        with child_connection, child_control:
+            self._process = context.Process(
+                target=child.main, args=(setup, child_connection, child_control), daemon=True
+            )
+            self._process.start()
+        self.pid = self._process.pid or 0
+
+    def is_alive(self) -> bool:
+        """Return whether the process is running."""
+        return self._process.is_alive()
+
+    def wait_until_ready(self, execution: Execution) -> None:
+        """Wait until the child has loaded the app, or the job that needs it is interrupted."""
+        deadline = monotonic() + START_TIMEOUT
+        try:
+            while execution.interruption is None and not isinstance(self._receive(), Ready):
+                if monotonic() > deadline:
+                    raise ProcessStartError(f"a child process did not start within {START_TIMEOUT:g} s")
+        except EOFError:
+            status = self._describe_exit()
+            if (self._process.exitcode or 0) < 0:
+                # Not a broken import: until it has started, a child also receives the terminal's Ctrl-C.
+                raise
+            hint = "see its output on stderr"
+            if execution.handler.function.__module__ == "__main__":
+                hint += ", and move the task to its own module, because __main__ cannot always be imported"
+            raise ProcessStartError(f"a child process failed to start ({status}): {hint}") from None
+
+    def run(self, execution: Execution) -> Decision:
+        """Run a job in the child and wait for its decision."""
+        claim, job = execution.claim, execution.job
+        running_job.set(job)  # For the filters that see relayed log records.
+        if job.store_codec is not None:
+            if isinstance(job.payload, PayloadError):
+                return decide_error(UnreadablePayload(job.payload))
+            claim = claim._replace(payload=json.dumps(job.payload))
+        self.jobs_run += 1
+        try:
+            self._connection.send_bytes(pickle.dumps(RunJob(execution.queue, execution.handler.task_name, claim)))
+            return self._wait_for_decision(execution)
+        except (EOFError, OSError):
+            error = WorkerLost(f"the child process running {execution.handler.label} died: {self._describe_exit()}")
+            self.kill()
+            return Decision("retry", str(error), exception=error)
+
+    def _wait_for_decision(self, execution: Execution) -> Decision:
+        kill_at = math.inf
+        while monotonic() < kill_at:
+            match self._receive():
+                case Finished() as message:
+                    self.is_over_memory = message.is_over_memory
+                    return _restore_decision(execution, message)
+                case Progress(done, text):
+                    execution.job.progress(done, text)
+                case Settling(outcome):
+                    # Like an external transaction, the child cannot promise that its settlement committed.
+                    execution.job.on_settle(outcome, self)
+            if execution.interruption is not None and kill_at == math.inf:
+                self._control.send(Interrupt(execution.interruption))
+                kill_at = monotonic() + CLEANUP_TIMEOUT
+        self.kill()
+        return Decision("release")
+
+    def _receive(self) -> ChildMessage | None:
+        """Return the next message, or `None` after a short wait. Raises `EOFError` if the child has exited."""
+        try:
+            # A process that the task forked can keep the pipe open after the child's death.
+            if self._connection.poll(POLL_INTERVAL):
+                message: ChildMessage = self._connection.recv()
+            elif self.is_alive():
+                return None
+            else:
+                raise EOFError
+        except OSError as error:
+            raise EOFError from error
+        if isinstance(message, Log):
+            log_relay.deliver(message)
+        return message
+
+    def _describe_exit(self) -> str:
+        self._process.join(CLEANUP_TIMEOUT)
+        status = self._process.exitcode or 0
+        with suppress(ValueError):
+            return f"killed by {signal.Signals(-status).name}"
+        return f"exit status {status}"
+
+    def kill(self) -> None:
+        """Kill the child and, on POSIX, every subprocess that its tasks started."""
+        if sys.platform != "win32":
+            # macOS raises PermissionError for a group that contains only zombies.
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(self.pid, signal.SIGKILL)
+        self._process.kill()
+        self._process.join(CLEANUP_TIMEOUT)
+
+    def request_exit(self) -> None:
+        """Ask the child to close its resources and exit."""
+        with suppress(OSError):
+            self._connection.send(None)
+
+    def close(self, deadline: float) -> None:
+        """Wait for the child to exit until a monotonic deadline, then kill whatever is left."""
+        with suppress(EOFError):
+            while monotonic() < deadline:
+                self._receive()
+        self._process.join(max(deadline - monotonic(), 0))
+        self.kill()
+        self._connection.close()
+        self._control.close()
+
+
+def _restore_decision(execution: Execution, message: Finished) -> Decision:
+    """Reattach the result or exception that the child pickled separately."""
+    decision = message.decision
+    try:
+        value = pickle.loads(message.value)
+    except Exception:
+        value = None
+        if message.traceback is None:
+            log_dropped_result(execution, message.value_type, "PickleError")
+    if message.traceback is None:
+        decision.result = value
+        return decision
+    decision.exception = RemoteError("\n" + message.traceback)
+    if isinstance(value, BaseException):
+        value.__cause__ = decision.exception
+        decision.exception = value
+    vars(decision.exception).update(message.markers)
+    return decision
+
+
+class ProcessPool:
+    """The child processes that all queues share. They start on demand."""
+
+    def __init__(self, registry: Registry, options: WorkerOptions) -> None:
+        self._registry = registry
+        self._options = options
+        self._lock = threading.Lock()
+        self._idle: list[ChildProcess] = []
+        self._busy: set[ChildProcess] = set()
+        self._is_closed = False
+
+    def acquire(self) -> ChildProcess:
+        """Return an idle child, or start a new one."""
+        with self._lock:
+            if self._is_closed:
+                raise EOFError
+            while self._idle and not self._idle[-1].is_alive():
+                self._idle.pop().close(deadline=0)
+            process = self._idle.pop() if self._idle else self._spawn()
+            self._busy.add(process)
+            return process
+
+    def _spawn(self) -> ChildProcess:
+        try:
+            setup = Setup(
+                tasks=pickle.dumps([task for task in self._registry.tasks() if task.options.processes]),
+                modules=self._registry.setup_modules(),
+                store=self._registry.binding.portable(),
+                uses_django=django.is_set_up(),
+                loggers=log_relay.describe_loggers(),
+                max_memory=self._options.max_memory,
+            )
+            return ChildProcess(setup)
+        except Exception as error:
+            raise ProcessStartError(f"cannot start a child process: {error}") from error
+
+    def release(self, process: ChildProcess, *, is_reusable: bool) -> None:
+        """Return a child to the pool, or retire it if it is unusable or has reached a limit."""
+        if process.is_over_memory or process.jobs_run == self._options.max_jobs:
+            reason = "max_memory" if process.is_over_memory else "max_jobs"
+            log(INFO, "process_recycled", pid=process.pid, jobs=process.jobs_run, reason=reason)
+            is_reusable = False
+        if not is_reusable:
+            process.request_exit()
+            process.close(monotonic() + CLEANUP_TIMEOUT if process.jobs_run else 0)
+        with self._lock:
+            self._busy.discard(process)
+            if is_reusable:
+                self._idle.append(process)
+
+    def close(self) -> None:
+        """Kill busy children, and let idle ones exit cleanly."""
+        with self._lock:
+            self._is_closed = True
+            idle, self._idle, busy = self._idle, [], list(self._busy)
+        for process in busy:
+            process.kill()
+        for process in idle:
+            process.request_exit()
+        deadline = monotonic() + CLEANUP_TIMEOUT
+        for process in idle:
+            process.close(deadline)
+
+
+class ProcessExecutor(ThreadExecutor):
+    """Runs one queue's jobs in at most `max_processes` children at a time. A pool thread supervises each job."""
+
+    def __init__(
+        self,
+        pool: ProcessPool,
+        max_processes: int,
+        threads: ThreadPool,
+        events: Events,
+        on_fatal: Callable[[BaseException], None],
+        admit: Callable[[Execution], bool],
+    ) -> None:
+        super().__init__(threads, events, on_fatal)
+        self._pool = pool
+        self._permits = threading.Semaphore(max_processes)
+        self._entrance = threading.Lock()
+        self._admit = admit
+
+    def _run(self, execution: Execution) -> Decision:
+        # Semaphores are unfair: without the lock, a thread that just finished would overtake the waiting ones forever.
+        with self._entrance:
+            self._permits.acquire()
+        try:
+            # The worker may have begun to shut down during the wait.
+            if self._admit(execution) and execution.interruption is None:
+                return self._run_in_child(execution)
+        except ProcessStartError as error:
+            self._on_fatal(error)
+        except EOFError:
+            pass  # The child was killed before it received the job.
+        except Exception as error:
+            return decide_error(error)
+        finally:
+            self._permits.release()
+        return Decision("release")
+
+    def _run_in_child(self, execution: Execution) -> Decision:
+        process, is_reusable = self._pool.acquire(), False
+        try:
+            if not process.jobs_run:
+                process.wait_until_ready(execution)
+            if execution.interruption is not None:
+                return Decision("release")
+            decision = execution.context.run(execute, execution, self._events, lambda _: process.run(execution))
+            execution.stop_timer()
+            # An interrupted task may leave subprocesses or inconsistent state behind.
+            is_reusable = process.jobs_run > 0 and execution.interruption is None
+            return decision
+        finally:
+            self._pool.release(process, is_reusable=is_reusable)

@@ -1,0 +1,42 @@
+"""Runs sync handlers in threads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.executors.base import DoneCallback, Executor, execute
+from rota.worker.policy import Decision
+from rota.worker.threads import ThreadPool
+
+
+class ThreadExecutor(Executor):
+    """Runs handlers in a thread pool that all queues share."""
+
+    def __init__(self, threads: ThreadPool, events: Events, on_fatal: Callable[[BaseException], None]) -> None:
+        self._threads = threads
+        self._events = events
+        self._on_fatal = on_fatal
+
+    def submit(self, execution: Execution, on_done: DoneCallback) -> None:
+        """Run the job in a pool thread."""
+        try:
+            self._threads.submit(partial(self._work, execution, on_done))
+        except RuntimeError as error:
+            self._on_fatal(error)
+            on_done(execution, Decision("release"))
+
+    def interrupt(self, execution: Execution) -> None:
+        """Set `job.lost`. Threads cannot be killed, so the handler has to check it."""
+        execution.job.lost.set()
+
+    def _work(self, execution: Execution | None, on_done: DoneCallback) -> None:
+        while execution is not None:
+            execution = on_done(execution, self._run(execution))
+
+    def _run(self, execution: Execution) -> Decision:
+        if execution.interruption is not None:
+            return Decision("release")
+        return execution.context.run(execute, execution, self._events, execution.handler.run)

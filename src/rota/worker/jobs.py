@@ -1,0 +1,88 @@
+"""The job objects that handlers receive."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from typing import Any, cast
+
+from rota.client._async.job import AsyncJob
+from rota.client._async.queue import AsyncQueue
+from rota.client._sync.job import Job
+from rota.client._sync.queue import Queue
+from rota.client._sync.store import Store
+from rota.client.claims import ClaimedJob
+from rota.client.session import TransactionState
+from rota.core.codecs import Codec
+from rota.core.models import Outcome
+from rota.tasks.definitions import TaskDefinition
+
+_lost_event_lock = threading.Lock()
+
+
+class TrackedJob(ClaimedJob):
+    """A claimed job that remembers whether its handler settled it."""
+
+    task: TaskDefinition | None = None
+    returned: Any = None
+    """The handler's return value, available while middleware unwinds."""
+    settled_as: Outcome | None = None
+    """Set from the moment the handler starts to settle the job itself."""
+    _settled_in: object = None
+    _lost: Any = None
+    _event_type: type[threading.Event | asyncio.Event]
+
+    @property
+    def lost(self) -> Any:
+        """An event that is set when the lease is lost, the job times out, or the worker stops waiting for it."""
+        # Few jobs use the event, and creating it costs more than running a trivial task.
+        with _lost_event_lock:
+            if self._lost is None:
+                self._lost = self._event_type()
+        return self._lost
+
+    @property
+    def store(self) -> Store:
+        """The store that the job was claimed from."""
+        return Store(self.context.session)
+
+    @property
+    def store_codec(self) -> Codec | None:
+        """The store's custom codec, if it has one."""
+        return self.context.session.codec
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the handler's own settlement is known to have committed. External transactions never tell."""
+        if self.settled_as is None:
+            return False
+        tx = self._settled_in
+        return tx is None or (isinstance(tx, TransactionState) and tx.committed is True)
+
+    def on_settle(self, outcome: Outcome | None, tx: object) -> None:
+        """Record that the handler is settling the job, or with `None` that its call failed."""
+        self.settled_as, self._settled_in = outcome, tx
+
+    def dump_result(self, value: Any) -> Any:
+        """Convert a return value according to the task's annotation."""
+        return value if self.task is None or value is None else self.task.signature.dump_result(value)
+
+    def complete(self, tx: Any) -> bool:
+        """Acknowledge the job with the handler's return value."""
+        return Queue(self.context).ack(cast(Job, self), self.dump_result(self.returned), tx=tx)
+
+    async def acomplete(self, tx: Any) -> bool:
+        """Like `complete`, for async transactions."""
+        return await AsyncQueue(self.context).ack(cast(AsyncJob, self), self.dump_result(self.returned), tx=tx)
+
+
+class WorkerJob(TrackedJob, Job):
+    """The job passed to a sync handler."""
+
+    _event_type = threading.Event
+
+
+class AsyncWorkerJob(TrackedJob, AsyncJob):
+    """The job passed to an async handler."""
+
+    _event_type = asyncio.Event

@@ -1,0 +1,115 @@
+"""Stores the worker's status and job metrics, for the dashboard and the CLI."""
+
+from __future__ import annotations
+
+import heapq
+import json
+import os
+import socket
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from rota.core import units
+from rota.core.clock import monotonic
+from rota.core.models import NewMetric, WorkerReport
+from rota.engines.protocol import Engine
+from rota.errors import OutcomeUnknown, RotaError
+from rota.worker.dispatcher import Dispatcher
+from rota.worker.errors import UnknownTask
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.maintenance.base import MaintenanceService
+from rota.worker.metrics import Metrics, TaskKey, TaskMetrics, rota_version
+from rota.worker.service import Turnstile
+
+INTERVAL = 10.0
+MAX_LISTED = 20
+# During a deployment, a job may visit a few old workers before it reaches one that knows its task.
+UNKNOWN_TASK_MIN_RELEASES = 2
+UNKNOWN_TASK_RETENTION = 120.0
+
+
+class Reporter(MaintenanceService):
+    """Reports at start-up, every ten seconds, and once more to deregister the worker."""
+
+    name = "reporter"
+
+    def __init__(
+        self,
+        engine: Engine,
+        worker_id: str,
+        dispatchers: Mapping[str, Dispatcher],
+        metrics: Metrics,
+        events: Events,
+        turnstile: Turnstile,
+    ) -> None:
+        super().__init__(turnstile)
+        self._engine = engine
+        self._worker_id = worker_id
+        self._dispatchers = dispatchers
+        self._metrics = metrics
+        self._reported: dict[TaskKey, TaskMetrics] = {}
+        self._unknown_tasks: dict[TaskKey, float] = {}
+        events.jobs_settled.subscribe(self._on_settled)
+
+    def run(self) -> None:
+        """Report until stopped, then deregister."""
+        super().run()
+        with suppress(RotaError):
+            self._report(None, queues=[])
+
+    def maintain(self) -> float:
+        """Store the worker's status, and the metrics collected since the last report."""
+        self._report(self._describe(), queues=list(self._dispatchers))
+        return INTERVAL
+
+    def _report(self, about: str | None, queues: list[str]) -> None:
+        totals = self._metrics.snapshot()
+        deltas = [
+            _delta(key, total, self._reported.get(key) or TaskMetrics())
+            for key, total in totals.items()
+            if total is not self._reported.get(key)
+        ]
+        deltas = [delta for delta in deltas if delta.done or delta.failed or delta.retried]
+        # Losing a few seconds of metrics is better than counting them twice.
+        with suppress(OutcomeUnknown):
+            self._engine.monitoring.report(WorkerReport(self._worker_id, about, queues, deltas))
+        self._reported = totals
+
+    def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
+        for execution in executions:
+            is_unknown = execution.outcome == "release" and isinstance(execution.decision.exception, UnknownTask)
+            if is_unknown and execution.claim.releases >= UNKNOWN_TASK_MIN_RELEASES:
+                self._unknown_tasks[queue, execution.claim.name] = monotonic()
+
+    def _describe(self) -> str:
+        """Return the fields of `WorkerRecord` that only the worker knows, as JSON."""
+        for key, seen_at in self._unknown_tasks.copy().items():
+            if monotonic() - seen_at > UNKNOWN_TASK_RETENTION:
+                del self._unknown_tasks[key]
+        running = [execution for dispatcher in self._dispatchers.values() for execution in list(dispatcher.running)]
+        oldest = heapq.nsmallest(MAX_LISTED, running, key=lambda execution: execution.claimed_at)
+        return json.dumps(
+            {
+                "host": socket.gethostname(),
+                "version": rota_version(),
+                "process": os.getpid(),
+                "queues": list(self._dispatchers),
+                "concurrency": sum(dispatcher.concurrency for dispatcher in self._dispatchers.values()),
+                "busy": len(running),
+                "unknown": list(self._unknown_tasks)[:MAX_LISTED],
+                "running": [(job.claim.id, job.queue, job.claim.name, job.claim.claimed_at) for job in oldest],
+            }
+        )
+
+
+def _delta(key: TaskKey, total: TaskMetrics, reported: TaskMetrics) -> NewMetric:
+    outcomes, dead = total.outcomes - reported.outcomes, total.dead - reported.dead
+    return NewMetric(
+        *key,
+        done=outcomes["ack"],
+        failed=dead,
+        retried=outcomes["retry"] + outcomes["fail"] - dead,
+        duration=round((total.durations.total - reported.durations.total) * units.MICROSECONDS),
+        histogram=dict(total.fine_durations.counts - reported.fine_durations.counts),
+    )

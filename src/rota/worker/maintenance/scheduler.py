@@ -1,0 +1,110 @@
+"""Enqueues the jobs of cron and interval schedules."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from rota.client._sync.store import Store
+from rota.core import rules, schedules, units
+from rota.core.models import ScheduleRow
+from rota.core.notifier import queue_address
+from rota.errors import EngineBusy, PayloadError
+from rota.tasks.registry import Registry
+from rota.worker.logs import DEBUG, WARNING, log
+from rota.worker.maintenance.base import MAX_INTERVAL, MaintenanceService
+from rota.worker.service import Turnstile
+
+PAGE_SIZE = 50
+CONFLICT_RETRY_INTERVAL = 0.5
+
+
+class Scheduler(MaintenanceService):
+    """Fires due schedules. Workers race with compare-and-swap, so each fire time yields one job."""
+
+    name = "scheduler"
+
+    def __init__(self, registry: Registry, store: Store, turnstile: Turnstile) -> None:
+        super().__init__(turnstile, store.session.notifier)
+        self._registry = registry
+        self._store = store
+        self._engine = store.session.engine
+        self._registry_version: int | None = None
+        self._declared: list[str] = []
+        self._latest_time: int | None = None
+        self._failed_versions: dict[str, int] = {}
+
+    def maintain(self) -> float:
+        """Fire a page of due schedules, and return the seconds until the next fire time."""
+        self._store_declared()
+        page_size = PAGE_SIZE
+        while True:
+            now, rows = self._engine.schedules.upcoming(self._declared, page_size)
+            if self._latest_time is None or now < self._latest_time - schedules.CLOCK_STEP:
+                self._rewind()
+                self._latest_time = now
+                continue
+            self._latest_time = max(self._latest_time, now)
+            due = [row for row in rows if row.next_at <= now]
+            if not due:
+                return min(units.seconds(rows[0].next_at - now), MAX_INTERVAL) if rows else MAX_INTERVAL
+            if sum(self._fire(now, row) for row in due):
+                return 0
+            if len(due) < page_size:
+                return CONFLICT_RETRY_INTERVAL
+            # The whole page is locked or broken, but later schedules may not be.
+            page_size *= 2
+
+    def _store_declared(self) -> None:
+        """Store the schedules that the app declares in code."""
+        version = self._registry.version
+        if version == self._registry_version:
+            return
+        definitions = self._registry.schedules()
+        for definition in definitions:
+            try:
+                spec = self._registry.prepare(definition.spec)
+            except Exception as error:
+                # An `on_enqueue` hook may raise anything.
+                log(WARNING, "schedule_failed", error, schedule=definition.name, error=error)
+                continue
+            try:
+                self._store.schedules.put(definition.name, definition.when, spec, **definition.options, declared=True)
+            except PayloadError as error:
+                log(WARNING, "schedule_failed", schedule=definition.name, error=error)
+        self._declared = [definition.name for definition in definitions]
+        self._registry_version = version
+
+    def _rewind(self) -> None:
+        """Reset schedules that a wrong clock pushed far into the future."""
+        after = None
+        while rows := self._engine.schedules.page(PAGE_SIZE, after):
+            after = rows[-1].name
+            # Read the clock after the rows, or a schedule that another worker just fired would look too far ahead.
+            now, _ = self._engine.schedules.upcoming(self._declared, 1)
+            for row in rows:
+                with suppress(ValueError):  # Its time zone may be unknown on this host.
+                    if change := schedules.follow_clock(now, row):
+                        self._engine.schedules.replace(row.name, row, change.row, ())
+
+    def _fire(self, now: int, row: ScheduleRow) -> bool:
+        """Enqueue a schedule's due jobs and advance it. Return whether this worker did so."""
+        session = self._store.session
+        try:
+            spec = schedules.read_spec(row)
+            is_running = spec.overlap == "skip" and self._is_last_job_live(now, row)
+            advanced, jobs = schedules.advance(now, row, spec, session.rng.random, is_running=is_running)
+            enqueued = self._engine.schedules.replace(row.name, row, advanced, jobs, wait=False)
+        except (ValueError, EngineBusy) as error:
+            # An unknown time zone, or a unique key held by an open transaction, must not block other schedules.
+            if self._failed_versions.get(row.name) != row.version:
+                self._failed_versions[row.name] = row.version
+                log(WARNING, "schedule_failed", schedule=row.name, error=error)
+            return False
+        if enqueued:
+            session.notifier.wake(queue_address(row.queue))
+            log(DEBUG, "schedule_fired", schedule=row.name, jobs=len(enqueued))
+        return enqueued is not None
+
+    def _is_last_job_live(self, now: int, row: ScheduleRow) -> bool:
+        job = None if row.last_job is None else self._engine.queue(row.queue, {}).get(row.last_job)
+        return job is not None and rules.is_live(job, now)

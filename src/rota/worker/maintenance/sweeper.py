@@ -1,0 +1,42 @@
+"""Job expiry and retention."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Sequence
+
+from rota.client._sync.store import Store
+from rota.worker.logs import WARNING, log
+from rota.worker.maintenance.base import MaintenanceService
+from rota.worker.service import Turnstile
+
+MIN_CYCLE, MAX_CYCLE = 30.0, 60.0
+# With many queues the cycle gets longer instead of the worker getting busier.
+MIN_INTERVAL = 1.0
+
+
+class Sweeper(MaintenanceService):
+    """Sweeps all queues at start-up, for the sake of short-lived workers, and then one after another."""
+
+    name = "sweeper"
+
+    def __init__(self, store: Store, queues: Sequence[str], turnstile: Turnstile) -> None:
+        super().__init__(turnstile)
+        self._store = store
+        self._queue_count = len(queues)
+        self._turns = enumerate(itertools.cycle(queues), start=1)
+
+    def maintain(self) -> float:
+        """Sweep the next queue."""
+        turn, queue = next(self._turns)
+        sweep(self._store, queue)
+        if turn < self._queue_count:
+            return 0
+        return max(random.uniform(MIN_CYCLE, MAX_CYCLE) / self._queue_count, MIN_INTERVAL)
+
+
+def sweep(store: Store, queue: str) -> None:
+    """Dead-letter a queue's expired jobs, and delete those past their retention."""
+    if count := store.queue(queue).sweep_expired():
+        log(WARNING, "jobs_expired", queue=queue, count=count, see=store.session.command("dead", queue))

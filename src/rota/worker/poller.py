@@ -1,0 +1,110 @@
+"""Tracks which queues are worth a claim."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from rota.client.session import POLL_INTERVAL
+from rota.core import units
+from rota.core.clock import monotonic
+from rota.engines.protocol import Engine
+from rota.worker.policy import contention_backoff
+from rota.worker.service import Turnstile
+
+
+class Poller:
+    """Combines notifications with one periodic poll that covers all queues. Times are monotonic.
+
+    Every idle worker is notified of every new job, but only one gets it. To avoid a thundering herd, a worker that
+    keeps losing this race reacts less and less often, and with a read-only poll instead of a claim. The worker that
+    won last reacts at once.
+
+    `notify` and `unblock` may be called from any thread. The other methods belong to the fetcher's thread.
+    """
+
+    def __init__(self, engine: Engine, queues: Sequence[str], turnstile: Turnstile) -> None:
+        self._engine = engine
+        self._queues = queues
+        self._turnstile = turnstile
+        self.limited: set[str] = set()
+        """Queues with a concurrency limit, in which any settlement may unblock a job."""
+        self._due_at = dict.fromkeys(queues, 0.0)
+        self._notified: set[str] = set()
+        self._unblocked: set[str] = set()
+        self._stale: set[str] = set()
+        """Queues to poll before the next full poll."""
+        self._empty_claims: Counter[str] = Counter()
+        self._backoff_until: dict[str, float] = {}
+        self._fruitless_polls = 0
+        self._next_partial_poll = 0.0
+        self._next_full_poll = monotonic() + POLL_INTERVAL
+
+    def notify(self, queue: str) -> None:
+        """Record that the store announced a change in a queue."""
+        self._notified.add(queue)
+
+    def unblock(self, queue: str) -> None:
+        """Request a claim without polling or backoff."""
+        self._unblocked.add(queue)
+
+    def ready_queues(self) -> list[str]:
+        """Poll if it is time to, and return the queues that may have a claimable job."""
+        notified = _take_all(self._notified)
+        if len(notified) == 1 and not self._empty_claims[notified[0]]:
+            self._due_at[notified[0]] = 0.0
+        else:
+            self._stale.update(notified)
+        self._poll_if_due()
+        self._due_at.update(dict.fromkeys(_take_all(self._unblocked), 0.0))
+        now = monotonic()
+        return [queue for queue, due_at in self._due_at.items() if due_at <= now]
+
+    def record_claim(self, queue: str, count: int, *, is_drained: bool) -> None:
+        """Record how many jobs a claim returned, and whether that exhausted the queue."""
+        if count:
+            self._empty_claims[queue] = self._fruitless_polls = 0
+            self._next_partial_poll = 0.0
+        elif is_drained:
+            self._empty_claims[queue] += 1
+        if is_drained:
+            self._backoff_until[queue] = monotonic() + contention_backoff(self._empty_claims[queue])
+            self._due_at.pop(queue, None)
+            self._stale.add(queue)
+
+    def next_deadline(self, after: float) -> float:
+        """Return when to call `ready_queues` again, ignoring queues that were already due at `after`."""
+        deadlines = [self._next_full_poll, *(due_at for due_at in self._due_at.values() if due_at > after)]
+        if self._stale:
+            deadlines.append(self._next_partial_poll)
+        return min(deadlines)
+
+    def _poll_if_due(self) -> None:
+        now = monotonic()
+        if now >= self._next_full_poll:
+            with self._turnstile.turn():
+                self._poll(self._queues)
+            self._next_full_poll = now + POLL_INTERVAL
+        elif self._stale and now >= self._next_partial_poll:
+            self._poll(list(self._stale))
+            self._next_partial_poll = now + contention_backoff(self._fruitless_polls)
+            self._fruitless_polls += 1
+
+    def _poll(self, queues: Sequence[str]) -> None:
+        answers = self._engine.poll(queues)
+        now = monotonic()
+        self._stale.clear()
+        for queue in self._due_at.keys() & queues:
+            del self._due_at[queue]
+        for queue, next_due in answers.items():
+            if next_due.has_running_limit and queue not in self.limited:
+                self.limited.add(queue)
+                self.unblock(queue)  # A job may have been settled before the limit was known.
+            if next_due.due_at is not None:
+                due_at = now + units.seconds(next_due.due_at - next_due.now)
+                self._due_at[queue] = max(due_at, self._backoff_until.get(queue, 0.0))
+
+
+def _take_all(queues: set[str]) -> list[str]:
+    """Empty a set without losing items that other threads add meanwhile."""
+    return [queues.pop() for _ in range(len(queues))]

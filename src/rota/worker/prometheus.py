@@ -1,0 +1,89 @@
+"""The Prometheus collector behind `/metrics`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from itertools import accumulate
+from typing import get_args
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+from prometheus_client.utils import floatToGoString
+
+from rota.client.records import QueueStats
+from rota.core.models import Outcome, State
+from rota.worker.health import WorkerHealth
+from rota.worker.metrics import Histogram, TaskKey, TaskMetrics, rota_version
+
+# Metric name, type, `QueueHealth` field and description.
+_QUEUE_METRICS: list[tuple[str, type[GaugeMetricFamily | CounterMetricFamily], str, str]] = [
+    ("concurrency", GaugeMetricFamily, "concurrency", "Maximum number of concurrent jobs."),
+    ("running_jobs", GaugeMetricFamily, "running", "Running jobs."),
+    ("overdue_jobs", GaugeMetricFamily, "overdue", "Handlers that are still running after their timeout."),
+    ("longest_running_seconds", GaugeMetricFamily, "longest_running", "Age of the oldest running job."),
+    ("claims_lost", CounterMetricFamily, "lost", "Leases lost before the outcome was stored."),
+    ("timeouts", CounterMetricFamily, "timed_out", "Attempts that timed out."),
+]
+
+
+@dataclass(eq=False)
+class WorkerCollector(Collector):
+    """The metrics of one scrape. `stats` is `None` if the store did not respond."""
+
+    health: WorkerHealth
+    tasks: Mapping[TaskKey, TaskMetrics]
+    stats: Mapping[str, QueueStats] | None
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield every metric family."""
+        yield from self._worker_metrics()
+        yield from self._task_metrics()
+        if self.stats is not None:
+            yield from _store_metrics(self.stats)
+
+    def _worker_metrics(self) -> Iterator[Metric]:
+        health = self.health
+        info = GaugeMetricFamily("rota_worker_info", "Always 1.", labels=["worker_id", "version"])
+        info.add_metric([health.worker_id, rota_version()], 1)
+        yield info
+        is_up = self.stats is not None and health.store_failing_since is None
+        yield GaugeMetricFamily("rota_worker_store_up", "Whether the store is reachable.", is_up)
+        yield GaugeMetricFamily("rota_worker_unrecorded_jobs", "Finished jobs not yet settled.", health.unrecorded)
+        for name, kind, field, description in _QUEUE_METRICS:
+            family = kind(f"rota_worker_{name}", description, labels=["queue"])
+            for queue in health.queues:
+                family.add_metric([queue.name], getattr(queue, field))
+            yield family
+
+    def _task_metrics(self) -> Iterator[Metric]:
+        labels = ["queue", "task"]
+        jobs = CounterMetricFamily("rota_worker_jobs", "Attempts by stored outcome.", labels=[*labels, "outcome"])
+        dead = CounterMetricFamily("rota_worker_dead_jobs", "Dead-lettered jobs.", labels=labels)
+        durations = HistogramMetricFamily("rota_worker_job_duration_seconds", "Handler run time.", labels=labels)
+        waits = HistogramMetricFamily("rota_worker_job_wait_seconds", "Time from ready to claimed.", labels=labels)
+        for (queue, name), task in self.tasks.items():
+            values = [queue, name or ""]
+            for outcome in get_args(Outcome):
+                jobs.add_metric([*values, outcome], task.outcomes[outcome])
+            dead.add_metric(values, task.dead)
+            durations.add_metric(values, _buckets(task.durations), task.durations.total)
+            waits.add_metric(values, _buckets(task.waits), task.waits.total)
+        yield from (jobs, dead, durations, waits)
+
+
+def _store_metrics(stats: Mapping[str, QueueStats]) -> Iterator[Metric]:
+    jobs = GaugeMetricFamily("rota_queue_jobs", "Jobs by state, capped at 10000.", labels=["queue", "state"])
+    age = GaugeMetricFamily("rota_queue_oldest_ready_seconds", "Age of the oldest ready job.", labels=["queue"])
+    paused = GaugeMetricFamily("rota_queue_paused", "Whether the queue is paused.", labels=["queue"])
+    for name, queue in stats.items():
+        for state in get_args(State):
+            jobs.add_metric([name, state], getattr(queue, state))
+        age.add_metric([name], queue.oldest_ready_age or 0)
+        paused.add_metric([name], queue.paused)
+    yield from (jobs, age, paused)
+
+
+def _buckets(histogram: Histogram) -> list[tuple[str, float]]:
+    bounds = [*map(floatToGoString, histogram.bounds), "+Inf"]
+    return list(zip(bounds, accumulate(histogram.counts[index] for index in range(len(bounds))), strict=True))

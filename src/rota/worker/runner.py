@@ -1,0 +1,233 @@
+"""Connects an app to its worker: signals, the health server, and opening the store and resources."""
+
+from __future__ import annotations
+
+import asyncio
+import multiprocessing
+import random
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager, suppress
+
+from rota.client._sync.store import Store
+from rota.core import validation
+from rota.core.clock import monotonic
+from rota.errors import EngineBusy, EngineUnavailable
+from rota.tasks.binding import Binding
+from rota.tasks.registry import Registry
+from rota.tasks.resources import aopen_resources
+from rota.worker import event_loop, policy, signals
+from rota.worker.config import QueueConfig, WorkerOptions, configure_queues
+from rota.worker.executors.inline import InlineExecutor
+from rota.worker.health import StopReason, WorkerHealth
+from rota.worker.logs import ERROR, INFO, WARNING, log, logger
+from rota.worker.metrics import TaskKey, TaskMetrics
+from rota.worker.threads import call_in_daemon_thread
+from rota.worker.worker import Worker
+
+# An init process such as dumb-init may repeat a signal that the worker also received directly.
+DUPLICATE_SIGNAL_WINDOW = 0.05
+
+
+class Runner:
+    """Implements the worker methods of `App`, which documents them. An app has one runner per process."""
+
+    def __init__(self, registry: Registry) -> None:
+        self.worker_id = validation.new_worker_id()
+        self.is_running = False
+        self.stop_reason: StopReason | None = None
+        self.received_signals: list[int] = []
+        self.health_address: tuple[str, int] | None = None
+        self._registry = registry
+        self._lock = threading.Lock()
+        self._worker: Worker | None = None
+        self._inline: InlineExecutor | None = None
+        self._has_run = False
+        self._is_stop_requested = False
+        self._last_signal_at = 0.0
+        self._scope: _CancelScope | None = None
+
+    def run(self, options: WorkerOptions) -> None:
+        """Run a worker on a new event loop."""
+        if event_loop.is_running():
+            raise RuntimeError("run() cannot be called from a running event loop: use await app.arun()")
+        event_loop.run(self._run(options))
+
+    async def arun(self, options: WorkerOptions) -> None:
+        """Run a worker on another program's event loop."""
+        try:
+            await self._run(options)
+        except Exception as error:
+            # A web server may not await the worker's task until it shuts down.
+            log(ERROR, "worker_failed", error, error=type(error).__name__)
+            raise
+        if self.received_signals:
+            signals.forward_to_host(self.received_signals[0])
+
+    def stop(self, *, now: bool = False, finish: bool = False) -> None:
+        """Stop the current run. Before the first run, stop that one, since its thread may be about to start."""
+        self._is_stop_requested = self.is_running or not self._has_run
+        worker, scope = self._worker, self._scope
+        if worker is None or worker.state == "idle":
+            if scope is not None and (worker is None or now):
+                scope.cancel()
+        elif finish:
+            worker.finish()
+        else:
+            worker.stop(now=now)
+
+    def health(self) -> WorkerHealth:
+        """Return a snapshot of the current run, or of the drains so far."""
+        if source := self._worker or self._inline:
+            return source.health()
+        return WorkerHealth("opening" if self.is_running else "idle", self.worker_id)
+
+    def inline(self) -> InlineExecutor:
+        """Return the inline executor for the app's current store."""
+        with self._lock:
+            if self.is_running:
+                raise RuntimeError("this app's worker is running: stop it before calling step() or drain()")
+            store = self._registry.binding.store
+            if self._inline is None or self._inline.store is not store:
+                self.close()
+                self._inline = InlineExecutor(self._registry, store, self.worker_id)
+            return self._inline
+
+    def close(self) -> None:
+        """Discard the inline executor."""
+        inline, self._inline = self._inline, None
+        if inline is not None:
+            inline.close()
+
+    async def _run(self, options: WorkerOptions) -> None:
+        _check_not_spawning()
+        handles_signals = options.signals and threading.current_thread() is threading.main_thread()
+        with self._exclusive_run(options), ExitStack() as stack:
+            queues = configure_queues(self._registry, options)
+            if not queues:
+                raise RuntimeError("this app has no tasks: decorate functions with @app.task, or name their modules")
+            _enable_logger()
+            if handles_signals:
+                stack.enter_context(signals.handle_stop_signals(self._on_signal))
+            if options.health is not None:
+                stack.enter_context(self._serve_health(options.health, queues))
+            scope = _CancelScope()
+            try:
+                async with scope.timeout:
+                    self._scope = scope
+                    await self._work(options, queues, handles_signals)
+            except TimeoutError:
+                if not scope.timeout.expired():
+                    raise
+                log(INFO, "startup_cancelled" if self._worker is None else "cleanup_cancelled")
+
+    async def _work(self, options: WorkerOptions, queues: list[QueueConfig], handles_signals: bool) -> None:
+        if self._is_stop_requested:
+            return
+        store = await _open_store(self._registry.binding)
+        async with aopen_resources(self._registry.all_resources()):
+            _enable_logger()
+            worker = self._worker = Worker(self._registry, store, queues, options)
+            if handles_signals:
+                worker.on_loop_blocked = signals.interrupt_main_thread
+            # A stop request sets this flag before it reads `_worker`, so one of the two sides sees the other.
+            if self._is_stop_requested:
+                worker.state = "idle"
+            else:
+                await worker.run()
+
+    @contextmanager
+    def _exclusive_run(self, options: WorkerOptions) -> Iterator[None]:
+        with self._lock:
+            if self.is_running:
+                raise RuntimeError("this app's worker is running already")
+            self.close()
+            self.worker_id, self.received_signals, self.stop_reason = options.worker_id, [], None
+            if self._has_run:
+                self._is_stop_requested = False
+            self.is_running = self._has_run = True
+        try:
+            yield
+        finally:
+            reason = None if self._worker is None else self._worker.stop_reason
+            self.stop_reason = "signal" if self.received_signals else reason or "requested"
+            self._worker = self._scope = self.health_address = None
+            self.is_running = False
+
+    @contextmanager
+    def _serve_health(self, address: tuple[str, int], queues: list[QueueConfig]) -> Iterator[None]:
+        from rota.worker.server import HealthServer, StatsCache
+
+        stats = StatsCache(self._registry.binding, [queue.name for queue in queues])
+        with closing(HealthServer(address, stats, self.health, self._task_metrics)) as server:
+            self.health_address = server.address
+            yield
+
+    def _task_metrics(self) -> Mapping[TaskKey, TaskMetrics]:
+        worker = self._worker
+        return {} if worker is None else worker.metrics.snapshot()
+
+    def _on_signal(self, number: int) -> None:
+        if self.received_signals and monotonic() - self._last_signal_at < DUPLICATE_SIGNAL_WINDOW:
+            return
+        self._last_signal_at = monotonic()
+        self.received_signals.append(number)
+        self._is_stop_requested = True
+        if self._worker is not None and self._worker.state != "idle":
+            self._worker.stop("signal", now=len(self.received_signals) > 1)
+        elif self._scope is not None:
+            if self._scope.is_cancelled and len(self.received_signals) > 1:
+                # A resource blocks the event loop or ignores its cancellation.
+                raise KeyboardInterrupt
+            self._scope.cancel()
+
+
+class _CancelScope:
+    """Lets any thread cancel the wait for the store, or for resources to open or close."""
+
+    def __init__(self) -> None:
+        self.timeout = asyncio.timeout(None)
+        self.is_cancelled = False
+        self._loop = asyncio.get_running_loop()
+
+    def cancel(self) -> None:
+        self.is_cancelled = True
+        with suppress(RuntimeError):  # The loop is closed.
+            self._loop.call_soon_threadsafe(self._expire)
+
+    def _expire(self) -> None:
+        with suppress(RuntimeError):  # The block has already exited.
+            self.timeout.reschedule(self._loop.time())
+
+
+async def _open_store(binding: Binding) -> Store:
+    """Open the store, retrying for as long as the error may be temporary."""
+    failures = 0
+    while True:
+        try:
+            store = await asyncio.wrap_future(call_in_daemon_thread("rota-connect", lambda: binding.store))
+        except (EngineUnavailable, EngineBusy) as error:
+            if isinstance(error, EngineUnavailable) and error.lasting:
+                raise
+            failures += 1
+            if policy.should_log(failures):
+                log(WARNING, "store_unavailable", failures=failures, error=error)
+            await asyncio.sleep(policy.outage_backoff(failures, random.random()))
+        else:
+            if failures:
+                log(INFO, "store_recovered")
+            return store
+
+
+def _enable_logger() -> None:
+    # `dictConfig` and `fileConfig` disable existing loggers by default, which would hide every failed job.
+    logger.disabled = False
+
+
+def _check_not_spawning() -> None:
+    """Refuse to run in a child process that is still importing the main module."""
+    if getattr(multiprocessing.current_process(), "_inheriting", False):
+        raise RuntimeError(
+            "a child process for processes=True imported this module, which started another worker: "
+            'put app.run() under if __name__ == "__main__":'
+        )

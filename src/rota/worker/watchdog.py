@@ -1,0 +1,126 @@
+"""Enforces timeouts and detects stalls."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Collection
+
+from rota.core.clock import monotonic
+from rota.worker.dispatcher import Dispatcher
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.logs import INFO, WARNING, log, log_job
+from rota.worker.policy import Decision
+from rota.worker.service import Service
+
+INTERVAL = 0.25
+MAX_BUFFER_WAIT = 0.25
+MAX_START_WAIT = 1.0
+# Seconds that a cancelled async handler has to unwind before it is abandoned.
+CANCELLATION_TIMEOUT = 1.0
+SLOW_CALL_THRESHOLD = 10.0
+# A queue tolerates this many hung handlers, or as many as its concurrency if that is higher.
+MAX_HUNG_HANDLERS = 10
+
+STALL_HINT = (
+    "a task held the GIL or the process was frozen, so no leases were renewed: "
+    "use processes=True for CPU-bound tasks, or a longer visibility"
+)
+
+
+class Watchdog(Service):
+    """Checks running jobs against the clock. It never calls the store, so an outage cannot delay a timeout."""
+
+    name = "watchdog"
+
+    def __init__(
+        self,
+        dispatchers: Collection[Dispatcher],
+        store_services: Collection[Service],
+        events: Events,
+        on_fatal: Callable[[BaseException], None],
+    ) -> None:
+        super().__init__()
+        self.store_hung_since: float | None = None
+        self._dispatchers = dispatchers
+        self._store_services = store_services
+        self._on_fatal = on_fatal
+        self._next_check = math.inf
+        self._stalled_after = math.inf
+        shortest_lease = min(dispatcher.consumer.visibility for dispatcher in dispatchers)
+        self._stall_threshold = min(max(shortest_lease / 3, 0.5), 5.0)
+        self._finished_during_stall: set[str] = set()
+        events.job_started.subscribe(self._on_started)
+        events.job_returned.subscribe(self._on_returned)
+
+    def step(self) -> float:
+        """Run all checks, and return the time until the next one."""
+        now = monotonic()
+        if now > self._stalled_after:
+            self._log_stall(now - self._next_check)
+        else:
+            self._check_store_calls(now)
+        self._next_check = now + INTERVAL
+        self._stalled_after = self._next_check + self._stall_threshold
+        for dispatcher in self._dispatchers:
+            if dispatcher.running or dispatcher.buffer:
+                self._check_queue(dispatcher, now)
+        return max(self._next_check - monotonic(), 0)
+
+    def _on_started(self, execution: Execution) -> None:
+        timeout = execution.handler.timeout
+        if timeout is not None and monotonic() + timeout < self._next_check:
+            self.wake()
+
+    def _on_returned(self, execution: Execution, decision: Decision) -> None:
+        # The culprit of a stall often returns before this service gets to run again.
+        if monotonic() > self._stalled_after:
+            self._finished_during_stall.add(_task_name(execution))
+
+    def _log_stall(self, seconds: float) -> None:
+        running = {_task_name(execution) for queue in self._dispatchers for execution in list(queue.running)}
+        tasks = sorted(running | self._finished_during_stall)
+        self._finished_during_stall.clear()
+        log(WARNING, "worker_stalled", seconds=round(seconds, 1), tasks=tasks, hint=STALL_HINT)
+
+    def _check_store_calls(self, now: float) -> None:
+        waited = max(now - (service.step_started_at or now) for service in self._store_services)
+        if waited >= SLOW_CALL_THRESHOLD and self.store_hung_since is None:
+            self.store_hung_since = time.time() - waited
+            log(WARNING, "store_unavailable", service=self.name, error=f"no response for {waited:.0f} seconds")
+        elif waited < SLOW_CALL_THRESHOLD and self.store_hung_since is not None:
+            self.store_hung_since = None
+            log(INFO, "store_recovered", service=self.name)
+
+    def _check_queue(self, dispatcher: Dispatcher, now: float) -> None:
+        # Give jobs that are stuck behind slow ones, or behind a blocked event loop, to other workers.
+        if any(now - oldest.claimed_at > MAX_BUFFER_WAIT for oldest in list(dispatcher.buffer)[:1]):
+            dispatcher.release_buffer()
+        for execution in list(dispatcher.running):
+            if execution.started_at is None:
+                if now - execution.claimed_at > MAX_START_WAIT:
+                    dispatcher.withdraw(execution)
+            elif execution.handler.timeout is not None and execution.duration is None:
+                self._check_timeout(dispatcher, execution, execution.started_at + execution.handler.timeout - now)
+
+    def _check_timeout(self, dispatcher: Dispatcher, execution: Execution, remaining: float) -> None:
+        if execution.handler.is_async:
+            # The event loop cancels the handler on time, unless it is blocked.
+            remaining += CANCELLATION_TIMEOUT
+        if remaining > 0:
+            self._next_check = min(self._next_check, monotonic() + remaining)
+        elif execution.handler.executor == "process":
+            dispatcher.interrupt(execution, "timeout")
+        elif dispatcher.abandon(execution, "timeout"):
+            log_job(WARNING, "handler_hung", execution, hint="only tasks with processes=True can be killed")
+            if (hung := len(dispatcher.abandoned)) > max(dispatcher.concurrency, MAX_HUNG_HANDLERS):
+                message = (
+                    f"{hung} handlers in queue {execution.queue!r} are still running after their timeout, so the "
+                    "worker must be restarted: add timeouts to their blocking calls, or use processes=True"
+                )
+                self._on_fatal(RuntimeError(message))
+
+
+def _task_name(execution: Execution) -> str:
+    return execution.claim.name or execution.handler.label

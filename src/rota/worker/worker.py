@@ -1,0 +1,337 @@
+"""`Worker`: wires the services together, starts them, and shuts them down in order."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import contextvars
+import math
+import os
+import queue
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from rota.client._sync.store import Store
+from rota.core.clock import monotonic
+from rota.tasks.registry import Registry, running_app
+from rota.tasks.resources import run_on_loop
+from rota.worker import event_loop
+from rota.worker.completer import Completer
+from rota.worker.config import QueueConfig, WorkerOptions
+from rota.worker.consumer import Consumer
+from rota.worker.dispatcher import Dispatcher
+from rota.worker.events import Events
+from rota.worker.execution import Execution
+from rota.worker.executors.asyncio import AsyncioExecutor
+from rota.worker.executors.base import Executor
+from rota.worker.executors.process import ProcessExecutor, ProcessPool
+from rota.worker.executors.thread import ThreadExecutor
+from rota.worker.fetcher import Fetcher
+from rota.worker.handlers import ExecutorKind
+from rota.worker.health import State, StopReason, WorkerHealth
+from rota.worker.heartbeat import Heartbeat
+from rota.worker.hooks import HookRunner
+from rota.worker.logs import INFO, WARNING, JobLogger, log, log_job
+from rota.worker.maintenance.batches import BatchMaintainer
+from rota.worker.maintenance.reporter import Reporter
+from rota.worker.maintenance.scheduler import Scheduler
+from rota.worker.maintenance.sweeper import Sweeper
+from rota.worker.metrics import Metrics
+from rota.worker.poller import Poller
+from rota.worker.recycler import Recycler
+from rota.worker.service import Service, Turnstile
+from rota.worker.threads import ThreadPool
+from rota.worker.tracing import Tracer
+from rota.worker.watchdog import Watchdog
+
+# Seconds that interrupted handlers have to clean up, normally and after a second signal.
+CLEANUP_TIMEOUT = 2.0
+URGENT_CLEANUP_TIMEOUT = 0.5
+# Seconds to wait at shutdown for store calls and hooks that are in flight.
+JOIN_TIMEOUT = 5.0
+LOOP_CHECK_INTERVAL = 1.0
+SHUTDOWN_POLL_INTERVAL = 0.01
+
+
+class Worker:
+    """One run of a worker on an open store. Create it in the asyncio task that awaits `run`.
+
+    Only async handlers use the event loop. Everything else, shutdown included, happens in threads, and so continues
+    while a handler blocks the loop. `stop` and `finish` take no locks and are safe to call from signal handlers.
+    """
+
+    def __init__(self, registry: Registry, store: Store, queues: Sequence[QueueConfig], options: WorkerOptions) -> None:
+        self.state: State = "opening"
+        self.stop_reason: StopReason | None = None
+        self.on_loop_blocked: Callable[[], None] = lambda: None
+        """Called if a handler still blocks the event loop after shutdown has released its job."""
+        self._registry = registry
+        self._options = options
+        self._loop = asyncio.get_running_loop()
+        self._pid = os.getpid()
+        self._started_at = time.time()
+        self._error: BaseException | None = None
+        self._stop_requests: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._is_accepting = True
+        self._grace_ends_at = math.inf
+        self._urgent_at = math.inf
+        self._stopped = asyncio.Event()
+        self._supervisor = threading.Thread(target=self._supervise, name="rota-supervisor", daemon=True)
+
+        self.events = Events()
+        JobLogger(store.session, self.events)
+        Tracer(self.events)
+        self._hooks = HookRunner(self.events)
+        self.metrics = Metrics(self.events)
+        self._recycler = Recycler(options, self.events, self._retire)
+        self._create_pipeline(store, queues)
+        self._create_services(store)
+
+    def _create_pipeline(self, store: Store, queues: Sequence[QueueConfig]) -> None:
+        consumers = {
+            config.name: Consumer(config, self._registry, store.session, self.events, self._options.worker_id)
+            for config in queues
+        }
+        self._completer = Completer(consumers)
+        self._threads = ThreadPool("rota-handler")
+        self._processes = ProcessPool(self._registry, self._options)
+        shared: dict[ExecutorKind, Executor] = {
+            "thread": ThreadExecutor(self._threads, self.events, self._fail),
+            "asyncio": AsyncioExecutor(self.events),
+        }
+        self._dispatchers: dict[str, Dispatcher] = {}
+        for name, consumer in consumers.items():
+            limit = consumer.config.max_processes
+            process = ProcessExecutor(self._processes, limit, self._threads, self.events, self._fail, self._admit)
+            self._dispatchers[name] = Dispatcher(consumer, {**shared, "process": process}, self._admit, self._completer.put)
+
+    def _create_services(self, store: Store) -> None:
+        session, names, turnstile = store.session, list(self._dispatchers), Turnstile()
+        context = contextvars.copy_context()
+        context.run(run_on_loop.set, event_loop.blocking_runner(self._loop))
+        context.run(running_app.set, self._registry.root)
+        self._fetcher = Fetcher(
+            self._dispatchers,
+            poller=Poller(session.engine, names, turnstile),
+            notifier=session.notifier,
+            completer=self._completer,
+            hooks=self._hooks,
+            events=self.events,
+            context=context,
+            on_fatal=self._fail,
+            on_idle=self._end_burst if self._options.burst else None,
+        )
+        self._heartbeat = Heartbeat(self._dispatchers.values())
+        self._store_services = [self._fetcher, self._completer, self._heartbeat]
+        self._watchdog = Watchdog(self._dispatchers.values(), self._store_services, self.events, self._fail)
+        self._reporter = Reporter(
+            session.engine, self._options.worker_id, self._dispatchers, self.metrics, self.events, turnstile
+        )
+        self._maintenance = [
+            Sweeper(store, names, turnstile),
+            Scheduler(self._registry, store, turnstile),
+            BatchMaintainer(session, turnstile),
+        ]
+
+    async def run(self) -> None:
+        """Work until stopped. If cancelled, release all jobs before re-raising.
+
+        Raises:
+            Exception: The error that made it impossible to continue.
+        """
+        self._supervisor.start()
+        atexit.register(self._stop_at_exit)
+        cancellation = None
+        while not self._stopped.is_set():
+            try:
+                await self._stopped.wait()
+            except asyncio.CancelledError as error:
+                cancellation = error
+                self.stop(now=True)
+        self._supervisor.join()
+        atexit.unregister(self._stop_at_exit)
+        if failure := cancellation or self._error:
+            raise failure
+
+    def stop(self, reason: StopReason = "requested", *, now: bool = False) -> None:
+        """Release waiting jobs, and give running ones the grace period. With `now`, interrupt them at once."""
+        grace = 0 if now else self._options.grace
+        if grace is not None:
+            self._grace_ends_at = min(self._grace_ends_at, monotonic() + grace)
+        if now:
+            self._urgent_at = min(self._urgent_at, monotonic())
+        self._is_accepting = False
+        self.finish(reason)
+
+    def finish(self, reason: StopReason = "requested") -> None:
+        """Stop claiming, and exit once the claimed jobs are done, however long that takes."""
+        # Any other reason overrides recycling, after which the caller would start a new worker.
+        if self.stop_reason in (None, "max_jobs", "max_memory"):
+            self.stop_reason = reason
+        self._fetcher.is_enabled = False
+        self._stop_requests.put(None)
+
+    def health(self) -> WorkerHealth:
+        """Return a snapshot. Thread-safe."""
+        dispatchers = self._dispatchers.values()
+        outages = [self._watchdog.store_hung_since, *(service.failing_since for service in self._store_services)]
+        return WorkerHealth(
+            state=self.state,
+            worker_id=self._options.worker_id,
+            started_at=self._started_at,
+            unrecorded=sum(dispatcher.unsettled for dispatcher in dispatchers),
+            store_failing_since=min(filter(None, outages), default=None),
+            queues=tuple(
+                self.metrics.queue_health(
+                    dispatcher.consumer.config,
+                    running=[*dispatcher.running, *dispatcher.abandoned],
+                    overdue=len(dispatcher.abandoned),
+                    buffered=len(dispatcher.buffer),
+                )
+                for dispatcher in dispatchers
+            ),
+        )
+
+    def _admit(self, execution: Execution) -> bool:
+        return self._is_accepting and self._recycler.admit(execution)
+
+    def _retire(self, reason: StopReason) -> None:
+        # At `max_jobs` the recycler refuses further jobs itself, and exactly.
+        if reason == "max_memory":
+            self._is_accepting = False
+        self.finish(reason)
+
+    def _fail(self, error: BaseException) -> None:
+        self._error = self._error or error
+        self.stop("error")
+
+    def _end_burst(self) -> None:
+        """Exit unless maintenance, or a last claim on every queue, turns up another job."""
+        for service in self._maintenance:
+            service.catch_up()
+        # The second claim finds jobs enqueued by the `on_dead` hooks that the first one triggered.
+        queues = list(self._dispatchers)
+        if not self._fetcher.fetch(queues) and not self._hooks.pending and not self._fetcher.fetch(queues):
+            self.finish("burst")
+
+    def _stop_at_exit(self) -> None:
+        """Release the jobs of a worker in a daemon thread, so that they keep their attempts."""
+        if os.getpid() == self._pid:
+            self.stop(now=True)
+            self._supervisor.join(2 * JOIN_TIMEOUT)
+
+    def _supervise(self) -> None:
+        try:
+            self._start()
+            while self.stop_reason is None:
+                with suppress(queue.Empty):
+                    self._stop_requests.get(timeout=LOOP_CHECK_INTERVAL)
+                if self._loop.is_closed():
+                    self.stop(now=True)
+        except Exception as error:
+            self._fail(error)
+        try:
+            self._shut_down()
+        finally:
+            self.state = "idle"
+            log(INFO, "worker_stopped", worker_id=self._options.worker_id, reason=self.stop_reason)
+            self._resume_run()
+
+    def _start(self) -> None:
+        self.state = "working"
+        log(INFO, "worker_started", worker_id=self._options.worker_id, queues=list(self._dispatchers))
+        for name, dispatcher in self._dispatchers.items():
+            config = dispatcher.consumer.config
+            self.metrics.declare(config)
+            tasks = [handler.task_name or handler.label for handler in config.default_handlers]
+            log(INFO, "queue_registered", queue=name, concurrency=config.concurrency, tasks=sorted(tasks))
+        for schedule in self._registry.schedules():
+            log(INFO, "schedule_registered", schedule=schedule.name, when=str(schedule.when))
+        # A burst worker does its maintenance when it runs out of jobs.
+        maintenance = [] if self._options.burst else self._maintenance
+        # The fetcher starts last, because claimed jobs need all the other services.
+        for service in (self._completer, self._heartbeat, self._watchdog, self._reporter, *maintenance, self._fetcher):
+            service.start()
+
+    def _shut_down(self) -> None:
+        self.state = "stopping"
+        for service in (self._fetcher, *self._maintenance):
+            service.stop()
+        log(INFO, "worker_stopping", reason=self.stop_reason, running=len(self._running()), grace=self._options.grace)
+        # A claim that is in flight may still deliver jobs.
+        self._fetcher.join(min(monotonic() + JOIN_TIMEOUT, self._grace_ends_at))
+        self._wait_until(lambda: not self._has_jobs() or monotonic() >= self._grace_ends_at)
+        self._is_accepting = False
+        self._interrupt_jobs()
+        _stop_services([self._fetcher, self._watchdog])
+        self._flush()
+        _stop_services([self._completer, self._heartbeat, *self._maintenance])
+        _stop_services([self._reporter])  # Last, so that its final report includes every outcome.
+        deadline = monotonic() + URGENT_CLEANUP_TIMEOUT
+        for pool in (self._threads, *self._hooks.pools):
+            pool.close(deadline)
+
+    def _running(self) -> list[tuple[Dispatcher, Execution]]:
+        dispatchers = self._dispatchers.values()
+        return [(dispatcher, execution) for dispatcher in dispatchers for execution in list(dispatcher.running)]
+
+    def _has_jobs(self) -> bool:
+        return any(dispatcher.free_slots < dispatcher.concurrency for dispatcher in self._dispatchers.values())
+
+    def _wait_until(self, condition: Callable[[], bool], timeout: float = math.inf, urgent: float = math.inf) -> None:
+        """Wait for a condition for up to `timeout` seconds, or `urgent` seconds once told to stop at once."""
+        started_at = monotonic()
+        while True:
+            if not self._is_accepting:
+                for dispatcher in self._dispatchers.values():
+                    dispatcher.release_buffer()
+            if condition() or monotonic() > min(started_at + timeout, max(started_at, self._urgent_at) + urgent):
+                return
+            time.sleep(SHUTDOWN_POLL_INTERVAL)
+
+    def _interrupt_jobs(self) -> None:
+        """Cancel async handlers, interrupt processes, and release the jobs of handlers that will not stop."""
+        if running := self._running():
+            log(INFO, "jobs_interrupted", count=len(running))
+        for dispatcher, execution in running:
+            if execution.handler.executor == "thread":
+                _abandon(dispatcher, execution)
+            else:
+                dispatcher.interrupt(execution, "shutdown")
+        self._wait_until(lambda: not self._running(), CLEANUP_TIMEOUT, URGENT_CLEANUP_TIMEOUT)
+        self._processes.close()
+        for dispatcher, execution in self._running():
+            _abandon(dispatcher, execution)
+
+    def _flush(self) -> None:
+        """Wait until all outcomes are stored or their leases have expired, and then for their hooks."""
+        consumers = [dispatcher.consumer for dispatcher in self._dispatchers.values()]
+        longest_lease = max(consumer.visibility for consumer in consumers)
+        self._wait_until(lambda: not any(consumer.leases for consumer in consumers), longest_lease, JOIN_TIMEOUT)
+        earliest = monotonic() + CLEANUP_TIMEOUT
+        self._wait_until(lambda: not self._hooks.pending or monotonic() > max(earliest, self._grace_ends_at))
+        if self._hooks.pending:
+            log(WARNING, "hooks_abandoned", count=len(self._hooks.pending))
+
+    def _resume_run(self) -> None:
+        responded = threading.Event()
+        with suppress(RuntimeError):  # The loop is closed.
+            self._loop.call_soon_threadsafe(responded.set)
+            self._loop.call_soon_threadsafe(self._stopped.set)
+            if not responded.wait(LOOP_CHECK_INTERVAL):
+                self.on_loop_blocked()
+
+
+def _abandon(dispatcher: Dispatcher, execution: Execution) -> None:
+    if dispatcher.abandon(execution, "shutdown") and execution.started_at is not None:
+        log_job(WARNING, "handler_abandoned", execution)
+
+
+def _stop_services(services: Sequence[Service]) -> None:
+    for service in services:
+        service.stop()
+    deadline = monotonic() + JOIN_TIMEOUT
+    for service in services:
+        service.join(deadline)

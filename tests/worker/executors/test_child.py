@@ -1,0 +1,131 @@
+"""Inside a child process: timeouts, terminals and logging."""
+
+from __future__ import annotations
+
+import os
+import pty
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from support.workers import (
+    run_script,
+)
+
+TIMEOUT_APP = """
+import time
+import rota
+
+app = rota.App("memory://")
+app.on_dead(lambda job, error: print(repr(error)))
+
+@app.task(processes=True, timeout=1, max_attempts=1)
+def work(is_stubborn: bool) -> None:
+    try:
+        time.sleep(600)
+    except Exception:
+        print("swallowed")
+    finally:
+        print("cleaned up", rota.current_job().is_lost, flush=True)
+        time.sleep(600 * is_stubborn)
+
+if __name__ == "__main__":
+    app.enqueue_many([work.item(False), work.item(True)])
+    app.run(burst=True, concurrency=1)
+"""
+
+
+def test_timeout_runs_finally_blocks_before_the_kill(tmp_path: Path) -> None:
+    """Contract: K4."""
+    result = run_script(tmp_path, TIMEOUT_APP)
+    expected = {"cleaned up True": 2, "TimeoutError('timed out after 1 s')": 2}
+    assert Counter(result.stdout.splitlines()) == expected, result.stderr
+
+
+TERMINAL_APP = """
+import os, subprocess, sys
+import rota
+
+app = rota.App("memory://")
+
+@app.task(processes=True)
+def transcode() -> int:
+    # Like ffmpeg, this configures the terminal and reads from it.
+    return subprocess.run("stty -echo; cat", shell=True, capture_output=True).returncode
+
+if __name__ == "__main__":
+    os.setsid()
+    os.dup2(os.open(sys.argv[1], os.O_RDWR), 0)
+    result = transcode.enqueue()
+    app.run(burst=True)
+    print(result.get(wait=0))
+"""
+
+
+def test_subprocess_is_not_suspended_by_the_workers_terminal(tmp_path: Path) -> None:
+    controller, terminal = pty.openpty()
+    with open(controller), open(terminal):
+        result = run_script(tmp_path, TERMINAL_APP, os.ttyname(terminal))
+    assert result.stdout == "0\n", result.stderr
+
+
+LOGGING_APP = """
+import atexit, logging, logging.config, logging.handlers, queue, sys, threading
+import rota
+import rota.worker.logs
+
+app, style, when = rota.App("memory://"), sys.argv[1], sys.argv[2]
+
+def configure():
+    if style == "basic":
+        logging.basicConfig(level=logging.INFO, filename="log")
+    elif style == "dict":
+        handlers = {"file": {"class": "logging.handlers.RotatingFileHandler", "filename": "log"}}
+        logging.config.dictConfig({"version": 1, "handlers": handlers, "root": {"level": "INFO", "handlers": ["file"]}})
+    else:
+        records = queue.Queue()
+        logging.basicConfig(level=logging.INFO, handlers=[logging.handlers.QueueHandler(records)])
+        if __name__ == "__main__":
+            listener = logging.handlers.QueueListener(records, logging.FileHandler("log"))
+            listener.start()
+            atexit.register(listener.stop)
+
+@app.resource
+def resource():
+    if when == "resource":
+        configure()
+    yield
+    logging.info("closed in %s", __name__)
+
+@app.task(processes=True, max_attempts=1)
+def work() -> None:
+    logging.debug("hidden")
+    logging.getLogger("shop").info("hello %s", "world", extra={"unpicklable": threading.Lock()})
+    raise KeyError("missing")
+
+if when == "import":
+    configure()
+if __name__ == "__main__":
+    if when == "main":
+        configure()
+    work.enqueue()
+    app.run(burst=True)
+"""
+
+
+@pytest.mark.parametrize(
+    ("style", "when"),
+    [("basic", "main"), ("basic", "import"), ("dict", "import"), ("dict", "resource"), ("queue", "import")],
+)
+def test_each_log_record_arrives_exactly_once(tmp_path: Path, style: str, when: str) -> None:
+    assert run_script(tmp_path, LOGGING_APP, style, when).stderr == ""
+    log = (tmp_path / "log").read_text()
+    expected = {
+        "hello world": 1,
+        "closed in __mp_main__": 1,
+        "job_dead": 1,
+        'raise KeyError("missing")': 1,
+        "hidden": 0,
+    }
+    assert {text: log.count(text) for text in expected} == expected

@@ -1,0 +1,226 @@
+"""Tasks with `processes=True`."""
+
+from __future__ import annotations
+
+import multiprocessing.context
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from support.wait import PATIENCE, until
+from support.workers import WorkerThread, counts, run_script
+from worker import results
+from worker.process_app import act, app, app_task, other_app_task, sleep
+from worker.process_library import library_task
+
+pytestmark = pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
+
+
+@pytest.fixture(autouse=True)
+def bound(store: rota.Store) -> None:
+    app.bind(store)
+
+
+def record(result: rota.Result[Any]) -> Any:
+    return result.record()
+
+
+def test_every_outcome_crosses_the_process_boundary(
+    running: Callable[..., WorkerThread], caplog: pytest.LogCaptureFixture
+) -> None:
+    calls = {"return": 5, "raise": "x", "retry": "y", "fail": "z", "snooze": 100, "die": None, "exit": None}
+    calls |= {"result that cannot be sent": 1, "result that cannot be received": 1, "snooze without delay": None}
+    jobs = {mode: act.using(group=mode).enqueue(mode, value) for mode, value in calls.items()}
+    running(app)
+    # Prefetched jobs may also be released while the first children start.
+    until(lambda: counts(app) | {"released": 1} == {"acked": 3, "retried": 5, "failed": 1, "released": 1})
+    until(lambda: {group.name for group in app.store.queue("q").groups(paused=True)} == {"retry", "snooze"})
+    number, pid = jobs["return"].get(wait=0)  # type: ignore[misc]
+    assert (number, pid != os.getpid()) == (5, True)
+    assert record(jobs["raise"]).attempts == 1
+    assert "in act" in record(jobs["raise"]).last_error
+    assert record(jobs["raise"]).last_error.endswith("LookupError: x")
+    assert record(jobs["retry"]).last_error == "y"
+    assert (record(jobs["fail"]).state, record(jobs["fail"]).last_error) == ("dead", "z")
+    assert record(jobs["snooze"]).attempts == 0
+    assert record(jobs["snooze"]).releases > 0
+    assert "no attribute 'delay'" in record(jobs["snooze without delay"]).last_error
+    assert "died: killed by SIGKILL" in record(jobs["die"]).last_error
+    assert "died: exit status 3" in record(jobs["exit"]).last_error
+    for mode in ("result that cannot be sent", "result that cannot be received"):
+        # The work is done, and must not be done again.
+        assert (record(jobs[mode]).state, record(jobs[mode]).result) == ("done", None)
+    dropped = [log for log in caplog.records if log.__dict__.get("event") == "result_dropped"]
+    assert {log.__dict__["returned"] for log in dropped} == {"function", "Unloadable"}
+
+
+def test_one_child_runs_tasks_of_the_app_and_its_libraries(
+    store: rota.Store, running: Callable[..., WorkerThread]
+) -> None:
+    running(app)
+    tasks = library_task, app_task, other_app_task, library_task, app_task
+    pids, urls = zip(*[task.enqueue().get(wait=PATIENCE) for task in tasks], strict=True)
+    assert set(urls) == {store.url}
+    assert len(set(pids)) == 1
+
+
+def test_unfinished_work_is_an_error(running: Callable[..., WorkerThread]) -> None:
+    running(app)
+    for number, (what, message) in enumerate(results.MESSAGES.items(), 1):
+        result = act.enqueue("not done", what)
+        until(lambda number=number: counts(app) == {"retried": number})
+        assert message in record(result).last_error
+
+
+@pytest.mark.parametrize("end", ["timeout", "lost"])
+def test_interrupted_child_is_killed_with_its_subprocesses(
+    running: Callable[..., WorkerThread], tmp_path: Path, end: str
+) -> None:
+    app.queue("slow", concurrency=1, visibility=1 if end == "lost" else 30)
+    mark = tmp_path / "process"
+    result = sleep.enqueue(str(mark))
+    running(app)
+    until(lambda: mark.exists() and mark.read_text())
+    processes = [Path("/proc", number, "cmdline") for number in mark.read_text().split()]
+    assert all(process.read_text() for process in processes)
+    if end == "lost":
+        assert result.cancel()
+        until(lambda: counts(app) == {"lost": 1})
+    else:
+        until(lambda: counts(app) == {"retried": 1, "timed_out": 1})
+        assert record(result).last_error == "timed out after 3 s"
+    # An orphan may linger as a zombie, which has no command line.
+    until(lambda: not any(process.exists() and process.read_text() for process in processes))
+
+
+def test_import_error_in_a_child_stops_the_worker_without_consuming_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ROTA_TEST_BROKEN", "1")
+    jobs = [act.enqueue("return", number) for number in range(3)]
+    run = WorkerThread(app)
+    run.join()
+    assert "failed to start (exit status 1)" in str(run.error)
+    assert [(record(job).state, record(job).attempts) for job in jobs] == [("pending", 0)] * 3
+
+
+def test_spawn_failure_stops_the_worker_without_consuming_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+    def start(process: Any) -> None:
+        raise OSError("too many open files")
+
+    monkeypatch.setattr(multiprocessing.context.SpawnProcess, "start", start)
+    job = act.enqueue("return")
+    run = WorkerThread(app)
+    run.join()
+    assert str(run.error) == "cannot start a child process: too many open files"
+    assert (record(job).state, record(job).attempts) == ("pending", 0)
+
+
+def test_script_without_a_main_guard_gets_advice(sqlite_file: Path, url: str) -> None:
+    program = sqlite_file.with_name("script.py")
+    program.write_text(UNGUARDED.format(url=url))
+    ended = subprocess.run([sys.executable, program], check=False, timeout=PATIENCE, capture_output=True, text=True)
+    assert ended.returncode == 1
+    assert 'put app.run() under if __name__ == "__main__":' in ended.stderr
+    with rota.open(url) as store:
+        assert [(job.state, job.attempts) for job in store.queue("default").jobs()] == [("pending", 0)]
+
+
+def test_unimportable_main_module_gets_advice(tmp_path: Path) -> None:
+    (tmp_path / "__main__.py").write_text(UNGUARDED.format(url=f"sqlite:///{tmp_path / 'rota.db'}"))
+    ended = subprocess.run([sys.executable, tmp_path], check=False, timeout=PATIENCE, capture_output=True, text=True)
+    assert "move the task to its own module" in ended.stderr
+
+
+UNGUARDED = """
+import rota
+
+app = rota.App({url!r})
+
+
+@app.task(processes=True)
+def work() -> None: ...
+
+
+if __name__ == "__main__":
+    work.enqueue()
+app.run()
+"""
+
+
+def test_program_can_exit_while_its_worker_has_children(tmp_path: Path) -> None:
+    ended = run_script(tmp_path, IN_THREAD)
+    assert (ended.returncode, ended.stdout) == (0, "7\n"), ended.stderr
+
+
+def test_worker_can_be_a_daemonic_process(tmp_path: Path) -> None:
+    ended = run_script(tmp_path, IN_DAEMON)
+    assert (ended.returncode, ended.stdout) == (0, "7\n"), ended.stderr
+
+
+# The worker runs in the background, and the main program exits first.
+BACKGROUND_WORKER = """
+import multiprocessing
+import threading
+
+import rota
+
+app = rota.App("URL")
+
+
+@app.task(processes=True)
+def work(n: int) -> int:
+    return n
+
+
+if __name__ == "__main__":
+    result = work.enqueue(7)
+    START(target=app.run, daemon=True).start()
+    print(result.get(wait=50))
+"""
+IN_DAEMON = BACKGROUND_WORKER.replace("URL", "sqlite:///jobs.db?durability=normal").replace(
+    "START", "multiprocessing.Process"
+)
+IN_THREAD = BACKGROUND_WORKER.replace("URL", "memory://").replace("START", "threading.Thread")
+
+
+def test_children_find_a_relative_sqlite_path_after_chdir(tmp_path: Path) -> None:
+    ended = run_script(tmp_path, CHANGES_FOLDER)
+    assert (ended.returncode, ended.stdout) == (0, "7\n"), ended.stderr
+
+
+CHANGES_FOLDER = """
+import os
+import threading
+
+import rota
+
+app = rota.App("sqlite:///jobs.db?durability=normal")
+
+
+@app.task
+def finish(n: int) -> int:
+    return n
+
+
+@app.task(processes=True)
+def work(n: int) -> int:
+    return finish.enqueue(n).id
+
+
+if __name__ == "__main__":
+    result = work.enqueue(7)
+    os.mkdir("other")
+    os.chdir("other")
+    threading.Thread(target=app.run, daemon=True).start()
+    print(app.store.queue().result(result.get(wait=50), wait=50))
+"""
+
+
+def test_concurrency_defaults_to_the_cpu_count(running: Callable[..., WorkerThread]) -> None:
+    running(app, queues=["shared"])
+    assert app.health().queues[0].concurrency == len(os.sched_getaffinity(0))

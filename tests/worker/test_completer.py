@@ -1,0 +1,210 @@
+"""Outcomes are stored despite store failures, and never block other jobs."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from typing import Any
+
+import pytest
+
+import rota
+from rota.worker import policy, watchdog
+from support.faults import Fault, Faults
+from support.wait import FOREVER, until
+from support.workers import ANY_ENGINE, MEMORY, HandlerApp, counts, is_empty, logged, record
+
+DOWN = rota.EngineUnavailable("the connection is gone")
+VISIBILITY = 0.8
+CONCURRENCY = 10
+OUTCOMES = {"result": "done", "retry": "pending", "fail": "dead"}
+
+
+def failing_for(job_id: int) -> Fault:
+    """Fail every batch that contains this job."""
+    return lambda args: DOWN if any(settlement.claim.id == job_id for settlement in args[0]) else None
+
+
+def worker_for(store: rota.Store, outcome: str, seen: list[Any], visibility: float = 60) -> HandlerApp:
+    """Return an app that gives the job "bad" this outcome."""
+    worker = HandlerApp(store)
+
+    @worker.handles("q", visibility=visibility, concurrency=CONCURRENCY)
+    async def handle(job: rota.AsyncJob) -> Any:
+        seen.append((job.payload, job.attempts))
+        if job.payload == "bad" and outcome != "result":
+            raise rota.Retry(600) if outcome == "retry" else rota.Fail("no")
+        return job.payload
+
+    return worker
+
+
+@pytest.mark.parametrize("outcome", OUTCOMES)
+def test_failed_settlement_is_retried(store: rota.Store, running: Any, outcome: str) -> None:
+    faults, seen, queue = Faults(store), list[Any](), store.queue("q", keep_done=60)
+    faults.fail_times("settle", 1, DOWN)
+    job_id = queue.enqueue("bad")
+    worker = worker_for(store, outcome, seen)
+    running(worker)
+    until(lambda: counts(worker) == {{"result": "acked", "retry": "retried", "fail": "failed"}[outcome]: 1})
+    assert (record(queue, job_id).state, seen) == (OUTCOMES[outcome], [("bad", 1)])
+
+
+@MEMORY
+def test_unstorable_outcome_does_not_block_others(store: rota.Store, running: Any) -> None:
+    """Its lease is left to expire, so the job runs again."""
+    faults, seen, queue = Faults(store), list[Any](), store.queue("q", keep_done=60)
+    bad, *others = queue.enqueue_many(["bad", *range(20)])
+    faults.fails["settle"] = failing_for(bad)
+    worker = worker_for(store, "result", seen, visibility=4)
+    running(worker)
+    until(lambda: counts(worker) == {"acked": 20})
+    later = queue.enqueue("later")
+    until(lambda: record(queue, later).state == "done")
+    until(lambda: ("bad", 2) in seen)
+    faults.fails.clear()
+    until(lambda: counts(worker) == {"acked": 22, "lost": 1})
+    assert [record(queue, job_id).attempts for job_id in (bad, *others, later)] == [2, *[1] * 21]
+
+
+def test_jobs_rerun_after_an_outage_longer_than_their_leases(
+    store: rota.Store, running: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    faults, seen, queue = Faults(store), list[Any](), store.queue("q", max_attempts=50)
+    ids = queue.enqueue_many(range(30))
+    end = time.monotonic() + 2 * VISIBILITY
+    for operation in ("settle", "heartbeat"):
+        faults.fails[operation] = lambda args: DOWN if time.monotonic() < end else None
+    worker = worker_for(store, "result", seen, VISIBILITY)
+    running(worker)
+    until(lambda: is_empty(queue))
+    assert queue.stats().dead == 0
+    assert {payload for payload, _ in seen} == set(range(30))
+    until(lambda: worker.health().store_failing_since is None)
+    logged = {job_id for log in caplog.records for job_id in getattr(log, "job_ids", [])}
+    assert set() < logged <= {ids[payload] for payload, attempts in seen if attempts > 1}
+
+
+def test_ack_with_a_lost_reply_counts_as_stored(store: rota.Store, running: Any) -> None:
+    engine = store.queue("q").context.engine
+    faults, seen, queue = Faults(store), list[Any](), store.queue("q")
+
+    def commit_without_answer(args: tuple[Any, ...]) -> BaseException:
+        faults.fails.clear()
+        assert engine.settle(*args) == [True]
+        return rota.OutcomeUnknown("the connection broke during the commit")
+
+    faults.fails["settle"] = commit_without_answer
+    queue.enqueue(1)
+    worker = worker_for(store, "result", seen)
+    running(worker)
+    until(lambda: counts(worker) == {"acked": 1})
+    assert seen == [(1, 1)]
+
+
+@ANY_ENGINE
+def test_slow_settlements_apply_backpressure(store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    jobs, limit = 1_000, 200
+    monkeypatch.setattr(policy, "MAX_PREFETCH_JOBS", limit // 2)
+    faults, seen, unrecorded = Faults(store), list[Any](), list[int]()
+    queue = store.queue("q", keep_done=60)
+    worker = worker_for(store, "result", seen)
+
+    def slow(args: tuple[Any, ...]) -> None:
+        until(lambda: worker.health().unrecorded > limit or len(seen) == jobs)
+        # Without backpressure, the worker would claim more jobs now.
+        time.sleep(0.05)
+        unrecorded.append(worker.health().unrecorded)
+
+    faults.fails["settle"] = slow
+    ids = queue.enqueue_many(range(jobs))
+    running(worker)
+    # On a busy machine, the worker may also release prefetched jobs.
+    until(lambda: counts(worker).get("acked") == jobs)
+    assert max(unrecorded) <= limit + 2 * CONCURRENCY + policy.MAX_PREFETCH_JOBS
+    # Any two consecutive calls settle more than the limit.
+    assert faults.calls["settle"] <= 2 * (jobs // limit + 1)
+    assert sorted(seen) == [(number, 1) for number in range(jobs)]
+    assert {record(queue, job_id).state for job_id in (ids[0], ids[-1])} == {"done"}
+
+
+@pytest.mark.usefixtures("frequent_renewals")
+@MEMORY
+def test_repeated_failures_are_logged_with_exponential_spacing(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    faults, worker, queue = Faults(store), HandlerApp(store), store.queue("q")
+    faults.fail_times("heartbeat", 9, DOWN)
+
+    @worker.handles("q", visibility=60)
+    def handle(payload: Any) -> None:
+        until(lambda: faults.calls["heartbeat"] > 9)
+
+    queue.enqueue("job")
+    running(worker)
+    until(lambda: counts(worker) == {"acked": 1})
+    assert [event.failures for event in logged(caplog, "store_unavailable")] == [1, 2, 4, 8]
+
+
+@pytest.mark.usefixtures("frequent_renewals")
+def test_leases_are_renewed_until_outcomes_are_stored(store: rota.Store, running: Any) -> None:
+    faults, renewed, queue = Faults(store), set[int](), store.queue("q")
+    ids = queue.enqueue_many(range(50))
+    faults.fails["heartbeat"] = lambda args: renewed.update(claim.id for claim in args[0])
+    faults.fails["settle"] = lambda args: until(lambda: renewed == set(ids)) and None
+    worker = worker_for(store, "result", [])
+    running(worker)
+    until(lambda: counts(worker).get("acked") == 50)
+    assert renewed == set(ids)
+
+
+@ANY_ENGINE
+def test_shutdown_stores_all_outcomes(store: rota.Store, running: Any) -> None:
+    faults, seen, queue = Faults(store), list[Any](), store.queue("q", keep_done=60)
+    ids = queue.enqueue_many(range(500))
+    worker = worker_for(store, "result", seen)
+    faults.fails["settle"] = lambda args: until(lambda: worker.health().state == "stopping") and None
+    run = running(worker)
+    until(lambda: worker.health().unrecorded > CONCURRENCY)
+    run.stop()
+    ended = len(seen)
+    assert counts(worker) == {}
+    jobs = [record(queue, job_id) for job_id in ids]
+    assert [job.state for job in jobs].count("done") == ended
+    assert {(job.state, job.attempts) for job in jobs} <= {("done", 1), ("pending", 0)}
+
+
+@MEMORY
+def test_hung_store_is_reported_and_does_not_block_shutdown(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    monkeypatch.setattr(watchdog, "SLOW_CALL_THRESHOLD", 0.2)
+    monkeypatch.setattr("rota.worker.worker.JOIN_TIMEOUT", 0.2)
+    proceed, faults, queue = threading.Event(), Faults(store), store.queue("q")
+
+    def hang(args: tuple[Any, ...]) -> None:
+        proceed.wait(FOREVER)
+
+    worker = HandlerApp(store)
+    worker.handles("q", visibility=VISIBILITY)(lambda payload: None)
+    run = running(worker)
+    until(lambda: faults.calls["claim"])
+    assert worker.health().store_failing_since is None
+    try:
+        faults.fails["poll"] = hang
+        until(lambda: worker.health().store_failing_since is not None)
+        proceed.set()
+        until(lambda: "store_recovered" in caplog.text)
+        assert worker.health().store_failing_since is None
+
+        proceed.clear()
+        del faults.fails["poll"]
+        faults.fails["settle"] = hang
+        queue.enqueue("work")
+        until(lambda: worker.health().store_failing_since is not None)
+        worker.stop()
+        run.join()
+    finally:
+        proceed.set()

@@ -1,0 +1,94 @@
+"""A worker's cost does not grow with the number of queues or workers, or with payload size."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+import rota
+from rota.worker import policy
+from support.faults import Faults
+from support.wait import until
+from support.workers import (
+    ANY_ENGINE,
+    MEMORY,
+    HandlerApp,
+    counts,
+    worker_threads,
+)
+
+
+def test_idle_queues_share_one_poll_and_need_no_threads(store: rota.Store, running: Any) -> None:
+    """Contract: X8."""
+    faults, app, threads = Faults(store), HandlerApp(store), len(worker_threads())
+    for number in range(50):
+        app.handles(f"q{number}")(lambda payload: time.sleep(0.01))
+        store.queue(f"q{number}").enqueue_many(range(3))
+    running(app)
+    until(lambda: counts(app).get("acked") == 150 and faults.calls["sweep"] >= 50)
+    until(lambda: len(worker_threads()) - threads <= 10)
+
+    faults.calls.clear()
+    started_at = time.monotonic()
+    until(lambda: faults.calls["poll"] >= 3)
+    assert faults.calls["claim"] == 0
+    assert faults.calls.total() <= 5 * (time.monotonic() - started_at) + 3
+
+
+@ANY_ENGINE
+def test_enqueue_does_not_make_every_idle_worker_claim(store: rota.Store, running: Any) -> None:
+    faults, done, workers, jobs = Faults(store), list[int](), 15, 200
+    for _ in range(workers):
+        app = HandlerApp(store)
+        app.handles("q")(done.append)
+        running(app)
+    started_at = time.monotonic()
+    for number in range(jobs):
+        store.queue("q").enqueue(number)
+        until(lambda number=number: number in done)
+    # Losing workers back off to a few calls per second.
+    allowance = workers * (20 + 10 * (time.monotonic() - started_at))
+    assert faults.calls["claim"] <= 3 * jobs
+    assert faults.calls["poll"] <= 4 * jobs + allowance
+
+
+@MEMORY
+def test_mixed_executors_share_slots_and_prefetch(store: rota.Store) -> None:
+    faults, app, running, peaks = Faults(store), rota.App(store), set[int](), list[int]()
+
+    @app.task
+    def in_thread(number: int) -> None:
+        peaks.append(len(running) + 1)
+
+    @app.task
+    async def on_loop(number: int) -> None:
+        running.add(number)
+        peaks.append(len(running))
+        await asyncio.sleep(0)
+        running.remove(number)
+
+    app.enqueue_many((in_thread if n % 2 else on_loop).item(n) for n in range(3_000))
+    app.run(burst=True, concurrency=2)
+    assert len(peaks) == 3_000
+    assert max(peaks) <= 2
+    assert faults.calls["claim"] < 500
+
+
+@MEMORY
+def test_prefetch_is_bounded_in_bytes(store: rota.Store) -> None:
+    app, buffered, size = HandlerApp(store), list[int](), 200_000
+    app.handles("q", concurrency=2)(lambda job: buffered.append(app.health().queues[0].waiting))
+    store.queue("q").enqueue_many(["x" * size] * 400)
+    app.run(burst=True)
+    assert 0 < max(buffered) <= policy.MAX_PREFETCH_BYTES // size + 2
+
+
+def test_rate_limited_queue_is_not_claimed_in_a_loop(store: rota.Store, running: Any) -> None:
+    """Contract: R3, X8."""
+    faults, app, done = Faults(store), HandlerApp(store), list[int]()
+    app.handles("q", rate="20/s")(done.append)
+    store.queue("q").enqueue_many(range(100))
+    running(app)
+    until(lambda: len(done) >= 20)
+    assert faults.calls["claim"] <= 2 * len(done) + 10

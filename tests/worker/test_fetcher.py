@@ -1,0 +1,220 @@
+"""When a worker claims, mode much it prefetches, and when it gives jobs back."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import threading
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from support.faults import Faults
+from support.wait import FOREVER, PATIENCE, until
+from support.workers import ANY_ENGINE, MEMORY, SQLITE, HandlerApp, counts, is_empty, logged, record
+
+LATER = 0.6
+
+
+def tracking_app(store: rota.Store) -> tuple[HandlerApp, dict[Any, float]]:
+    """Return an app that records when each payload starts."""
+    worker, starts = HandlerApp(store), dict[Any, float]()
+
+    @worker.handles("q")
+    async def handle(payload: Any) -> None:
+        starts[payload] = time.monotonic()
+
+    worker.handles("t")(lambda payload: starts.setdefault(payload, time.monotonic()))
+    return worker, starts
+
+
+@pytest.mark.parametrize("notifier", [True, False], ids=["with wake-ups", "without wake-ups"])
+def test_jobs_start_when_due(store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, notifier: bool) -> None:
+    """Covers delayed, retried and released jobs, expired leases and parked groups."""
+    if not notifier:
+        monkeypatch.setattr(store.session.notifier, "wake", lambda *addresses: None)
+    worker, starts = tracking_app(store)
+    queue, transport = store.queue("q", max_attempts=9), store.transport("t")
+    claimed: dict[str, Any] = {}
+    begins = {"expired": time.monotonic()}
+    for name in ("retried", "expired", "released"):
+        queue.enqueue(name)
+        claimed[name] = queue.claim_one("other", visibility=LATER if name == "expired" else 600)
+    transport.publish("g", "parked")
+    claimed["parked"] = transport.claim("other", visibility=600)
+    running(worker)
+    begin = time.monotonic()
+    queue.enqueue("delayed", delay=LATER)
+    assert claimed["retried"].retry("again", LATER)
+    assert claimed["released"].release(delay=LATER)
+    assert transport.nack(claimed["parked"], LATER)
+    until(lambda: len(starts) == 5)
+    assert {name for name, at in starts.items() if at - begins.get(name, begin) < LATER / 2} == set()
+
+
+@SQLITE
+def test_due_job_waits_for_another_sqlite_writer(store: rota.Store, sqlite_file: Path, running: Any) -> None:
+    worker, starts = tracking_app(store)
+    running(worker)
+    store.queue("q").enqueue("work", delay=4)
+    with closing(sqlite3.connect(sqlite_file, isolation_level=None, timeout=PATIENCE)) as writer:
+        writer.execute("BEGIN IMMEDIATE")
+        time.sleep(5)
+        assert not starts
+        writer.execute("COMMIT")
+    until(lambda: starts)
+
+
+@ANY_ENGINE
+def test_failed_claims_back_off(store: rota.Store, running: Any) -> None:
+    faults = Faults(store)
+    worker, starts = tracking_app(store)
+    store.queue("q").enqueue("work", delay=0.3)
+    end = time.monotonic() + 2.5
+    faults.fails["claim"] = lambda args: rota.EngineUnavailable("gone") if time.monotonic() < end else None
+    running(worker)
+    until(lambda: starts)
+    assert faults.calls["claim"] < 40
+
+
+class Fragile:
+    """A codec that cannot read everything that was written."""
+
+    def encode(self, value: Any) -> str:
+        return json.dumps(value)
+
+    def decode(self, text: str) -> Any:
+        if "bad" in text:
+            raise ValueError("which version was this?")
+        return json.loads(text)
+
+
+@ANY_ENGINE
+def test_task_in_a_foreign_queue_keeps_its_executor(store: rota.Store, running: Any) -> None:
+    worker, done = HandlerApp(store), set[Any]()
+
+    @worker.task
+    async def stay(number: int) -> None:
+        done.add((number, threading.current_thread().name.startswith("rota-handler")))
+
+    @worker.task(queue="new")
+    def move(number: int) -> None:
+        done.add((number, threading.current_thread().name.startswith("rota-handler")))
+
+    names = ("stay", "move", "stay", "move")
+    store.queue("default").enqueue_many(rota.JobSpec({"number": n}, name=name) for n, name in enumerate(names))
+    running(worker)
+    until(lambda: done == {(0, False), (1, True), (2, False), (3, True)})
+
+
+@pytest.mark.parametrize("bad", ["unknown name", "unreadable payload"])
+def test_unrunnable_job_does_not_block_others(store: rota.Store, running: Any, bad: str) -> None:
+    lock, starts = threading.Lock(), list[Any]()
+    queue = store.queue("q", keep_done=60, codec=Fragile())
+    ids = queue.enqueue_many(
+        [
+            rota.JobSpec(
+                "bad" if number == 2 else number, name="new" if (number, bad) == (2, "unknown name") else "known"
+            )
+            for number in range(1, 6)
+        ]
+    )
+    workers = [HandlerApp(store), HandlerApp(store)]
+    for worker in workers:
+
+        @worker.handles("q", name="known", concurrency=1, visibility=4, codec=Fragile())
+        def handle(payload: Any) -> None:
+            with lock:
+                starts.append(payload)
+            time.sleep(0.8)
+
+        running(worker)
+    until(lambda: sum(counts(worker).get("acked", 0) for worker in workers) == 4)
+    assert sorted(starts) == [1, 3, 4, 5]
+    assert {record(queue, job_id).attempts for job_id in ids if job_id != ids[1]} == {1}
+    if bad == "unknown name":
+        job = until(lambda: (collected := record(queue, ids[1])).state == "pending" and collected)
+        assert (job.attempts, job.last_error) == (0, None)
+        assert job.releases >= 1
+    else:
+        assert "which version was this?" in (record(queue, ids[1]).last_error or "")
+    assert not any(counts(worker).get("lost") for worker in workers)
+
+
+@ANY_ENGINE
+def test_prefetched_jobs_move_to_idle_workers_without_losing_an_attempt(store: rota.Store, running: Any) -> None:
+    lock, started = threading.Lock(), list[Any]()
+
+    def start(name: str) -> HandlerApp:
+        worker = HandlerApp(store)
+
+        @worker.handles("q", concurrency=1, visibility=6)
+        def handle(job: rota.Job) -> None:
+            if job.payload != "fast":
+                with lock:
+                    started.append((name, job.payload, job.attempts))
+                time.sleep(2)
+
+        running(worker)
+        return worker
+
+    queue = store.queue("q")
+    queue.enqueue_many(["fast"] * 3_000 + list(range(6)))
+    first = start("one")
+    until(lambda: started and not first.health().unrecorded)
+    start("two")
+    until(lambda: len(started) == 6)
+    assert sorted(payload for _, payload, _ in started) == list(range(6))
+    assert {name for name, _, _ in started} == {"one", "two"}
+    assert {attempts for _, _, attempts in started} == {1}
+    until(lambda: is_empty(queue))
+
+
+@MEMORY
+def test_jobs_behind_a_blocked_event_loop_move_to_idle_workers(store: rota.Store, running: Any) -> None:
+    worker, proceed, done = HandlerApp(store), threading.Event(), list[Any]()
+
+    @worker.handles("q", concurrency=10)
+    async def handle(payload: Any) -> None:
+        if payload == "block":
+            proceed.wait(FOREVER)
+        done.append(payload)
+
+    queue = store.queue("q")
+    queue.enqueue_many(["block", 1, 2, 3])
+    running(worker)
+    until(lambda: worker.health().queues[0].running)
+    others = [until(lambda: queue.claim_one("idle")) for _ in range(3)]
+    for number in (4, 5):
+        queue.enqueue(number)
+        others.append(until(lambda: queue.claim_one("idle")))
+    assert sorted(job.payload for job in others) == [1, 2, 3, 4, 5]
+    assert all(job.ack() for job in others)
+
+    proceed.set()
+    queue.enqueue(6)
+    until(lambda: done == ["block", 6])
+
+
+def test_running_worker_sweeps_expired_jobs(store: rota.Store, running: Any) -> None:
+    queue = store.queue("q")
+    queue.enqueue("expired", expires=0)
+    worker, _ = tracking_app(store)
+    running(worker)
+    until(lambda: [dead.reason for dead in queue.dead_letters()] == ["expired"])
+
+
+@MEMORY
+def test_closing_the_store_ends_the_run(store: rota.Store, running: Any, caplog: pytest.LogCaptureFixture) -> None:
+    app = HandlerApp(store)
+    app.handles("q")(lambda payload: store.close() if payload == 1_000 else None)
+    store.queue("q").enqueue_many(range(3_000))
+    run = running(app)
+    run.join()
+    with pytest.raises(rota.StoreClosed):
+        run.stop()
+    assert logged(caplog, "settlement_failed")

@@ -1,0 +1,216 @@
+"""A job that crashes or freezes its worker does not take healthy jobs to the dead-letter queue."""
+
+from __future__ import annotations
+
+import logging
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from rota.testing import ManualClock
+from rota.worker import fetcher
+from support.wait import FOREVER, PATIENCE, until
+from support.workers import (
+    SQLITE,
+    HandlerApp,
+    is_empty,
+    logged,
+    run_script,
+)
+
+DURABLE = ["sqlite", "postgresql", "valkey"]
+POISON_APP = """
+import os, signal, sys, time
+import rota
+
+app = rota.App(sys.argv[1])
+for name in ("a", "b"):
+    app.queue(name, visibility=3)
+
+@app.task(queue="a")
+def work(seconds: float, is_poison: bool) -> None:
+    if is_poison:
+        time.sleep(seconds / 5)
+        os.kill(os.getpid(), signal.SIGKILL)
+    time.sleep(seconds)
+
+app.run()
+"""
+
+
+def enqueue_jobs(queue: rota.Queue, count: int, poison: set[int], seconds: float) -> set[int]:
+    """Enqueue jobs for `POISON_APP`, and return the IDs of those that kill the worker."""
+    specs = [rota.JobSpec({"seconds": seconds, "is_poison": n in poison}, name="work") for n in range(count)]
+    job_ids = queue.enqueue_many(specs)
+    return {job_ids[n] for n in poison}
+
+
+def supervise(url: str, queues: list[rota.Queue], workers: int = 1) -> None:
+    """Restart crashed workers until the queues are empty."""
+    command = [sys.executable, "-c", POISON_APP, url]
+    processes = [subprocess.Popen(command) for _ in range(workers)]
+
+    def is_finished() -> bool:
+        time.sleep(0.1)
+        for index, process in enumerate(processes):
+            if process.poll() is not None:
+                assert process.returncode == -9
+                processes[index] = subprocess.Popen(command)
+        return is_empty(*queues)
+
+    try:
+        until(is_finished)
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait()
+
+
+def enqueue_suspects(queue: rota.Queue, clock: ManualClock, payloads: list[Any]) -> None:
+    """Enqueue jobs and let two of their three leases expire."""
+    queue.enqueue_many(payloads)
+    for _ in range(2):
+        assert len(queue.claim_batch("crashed", len(payloads), visibility=1)) == len(payloads)
+        clock.advance(2)
+
+
+@SQLITE
+def test_poison_job_spares_its_slow_neighbours(store: rota.Store, url: str) -> None:
+    """Contract: K2."""
+    queue = store.queue("a")
+    poison = enqueue_jobs(queue, 30, {0}, seconds=0.2)
+    supervise(url, [queue])
+    (dead,) = queue.jobs("dead")
+    assert {dead.id} == poison
+    assert (dead.reason, dead.last_error, dead.worker_lost) == ("max attempts exceeded", "max attempts exceeded", True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", DURABLE, indirect=True)
+def test_only_the_three_poison_jobs_among_ten_thousand_die(store: rota.Store, url: str) -> None:
+    """Contract: K1, K2."""
+    queue = store.queue("a", keep_done=FOREVER)
+    poison = enqueue_jobs(queue, 10_000, {2_000, 2_050, 7_000}, seconds=0.001)
+    supervise(url, [queue])
+    assert {job.id for job in queue.jobs("dead")} == poison
+    assert queue.stats().done == 9_997
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", DURABLE, indirect=True)
+def test_isolation_holds_across_queues_and_workers(store: rota.Store, url: str) -> None:
+    """Contract: K2."""
+    queues = [store.queue("a"), store.queue("b")]
+    poison = [enqueue_jobs(queue, 2_000, {300, 1_500}, seconds=0.002) for queue in queues]
+    supervise(url, queues, workers=3)
+    assert [{job.id for job in queue.jobs("dead")} for queue in queues] == poison
+
+
+@SQLITE
+def test_crash_costs_at_most_one_single_attempt_job_per_slot(store: rota.Store, url: str) -> None:
+    """Contract: K1."""
+    queue = store.queue("a", max_attempts=1)
+    enqueue_jobs(queue, 1_000, {700}, seconds=0.001)
+    assert subprocess.run([sys.executable, "-c", POISON_APP, url], check=False, timeout=PATIENCE).returncode == -9
+    assert 1 <= queue.stats().processing <= 10
+
+
+def test_suspects_hold_the_only_lease_while_they_run(manual_store: rota.Store, clock: ManualClock) -> None:
+    """Contract: K2."""
+    app, leases = HandlerApp(manual_store), list[int]()
+    queues = [manual_store.queue("a"), manual_store.queue("b")]
+
+    def handle(payload: Any) -> None:
+        time.sleep(0.002)
+        if payload == "suspect":
+            leases.append(sum(queue.running + queue.waiting for queue in app.health().queues) + app.health().unrecorded)
+
+    for queue in queues:
+        app.handles(queue.name)(handle)
+        enqueue_suspects(queue, clock, ["suspect"] * 5)
+        queue.enqueue_many([rota.JobSpec(n, priority=n % 2) for n in range(50)])
+    app.run(burst=True)
+    assert leases == [1] * 10
+    assert is_empty(*queues)
+
+
+@pytest.mark.parametrize("then", ["job finishes", "another worker claims", "wait times out"])
+def test_busy_worker_does_not_claim_a_suspect(
+    manual_store: rota.Store, clock: ManualClock, running: Any, caplog: Any, monkeypatch: Any, then: str
+) -> None:
+    caplog.set_level(logging.INFO)
+    app, proceed, seen = HandlerApp(manual_store), threading.Event(), list[Any]()
+    app.handles("slow")(lambda payload: proceed.wait(FOREVER))
+    app.handles("q")(lambda job: seen.append((job.payload, job.releases)))
+    queue = manual_store.queue("q")
+    enqueue_suspects(queue, clock, ["suspect"])
+    queue.enqueue("next")
+    manual_store.queue("slow").enqueue(1)
+    running(app)
+    until(lambda: logged(caplog, "isolation_pending"))
+    assert seen == []
+
+    if then == "another worker claims":
+        assert queue.claim_one("idle")
+        until(lambda: seen == [("next", 0)])
+    else:
+        proceed.set() if then == "job finishes" else monkeypatch.setattr(fetcher, "ISOLATION_TIMEOUT", 0)
+        until(lambda: seen == [("suspect", 0), ("next", 0)])
+    proceed.set()
+
+
+@pytest.mark.parametrize("attempts", [1, 3])
+def test_last_attempts_after_ordinary_failures_run_concurrently(store: rota.Store, attempts: int) -> None:
+    app, barrier, queue = HandlerApp(store), threading.Barrier(4), store.queue("q", max_attempts=attempts)
+
+    @app.handles("q")
+    def handle(job: rota.Job) -> None:
+        if job.attempts < attempts:
+            raise rota.Retry(0)
+        if job.payload < 3:
+            queue.enqueue(job.payload + 1)
+        barrier.wait(PATIENCE)
+
+    queue.enqueue(0)
+    app.run(burst=True)
+    assert is_empty(queue)
+    assert queue.stats().dead == 0
+
+
+GIL_APP = """
+import ctypes, sys, time
+import rota
+
+app = rota.App(sys.argv[1])
+app.queue("default", visibility=2)
+
+@app.task
+def crunch() -> None:
+    time.sleep(0.1)
+    ctypes.PyDLL(None).sleep(3)
+
+@app.task
+def nap() -> None:
+    time.sleep(0.5)
+
+app.enqueue_many([crunch.item(), nap.item(), nap.item()])
+while (stats := app.store.queue().stats()).pending or stats.processing:
+    app.run(burst=True)
+    time.sleep(0.1)
+"""
+
+
+@SQLITE
+def test_task_that_holds_the_gil_is_named_and_dies_alone(store: rota.Store, url: str, tmp_path: Path) -> None:
+    """Contract: K2, K3."""
+    log = run_script(tmp_path, GIL_APP, url).stderr
+    stalls = [line for line in log.splitlines() if line.startswith("worker_stalled seconds=")]
+    assert any("tasks=[crunch, nap]" in line and "processes=True" in line for line in stalls), log
+    assert "worker was lost" in log
+    assert [job.name for job in store.queue().jobs()] == ["crunch"]

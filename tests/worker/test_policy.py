@@ -1,0 +1,47 @@
+"""The worker's pure decisions."""
+
+from __future__ import annotations
+
+import pytest
+
+import rota
+from rota.worker import policy
+
+
+def test_retry_without_a_reason_stores_its_cause() -> None:
+    for reason, stored in [(None, "ValueError: cause"), ("reason", "reason")]:
+        error = rota.Retry(1, reason)
+        error.__cause__ = ValueError("cause")
+        assert policy.decide_error(error).error == stored
+
+
+def test_long_errors_keep_their_start_and_end() -> None:
+    text = policy.decide_error(ValueError("x" * 500_000 + "END")).error or ""
+    assert len(text.encode()) < 65_536
+    assert text.startswith("ValueError")
+    assert text.endswith("END")
+
+
+def test_deferral_doubles_up_to_a_minute() -> None:
+    assert [policy.defer(releases, random=1).delay for releases in (0, 1, 5, 6, 10_000)] == [1, 2, 32, 60, 60]
+    assert policy.defer(3, random=0).delay == 4
+
+
+def test_outage_backoff_doubles_up_to_a_second() -> None:
+    assert [policy.outage_backoff(failures, random=0) for failures in (1, 2, 5, 6, 10_000)] == [0.05, 0.1, 0.8, 1, 1]
+    assert policy.outage_backoff(50, random=1) == 0.75
+
+
+@pytest.mark.parametrize(("duration", "wanted"), [(0.2, 0), (0.01, 50), (0.00001, policy.MAX_PREFETCH_PER_CLAIM)])
+def test_prefetch_covers_fifty_milliseconds_of_work(duration: float, wanted: int) -> None:
+    prefetch = policy.Prefetch(concurrency=10)
+    for _ in range(20):
+        prefetch.record_durations([duration] * 100)
+    assert prefetch.wanted(buffered=0) == wanted
+
+
+def test_prefetch_starts_slowly_and_refills_at_half() -> None:
+    prefetch = policy.Prefetch(concurrency=10)
+    assert prefetch.wanted(buffered=0) == 0
+    prefetch.record_durations([0.00001] * 10)
+    assert [prefetch.wanted(buffered) for buffered in (0, 5, 6)] == [10, 5, 0]

@@ -1,0 +1,107 @@
+"""Timeouts, and handlers that cannot be stopped."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+import rota
+from rota.worker import watchdog
+from support.wait import FOREVER, PATIENCE, until
+from support.workers import (
+    MEMORY,
+    HandlerApp,
+    as_style,
+    counts,
+    logged,
+    record,
+)
+
+pytestmark = MEMORY
+
+
+def test_async_handler_is_cancelled_at_its_timeout(store: rota.Store) -> None:
+    app, queue = HandlerApp(store), store.queue("q", backoff=600)
+
+    @app.handles("q", timeout=0.1)
+    async def handle(payload: str) -> None:
+        try:
+            await asyncio.sleep(FOREVER)
+        except asyncio.CancelledError:
+            if payload == "re-raises":
+                raise
+
+    queue.enqueue_many(["re-raises", "swallows"])
+    app.run(burst=True)
+    assert [(job.state, job.last_error) for job in queue.jobs()] == [("pending", "timed out after 0.1 s")] * 2
+
+
+def test_retry_waits_for_the_timed_out_thread(store: rota.Store, running: Any, caplog: Any) -> None:
+    """Contract: K4."""
+    app, proceed, attempts = HandlerApp(store), threading.Event(), list[int]()
+
+    @app.handles("q", timeout=0.5)
+    def handle(job: rota.Job) -> int:
+        attempts.append(job.attempts)
+        if job.attempts == 1:
+            assert job.lost.wait(PATIENCE)
+            proceed.wait(PATIENCE)
+        return job.attempts
+
+    queue = store.queue("q", keep_done=60, backoff=0)
+    job_id = queue.enqueue(1)
+    running(app)
+    until(lambda: logged(caplog, "retry_deferred"))
+    assert (attempts, app.health().queues[0].overdue) == ([1], 1)
+    proceed.set()
+    assert queue.result(job_id, wait=PATIENCE) == 2
+    assert record(queue, job_id).last_error == "timed out after 0.5 s"
+
+
+def test_hung_threads_are_replaced_up_to_a_limit(store: rota.Store, running: Any) -> None:
+    """Contract: K4."""
+    app, proceed, queue = HandlerApp(store, grace=0), threading.Event(), store.queue("q", backoff=0.01)
+    app.handles("q", name="hang", timeout=0.05, concurrency=2)(lambda payload: proceed.wait(FOREVER))
+    app.handles("q")(lambda payload: None)
+    queue.enqueue_many([*[rota.JobSpec(1, name="hang")] * 4, "healthy"])
+    run = running(app)
+    until(lambda: counts(app).get("acked") == 1)
+
+    queue.enqueue_many([rota.JobSpec(1, name="hang")] * 10)
+    run.join()
+    proceed.set()
+    with pytest.raises(RuntimeError, match="still running after their timeout"):
+        run.stop()
+    assert queue.stats().processing == 0
+
+
+@pytest.mark.parametrize("blocks_loop", [True, False])
+def test_unstoppable_async_handler_loses_its_job(store: rota.Store, running: Any, blocks_loop: bool) -> None:
+    app, proceed, queue = HandlerApp(store), threading.Event(), store.queue("q", backoff=600)
+
+    @app.handles("q", timeout=0.1)
+    async def handle(payload: Any) -> None:
+        while not proceed.wait(PATIENCE if blocks_loop else 0):
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0.02)
+
+    job_id = queue.enqueue(1)
+    running(app)
+    until(lambda: counts(app) == {"retried": 1, "timed_out": 1})
+    proceed.set()
+    until(lambda: not app.health().queues[0].running)
+    assert (record(queue, job_id).state, record(queue, job_id).last_error) == ("pending", "timed out after 0.1 s")
+
+
+def test_handler_that_returns_before_the_loop_can_cancel_it_succeeds(store: rota.Store, monkeypatch: Any) -> None:
+    monkeypatch.setattr(watchdog, "CANCELLATION_TIMEOUT", PATIENCE)
+    app, queue = HandlerApp(store), store.queue("q", keep_done=60)
+    app.handles("q", timeout=0.05)(as_style("async", time.sleep))
+    queue.enqueue(0.2)
+    app.run(burst=True)
+    assert [(job.state, job.attempts) for job in queue.jobs()] == [("done", 1)]
