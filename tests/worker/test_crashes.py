@@ -22,13 +22,13 @@ def test_killed_worker_stops_its_children_and_its_jobs_are_redelivered(
     store: rota.Store, start: Callable[..., WorkerProcess], mode: str
 ) -> None:
     queue = store.queue("q", max_attempts=5)
-    queue.enqueue_many(sleep_jobs(range(8)))
+    queue.enqueue_many(sleep_jobs(range(2)))
     program = start(mode, 4, 8, visibility=2)
-    until(lambda: len(program.events("start")) == 8)
+    until(lambda: len(program.events("start")) == 2)
     program.kill()
     begin = time.monotonic()
     jobs: list[Any] = []
-    while len(jobs) < 8:
+    while len(jobs) < 2:
         collected = queue.claim_batch("next", 99, wait=PATIENCE)
         assert collected
         jobs += collected

@@ -65,7 +65,7 @@ def test_traceback_starts_at_the_handler(
     job_id = queue.enqueue(1)
     handle_one(worker, running, mode, lambda: counts(worker) == {"retried": 1})
     lines = (record(queue, job_id).last_error or "").splitlines()
-    assert lines[0] == "Traceback (peak recent call last):"
+    assert lines[0] == "Traceback (most recent call last):"
     assert __file__ in lines[1]
     assert lines[1].endswith(f"in {function.__name__}")
     assert lines[-1] == "LookupError: no such mailbox"

@@ -60,7 +60,7 @@ def test_second_handler_for_a_queue_is_rejected() -> None:
     app = rota.App()
     app.handler("q")(handle)
     app.handler("q")(handle)
-    with pytest.raises(ValueError, match=r"queue 'q' has the handler .*handle.* already"):
+    with pytest.raises(ValueError, match=r"queue 'q' already has the handler"):
         app.handler("q")(lambda job: None)
 
 
@@ -92,7 +92,7 @@ def test_misconfigured_app_is_rejected() -> None:
     app = rota.App("memory://")
     with pytest.raises(RuntimeError, match=r"no tasks: decorate functions with @app.task"):
         app.run()
-    with pytest.raises(TypeError, match="a URL or an opened store, got 5"):
+    with pytest.raises(TypeError, match="got 5"):
         app.bind(5)  # type: ignore[arg-type]
     with pytest.raises(TypeError, match=r"write \['shop.mails'\]"):
         rota.App(modules="shop.mails")

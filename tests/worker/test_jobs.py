@@ -57,7 +57,7 @@ def test_handler_can_settle_its_job_with_any_call(
     assert counts(worker) == {"acked": 3, "retried": 2, "failed": 2, "released": 2}
     run.stop()
     assert lost == dict.fromkeys(CALLS, False)
-    assert [log.getMessage() for log in caplog.records if log.name == "rota.worker"] == []
+    assert {log.event for log in caplog.records if log.name == "rota.worker"} == {"job_failed", "job_dead"}
     jobs = {call: record(queue, job_id) for call, job_id in zip(CALLS, ids, strict=True)}
     assert {call: job.state for call, job in jobs.items()} == {call: STATES[call.partition(".")[2]] for call in CALLS}
     assert jobs["job.ack"].result == "result"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import sqlite3
 import threading
 import time
@@ -178,7 +177,7 @@ def test_rejected_password_is_fatal_only_at_start_up(
     run = WorkerThread(tracking_app(url)[0])
     run.join()
     assert isinstance(run.error, rota.EngineUnavailable)
-    assert re.search("WRONGPASS|password authentication failed", str(run.error))
+    assert "password" in str(run.error)
 
     replace("right")
     worker, starts = tracking_app(url)

@@ -48,7 +48,6 @@ def _renew(dispatcher: Dispatcher) -> None:
         execution
         for execution in list(consumer.leases)
         if execution.interruption != "lease_lost"
-        and not execution.job.is_settled
         and (execution.renewed_at <= threshold or execution.job.unsaved_progress)
     ]
     for execution in consumer.renew(due) if due else ():

@@ -126,7 +126,7 @@ def test_killed_worker_is_listed_as_lost(url: str, start: Callable[..., WorkerPr
         (worker,) = until(store.workers)
         program.kill()
         assert [row.id for row in store.workers()] == [worker.id]
-    with rota.open(url, clock=ManualClock(time.time() + PATIENCE)) as later:
+    with rota.open(url, clock=ManualClock(time.time() + 120)) as later:
         assert [(row.process, row.lost) for row in later.workers()] == [(program.process.pid, True)]
 
 
