@@ -138,7 +138,7 @@ class Session:
             raise TypeError("cannot mix sync and async: begin the transaction on the store view that makes the call")
         if tx.session.engine is not self.engine:
             raise TransactionError(
-                f"tx= is a transaction of another store ({tx.session.engine.url}): begin it on this one ({self.engine.url})"
+                f"tx= is a transaction of another store ({tx.session.engine.url}): begin it on this one"
             )
         return tx.scope()
 

@@ -24,6 +24,8 @@ When = Literal["done", "settled"]
 Histogram = Mapping[int, int]
 """Attempt counts by duration bucket, omitting empty buckets. See `rota.core.metrics`."""
 
+_EMPTY_HISTOGRAM: Histogram = {}
+
 
 class JobOptions(NamedTuple):
     """Options stored with a job at enqueue time. `None` means unlimited."""
@@ -377,7 +379,7 @@ class NewMetric(NamedTuple):
     retried: int
     duration: int
     """Total duration of the attempts."""
-    histogram: Histogram = {}
+    histogram: Histogram = _EMPTY_HISTOGRAM
 
 
 class MetricRow(NamedTuple):
@@ -390,7 +392,7 @@ class MetricRow(NamedTuple):
     failed: int
     retried: int
     duration: int
-    histogram: Histogram = {}
+    histogram: Histogram = _EMPTY_HISTOGRAM
     ready: int | None = None
     """The interval's highest sample of `StatsRow.ready`, or `None` if there is none."""
 
