@@ -8,7 +8,6 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from rota import _legacy  # noqa: F401
 from rota.errors import (
     DuplicateJob,
     EngineBusy,

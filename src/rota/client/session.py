@@ -90,7 +90,6 @@ class Session:
         self._engine_options = engine_options
 
         self.engine = open_engine(*self.address, None if clock is None else microseconds_of(clock))
-        self.engine = __import__("rota._legacy.bridge").__dict__["_legacy"].bridge.wrap(self.engine)
         try:
             check_complete(self.engine)
         except BaseException:
