@@ -1,6 +1,6 @@
 """Many threads enqueue, claim and settle in one queue, while transactions are rolled back and connections are killed.
 
-``Storm.run`` returns a report: a list of sentences that say what went wrong.
+`Storm.run` returns the problems it detected.
 """
 
 from __future__ import annotations
@@ -17,54 +17,52 @@ from typing import Any, NamedTuple
 
 import psycopg
 
-import rota
 from rota.core.models import Claim, JobOptions, NewJob, Outcome, Settlement
 from rota.engines import open_engine
 from rota.engines.protocol import Engine
 from rota.errors import EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown, TransactionAborted
 
 QUEUE = "storm"
-PATIENCE = 60.0
-# A claim that is older than its deadline less this was perhaps taken over, because the clocks of logs differ a little.
-MARGIN = 0.05
+TIMEOUT = 60.0
 
-# What must hold in every snapshot.
+# The invariants of scans.sql and groups.sql, which must hold in every snapshot. Each row is a violation.
 INVARIANTS = """
-WITH heads AS (
-    SELECT h."group" AS name, running, (SELECT count(*) FROM rota.line l WHERE l.id = h.id) AS entries
-    FROM rota.heads h JOIN rota.jobs j ON j.id = h.id),
-ahead AS (
-    SELECT name, count(*) FILTER (WHERE NOT running) AS places, count(*) AS taken,
-        NOT (array_agg(running ORDER BY moved DESC))[1] AS place_is_last
-    FROM (SELECT "group" AS name, running, moved FROM rota.jobs WHERE stage >= 4 AND "group" IS NOT NULL
-        UNION ALL SELECT name, running, NULL FROM heads) places GROUP BY name),
-waiting AS (SELECT DISTINCT "group" AS name FROM rota.jobs WHERE stage = 1),
-line AS (SELECT max(max_running_per_group) AS most FROM rota.queues)
-SELECT 'two jobs have the place of ' || name FROM ahead WHERE places > 1
-UNION ALL SELECT 'the place is not the last entry of ' || name FROM ahead WHERE places = 1 AND NOT place_is_last
-UNION ALL SELECT 'more jobs than allowed run in ' || name FROM ahead, line WHERE taken > most
-UNION ALL SELECT 'the line has ' || entries || ' entries of ' || name FROM heads WHERE entries <> (NOT running)::integer
-UNION ALL SELECT 'nothing will look at ' || name FROM waiting LEFT JOIN ahead USING (name), line
-    WHERE coalesce(places, 0) = 0 AND coalesce(coalesce(taken, 0) < most, true)
-        AND name NOT IN (SELECT unnest(coalesce(groups, ARRAY["group"])) FROM rota.notices)
+WITH per_group AS (
+    SELECT group_key, count(*) FILTER (WHERE stage IN ('ready', 'held', 'throttled')) AS heads,
+        count(*) FILTER (WHERE stage = 'running') AS running, count(*) FILTER (WHERE stage = 'blocked') AS blocked,
+        (SELECT max(max_running_per_group) FROM rota.queues) AS max_running
+    FROM rota.jobs GROUP BY group_key
+), entries AS (
+    SELECT stage, sort_key FROM rota.jobs UNION ALL SELECT 'dirty_groups', sort_key FROM rota.dirty_groups
+), ranges AS MATERIALIZED (
+    SELECT r.* FROM rota.scan_ranges r LEFT JOIN rota.scan_cursors USING (queue)
+    WHERE next_xid IS NULL OR xid >= next_xid OR xid = ANY (open_xids)
+)
+SELECT 'several heads: ' || group_key FROM per_group WHERE heads > 1
+UNION ALL SELECT 'over the limit: ' || group_key FROM per_group WHERE heads + running > max_running
+UNION ALL SELECT 'stranded: ' || group_key FROM per_group
+    WHERE blocked > 0 AND heads = 0 AND (running < max_running) IS NOT FALSE
+        AND group_key NOT IN (SELECT group_key FROM rota.dirty_groups)
+UNION ALL SELECT 'outside every scan range: ' || stage FROM entries
+    WHERE NOT EXISTS (SELECT FROM ranges WHERE kind = stage AND sort_key BETWEEN low AND high)
 """
 
 
 class Run(NamedTuple):
-    """The time in which a worker certainly had a job."""
+    """An interval during which a worker certainly held a job's lease."""
 
     job: int
     group: str
-    asked: float
-    """When the worker began to claim."""
-    began: float
+    requested: float
+    """When the claim was sent."""
+    started: float
     ended: float
     outcome: str
 
 
 @dataclass
 class Storm:
-    """``transactions``: the share of settlements in their own transaction. ``kills``: connections die all the time."""
+    """A workload. `transactions` is the fraction of transactional settlements, and `kills` terminates connections."""
 
     options: dict[str, Any]
     groups: int = 8
@@ -72,7 +70,7 @@ class Storm:
     visibility: float = 600.0
     priorities: int = 2
     outcomes: tuple[Outcome, ...] = ("ack",)
-    lapses: float = 0.0
+    abandon_rate: float = 0.0
     transactions: float = 0.0
     kills: bool = False
     seed: int = 0
@@ -84,26 +82,28 @@ class Storm:
         stopping, done = threading.Event(), threading.Event()
         self._publishing = publishers
         with contextlib.ExitStack() as stack:
-            engines = [stack.enter_context(opened(url)) for _ in range(3)]
+            engines = [stack.enter_context(connect(url)) for _ in range(3)]
             engines[0].queue(QUEUE, self.options).claim("first", 1, None, None)
             threads = [self._thread(self._publish, engines[n % 3], n, stopping) for n in range(publishers)]
             threads += [self._thread(self._work, engines[n % 3], n, stopping) for n in range(workers)]
-            others = [self._thread(self._watch, url, done)]
+            others = [self._thread(self._check_invariants, url, done)]
             if self.kills:
                 others.append(self._thread(self._kill, url, stopping))
             time.sleep(seconds)
             stopping.set()
             for thread in threads:
-                thread.join(PATIENCE)
+                thread.join(TIMEOUT)
                 if thread.is_alive():
                     self.problems.append(f"{thread.name} has not ended")
             done.set()
             for thread in others:
-                thread.join(PATIENCE)
-            left = engines[0].queue(QUEUE, {}).stats()
-            if left.pending or left.processing:
-                self.problems.append(f"stranded: {left.pending} pending and {left.processing} processing jobs")
-        return self.problems + self._judge()
+                thread.join(TIMEOUT)
+            remaining = engines[0].queue(QUEUE, {}).stats()
+            if remaining.pending or remaining.processing:
+                self.problems.append(
+                    f"stranded: {remaining.pending} pending and {remaining.processing} processing jobs"
+                )
+        return self.problems + self._check_history()
 
     def _thread(self, work: Callable[..., None], *args: Any) -> threading.Thread:
         def guarded() -> None:
@@ -116,28 +116,28 @@ class Storm:
         thread.start()
         return thread
 
-    # -- What the threads do -------------------------------------------------------------------------------------------
-
     def _publish(self, engine: Engine, number: int, stopping: threading.Event) -> None:
         rng = random.Random(f"{self.seed} publish {number}")
-        stamp = JobOptions(round(self.visibility * 1e6), None, 0, 0, None)
+        options = JobOptions(round(self.visibility * 1e6), None, 0, 0, None)
         queue = engine.queue(QUEUE, {})
         while not stopping.is_set():
             group = f"group {rng.randrange(self.groups)}"
-            jobs = [NewJob("1", stamp, group=group, priority=rng.randrange(self.priorities))] * rng.choice([1, 1, 1, 3])
-            began = time.monotonic()
+            jobs = [NewJob("1", options, group=group, priority=rng.randrange(self.priorities))] * rng.choice(
+                [1, 1, 1, 3]
+            )
+            started = time.monotonic()
             with contextlib.suppress(EngineBusy, EngineUnavailable, OutcomeUnknown, TransactionAborted):
                 if rng.random() < 0.8:
-                    ids = queue.enqueue_many(jobs)
+                    results = queue.enqueue(jobs)
                 else:
                     transaction = engine.begin()
-                    ids = transaction.queue(queue).enqueue_many(jobs)
+                    results = transaction.queue(queue).enqueue(jobs)
                     time.sleep(rng.choice([0, 0, 0.02]) * rng.random())
                     if rng.random() < 0.3:
                         transaction.rollback()
                         continue
                     transaction.commit(lambda: None)
-                self.stored.update(dict.fromkeys(ids, (group, began, time.monotonic())))
+                self.stored.update({result.id: (group, started, time.monotonic()) for result in results})
             if rng.random() < 0.05 and len(self.stored) > len(self.runs) + 200:
                 time.sleep(0.05)
         self._publishing -= 1
@@ -147,25 +147,25 @@ class Storm:
         queue = engine.queue(QUEUE, {})
         idle_since = time.monotonic()
         while self._publishing or time.monotonic() - idle_since < 2 + self.visibility * (self.visibility < 10):
-            asked = time.monotonic()
+            requested = time.monotonic()
             try:
-                claims = queue.claim(f"worker {number}", rng.randint(1, self.batch), None, None)
+                claims = queue.claim(f"worker {number}", rng.randint(1, self.batch), None, None).claims
             except (EngineBusy, EngineUnavailable, OutcomeUnknown):
-                # Jobs of an unknown claim come back at their deadline.
+                # If the claim did commit, its leases will expire.
                 continue
             if not claims:
                 time.sleep(0.005)
                 continue
-            began = time.monotonic()
+            started = time.monotonic()
             if rng.random() < 0.02:
                 time.sleep(rng.random() * 0.02)
-            ended, outcome = time.monotonic(), "lapse"
-            if rng.random() >= self.lapses:
+            ended, outcome = time.monotonic(), "abandoned"
+            if rng.random() >= self.abandon_rate:
                 outcome = self._settle(engine, claims, rng)
             for claim in claims:
-                lapsed = began + (claim.claim_expires_at - claim.claimed_at) / 1e6 - MARGIN
+                expired = requested + claim.visibility / 1e6
                 assert claim.group is not None
-                self.runs.append(Run(claim.id, claim.group, asked, began, min(ended, lapsed), outcome))
+                self.runs.append(Run(claim.id, claim.group, requested, started, min(ended, expired), outcome))
             idle_since = time.monotonic()
 
     def _settle(self, engine: Engine, claims: list[Claim], rng: random.Random) -> str:
@@ -197,9 +197,9 @@ class Storm:
                 transaction.rollback()
                 return "lost"
 
-    def _watch(self, url: str, done: threading.Event) -> None:
+    def _check_invariants(self, url: str, done: threading.Event) -> None:
         with psycopg.connect(url, autocommit=True, application_name="watch") as connection:
-            while not done.wait(0.01):
+            while not done.wait(0.03):
                 broken = connection.execute(INVARIANTS).fetchall()
                 if broken and len(self.problems) < 10:
                     self.problems.append(f"in one snapshot: {broken[:3]}")
@@ -212,58 +212,51 @@ class Storm:
                     " AND pid <> pg_backend_pid() AND application_name <> 'watch' ORDER BY random() LIMIT 1"
                 )
 
-    # -- What the logs say ---------------------------------------------------------------------------------------------
-
-    def _judge(self) -> list[str]:
-        found = []
+    def _check_history(self) -> list[str]:
+        problems = []
         ended = {run.job for run in self.runs if run.outcome in ("ack", "fail", "unknown")}
         if lost := self.stored.keys() - ended - ({run.job for run in self.runs} if self.kills else set()):
-            found.append(f"lost: {len(lost)} of {len(self.stored)} jobs, for example {min(lost)}")
+            problems.append(f"lost: {len(lost)} of {len(self.stored)} jobs, for example {min(lost)}")
         by_job, by_group = defaultdict(list), defaultdict(list)
-        for run in sorted(self.runs, key=lambda run: run.began):
+        for run in sorted(self.runs, key=lambda run: run.started):
             by_job[run.job].append(run)
             by_group[run.group].append(run)
         for runs in by_job.values():
             for earlier, later in pairwise(runs):
-                if later.began < earlier.ended or earlier.outcome in ("ack", "fail"):
-                    found.append(f"run twice: {earlier}, {later}")
+                if later.started < earlier.ended or earlier.outcome in ("ack", "fail"):
+                    problems.append(f"run twice: {earlier}, {later}")
         limit = 1 if self.options.keys() & {"ordered", "transport"} else self.options.get("max_running_per_group")
         for group, runs in by_group.items():
-            if limit is not None and (most := most_at_once(runs)) > limit:
-                found.append(f"{most} jobs of {group} ran at the same time")
+            if limit is not None and (peak := peak_concurrency(runs)) > limit:
+                problems.append(f"{peak} jobs of {group} ran at the same time")
             if self.options.keys() & {"ordered", "transport"} and (wrong := self._overtaken(runs)):
-                found.append(f"out of order in {group}: {wrong}")
-        return found[:5]
+                problems.append(f"out of order in {group}: {wrong}")
+        return problems[:5]
 
     def _overtaken(self, runs: list[Run]) -> tuple[int, int] | None:
-        """Return two jobs of which the later one ran first, although the earlier one had been stored before."""
+        """Return a job and an earlier one that it overtook, although that one was committed before the claim."""
         first = {run.job: run for run in reversed(runs)}
         latest = runs[0]
-        for run in sorted(first.values(), key=lambda run: run.began):
-            if run.job < latest.job and run.job in self.stored and self.stored[run.job][2] < latest.asked:
+        for run in sorted(first.values(), key=lambda run: run.started):
+            if run.job < latest.job and run.job in self.stored and self.stored[run.job][2] < latest.requested:
                 return latest.job, run.job
             latest = max(latest, run, key=lambda run: run.job)
         return None
 
 
-def most_at_once(runs: list[Run]) -> int:
-    events = sorted([(run.began, 1) for run in runs] + [(max(run.ended, run.began), -1) for run in runs])
-    running = most = 0
+def peak_concurrency(runs: list[Run]) -> int:
+    events = sorted([(run.started, 1) for run in runs] + [(max(run.ended, run.started), -1) for run in runs])
+    running = peak = 0
     for _, change in events:
         running += change
-        most = max(most, running)
-    return most
+        peak = max(peak, running)
+    return peak
 
 
 @contextlib.contextmanager
-def opened(url: str) -> Iterator[Engine]:
+def connect(url: str) -> Iterator[Engine]:
     engine = open_engine(url, {"create": True, "notify": False, "options": "-c synchronous_commit=off"}, None)
     try:
         yield engine
     finally:
         engine.close()
-
-
-def open_and_enqueue(url: str) -> int:
-    with rota.open(url, migrate=True) as store:
-        return store.queue("mail").enqueue("job")

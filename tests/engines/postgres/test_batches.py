@@ -1,4 +1,4 @@
-"""Batches whose jobs end in transactions that do not see each other."""
+"""Batches whose members finish in transactions that cannot see each other."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ def store(postgres_url: str) -> Iterator[rota.Store]:
 
 
 def callbacks(store: rota.Store) -> int:
-    """Return how many callbacks there are after a look of a worker."""
+    """Run batch maintenance and count the enqueued callbacks."""
     store.session.engine.batches.maintain()
     return store.queue("then").stats().pending
 
 
-def test_an_old_snapshot_does_not_decide(store: rota.Store, postgres_url: str) -> None:
-    """The transaction has begun before the other job ended. Contract: B2."""
+def test_ack_from_an_old_snapshot_completes_the_batch(store: rota.Store, postgres_url: str) -> None:
+    """Contract: B2."""
     queue = store.queue("parts")
     queue.enqueue_batch(range(2), rota.JobSpec("then", queue="then"))
     first, last = queue.claim_batch("worker", 2)
@@ -36,7 +36,7 @@ def test_an_old_snapshot_does_not_decide(store: rota.Store, postgres_url: str) -
     assert callbacks(store) == 1
 
 
-def test_batches_work_where_stricter_isolation_is_the_default(
+def test_batches_work_when_serializable_is_the_default(
     store: rota.Store, postgres_url: str, alter_database: Callable[[str, str], None]
 ) -> None:
     """Contract: B2."""
@@ -52,25 +52,7 @@ def test_batches_work_where_stricter_isolation_is_the_default(
         assert callbacks(strict) == 1
 
 
-def test_two_purges_at_the_same_time_end_a_batch(store: rota.Store, postgres_url: str) -> None:
-    """Neither sees that the other has deleted the last dead job. Contract: B1."""
-    queue = store.queue("parts")
-    queue.enqueue_batch(
-        [rota.JobSpec(group, group=group) for group in "ab"], rota.JobSpec("then", queue="then"), when="done"
-    )
-    first, last = queue.claim_batch("worker", 2)
-    assert first.fail()
-    assert last.fail()
-    purge = "SELECT rota.forget(NULL, 'parts', %s)"
-    with psycopg.connect(postgres_url) as one, psycopg.connect(postgres_url) as other:
-        one.execute(purge, ([first.id],))
-        other.execute(purge, ([last.id],))
-        assert callbacks(store) == 0
-
-    assert callbacks(store) == 1
-
-
-def test_a_callback_that_is_rolled_back_comes_later(store: rota.Store) -> None:
+def test_rolled_back_callback_is_enqueued_by_the_next_ack(store: rota.Store) -> None:
     """Contract: B2."""
     queue = store.queue("parts")
     queue.enqueue_batch(["x"], rota.JobSpec("then", queue="then"))
@@ -84,3 +66,23 @@ def test_a_callback_that_is_rolled_back_comes_later(store: rota.Store) -> None:
     assert job.ack()
 
     assert callbacks(store) == 1
+
+
+@pytest.mark.parametrize("commits_last", ["ack", "cancel"])
+def test_cancel_racing_with_the_last_ack_never_runs_the_callback(
+    store: rota.Store, postgres_url: str, commits_last: str
+) -> None:
+    """Contract: B1."""
+    queue = store.queue("parts")
+    queue.enqueue_batch(range(2), rota.JobSpec("then", queue="then"))
+    cancelled, acked = queue.claim_batch("worker", 2)
+    with psycopg.connect(postgres_url) as connection:
+        if commits_last == "ack":
+            assert acked.ack(tx=connection)
+            assert queue.cancel(cancelled.id)
+        else:
+            connection.execute("SELECT rota.cancel(NULL, 'parts', %s)", ([cancelled.id],))
+            assert acked.ack()
+        assert callbacks(store) == 0
+
+    assert callbacks(store) == 0

@@ -1,272 +1,253 @@
-"""What the line costs on PostgreSQL, counted in pages: the same however many jobs have come and gone."""
+"""The cost of operations in pages and index entries, which must not depend on the backlog or on dead rows."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 
 import psycopg
 import pytest
 
-import rota
-from rota.core.models import NewJob
+from rota.core.models import Claim, JobFilter, NewJob, Outcome, Settlement, WorkerReport
+from rota.core.rules import DEFAULT_JOB_OPTIONS
+from rota.core.units import HOUR, MINUTE
 from rota.engines import open_engine
-from rota.engines.base.statements import Statement, Steps
-from support.wait import until
+from rota.engines.base.statements import Statement
+from rota.testing import ManualClock
 
-from .settling import STAMP, settle
+JOB = NewJob("1", DEFAULT_JOB_OPTIONS._replace(max_attempts=None))
+
+PAGES = """SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0))::bigint
+FROM pg_statio_user_tables"""
+INDEX_ENTRIES = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes"
+LIMIT_SCANS = "SELECT seq_scan + idx_scan FROM pg_stat_user_tables WHERE relname = 'limits'"
 
 
 @pytest.fixture
-def old_snapshot(postgres_url: str) -> Iterator[None]:
-    """Another session keeps a snapshot open, so no vacuum can remove the rows that are deleted from now on."""
+def clock() -> ManualClock:
+    return ManualClock(1_000_000)
+
+
+@pytest.fixture
+def engine(postgres_url: str, clock: ManualClock) -> Iterator[Any]:
+    """An engine with one connection and no autovacuum, so that the server's statistics are all its own."""
+    with psycopg.connect(postgres_url) as connection:
+        for (table,) in connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'rota'").fetchall():
+            connection.execute(f"ALTER TABLE rota.{table} SET (autovacuum_enabled = off)")
+    options = {"pool_size": 1, "notify": False}
+    with closing(open_engine(postgres_url, options, lambda: round(clock.now() * 1e6))) as engine:
+        yield engine
+
+
+@pytest.fixture
+def long_transaction(engine: Any, postgres_url: str) -> Iterator[None]:
+    """Another session holds an old snapshot and an uncommitted job in the queue under test."""
     with psycopg.connect(postgres_url) as connection:
         connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
-        connection.execute("SELECT count(*) FROM pg_class")
+        engine.adopt(connection, asynchronous=False).queue(engine.queue("mail", {})).enqueue([JOB])
         yield
 
 
-@pytest.fixture
-def engine(postgres_url: str) -> Iterator[Any]:
-    """An engine with one connection, so that the server's figures belong to its operations."""
-    engine = open_engine(postgres_url, {"pool_size": 1, "notify": False}, None)
-    yield engine
-    engine.close()
-
-
-def pages_of(engine: Any, operation: Callable[[], None]) -> int:
-    """Return how many pages of tables and indexes the operation touches on average, cached or not."""
-    return growth(engine, operation, PAGES)
-
-
-def growth(engine: Any, operation: Callable[[], None], figure: str) -> int:
-    """Return by how much the operation raises a figure of the server on average."""
-
-    def execute(text: str) -> Steps[Any]:
-        return (yield Statement(text), ())
+def cost(engine: Any, operation: Callable[[], object], counter: str = PAGES, repeat: int = 10) -> float:
+    """Return the average increase of a statistics counter per call."""
 
     def read() -> int:
-        # PostgreSQL adds the figures of a session when its transaction ends, but not each time.
-        engine.runner.run(execute("SELECT 1 FROM (SELECT pg_stat_force_next_flush()) AS flush"), reads=False)
-        ((value,),) = engine.runner.run(execute(figure), reads=False)
-        return int(value)
+        engine.executor.execute(Statement("SELECT 1 FROM pg_stat_force_next_flush()"), (), read_only=True)
+        return int(engine.executor.execute(Statement(counter), (), read_only=True)[0][0])
 
-    operation()
     before = read()
-    for _ in range(20):
+    for _ in range(repeat):
         operation()
-    return (read() - before) // 20
+    return (read() - before) / repeat
 
 
-def settled_pages_of(engine: Any, claim: Callable[[], None]) -> int:
-    """Do the same when claims skip the rows that are gone by now, which takes them some tenths of a second."""
-    for _ in range(6):
-        time.sleep(0.16)
-        claim()
-    return pages_of(engine, claim)
+def claim(queue: Any, n: int = 1) -> list[Claim]:
+    return list(queue.claim("worker", n, None, None).claims)
 
 
-PAGES = """
-SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0))::bigint
-FROM pg_statio_user_tables
-"""
+def settle(queue: Any, claims: list[Claim], outcome: Outcome = "ack") -> None:
+    assert claims
+    assert all(queue.settle([Settlement(lease, outcome, 60 if outcome == "retry" else None) for lease in claims]))
 
 
-def test_first_claim_behind_many_expired_jobs_cleans_in_short_transactions(engine: Any, postgres_url: str) -> None:
-    """Contract: C8."""
-    queue = engine.queue("mail", {})
-    queue.enqueue_many([NewJob("1", STAMP, expires=1)] * 2500)
-    fresh = queue.enqueue(NewJob("1", STAMP))
-    with psycopg.connect(postgres_url) as connection:
-
-        def transactions() -> int:
-            (number,) = connection.execute("SELECT txid_current()").fetchone() or (0,)
-            connection.rollback()
-            return int(number)
-
-        before = transactions()
-        assert [claim.id for claim in queue.claim("worker", 2, None, None)] == [fresh]
-        # Three rounds, and the transaction that looks.
-        assert transactions() - before >= 4
+def churn(queue: Any, job: NewJob = JOB) -> None:
+    """Leave the dead rows of 10,000 jobs behind."""
+    for _ in range(10):
+        queue.enqueue([job] * 1_000)
+        settle(queue, claim(queue, 1_000))
 
 
-def test_sweep_forgets_keys_behind_many_that_jobs_still_have(engine: Any, postgres_url: str) -> None:
-    queue = engine.queue("mail", {})
-    for number in range(1, 1101):
-        queue.enqueue(NewJob("1", STAMP, unique_key=f"a{number}"))
-    done = queue.enqueue(NewJob("1", STAMP, priority=1, unique_key="b", unique_for=1))
-    (claim,) = queue.claim("worker", 1, None, None)
-    assert claim.id == done
-    settle(queue, [claim], "ack")
-    time.sleep(0.01)
+@pytest.mark.usefixtures("long_transaction")
+def test_worker_operations_skip_dead_rows(engine: Any, clock: ManualClock) -> None:
+    """Contract: C8, X8."""
+    queue = engine.queue("mail", {"max_running": 5_000})
+    job = JOB._replace(expires=HOUR, options=JOB.options._replace(keep_done=MINUTE))
 
+    def run(new_job: NewJob) -> None:
+        queue.enqueue([new_job])
+        settle(queue, claim(queue))
+
+    def report() -> None:
+        clock.advance(60)
+        assert engine.monitoring.report(WorkerReport("worker", "{}", ["mail"], [])) == {"mail": 0}
+
+    operations = {
+        "poll": lambda: engine.poll(["mail"]),
+        "empty claim": lambda: claim(queue),
+        "next due": queue.next_due,
+        "job": lambda: run(job),
+        "grouped job": lambda: run(job._replace(group="ada")),
+        "report": report,
+    }
+    fresh = {name: cost(engine, operation) for name, operation in operations.items()}
+    churn(queue, job)
+
+    for name, operation in operations.items():
+        assert cost(engine, operation) < 3 * fresh[name] + 20, name
+    clock.advance(7_200)
     queue.sweep()
-
-    with psycopg.connect(postgres_url) as connection:
-        assert connection.execute("SELECT count(*) FROM rota.keys").fetchone() == (1100,)
+    assert cost(engine, queue.sweep, INDEX_ENTRIES) < 100
 
 
-@pytest.mark.usefixtures("old_snapshot")
+@pytest.mark.usefixtures("long_transaction")
+@pytest.mark.parametrize("backlog", [0, 500])
 @pytest.mark.parametrize(
     "options",
     [
-        {"ordered": True},
-        pytest.param({"max_running_per_group": 1}, marks=pytest.mark.long),
+        {"transport": True},
+        pytest.param({"ordered": True}, marks=pytest.mark.long),
+        pytest.param({"max_running_per_group": 2}, marks=pytest.mark.long),
         pytest.param({}, marks=pytest.mark.long),
     ],
     ids=str,
 )
-def test_busy_group_under_an_old_snapshot_costs_about_the_same_after_many_jobs(
-    engine: Any, options: dict[str, Any]
-) -> None:
+def test_busy_group_skips_its_dead_rows(engine: Any, options: dict[str, Any], backlog: int) -> None:
     queue = engine.queue("mail", options)
+    queue.enqueue([JOB._replace(group="busy")] * backlog)
 
     def cycle() -> None:
-        queue.enqueue(NewJob("1", STAMP, group="busy"))
-        settle(queue, queue.claim("worker", 1, None, None), "ack")
+        queue.enqueue([JOB._replace(group="busy")])
+        settle(queue, claim(queue))
+        queue.claim("worker", 1, None, 99)
 
-    fresh = pages_of(engine, cycle)
-    for _ in range(1000):
+    fresh = cost(engine, cycle, INDEX_ENTRIES, 30)
+    for _ in range(250):
         cycle()
 
-    until(lambda: settled_pages_of(engine, cycle) < 5 * fresh)
+    assert cost(engine, cycle, INDEX_ENTRIES, 30) < fresh + 150
 
 
-@pytest.mark.usefixtures("old_snapshot")
-def test_single_claims_of_a_transport_do_not_read_the_entries_of_earlier_jobs(engine: Any) -> None:
-    queue = engine.queue("events", {"transport": True})
-    queue.enqueue_many([NewJob("1", STAMP, group=f"customer {number % 10}") for number in range(2000)])
-    for _ in range(150):
-        settle(queue, queue.claim("worker", 10, None, None), "ack")
-
-    def cycle() -> None:
-        settle(queue, queue.claim("worker", 1, None, None), "ack")
-
-    # The other claims skip these entries when the fronts have moved on, some tenths of a second later.
-    until(
-        lambda: (
-            growth(engine, cycle, "SELECT idx_tup_read FROM pg_stat_user_indexes WHERE indexrelname = 'line_order'")
-            < 50
-        )
-    )
-
-
-@pytest.mark.usefixtures("old_snapshot")
-def test_claims_after_a_release_under_an_old_snapshot_cost_about_the_same_after_many_jobs(engine: Any) -> None:
+@pytest.mark.usefixtures("long_transaction")
+def test_releasing_an_old_job_does_not_rewind_over_dead_rows(engine: Any) -> None:
     queue = engine.queue("mail", {})
-    queue.enqueue_many([NewJob("1", STAMP)] * 2)
-
-    def claim_and_release() -> None:
-        claims = [*queue.claim("worker", 1, None, None), *queue.claim("worker", 1, None, None)]
-        assert len(claims) == 2
-        settle(queue, claims, "release")
-
-    fresh = pages_of(engine, claim_and_release)
-    oldest = queue.claim("worker", 1, None, None)
-    for _ in range(10):
-        queue.enqueue_many([NewJob("1", STAMP)] * 1000)
-        while claims := queue.claim("worker", 500, None, None):
-            settle(queue, claims, "ack")
-    # Each release leaves a row behind, so look only once when claims skip those of the acks.
-    until(lambda: settled_pages_of(engine, lambda: queue.claim("worker", 1, None, None)) < fresh)
-    queue.enqueue(NewJob("1", STAMP))
+    queue.enqueue([JOB])
+    oldest = claim(queue)
+    churn(queue)
+    queue.enqueue([JOB])
     settle(queue, oldest, "release")
 
-    assert pages_of(engine, claim_and_release) < 5 * fresh
+    assert cost(engine, lambda: claim(queue, 3), INDEX_ENTRIES, 1) < 100
 
 
-@pytest.mark.parametrize("outcome", ["ack", "release"])
-def test_settlements_cost_about_the_same_in_a_queue_that_has_grown(engine: Any, outcome: str) -> None:
+@pytest.mark.parametrize("group", [None, "ada"])
+@pytest.mark.parametrize("analyzed_at", [None, 0, 3])
+def test_operations_do_not_read_the_backlog(engine: Any, group: str | None, analyzed_at: int | None) -> None:
+    """The plans are cached while the tables are still tiny. Contract: C8, Q14."""
     queue = engine.queue("mail", {})
+    job = JOB._replace(group=group, priority=1)
 
-    def claim_and_settle() -> None:
-        queue.enqueue_many([NewJob("1", STAMP, priority=1)] * 2)
-        settle(queue, queue.claim("worker", 2, None, None), outcome)
+    if analyzed_at is not None:
+        engine.queue("other", {}).enqueue([job] * analyzed_at)
+        for table in ("jobs", "finished_jobs", "groups", "dirty_groups", "scan_ranges"):
+            engine.executor.execute(Statement(f"VACUUM ANALYZE rota.{table}", returns_rows=False), (), read_only=True)
 
-    fresh = pages_of(engine, claim_and_settle)
-    queue.enqueue_many([NewJob("1", STAMP)] * 5000)
+    def lifecycle() -> None:
+        queue.enqueue([job, job._replace(unique_key="key", unique_for=0), job])
+        acked, failed, retried = claims = claim(queue, 3)
+        queue.heartbeat(claims, None)
+        assert len(queue.list_jobs(JobFilter("processing"), 10, None)[0]) == 3
+        settle(queue, [acked])
+        settle(queue, [failed], "fail")
+        settle(queue, [retried], "retry")
+        assert len(queue.list_jobs(JobFilter("pending", waiting="retrying"), 10, None)[0]) == 1
+        assert queue.list_jobs(JobFilter(), 1, None, newest_first=True)[0] == [queue.get(retried.id)]
+        assert queue.run_now(retried.id)
+        assert queue.redrive([failed.id], "original")
+        assert queue.find_key("key") == failed.id
+        assert queue.peek(1)
+        assert engine.poll(["mail"])
+        queue.sweep()
+        assert queue.cancel(retried.id)
+        assert queue.purge(JobFilter(ids=[failed.id])) == 1
 
-    assert pages_of(engine, claim_and_settle) < 2 * fresh
+    fresh = cost(engine, lifecycle, INDEX_ENTRIES, 3)
+    queue.enqueue([JOB._replace(group=group), JOB._replace(delay=HOUR)] * 3_000)
+
+    assert cost(engine, lifecycle, INDEX_ENTRIES, 3) < fresh + 1_000
 
 
-def test_inspecting_groups_does_not_read_all_their_jobs(engine: Any) -> None:
+def test_inspecting_a_group_does_not_read_all_its_jobs(engine: Any) -> None:
     """Contract: Q14."""
     queue = engine.queue("mail", {})
+    queue.enqueue([JOB._replace(group="ada")] * 5_000)
 
-    def inspect() -> None:
-        assert len(queue.groups(10, None)) == 2
-        assert queue.explain_input(None, "ada").job is not None
-
-    queue.enqueue_many([NewJob("1", STAMP, group=group) for group in ("ada", "bob")] * 10_000)
-    many = pages_of(engine, inspect)
-    queue.enqueue_many([NewJob("1", STAMP, group=group) for group in ("ada", "bob")] * 20_000)
-
-    assert pages_of(engine, inspect) < 1.5 * many
+    assert cost(engine, lambda: queue.groups(10, None), INDEX_ENTRIES, 1) < 1_500
+    assert cost(engine, lambda: queue.explain_input(None, "ada"), INDEX_ENTRIES, 1) < 1_500
 
 
-# -- Limits ------------------------------------------------------------------------------------------------------------
+def test_throttled_groups_cost_nothing_while_they_wait(engine: Any) -> None:
+    """Contract: R3."""
+    queue = engine.queue("mail", {"rate_per_group": "1/m"})
+    queue.enqueue([JOB._replace(group=f"group {number}") for number in range(600)] * 2)
+    assert len(claim(queue, 2_000)) == 600
+    assert claim(queue) == []
+
+    assert cost(engine, lambda: claim(queue), INDEX_ENTRIES) < 100
 
 
-def pages_read(connection: psycopg.Connection[Any], queue: str, n: int = 1) -> int:
-    """Claim jobs and return how many pages the claim has looked at."""
-    ((plan,),) = connection.execute(
-        "EXPLAIN (ANALYZE, BUFFERS, FORMAT json) SELECT * FROM rota.claim(NULL, %s, 'worker', %s, NULL, NULL)",
-        (queue, n),
-    ).fetchall()
-    return int(plan[0]["Plan"]["Shared Hit Blocks"]) + int(plan[0]["Plan"]["Shared Read Blocks"])
+def test_queue_without_limits_does_not_read_them(engine: Any) -> None:
+    """Contract: R5."""
+    free, limited = engine.queue("free", {}), engine.queue("limited", {"max_running": 9})
+    for queue in (free, limited):
+        queue.enqueue([JOB] * 3)
+
+    assert cost(engine, lambda: claim(free), LIMIT_SCANS) == 0
+    assert cost(engine, lambda: claim(limited), LIMIT_SCANS) > 0
 
 
-@pytest.mark.parametrize("number", [2_000, pytest.param(30_000, marks=pytest.mark.long)])
-def test_rates_of_groups_cost_little_however_many_groups_there_are(postgres_url: str, number: int) -> None:
-    """R3"""
-    costs = []
-    with rota.open(postgres_url) as store, psycopg.connect(postgres_url, autocommit=True) as connection:
-        for name, rate in (("free", None), ("rated", "1/s")):
-            queue = store.queue(name, rate_per_group=rate)
-            queue.enqueue_many([rota.JobSpec(1, group=f"group {group}") for group in range(number)])
-            # Claims pass over what enqueueing has left behind until the fronts move on, a few times a second.
-            end = time.monotonic() + 0.5
-            while time.monotonic() < end:
-                queue.claim_one()
-            costs.append(sorted(pages_read(connection, name) for _ in range(20))[10])
+def test_claim_clears_expired_jobs_in_short_transactions(engine: Any, clock: ManualClock, postgres_url: str) -> None:
+    """Contract: C8."""
+    queue = engine.queue("mail", {})
+    *_, fresh = queue.enqueue([JOB._replace(expires=1)] * 2_500 + [JOB])
+    clock.advance(1)
 
-    assert costs[1] <= 2 * costs[0]
+    assert [lease.id for lease in claim(queue, 2)] == [fresh.id]
+    with psycopg.connect(postgres_url) as connection:
+        assert connection.execute("SELECT count(DISTINCT xmin::text) FROM rota.jobs").fetchone() == (3,)
 
 
-def test_a_queue_without_limits_pays_nothing_for_them(postgres_url: str) -> None:
-    """R5"""
-    with rota.open(postgres_url) as store, psycopg.connect(postgres_url, autocommit=True) as connection:
+def test_sweep_deletes_free_keys_without_writing_those_in_use(engine: Any, postgres_url: str) -> None:
+    queue = engine.queue("mail", {})
+    queue.enqueue([JOB._replace(unique_key=f"a{number}") for number in range(1_100)])
+    with psycopg.connect(postgres_url, autocommit=True) as connection:
+        versions = "SELECT unique_key, xmin::text, xmax::text FROM rota.unique_keys ORDER BY unique_key"
+        in_use = connection.execute(versions).fetchall()
+        queue.enqueue([JOB._replace(unique_key="b", priority=1)])
+        settle(queue, claim(queue))
 
-        def looks() -> int:
-            """Return how often this connection has looked into the tables of limits."""
-            row = connection.execute(
-                "SELECT sum(coalesce(seq_scan, 0) + coalesce(idx_scan, 0)) FROM pg_stat_xact_user_tables"
-                " WHERE schemaname = 'rota' AND relname IN ('limits', 'group_starts')"
-            ).fetchone()
-            return int(row[0]) if row else 0
+        queue.sweep()
 
-        store.queue("free").enqueue_many([1, 2, 3])
-        store.queue("limited", max_running=9, rate_per_group="1/s").enqueue_many([1, 2, 3])
-        with connection.transaction():
-            pages_read(connection, "free", 3)
-            assert looks() == 0
-            pages_read(connection, "limited", 3)
-            assert looks() > 0
+        assert connection.execute(versions).fetchall() == in_use
 
 
-def test_a_sweep_writes_no_keys_of_waiting_jobs(postgres_url: str) -> None:
-    """Each worker sweeps every minute, and there may be a million jobs with keys."""
-    with rota.open(postgres_url) as store, psycopg.connect(postgres_url, autocommit=True) as connection:
+def test_empty_groups_are_deleted_without_a_sweep(engine: Any, clock: ManualClock, postgres_url: str) -> None:
+    """Contract: L8."""
+    queue = engine.queue("events", {"transport": True})
+    for number in range(10):
+        queue.enqueue([JOB._replace(group=f"group {number}")])
+        settle(queue, claim(queue))
+        clock.advance(61)
 
-        def rows() -> list[Any]:
-            return connection.execute("SELECT key, xmin::text, xmax::text FROM rota.keys ORDER BY key").fetchall()
-
-        mails = store.queue("mails")
-        mails.enqueue_many([rota.JobSpec(number, unique_key=f"order-{number}") for number in range(3)])
-        waiting = rows()[1:]
-        mails.claim_batch("worker", 1)[0].ack()
-
-        mails.sweep_expired()
-
-        assert rows() == waiting
+    with psycopg.connect(postgres_url) as connection:
+        assert connection.execute("SELECT count(*) FROM rota.groups").fetchone() == (2,)

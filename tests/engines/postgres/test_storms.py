@@ -1,4 +1,4 @@
-"""Storms in one queue on PostgreSQL: nothing is lost, run twice, over the limit, out of order or left behind."""
+"""Concurrent stress tests: no job is lost, stranded, duplicated, reordered or run over its group's limit."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ STORMS = {
     "one per group": Storm({"max_running_per_group": 1}),
     "three per group, transactions": Storm({"max_running_per_group": 3}, groups=5, transactions=0.3),
     "no limit, transactions": Storm({}, transactions=0.3),
-    "three per group, lapses": Storm(
-        {"max_running_per_group": 3}, groups=5, outcomes=ALL_OUTCOMES, lapses=0.05, visibility=1
+    "three per group, expired leases": Storm(
+        {"max_running_per_group": 3}, groups=5, outcomes=ALL_OUTCOMES, abandon_rate=0.05, visibility=1
     ),
     "ordered": Storm({"ordered": True}, outcomes=ALL_OUTCOMES, transactions=0.2),
     "transport": Storm({"transport": True}, outcomes=("ack", "ack", "retry"), transactions=0.2),
@@ -27,4 +27,4 @@ def test_storm(postgres_url: str, name: str, seed: str) -> None:
     """Contract: L3, L5, L10, L11, Q13."""
     storm = replace(STORMS[name], seed=int(seed))
 
-    assert storm.run(postgres_url, 0.15 if seed == "0" else 5) == []
+    assert storm.run(postgres_url, 0.5 if seed == "0" else 5) == []

@@ -44,6 +44,5 @@ class PostgresBatches:
 
     @operation
     def maintain(self) -> Steps[int | None]:
-        next_call_at: int | None
         ((next_call_at,),) = yield MAINTAIN, (self._now(),)
-        return next_call_at
+        return None if next_call_at is None else int(next_call_at)

@@ -78,9 +78,8 @@ def list_jobs(
 
 def find_key(now: int | None, queue: str, unique_key: str) -> Steps[int | None]:
     """Return the ID of the job that holds a unique key."""
-    holder_id: int | None
     ((holder_id,),) = yield FIND_KEY, (now, queue, unique_key)
-    return holder_id
+    return None if holder_id is None else int(holder_id)
 
 
 def failures(now: int | None, queue: str, where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:

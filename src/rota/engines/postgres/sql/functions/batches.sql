@@ -83,8 +83,9 @@ BEGIN
 END $$;
 
 -- Like enqueue, but the only ID in the result is that of the batch.
-CREATE OR REPLACE FUNCTION enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_batch json, p_in_transaction boolean)
-RETURNS enqueue_result LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION enqueue_batch(
+    p_now bigint, p_queue text, p_jobs json, p_batch json, p_in_transaction boolean
+) RETURNS enqueue_result LANGUAGE plpgsql AS $$
 DECLARE
     v_batch batches := json_populate_record(NULL::batches, p_batch);
     v_result enqueue_result;

@@ -142,7 +142,8 @@ BEGIN
         v_jobs := ARRAY(SELECT job FROM unnest(v_jobs) job WHERE priority >= v_head_priority);
         IF p_options.max_running_per_group IS NULL AND p_options.group_rate_interval IS NULL THEN
             v_jobs := v_jobs || ARRAY(SELECT _lock_successors(
-                p_now, ARRAY(SELECT job FROM unnest(v_jobs) job WHERE group_key IS NOT NULL), p_n - cardinality(v_jobs)));
+                p_now, ARRAY(SELECT job FROM unnest(v_jobs) job WHERE group_key IS NOT NULL),
+                p_n - cardinality(v_jobs)));
         END IF;
     END IF;
     o_rows := '{}';

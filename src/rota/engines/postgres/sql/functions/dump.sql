@@ -10,7 +10,8 @@ BEGIN
         FROM (SELECT * FROM all_jobs WHERE (queue, id) > (p_queue, p_id) ORDER BY queue, id LIMIT p_limit) a
             LEFT JOIN _job(a.queue, a.id) live ON true
     ), claims AS (
-        SELECT jsonb_object_agg(group_key, (_current_group_state(_queue_options(queue), group_key)).last_claims) AS by_group
+        SELECT jsonb_object_agg(group_key, (_current_group_state(_queue_options(queue), group_key)).last_claims)
+            AS by_group
         FROM (SELECT DISTINCT (a).queue, group_key FROM page WHERE group_key IS NOT NULL) g
     )
     SELECT ROW((a).*)::all_jobs, CASE stage WHEN 'parked' THEN _key_time(sort_key) - 1 END,

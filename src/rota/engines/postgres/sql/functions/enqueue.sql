@@ -84,7 +84,8 @@ BEGIN
     IF v_key.job_id IS NULL THEN
         RETURN NULL;
     END IF;
-    PERFORM FROM jobs WHERE queue = p_queue AND id = v_key.job_id AND unique_key = p_key AND stage <> 'running' FOR SHARE;
+    PERFORM FROM jobs WHERE queue = p_queue AND id = v_key.job_id AND unique_key = p_key AND stage <> 'running'
+    FOR SHARE;
     RETURN _key_holder(clock(p_now), v_key);
 END $$;
 
@@ -121,7 +122,8 @@ DECLARE
 BEGIN
     IF cardinality(p_jobs) > 1 THEN
         -- Lock in key order, to avoid deadlocks.
-        PERFORM _lock_key(p_now, v_queue, unique_key) FROM (SELECT DISTINCT unique_key FROM unnest(p_jobs) ORDER BY 1) k;
+        PERFORM _lock_key(p_now, v_queue, unique_key)
+        FROM (SELECT DISTINCT unique_key FROM unnest(p_jobs) ORDER BY 1) k;
     END IF;
     FOREACH v_job IN ARRAY p_jobs LOOP
         v_holder := _lock_key(p_now, v_queue, v_job.unique_key);

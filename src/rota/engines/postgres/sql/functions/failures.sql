@@ -44,7 +44,8 @@ BEGIN
             SELECT least(count(matched_at), {COUNT_LIMIT}) AS jobs, count(*) > {COUNT_LIMIT} AS capped,
                 min(matched_at) AS first_at, max(matched_at) AS last_at
             FROM (SELECT CASE WHEN _matches_details(j, f) THEN finished_at END AS matched_at FROM finished_jobs j
-                WHERE _died_of(j, p_queue, c.cause, f) ORDER BY finished_at DESC LIMIT {COUNT_LIMIT} + 1) newest) summary
+                WHERE _died_of(j, p_queue, c.cause, f)
+                ORDER BY finished_at DESC LIMIT {COUNT_LIMIT} + 1) newest) summary
         WHERE jobs > 0 ORDER BY jobs DESC, c.cause COLLATE "C" LIMIT p_limit
     )
     SELECT c.cause, jobs, capped, coalesce(oldest.matched_at, first_at), last_at, example.id, example.last_error,

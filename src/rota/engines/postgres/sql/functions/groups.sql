@@ -3,8 +3,8 @@
 -- Only one job of a group, its head, competes in the queue. The others are blocked, so they cost other groups nothing.
 --
 -- Enqueues and settlements may run in an application's long transaction, so they must not lock anything that a group
--- shares. They only append to dirty_groups. The next claim refreshes those groups: it consumes the rows, and promotes or
--- demotes heads. The invariants are:
+-- shares. They only append to dirty_groups. The next claim refreshes those groups: it consumes the rows, and promotes
+-- or demotes heads. The invariants are:
 --
 --   1. Only the holder of the queue's group lock promotes jobs or writes the groups table. So a group has one head at
 --      most.
@@ -257,7 +257,8 @@ BEGIN
         v_states := v_states || v_state;
     END LOOP;
     IF v_promotions IS NOT NULL THEN
-        UPDATE jobs SET stage = promote_stage, sort_key = promote_key FROM unnest(v_promotions) WHERE ctid = promote_row;
+        UPDATE jobs SET stage = promote_stage, sort_key = promote_key
+        FROM unnest(v_promotions) WHERE ctid = promote_row;
     END IF;
     DELETE FROM groups WHERE ctid = ANY (ARRAY(SELECT state_row FROM unnest(p_plans)));
     INSERT INTO groups SELECT * FROM unnest(v_states);

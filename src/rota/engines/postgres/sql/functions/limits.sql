@@ -17,7 +17,8 @@ RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
 $$;
 
 CREATE OR REPLACE FUNCTION _available_starts(p_now bigint, l limits) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-    SELECT (p_now + l.rate_burst * l.rate_interval - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst))
+    SELECT (p_now + l.rate_burst * l.rate_interval
+        - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst))
         / l.rate_interval
 $$;
 

@@ -23,7 +23,8 @@ DECLARE
     v_samples ready_samples[] := ARRAY(
         SELECT ROW('minute', v_minute, name, (_count_ready(v_now, name)).o_ready)::ready_samples
         FROM json_array_elements_text(p_queues) AS name
-        WHERE NOT EXISTS (SELECT FROM ready_samples WHERE resolution = 'minute' AND at = v_minute AND queue = name OFFSET 0)
+        WHERE NOT EXISTS (SELECT FROM ready_samples
+            WHERE resolution = 'minute' AND at = v_minute AND queue = name OFFSET 0)
         ORDER BY name);
 BEGIN
     WITH sampled AS (INSERT INTO ready_samples AS s SELECT * FROM unnest(v_samples) ON CONFLICT DO NOTHING RETURNING s)
@@ -33,7 +34,8 @@ BEGIN
 
     FOR v_interval IN SELECT * FROM _metric_intervals(v_now) LOOP
         INSERT INTO task_metrics AS m
-        SELECT v_interval.resolution, v_interval.at, queue, coalesce(name, ''), done, failed, retried, duration, histogram
+        SELECT v_interval.resolution, v_interval.at, queue, coalesce(name, ''),
+            done, failed, retried, duration, histogram
         FROM json_populate_recordset(NULL::task_metrics, p_metrics) ORDER BY queue, name
         ON CONFLICT (resolution, at, queue, name) DO UPDATE
         SET done = m.done + excluded.done, failed = m.failed + excluded.failed, retried = m.retried + excluded.retried,
@@ -76,8 +78,9 @@ BEGIN
     END LOOP;
 END $$;
 
-CREATE OR REPLACE FUNCTION log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text)
-RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION log_action(
+    p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text
+) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     v_id bigint;
 BEGIN

@@ -7,7 +7,8 @@ BEGIN
         (SELECT _key_time(min(_first_key(ROW(queue, kind, greatest(low, _due_key(p_since)), high))))
             FROM _ranges(p_queue, VARIADIC _timed_stages() || ARRAY['expiring'])),
         -- These get their timer only when a claim makes them the head of their group.
-        (SELECT run_at FROM jobs WHERE queue = p_queue AND stage = 'blocked' AND run_at > enqueued_at AND run_at > p_since
+        (SELECT run_at FROM jobs
+            WHERE queue = p_queue AND stage = 'blocked' AND run_at > enqueued_at AND run_at > p_since
             ORDER BY run_at LIMIT 1),
         (SELECT min(until) FROM pauses WHERE queue = p_queue AND until > p_since));
 END $$;

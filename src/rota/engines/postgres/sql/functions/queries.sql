@@ -10,7 +10,7 @@ BEGIN
     RETURN (SELECT _key_holder(clock(p_now), k) FROM unique_keys k WHERE queue = p_queue AND unique_key = p_key);
 END $$;
 
--- The queues that have jobs, options or a pause. The skip scans run backwards, because dead entries gather at the front.
+-- The queues that have jobs, options or a pause. The skip scans run backwards, as dead entries gather at the front.
 CREATE OR REPLACE FUNCTION queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN QUERY
@@ -142,7 +142,8 @@ LANGUAGE sql STABLE AS $$
         LATERAL (SELECT * FROM _group_jobs(p_group_key, s) LIMIT p_limit_per_stage) job
 $$;
 
-CREATE OR REPLACE FUNCTION _pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION _pause_json(p_now bigint, p_queue text, p_group text) RETURNS text
+LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN (SELECT json_build_array(since, until, reason) FROM _active_pause(p_now, p_queue, p_group));
 END $$;
@@ -246,7 +247,8 @@ DECLARE
 BEGIN
     o_now := clock(p_now);
     o_counts := ARRAY[
-        (SELECT count(*) FROM (SELECT FROM _scan_jobs(p_queue, '{ready,scheduled,blocked,held,throttled,parked,expired}')
+        (SELECT count(*) FROM (SELECT
+            FROM _scan_jobs(p_queue, '{ready,scheduled,blocked,held,throttled,parked,expired}')
             WHERE worker_id IS NULL LIMIT c_limit) j),
         (SELECT count(*) FROM (SELECT FROM _processing_ids(p_queue) LIMIT c_limit) j),
         (SELECT count(*) FROM (SELECT FROM finished_jobs WHERE queue = p_queue AND state = 'done'

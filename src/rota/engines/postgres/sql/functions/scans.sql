@@ -49,7 +49,8 @@ BEGIN
             CONTINUE WHEN EXISTS (
                 SELECT FROM pg_trigger WHERE tgrelid = v_table::regclass AND tgname = 'record_' || v_event);
             EXECUTE format(
-                'CREATE TRIGGER record_%1$s AFTER %1$s ON %2$I REFERENCING NEW TABLE AS new_rows EXECUTE FUNCTION %3$I();
+                'CREATE TRIGGER record_%1$s AFTER %1$s ON %2$I REFERENCING NEW TABLE AS new_rows
+                    EXECUTE FUNCTION %3$I();
                 ALTER TABLE %2$I ENABLE ALWAYS TRIGGER record_%1$s',
                 v_event, v_table, CASE v_table WHEN 'jobs' THEN 'record_job_ranges' ELSE 'record_table_range' END);
         END LOOP;
@@ -141,7 +142,7 @@ CREATE OR REPLACE FUNCTION _close_gaps(p_keys nummultirange) RETURNS SETOF numra
 $$;
 
 -- Replaces a queue's ranges with a few that start at live rows, unless another transaction is doing so. Returns whether
--- there were too many for one call. Never call this in an application's transaction, which could hold the lock for long.
+-- there were too many for one call. Never call this in an application's transaction, which would keep the lock.
 CREATE OR REPLACE FUNCTION _compact_ranges(p_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     v_cursor scan_cursors;

@@ -120,7 +120,8 @@ DECLARE
 BEGIN
     WITH deleted AS (
         DELETE FROM jobs j
-        USING (SELECT * FROM unnest(p_ids, p_tokens) AS lease (id, token) ORDER BY id) lease, _job_row(p_queue, lease.id)
+        USING (SELECT * FROM unnest(p_ids, p_tokens) AS lease (id, token) ORDER BY id) lease,
+            _job_row(p_queue, lease.id)
         WHERE j.ctid = row_id AND j.token = lease.token AND _is_leased(j, clock(p_now))
             AND keep_done = 0 AND progress IS NULL AND NOT is_sentinel
         RETURNING j.token, group_key

@@ -56,7 +56,8 @@ BEGIN
         WHERE queue = p_queue AND (until, unique_key) > (p_until, p_key) AND until <= v_now
         ORDER BY until, unique_key LIMIT {CLEANUP_LIMIT}) chunk;
     -- Locking writes to the row, so leave alone the keys in use, which every sweep passes.
-    v_rows := ARRAY(SELECT ctid FROM unique_keys k WHERE ctid = ANY (v_rows) AND NOT _key_has_job(k) FOR UPDATE SKIP LOCKED);
+    v_rows := ARRAY(SELECT ctid FROM unique_keys k WHERE ctid = ANY (v_rows) AND NOT _key_has_job(k)
+        FOR UPDATE SKIP LOCKED);
     -- A job may have taken a key just before it was locked.
     DELETE FROM unique_keys k WHERE ctid = ANY (v_rows) AND until <= v_now AND NOT _key_has_job(k);
 END $$;

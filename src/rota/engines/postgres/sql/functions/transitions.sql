@@ -24,7 +24,8 @@ CREATE OR REPLACE FUNCTION _waiting_key(
 $$;
 
 -- Moves jobs from any stage to the one that their run_at and expires_at call for.
-CREATE OR REPLACE FUNCTION _requeue(p_now bigint, p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
+CREATE OR REPLACE FUNCTION _requeue(p_now bigint, p_queue text, p_ids bigint[]) RETURNS void
+LANGUAGE plpgsql STRICT AS $$
 DECLARE
     v_ordered boolean := (_queue_options(p_queue)).ordered;
 BEGIN

@@ -1,22 +1,20 @@
-"""The line of jobs on PostgreSQL: what only several connections show."""
+"""Specific interleavings of claims with other connections' open transactions."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from typing import Any
 
 import psycopg
 import pytest
 
 import rota
-from rota.core.models import NewJob
-from rota.engines import open_engine
 from rota.testing import ManualClock
-from support.wait import PATIENCE, until
+from support.wait import PATIENCE
 
-from .settling import STAMP, settle
+# A claim that takes the group lock, and finds no job because of its minimum priority.
+HOLD_GROUP_LOCK = "SELECT rota.claim(NULL, 'mail', 'worker', 1, 0, NULL, 99, true)"
 
 
 @pytest.fixture
@@ -27,14 +25,14 @@ def store(postgres_url: str) -> Iterator[Any]:
 
 @pytest.fixture
 def thread() -> Iterator[ThreadPoolExecutor]:
-    """Runs what others do, because the thread of a transaction may use the store only with ``tx=``."""
+    """A second thread, because a transaction's own thread may only use the store with `tx=`."""
     with ThreadPoolExecutor(1) as executor:
         yield executor
 
 
 @pytest.fixture
 def other(postgres_url: str) -> Iterator[Any]:
-    """The store as another process has it."""
+    """A second store on the same database."""
     with rota.open(postgres_url, pool_size=1, busy_timeout=1) as store:
         yield store
 
@@ -43,36 +41,23 @@ def payloads(jobs: list[Any]) -> list[Any]:
     return [job.payload for job in jobs]
 
 
-def work_off(queue: Any, count: int) -> None:
-    """Enqueue, claim and ack so many jobs."""
-    queue.enqueue_many(range(count))
-    while jobs := queue.claim_batch("worker", 500):
+def refresh_groups(queue: Any) -> None:
+    assert queue.claim_one("worker", min_priority=99) is None
+
+
+def churn(queue: Any) -> None:
+    """Run enough jobs for the queue's scan ranges to be compacted several times."""
+    queue.enqueue_many(range(1_000))
+    while jobs := queue.claim_batch("worker", 250):
         queue.ack_batch(jobs, "worker")
 
 
-def work_until_claims_begin_later(queue: Any, url: str) -> None:
-    """Work off jobs until the rows that are gone by now are skipped."""
-    with psycopg.connect(url, autocommit=True) as connection:
-
-        def front() -> int:
-            row = connection.execute("SELECT coalesce(places[1], 0) FROM rota.fronts").fetchone()
-            return row[0] if row else 0
-
-        begin = front()
-        while front() <= begin:
-            work_off(queue, 10)
-
-
-# -- Several connections -----------------------------------------------------------------------------------------------
-
-
-def test_job_that_another_process_released_is_next(store: Any, other: Any, postgres_url: str) -> None:
-    """Claims skip rows that are gone, and this job stands before them. Contract: L1, L10."""
+def test_released_job_is_found_behind_the_scan_position(store: Any, other: Any) -> None:
+    """Contract: L1, L10."""
     queue = store.queue("mail")
     queue.enqueue("first")
     first = other.queue("mail").claim_one("other")
-    work_until_claims_begin_later(queue, postgres_url)
-    work_until_claims_begin_later(queue, postgres_url)
+    churn(queue)
     queue.enqueue("last")
 
     first.release()
@@ -80,21 +65,19 @@ def test_job_that_another_process_released_is_next(store: Any, other: Any, postg
     assert payloads(queue.claim_batch("worker", 2)) == ["first", "last"]
 
 
-def test_job_of_a_long_transaction_is_next_after_the_commit(
-    store: Any, other: Any, thread: ThreadPoolExecutor, postgres_url: str
-) -> None:
+def test_late_commit_is_found_behind_the_scan_position(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
     """Contract: L10."""
     queue = store.queue("mail")
-    work_until_claims_begin_later(queue, postgres_url)
+    churn(queue)
     with other.transaction() as tx:
         other.queue("mail").enqueue("early", tx=tx)
-        thread.submit(work_off, queue, 5_000).result()
+        thread.submit(churn, queue).result()
         thread.submit(queue.enqueue, "late").result()
 
     assert payloads(queue.claim_batch("worker", 2)) == ["early", "late"]
 
 
-def test_enqueue_in_an_open_transaction_blocks_nobody(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
+def test_open_enqueue_blocks_nobody(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
     """Contract: L11."""
     mine, others = store.queue("mail", max_running_per_group=1), other.queue("mail")
     mine.enqueue("a", group="ada")
@@ -114,7 +97,7 @@ def test_enqueue_in_an_open_transaction_blocks_nobody(store: Any, other: Any, th
     assert others.claim_one("worker").payload == "b"
 
 
-def test_option_that_a_transaction_stores_first_holds_up_no_other_enqueue(
+def test_options_first_used_in_a_transaction_do_not_stay_locked(
     store: Any, other: Any, thread: ThreadPoolExecutor
 ) -> None:
     """Contract: L9, L11."""
@@ -123,7 +106,9 @@ def test_option_that_a_transaction_stores_first_holds_up_no_other_enqueue(
         thread.submit(other.queue("mail", ordered=True).enqueue, 2, group="ada").result(PATIENCE)
 
 
-def test_job_of_an_old_snapshot_gets_the_present_options(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
+def test_enqueue_from_an_old_snapshot_follows_the_current_options(
+    store: Any, other: Any, thread: ThreadPoolExecutor
+) -> None:
     """Contract: L5, L9."""
     queue = other.queue("mail", ordered=True)
     with store.transaction() as tx:
@@ -139,9 +124,7 @@ def test_job_of_an_old_snapshot_gets_the_present_options(store: Any, other: Any,
     assert queue.claim_one("worker").payload == 1
 
 
-def test_job_that_was_enqueued_before_its_queue_became_ordered_and_committed_later_is_not_lost(
-    store: Any, other: Any, thread: ThreadPoolExecutor
-) -> None:
+def test_late_commit_survives_the_queue_becoming_ordered(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
     """Contract: L9, L11."""
     queue = other.queue("mail")
 
@@ -159,7 +142,7 @@ def test_job_that_was_enqueued_before_its_queue_became_ordered_and_committed_lat
     assert queue.claim_one("worker").payload == "earlier"
 
 
-def test_jobs_that_were_enqueued_before_their_queue_became_a_transport_and_committed_later_are_not_lost(
+def test_late_commit_survives_the_queue_becoming_a_transport(
     store: Any, other: Any, thread: ThreadPoolExecutor
 ) -> None:
     """Contract: L9, L11."""
@@ -171,11 +154,11 @@ def test_jobs_that_were_enqueued_before_their_queue_became_a_transport_and_commi
     assert sorted(payloads(queue.claim_batch("worker", 4))) == ["alone", "grouped", "urgent"]
 
 
-def test_queue_that_becomes_a_transport_does_not_wait_for_open_transactions(
-    store: Any, other: Any, thread: ThreadPoolExecutor, postgres_url: str
+def test_becoming_a_transport_does_not_wait_for_open_transactions(
+    store: Any, other: Any, thread: ThreadPoolExecutor
 ) -> None:
     """Contract: L9, L11."""
-    work_until_claims_begin_later(other.queue("mail"), postgres_url)
+    churn(other.queue("mail"))
 
     def publish_and_claim() -> Any:
         transport = other.transport("mail")
@@ -187,9 +170,7 @@ def test_queue_that_becomes_a_transport_does_not_wait_for_open_transactions(
         assert thread.submit(publish_and_claim).result().event == "hello"
 
 
-def test_open_transactions_in_some_groups_hold_up_nothing_else_in_an_ordered_queue(
-    store: Any, other: Any, thread: ThreadPoolExecutor
-) -> None:
+def test_open_settlement_only_blocks_its_own_group(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
     """Contract: L5, L11."""
     queue = store.queue("mail", ordered=True)
 
@@ -206,20 +187,18 @@ def test_open_transactions_in_some_groups_hold_up_nothing_else_in_an_ordered_que
         assert thread.submit(work).result() == ["free"]
 
 
-def test_group_whose_next_job_is_locked_holds_up_no_other_group(
-    store: Any, other: Any, thread: ThreadPoolExecutor
-) -> None:
+def test_locked_next_job_only_blocks_its_own_group(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
     """Contract: L5, L11."""
     queue, others = store.queue("mail", ordered=True), other.queue("mail")
 
-    def place_later_job() -> None:
+    def promote_later_job() -> None:
         others.enqueue("later", group="ada")
         others.enqueue("free", group="eve")
-        assert others.claim_one("worker", min_priority=1) is None
+        refresh_groups(others)
 
     with store.transaction() as tx:
         queue.enqueue("earlier", group="ada", unique_key="page", tx=tx)
-        thread.submit(place_later_job).result()
+        thread.submit(promote_later_job).result()
     with store.transaction() as tx:
         queue.enqueue("earlier", group="ada", unique_key="page", tx=tx)
         assert thread.submit(others.claim_one, "worker").result().payload == "free"
@@ -227,7 +206,7 @@ def test_group_whose_next_job_is_locked_holds_up_no_other_group(
 
 @pytest.fixture
 def settle_first(other: Any, thread: ThreadPoolExecutor) -> Callable[[], None]:
-    """Acks the first of three jobs of a group, in a batch, which gives the place of the group to the second one."""
+    """Acks the first of a group's three jobs and tries to promote the second."""
     queue = other.queue("mail", ordered=True)
     queue.enqueue_many([rota.JobSpec("first", group="ada"), rota.JobSpec("only", group="eve")])
     queue.enqueue("second", group="ada", unique_key="second")
@@ -236,31 +215,22 @@ def settle_first(other: Any, thread: ThreadPoolExecutor) -> Callable[[], None]:
 
     def settle() -> None:
         assert thread.submit(queue.ack_batch, claimed, "worker").result() == 2
+        thread.submit(refresh_groups, queue).result()
 
     return settle
 
 
-@pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ"])
-def test_job_that_is_delayed_while_it_becomes_the_next_one_does_not_start_early(
-    store: Any, other: Any, settle_first: Callable[[], None], postgres_url: str, isolation: str
-) -> None:
+def test_job_delayed_during_its_promotion_does_not_start_early(store: Any, settle_first: Callable[[], None]) -> None:
     """Contract: L5, Q15."""
+    queue = store.queue("mail")
     with store.transaction() as tx:
-        tx.connection.execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}")
-        tx.connection.execute("SELECT 1")
-        if isolation == "REPEATABLE READ":
-            settle_first()
-        store.queue("mail").enqueue("later", group="ada", unique_key="second", delay=60, on_conflict="replace", tx=tx)
-        if isolation == "READ COMMITTED":
-            settle_first()
-    with psycopg.connect(postgres_url) as connection:
-        # Like a claim that has looked for notices just before the commit.
-        connection.execute("DELETE FROM rota.notices")
+        queue.enqueue("later", group="ada", unique_key="second", delay=60, on_conflict="replace", tx=tx)
+        settle_first()
 
-    assert other.queue("mail").claim_one("worker") is None
+    assert queue.claim_one("worker") is None
 
 
-def test_job_that_is_cancelled_while_it_becomes_the_next_one_holds_up_nobody(
+def test_job_cancelled_during_its_promotion_does_not_block_the_group(
     other: Any, settle_first: Callable[[], None], postgres_url: str
 ) -> None:
     """Contract: L4, Q10."""
@@ -272,7 +242,7 @@ def test_job_that_is_cancelled_while_it_becomes_the_next_one_holds_up_nobody(
     assert queue.claim_one("worker").payload == "third"
 
 
-def test_claims_in_another_schema_do_not_hold_up_groups(store: Any, postgres_url: str) -> None:
+def test_group_lock_is_specific_to_the_schema(store: Any, postgres_url: str) -> None:
     """Contract: L11."""
     store.queue("mail").enqueue("here", group="ada")
     with (
@@ -280,12 +250,12 @@ def test_claims_in_another_schema_do_not_hold_up_groups(store: Any, postgres_url
         psycopg.connect(postgres_url) as connection,
     ):
         elsewhere.queue("mail").enqueue("there", group="ada")
-        connection.execute("SELECT rota.claim(NULL, 'mail', 'worker', 1, NULL, NULL)")
+        connection.execute(HOLD_GROUP_LOCK)
 
         assert elsewhere.queue("mail").claim_one("worker").payload == "there"
 
 
-def test_claims_go_on_while_an_open_transaction_pauses_the_group_of_a_dead_job(
+def test_claims_continue_while_a_transaction_pauses_an_exhausted_jobs_group(
     postgres_url: str, thread: ThreadPoolExecutor
 ) -> None:
     """Contract: L6, Q4."""
@@ -305,8 +275,8 @@ def test_claims_go_on_while_an_open_transaction_pauses_the_group_of_a_dead_job(
         assert {job.id for job in queue.dead_letters()} == {failed.id, crashed.id}
 
 
-def test_heartbeats_do_not_wait_for_a_locked_job(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
-    """It is neither renewed nor lost. Contract: Q7."""
+def test_heartbeat_neither_waits_for_nor_loses_a_locked_job(store: Any, other: Any, thread: ThreadPoolExecutor) -> None:
+    """Contract: Q7."""
     queue = store.queue("mail")
     queue.enqueue_many(["locked", "free", "cancelled"])
     locked, free, cancelled = queue.claim_batch("worker", 3, visibility=60)
@@ -320,9 +290,7 @@ def test_heartbeats_do_not_wait_for_a_locked_job(store: Any, other: Any, thread:
 
 @pytest.mark.parametrize("ordered", [False, True])
 @pytest.mark.parametrize("batch", [1, 2])
-def test_jobs_behind_others_of_their_group_do_not_wait_if_the_clock_goes_back(
-    postgres_url: str, ordered: bool, batch: int
-) -> None:
+def test_blocked_jobs_stay_ready_when_the_clock_goes_back(postgres_url: str, ordered: bool, batch: int) -> None:
     """Contract: C9."""
     clock = ManualClock(1000)
     with rota.open(postgres_url, clock=clock) as store:
@@ -337,7 +305,7 @@ def test_jobs_behind_others_of_their_group_do_not_wait_if_the_clock_goes_back(
         assert sorted(done) == [*range(6)]
 
 
-def test_key_that_is_free_stays_free_if_the_clock_goes_back(postgres_url: str) -> None:
+def test_free_key_stays_free_when_the_clock_goes_back(postgres_url: str) -> None:
     """Contract: C9, Q15."""
     clock = ManualClock(1000)
     with rota.open(postgres_url, clock=clock) as store:
@@ -349,62 +317,76 @@ def test_key_that_is_free_stays_free_if_the_clock_goes_back(postgres_url: str) -
         assert queue.enqueue("page", unique_key="page-42") != first
 
 
-# The settlement of a group's job stops here: it has chosen the next one, but has not given it the place yet.
-PAUSE = """
-CREATE FUNCTION rota.pause() RETURNS trigger LANGUAGE plpgsql AS $$
-BEGIN
-    PERFORM set_config('lock_timeout', '0', true), pg_advisory_xact_lock(1);
-    RETURN NULL;
-END $$;
-CREATE TRIGGER pause BEFORE UPDATE ON rota.heads EXECUTE FUNCTION rota.pause();
-SELECT pg_advisory_lock(1)
-"""
-IS_PAUSED = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
-
-
-def test_job_that_is_committed_while_a_later_one_becomes_the_next_is_not_lost(
-    postgres_url: str, thread: ThreadPoolExecutor
-) -> None:
-    """Contract: L11."""
-    with (
-        closing(open_engine(postgres_url, {"notify": False}, None)) as engine,
-        psycopg.connect(postgres_url, autocommit=True) as connection,
-    ):
-        queue = engine.queue("mail", {"ordered": True})
-        queue.enqueue_many([NewJob("1", STAMP, group=group) for group in ("ada", "eve", "ada", "eve")])
-        settle(queue, queue.claim("worker", 2, None, None), "ack")
-        running = queue.claim("worker", 2, None, None)
-        begun_first, begun_last = engine.begin(), engine.begin()
-        begun_first.queue(queue).enqueue(NewJob("1", STAMP))
-        earlier = begun_last.queue(queue).enqueue(NewJob("1", STAMP, group="ada"))
-        later = begun_first.queue(queue).enqueue(NewJob("1", STAMP, group="ada"))
-        begun_first.commit(lambda: None)
-        connection.execute(PAUSE)
-        settled = thread.submit(settle, queue, running, "ack")
-        until(lambda: connection.execute(IS_PAUSED).fetchone())
-        begun_last.commit(lambda: None)
-        assert [claim.group for claim in queue.claim("worker", 2, None, None)] == [None]
-        connection.execute("SELECT pg_advisory_unlock(1)")
-        settled.result()
-
-        for expected in (earlier, later):
-            claims = queue.claim("worker", 2, None, None)
-            assert [claim.id for claim in claims] == [expected]
-            settle(queue, claims, "ack")
-
-
-def test_queues_whose_names_have_the_same_hash_share_nothing(store: Any, postgres_url: str) -> None:
-    """Contract: P4, Q14."""
+@pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ"])
+def test_job_enqueued_during_the_groups_last_ack_is_not_stranded(store: Any, postgres_url: str, isolation: Any) -> None:
+    """Contract: L4, L10, L11."""
+    queue = store.queue("mail", ordered=True)
+    queue.enqueue("first", group="ada")
+    first = queue.claim_one("worker")
     with psycopg.connect(postgres_url) as connection:
-        row = connection.execute(
-            "SELECT min(name), max(name) FROM (SELECT 'queue ' || n AS name FROM generate_series(1, 300000) n) names "
-            "GROUP BY hashtext(name) HAVING count(*) > 1 LIMIT 1"
-        ).fetchone()
-    assert row is not None
-    one, other = map(store.queue, row)
-    job_id = one.enqueue("x", group="a")
-    assert other.pause("a")
+        connection.execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}")
+        first.ack(tx=connection)
+        queue.enqueue("second", group="ada")
+        assert queue.claim_one("worker") is None
 
-    assert other.claim_one() is other.get_job(job_id) is None
-    assert "no such job" in other.explain(job_id).reason
-    assert one.claim_one().id == job_id
+    assert queue.claim_one("worker").payload == "second"
+
+
+@pytest.mark.parametrize("change", ["late commit", "pause"])
+def test_stale_head_is_not_claimed_while_another_claim_holds_the_group_lock(
+    store: Any, postgres_url: str, change: str
+) -> None:
+    """Contract: L5, L7, L10."""
+    queue = store.queue("mail", ordered=True)
+    with psycopg.connect(postgres_url) as producer, psycopg.connect(postgres_url) as claimer:
+        queue.enqueue("earlier", group="ada", tx=producer)
+        queue.enqueue_many([rota.JobSpec("later", group="ada"), rota.JobSpec("unrelated", group="eve")])
+        refresh_groups(queue)
+        claimer.execute(HOLD_GROUP_LOCK)
+        if change == "pause":
+            queue.pause("ada")
+        else:
+            producer.commit()
+
+        assert payloads(queue.claim_batch("worker", 2)) == ["unrelated"]
+
+    queue.resume("ada")
+    assert payloads(queue.claim_batch("worker", 2)) == ["earlier"]
+
+
+@pytest.mark.parametrize("options", [{}, {"group": "ada"}, {"delay": 5}, {"priority": 3}], ids=str)
+def test_poll_and_claim_find_a_late_commit_from_a_savepoint(postgres_url: str, options: dict[str, Any]) -> None:
+    """Contract: L11, X7."""
+    clock = ManualClock()
+    with rota.open(postgres_url, clock=clock) as store:
+        queue = store.queue("mail")
+        with psycopg.connect(postgres_url) as connection, connection.transaction(), connection.transaction():
+            queue.enqueue("late", tx=connection, **options)
+            clock.advance(60)
+            churn(queue)
+            assert store.session.engine.poll(["mail"]) == {}
+
+        due = store.session.engine.poll(["mail"])["mail"]
+        assert due.due_at <= due.now
+        assert payloads(queue.claim_batch("worker", 2)) == ["late"]
+
+
+def test_order_holds_after_more_enqueues_than_a_reader_merges(store: Any, postgres_url: str) -> None:
+    """Transactions do no bookkeeping, so it all awaits the first claim. Contract: C8, L1."""
+    queue = store.queue("mail")
+    with psycopg.connect(postgres_url) as connection:
+        for number in range(1_100):
+            queue.enqueue(number, group=f"group {number % 2}", tx=connection)
+        queue.enqueue("urgent", group="last", priority=1, tx=connection)
+
+    assert queue.stats().ready == 1_101
+    assert "mail" in store.session.engine.poll(["mail"])
+    assert payloads(queue.claim_batch("worker", 3)) == ["urgent", 0, 1]
+
+
+def test_temporary_tables_do_not_shadow_the_stores(store: Any, postgres_url: str) -> None:
+    with psycopg.connect(postgres_url) as connection:
+        connection.execute("CREATE TEMPORARY TABLE jobs (id int); CREATE TEMPORARY TABLE scan_ranges (id int)")
+        store.queue("mail").enqueue("job", tx=connection)
+
+    assert store.queue("mail").claim_one().payload == "job"

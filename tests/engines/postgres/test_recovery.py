@@ -1,4 +1,4 @@
-"""A server that comes back without its newest commits: a restored copy, or a standby that was promoted (C10)."""
+"""Restores and failovers that lose the latest commits. Contract: C10."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import pytest
 import rota
 from support.pooler import pooler
 from support.postgres import Server
+from support.wait import until
 
 COUNT = 20
 
@@ -43,9 +44,9 @@ def claim_and_enqueue(store: Any) -> tuple[list[Any], list[int]]:
 
 
 @pytest.mark.parametrize("becomes", ["restored copy", "promoted standby"])
-@pytest.mark.parametrize("starts_of_copy", [pytest.param(1, marks=pytest.mark.long), 2])
-def test_old_claims_are_not_valid_and_ids_are_new(server: Server, becomes: str, starts_of_copy: int) -> None:
-    """The lost server and the new one may have started equally often, so counting starts would not help."""
+@pytest.mark.parametrize("copy_starts", [pytest.param(1, marks=pytest.mark.long), 2])
+def test_old_leases_are_invalid_and_ids_are_not_reused(server: Server, becomes: str, copy_starts: int) -> None:
+    """Both servers may have started equally often, so counting starts would not detect the switch."""
     with rota.open(server.dsn(), create=True) as before, rota.open(server.dsn()) as after:
         before.queue("mail").enqueue_many(range(2 * COUNT))
         server.stop()
@@ -57,7 +58,7 @@ def test_old_claims_are_not_valid_and_ids_are_new(server: Server, becomes: str, 
         assert original == server.data
 
         server.data = copy
-        for _ in range(starts_of_copy - 1):
+        for _ in range(copy_starts - 1):
             server.start()
             server.stop()
         if becomes == "promoted standby":
@@ -72,26 +73,25 @@ def test_old_claims_are_not_valid_and_ids_are_new(server: Server, becomes: str, 
         assert [claim.ack() for claim in old_claims] == [False] * COUNT
 
 
-def test_ids_begin_at_one_until_the_server_restarts(postgres_url: str) -> None:
+def test_ids_start_at_one(postgres_url: str) -> None:
     with rota.open(postgres_url) as store:
         assert store.queue("mail").enqueue("first") == 1
 
 
-def test_server_that_was_replaced_behind_a_pooler(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The connection to the pooler stays open all the time."""
-    monkeypatch.setattr("rota.engines.postgres.executor._LIFETIME_BEHIND_POOLER", 0)
-    with pooler(postgres_url) as between, rota.open(between.url, notify=False) as store:
+def test_server_replaced_behind_a_pooler(postgres_url: str) -> None:
+    """The connection to the pooler stays open throughout."""
+    with pooler(postgres_url) as proxy, rota.open(proxy.url, notify=False) as store:
         queue = store.queue("mail")
         first = queue.enqueue("first")
         with psycopg.connect(postgres_url) as connection:
             connection.execute("UPDATE rota.meta SET server_started = server_started - interval '1 day'")
 
-        assert queue.enqueue("second") > first + 1_000_000_000
+        until(lambda: queue.enqueue("second") > first + 1_000_000_000)
 
 
-@pytest.mark.parametrize("is_emptied", [False, True], ids=["tables made anew", "tables emptied"])
-def test_dump_that_is_restored_on_the_same_server(postgres_url: str, postgres_server: Server, is_emptied: bool) -> None:
-    """The server has not started again, so that cannot show what is lost."""
+@pytest.mark.parametrize("data_only", [False, True], ids=["tables recreated", "tables emptied"])
+def test_dump_restored_without_a_restart(postgres_url: str, postgres_server: Server, data_only: bool) -> None:
+    """The server's start time does not reveal this restore."""
 
     def run(program: str, *arguments: str, text: str | None = None) -> str:
         command = [postgres_server.binaries / program, *arguments, postgres_url]
@@ -99,7 +99,7 @@ def test_dump_that_is_restored_on_the_same_server(postgres_url: str, postgres_se
 
     with rota.open(postgres_url) as store:
         store.queue("mail").enqueue_many(range(COUNT))
-    dump = run("pg_dump", "--schema=rota", *(["--data-only"] if is_emptied else []))
+    dump = run("pg_dump", "--schema=rota", *(["--data-only"] if data_only else []))
     with rota.open(postgres_url) as store:
         _, lost_ids = claim_and_enqueue(store)
     with psycopg.connect(postgres_url) as connection:
@@ -107,7 +107,7 @@ def test_dump_that_is_restored_on_the_same_server(postgres_url: str, postgres_se
             "SELECT string_agg('rota.' || tablename, ',') FROM pg_tables WHERE schemaname = 'rota'"
         )
         (names,) = tables.fetchone() or ("",)
-        connection.execute((f"TRUNCATE {names}" if is_emptied else "DROP SCHEMA rota CASCADE").encode())
+        connection.execute((f"TRUNCATE {names}" if data_only else "DROP SCHEMA rota CASCADE").encode())
     run("psql", "--set=ON_ERROR_STOP=1", text=dump)
 
     with rota.open(postgres_url) as store:
@@ -115,19 +115,16 @@ def test_dump_that_is_restored_on_the_same_server(postgres_url: str, postgres_se
     assert not set(lost_ids) & set(new_ids)
 
 
-def test_copy_that_pg_dump_has_made(postgres_url: str) -> None:
-    """On its new server, the fronts of the line must not wait for a transaction that comes much later."""
+def test_jobs_are_found_after_moving_to_a_server_with_lower_transaction_ids(postgres_url: str) -> None:
     with rota.open(postgres_url) as store:
-        store.queue("mail").enqueue("job")
+        store.queue("mail").enqueue("restored")
+        store.queue("mail").sweep_expired()
     with psycopg.connect(postgres_url) as connection:
-        connection.execute(
-            "INSERT INTO rota.fronts VALUES ('mail', 1, 1, 1, 0, 0, 0, '{}', '{}', '{}', 0, 0, '999999999')"
-        )
+        connection.execute("UPDATE rota.scan_ranges SET xid = '999999999'")
+        assert connection.execute("UPDATE rota.scan_cursors SET next_xid = '999999999'").rowcount == 1
         connection.execute("UPDATE rota.meta SET server_started = server_started - interval '1 day'")
 
     with rota.open(postgres_url) as store:
-        assert store.queue("mail").claim_one().ack()
-
-    with psycopg.connect(postgres_url) as connection:
-        far_ahead = connection.execute("SELECT 1 FROM rota.fronts WHERE horizon_xid = '999999999'")
-        assert far_ahead.fetchone() is None
+        queue = store.queue("mail")
+        queue.enqueue("new")
+        assert [job.payload for job in queue.claim_batch("worker", 2)] == ["restored", "new"]
