@@ -1,4 +1,4 @@
-"""Databases for one test after another: emptied, or made anew where more than rows changed."""
+"""A pool of test databases. One is emptied and reused, unless a test has changed more than its rows."""
 
 from __future__ import annotations
 
@@ -10,11 +10,10 @@ import rota
 from support.postgres import Server
 from support.warm_sessions import WarmSessions
 
-# Everything a test could have left behind but rows: definitions, rights, settings, the schema's version. Each change of
-# a function changes its ``xmin``.
-_SHAPE = """
-SELECT md5(string_agg(one, '|' ORDER BY one)) FROM (
-    SELECT concat_ws(' ', oid, xmin) AS one
+# Covers definitions, privileges, settings and the schema version. Replacing a function changes its xmin.
+_FINGERPRINT = """
+SELECT md5(string_agg(item, '|' ORDER BY item)) FROM (
+    SELECT concat_ws(' ', oid, xmin) AS item
     FROM pg_proc WHERE pronamespace IN ('{schema}'::regnamespace, 'public'::regnamespace)
     UNION ALL
     SELECT concat_ws(' ', relname, relkind, relnatts, relacl, relowner, reloptions, relhastriggers, relchecks)
@@ -41,35 +40,35 @@ _END_SESSIONS = """
 SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
 WHERE datname = current_database() AND pid <> pg_backend_pid() AND pid <> ALL (%s::int[])
 """
-# Deleting a test's few rows is quicker than truncating; many would slow the tests that come after.
-_FEW = 2**20
+# DELETE is faster than TRUNCATE for small tables, but many dead rows would slow down later tests.
+_TRUNCATE_ABOVE_BYTES = 2**20
 
 
 class Databases:
-    """Those of one server. ``take`` one for a test, ``give`` it back after it."""
+    """The databases of one server. `take` one before a test, and `give` it back afterwards."""
 
     def __init__(self, server: Server, schema: str = "rota") -> None:
         self._server = server
         self._schema = schema
         self.template = server.create_database()
         rota.open(server.dsn(self.template), schema=schema, migrate=True).close()
-        self._shape = server.execute(self._text(_SHAPE), self.template)
+        self._fingerprint = server.execute(self._text(_FINGERPRINT), self.template)
         self._spare: list[str] = []
         self.warm_sessions = WarmSessions()
-        # Starting a session costs the server much more than all it does here, so each database keeps one.
+        # Connecting takes longer than the cleanup itself, so keep one session per database.
         self._sessions: dict[str, psycopg.Connection[Any]] = {}
 
     def take(self, *, warm: bool = False) -> str:
-        """The name of a database with the schema and nothing in it. Only a ``warm`` one may have kept sessions."""
-        fitting = [name for name in self._spare if warm or not self.warm_sessions.backend_pids(name)]
-        if not fitting:
+        """Return the name of a database with an empty store. Only a `warm` one may have open sessions."""
+        candidates = [name for name in self._spare if warm or not self.warm_sessions.backend_pids(name)]
+        if not candidates:
             return self._server.create_database(self.template)
-        name = max(fitting, key=lambda name: len(self.warm_sessions.backend_pids(name)))
+        name = max(candidates, key=lambda name: len(self.warm_sessions.backend_pids(name)))
         self._spare.remove(name)
         return name
 
     def give(self, name: str) -> None:
-        """End its sessions, unless they are kept; keep it for another test, or drop it."""
+        """Return a database, terminating all but its warm sessions."""
         try:
             self._empty(name)
         except psycopg.Error:
@@ -94,11 +93,11 @@ class Databases:
             )
         session = self._sessions[name]
         session.execute(_END_SESSIONS, [self.warm_sessions.backend_pids(name)])
-        if session.execute(self._text(_SHAPE)).fetchall() != self._shape:
-            raise psycopg.DataError("not what it was")
+        if session.execute(self._text(_FINGERPRINT)).fetchall() != self._fingerprint:
+            raise psycopg.DataError("the test has changed the schema")
         tables = session.execute(self._text(_TABLES)).fetchall()
         names = [table for table, _ in tables]
-        if sum(size for _, size in tables) > _FEW:
+        if sum(size for _, size in tables) > _TRUNCATE_ABOVE_BYTES:
             session.execute("TRUNCATE " + ", ".join(names))  # type: ignore[call-overload]
         else:
             session.execute("; ".join(f"DELETE FROM {table}" for table in names))  # type: ignore[call-overload]

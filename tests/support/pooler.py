@@ -1,6 +1,6 @@
-"""A pooler in transaction mode, as strict as can be: each transaction of a client gets another session of the server.
+"""A worst-case transaction pooler: each transaction of a client gets a different server session.
 
-It speaks just enough of the protocol: it passes messages on, and looks for ReadyForQuery outside a transaction.
+It forwards protocol messages, and releases the session on ReadyForQuery outside a transaction.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _SSL, _GSS, _CANCEL = 80877103, 80877104, 80877102
 
 
 class Pooler:
-    """Gives clients the sessions of a server in turn."""
+    """Assigns server sessions round robin."""
 
     def __init__(self, url: str, sessions: int) -> None:
         self._server_url = url
@@ -37,14 +37,14 @@ class Pooler:
             self._sessions.put(session)
         self._numbers = itertools.count(1)
         self._clients: list[socket.socket] = []
-        self._listening = socket.create_server(("127.0.0.1", 0))
-        self.url = url.replace(f":{urlsplit(url).port}/", f":{self._listening.getsockname()[1]}/")
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.url = url.replace(f":{urlsplit(url).port}/", f":{self._listener.getsockname()[1]}/")
         threading.Thread(target=self._accept, daemon=True).start()
 
     def close(self) -> None:
         with contextlib.suppress(OSError):
-            self._listening.shutdown(socket.SHUT_RDWR)
-        self._listening.close()
+            self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
         for client in self._clients:
             with contextlib.suppress(OSError):
                 client.shutdown(socket.SHUT_RDWR)
@@ -58,22 +58,22 @@ class Pooler:
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             while True:
-                client, _ = self._listening.accept()
+                client, _ = self._listener.accept()
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 self._clients.append(client)
                 threading.Thread(target=self._serve, args=(client,), daemon=True).start()
 
     def _serve(self, client: socket.socket) -> None:
         with contextlib.suppress(OSError, EOFError):
-            if self._greet(client):
+            if self._handshake(client):
                 while self._transaction(client):
                     pass
         client.close()
 
-    def _greet(self, client: socket.socket) -> bool:
+    def _handshake(self, client: socket.socket) -> bool:
         while True:
-            (length,) = struct.unpack("!i", _exactly(client, 4))
-            body = _exactly(client, length - 4)
+            (length,) = struct.unpack("!i", _read_exactly(client, 4))
+            body = _read_exactly(client, length - 4)
             (code,) = struct.unpack("!i", body[:4])
             if code in (_SSL, _GSS):
                 client.sendall(b"N")
@@ -89,7 +89,7 @@ class Pooler:
         return True
 
     def _transaction(self, client: socket.socket) -> bool:
-        """From a client's first message to the end of its transaction, on one session."""
+        """Forward one transaction. Return False when the client disconnects."""
         first = _read(client)
         if first[:1] == b"X":
             return False
@@ -97,31 +97,31 @@ class Pooler:
         try:
             while True:
                 server.sendall(first)
-                # A simple query or a Sync is what the server answers with ReadyForQuery.
-                if first[:1] in (b"Q", b"S") and self._answered(server, client) == b"I":
+                # The server answers Query and Sync with ReadyForQuery.
+                if first[:1] in (b"Q", b"S") and self._forward_replies(server, client) == b"I":
                     return True
                 try:
                     first = _read(client)
                 except (OSError, EOFError):
                     first = b"X"
                 if first[:1] == b"X":
-                    self._clean(server)
+                    self._roll_back(server)
                     return False
         finally:
             # First in, first out: the next transaction gets another one.
             self._sessions.put(server)
 
-    def _clean(self, server: socket.socket) -> None:
-        """The client went away in the middle of a transaction."""
+    def _roll_back(self, server: socket.socket) -> None:
+        """Roll back the transaction of a client that has disconnected."""
         server.sendall(_message(b"S", b""))
-        self._answered(server, None)
+        self._forward_replies(server, None)
         server.sendall(_message(b"Q", b"ROLLBACK\0"))
-        self._answered(server, None)
+        self._forward_replies(server, None)
 
-    def _answered(self, server: socket.socket, client: socket.socket | None) -> bytes:
+    def _forward_replies(self, server: socket.socket, client: socket.socket | None) -> bytes:
         while True:
             message = _read(server)
-            # A notification is for whoever listened on this session; nobody knows who that was.
+            # Drop notifications, because the client that listened has moved to another session.
             if client is not None and message[:1] != b"A":
                 with contextlib.suppress(OSError):
                     client.sendall(message)
@@ -134,11 +134,11 @@ def _message(kind: bytes, body: bytes) -> bytes:
 
 
 def _read(source: socket.socket) -> bytes:
-    head = _exactly(source, 5)
-    return head + _exactly(source, struct.unpack("!i", head[1:])[0] - 4)
+    head = _read_exactly(source, 5)
+    return head + _read_exactly(source, struct.unpack("!i", head[1:])[0] - 4)
 
 
-def _exactly(source: socket.socket, size: int) -> bytes:
+def _read_exactly(source: socket.socket, size: int) -> bytes:
     data = b""
     while len(data) < size:
         more = source.recv(size - len(data))
@@ -150,7 +150,7 @@ def _exactly(source: socket.socket, size: int) -> bytes:
 
 @contextlib.contextmanager
 def pooler(url: str, sessions: int = 3) -> Iterator[Pooler]:
-    """A pooler for a while."""
+    """Run a pooler for the duration of a `with` block."""
     opened = Pooler(url, sessions)
     try:
         yield opened

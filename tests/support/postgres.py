@@ -1,7 +1,7 @@
 """A real PostgreSQL server for the tests, and databases on it.
 
-Found in this order: ``ROTA_TEST_POSTGRES_DSN`` (a running server, its role may create databases),
-``ROTA_TEST_PG_BINDIR``, the system's newest, conda-forge's. Nothing found: the run fails.
+In order of preference: the running server at `ROTA_TEST_POSTGRES_DSN` (its role needs CREATEDB), the binaries in
+`ROTA_TEST_PG_BINDIR`, the system's newest installation, and conda-forge.
 """
 
 from __future__ import annotations
@@ -25,46 +25,46 @@ import psycopg
 from support import conda_forge
 
 _numbers = itertools.count(1)
-# Hundreds of databases are made: in memory where the system has such a folder.
-_MEMORY_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
-_PATIENCE = 30.0
+# The tests create hundreds of databases, so keep them in memory if possible.
+RAM_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
+STARTUP_TIMEOUT = 30.0
 
 
 def find_binaries() -> Path:
-    """The folder of ``initdb`` and ``postgres``."""
+    """Return the directory of `initdb` and `postgres`."""
     if given := os.environ.get("ROTA_TEST_PG_BINDIR"):
         return Path(given)
-    found = [*Path("/usr/lib/postgresql").glob("*/bin/postgres"), *Path("/usr").glob("pgsql-*/bin/postgres")]
-    if found:
-        return max(found, key=lambda path: float(path.parts[-3].removeprefix("pgsql-"))).parent
+    candidates = [*Path("/usr/lib/postgresql").glob("*/bin/postgres"), *Path("/usr").glob("pgsql-*/bin/postgres")]
+    if candidates:
+        return max(candidates, key=lambda path: float(path.parts[-3].removeprefix("pgsql-"))).parent
     if on_path := shutil.which("postgres"):
         return Path(on_path).resolve().parent
     try:
         return conda_forge.find_binaries()
     except Exception as error:
         raise RuntimeError(
-            "no PostgreSQL for the tests, and conda-forge did not bring one: install it (Debian: apt install "
+            "no PostgreSQL for the tests, and conda-forge is unavailable: install it (Debian: apt install "
             "postgresql), or set ROTA_TEST_POSTGRES_DSN or ROTA_TEST_PG_BINDIR"
         ) from error
 
 
 class Server:
-    """A server of our own, or the one behind a DSN. ``durable``: fsync as in production, for tests that crash it."""
+    """A temporary or external server. `durable` enables fsync, for crash tests."""
 
-    # The name of the session that ``Databases`` keeps in each database.
+    # The application name of the session that `Databases` keeps in each database.
     KEEPER = "keeper"
 
     def __init__(self, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
         self.process: subprocess.Popen[bytes] | None = None
-        self._given = None if durable or settings else os.environ.get("ROTA_TEST_POSTGRES_DSN")
-        if self._given:
+        self._external_dsn = None if durable or settings else os.environ.get("ROTA_TEST_POSTGRES_DSN")
+        if self._external_dsn:
             return
         fast = () if durable else ("fsync=off", "full_page_writes=off")
         self._settings = (*fast, *settings)
         # A server that crashes has to find its data on a disk again.
-        self.folder = Path(tempfile.mkdtemp(prefix="rota-pg-", dir=None if durable else _MEMORY_DISK))
+        self.folder = Path(tempfile.mkdtemp(prefix="rota-pg-", dir=None if durable else RAM_DISK))
         self.folder.chmod(0o755)
-        self._user = _other_user()
+        self._user = _unprivileged_user()
         self.binaries = find_binaries()
         if self._user is not None:
             os.chown(self.folder, self._user.pw_uid, self._user.pw_gid)
@@ -89,10 +89,8 @@ class Server:
             self.port = probe.getsockname()[1]
         self.start()
 
-    # -- Life --------------------------------------------------------------------------------------------------------
-
     def start(self) -> None:
-        """Start it, also after ``stop`` or ``crash``; returns when it answers."""
+        """Start or restart the server, and wait until it accepts connections."""
         settings = ("listen_addresses=127.0.0.1", f"port={self.port}", f"unix_socket_directories={self.folder}")
         words = [word for setting in (*settings, "max_connections=200", *self._settings) for word in ("-c", setting)]
         with open(self.folder / "log", "ab") as log:
@@ -101,10 +99,10 @@ class Server:
                 stdout=log,
                 stderr=log,
                 cwd=self.folder,
-                preexec_fn=_die_with_parent,
+                preexec_fn=die_with_parent,
                 **self._identity(),
             )
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + STARTUP_TIMEOUT
         while True:
             try:
                 psycopg.connect(self.dsn()).close()
@@ -115,69 +113,65 @@ class Server:
                 time.sleep(0.02)
 
     def stop(self, how: signal.Signals = signal.SIGINT) -> None:
-        """Stop it: SIGINT ends sessions first, SIGQUIT is an immediate stop without a checkpoint."""
+        """Stop the server. SIGINT is a fast shutdown, and SIGQUIT an immediate one."""
         if self.process is not None:
             self.process.send_signal(how)
-            self.process.wait(_PATIENCE)
+            self.process.wait(STARTUP_TIMEOUT)
             self.process = None
 
     def crash(self) -> None:
-        """An immediate stop, as after a power cut that spared the disk's cache."""
+        """Stop without a checkpoint, so that the next start runs crash recovery."""
         self.stop(signal.SIGQUIT)
 
     def close(self) -> None:
-        """Stop it and remove its data."""
-        if not self._given:
+        """Stop the server and remove its data."""
+        if not self._external_dsn:
             self.stop()
             shutil.rmtree(self.folder, ignore_errors=True)
 
-    # -- Databases ---------------------------------------------------------------------------------------------------
-
     def dsn(self, database: str = "postgres") -> str:
-        """The URL of a database."""
-        if self._given:
-            options = psycopg.conninfo.conninfo_to_dict(self._given)
+        """Return the URL of a database."""
+        if self._external_dsn:
+            options = psycopg.conninfo.conninfo_to_dict(self._external_dsn)
             user, password = options.get("user", "postgres"), options.get("password")
             secret = f":{password}" if password else ""
             return f"postgresql://{user}{secret}@{options['host']}:{options.get('port', 5432)}/{database}"
         return f"postgresql://postgres@127.0.0.1:{self.port}/{database}"
 
     def execute(self, text: str, database: str = "postgres") -> list[Any]:
-        """One statement of the superuser; its rows."""
+        """Run a statement as the superuser and return its rows."""
         with psycopg.connect(self.dsn(database), autocommit=True) as connection:
             cursor = connection.execute(text)  # type: ignore[call-overload]
             return cursor.fetchall() if cursor.description else []
 
     def create_database(self, template: str | None = None) -> str:
-        """A fresh database, or a copy of another one; its name."""
+        """Create a database and return its name."""
         name = f"rota_test_{os.getpid()}_{next(_numbers)}"
         with psycopg.connect(self.dsn(), autocommit=True) as connection:
-            # Copying through the log costs no checkpoint; before 15 there was no other way.
+            # WAL_LOG avoids a checkpoint, but needs PostgreSQL 15.
             strategy = " STRATEGY wal_log" if connection.info.server_version >= 150000 else ""
             connection.execute(f'CREATE DATABASE "{name}" TEMPLATE "{template or "template0"}"{strategy}')  # type: ignore[call-overload]
         return name
 
     def drop_database(self, name: str) -> None:
-        """Drop it, ending its sessions."""
+        """Drop a database, terminating its sessions."""
         with contextlib.suppress(psycopg.Error):
             self.execute(f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
 
     def sessions(self, database: str) -> list[Any]:
-        """What the test's sessions of a database do: the process and the last statement of each."""
+        """Return the PID and last statement of each session that the test has opened."""
         return self.execute(
             "SELECT pid, query FROM pg_stat_activity"
             f" WHERE datname = '{database}' AND application_name <> '{self.KEEPER}'"
         )
 
     def terminate_sessions(self, database: str, keep: tuple[int, ...] = ()) -> int:
-        """End every session of a database, wait until they have ended, and return how many there were."""
+        """Terminate a database's sessions, wait until they have exited, and return their number."""
         rows = self.execute(
             f"SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE datname = '{database}'"
             f" AND pid <> ALL ('{{{','.join(map(str, keep))}}}'::int[])"
         )
         return len(rows)
-
-    # -- As root -----------------------------------------------------------------------------------------------------
 
     def _identity(self) -> dict[str, Any]:
         if self._user is None:
@@ -188,8 +182,8 @@ class Server:
         return subprocess.run(command, capture_output=True, cwd=self.folder, check=False, **self._identity())
 
 
-def _other_user() -> pwd.struct_passwd | None:
-    """Who runs the server when we are root, which PostgreSQL refuses."""
+def _unprivileged_user() -> pwd.struct_passwd | None:
+    """Return the user to run the server as if we are root, which PostgreSQL refuses."""
     if os.geteuid():
         return None
     for name in ("postgres", "nobody"):
@@ -198,7 +192,7 @@ def _other_user() -> pwd.struct_passwd | None:
     raise RuntimeError("run the tests as a normal user: there is neither a user postgres nor nobody for the server")
 
 
-def _die_with_parent() -> None:
-    """In the server's process: a test run that is killed takes it along (Linux)."""
+def die_with_parent() -> None:
+    """Make this child process exit if the test run is killed. Linux only."""
     with contextlib.suppress(OSError, AttributeError):
         ctypes.CDLL(None).prctl(1, signal.SIGINT)

@@ -1,91 +1,108 @@
-"""A TCP proxy before the server that can misbehave: swallow traffic, cut after a request, refuse."""
+"""A TCP proxy that injects network faults."""
 
 from __future__ import annotations
 
-import contextlib
 import socket
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 
+@dataclass
+class Link:
+    """One proxied connection."""
+
+    client: socket.socket
+    server: socket.socket
+    is_frozen: bool = False
+    drops_reply: bool = False
+    is_open: bool = True
+
+    def shut_down(self) -> None:
+        self.is_open = False
+        for end in (self.client, self.server):
+            with suppress(OSError):
+                end.shutdown(socket.SHUT_RDWR)
+
+
 class Proxy:
-    """Forwards to the server of a URL. ``watch`` sees what clients send, and may cut before the reply gets back."""
+    """Forwards connections to the server of a URL."""
 
     def __init__(self, url: str, port: int = 0) -> None:
         self._target = (str(urlsplit(url).hostname), int(urlsplit(url).port or 5432))
-        self._listening = socket.create_server(("127.0.0.1", port))
-        port = self._listening.getsockname()[1]
-        self.url = url.replace(f":{self._target[1]}/", f":{port}/")
-        self.port = port
+        self._listener = socket.create_server(("127.0.0.1", port))
+        self.port = self._listener.getsockname()[1]
+        self.url = url.replace(f":{self._target[1]}/", f":{self.port}/")
         self.silent = False
-        """Swallow everything, without closing anything."""
+        """Discard all traffic, also on new connections, without closing anything."""
         self.cut_reply_to: Callable[[bytes], bool] | None = None
-        """A request after which the reply is thrown away and the connection cut."""
-        self._pairs: list[tuple[socket.socket, socket.socket]] = []
-        threading.Thread(target=self._accept, daemon=True).start()
+        """Selects one request. The server runs it, but the connection is cut instead of delivering the reply."""
+        self._links: list[Link] = []
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._acceptor.start()
 
     @property
     def connections(self) -> int:
-        return len(self._pairs)
+        """The number of connections accepted since the last `cut`."""
+        return len(self._links)
+
+    @property
+    def open_connections(self) -> int:
+        """The number of connections that neither side has closed."""
+        return sum(link.is_open for link in self._links)
+
+    def freeze(self) -> None:
+        """Discard all traffic on the existing connections. New ones work."""
+        for link in self._links:
+            link.is_frozen = True
+
+    def cut(self) -> None:
+        """Close the existing connections."""
+        links, self._links = self._links, []
+        for link in links:
+            link.shut_down()
+            link.client.close()
+            link.server.close()
+
+    def close(self) -> None:
+        """Close the existing connections and refuse new ones."""
+        with suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+        self._acceptor.join()
+        self.cut()
 
     def _accept(self) -> None:
         while True:
             try:
-                client, _ = self._listening.accept()
+                client, _ = self._listener.accept()
             except OSError:
                 return
-            if self.silent:
-                self._pairs.append((client, client))
-                continue
             try:
-                server = socket.create_connection(self._target)
+                link = Link(client, socket.create_connection(self._target))
             except OSError:
                 client.close()
                 continue
-            doomed = threading.Event()
-            self._pairs.append((client, server))
-            threading.Thread(target=self._forward, args=(client, server, doomed, True), daemon=True).start()
-            threading.Thread(target=self._forward, args=(server, client, doomed, False), daemon=True).start()
+            self._links.append(link)
+            for source, sink in (link.client, link.server), (link.server, link.client):
+                threading.Thread(target=self._forward, args=(link, source, sink), daemon=True).start()
 
-    def _forward(self, source: socket.socket, sink: socket.socket, doomed: threading.Event, asking: bool) -> None:
-        with contextlib.suppress(OSError):
+    def _forward(self, link: Link, source: socket.socket, sink: socket.socket) -> None:
+        with suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(65536):
-                if self.silent:
+                if self.silent or link.is_frozen:
                     continue
-                if asking and self.cut_reply_to is not None and self.cut_reply_to(data):
-                    self.cut_reply_to = None
-                    doomed.set()
-                if not asking and doomed.is_set():
-                    # The server has answered, so the statement is committed; nobody hears of it.
+                if source is link.server and link.drops_reply:
                     break
+                if source is link.client and (matches := self.cut_reply_to) and matches(data):
+                    self.cut_reply_to, link.drops_reply = None, True
                 sink.sendall(data)
-        for end in (source, sink):
-            with contextlib.suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
-
-    def cut(self) -> None:
-        """Cut every connection."""
-        pairs, self._pairs = self._pairs, []
-        for pair in pairs:
-            for end in pair:
-                with contextlib.suppress(OSError):
-                    end.shutdown(socket.SHUT_RDWR)
-                with contextlib.suppress(OSError):
-                    end.close()
-
-    def close(self) -> None:
-        with contextlib.suppress(OSError):
-            self._listening.shutdown(socket.SHUT_RDWR)
-        self._listening.close()
-        self.cut()
+        link.shut_down()
 
 
-@contextlib.contextmanager
-def proxy(url: str, port: int = 0) -> Iterator[Proxy]:
-    """A proxy for a while, at a free port or at this one."""
-    opened = Proxy(url, port)
-    try:
-        yield opened
-    finally:
-        opened.close()
+def proxy(url: str, port: int = 0) -> closing[Proxy]:
+    """Run a proxy for the duration of a `with` block, by default on a free port."""
+    return closing(Proxy(url, port))

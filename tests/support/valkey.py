@@ -1,7 +1,7 @@
 """A real Valkey or Redis server for the tests.
 
-``ROTA_TEST_VALKEY`` is the program to start, such as Debian's ``redis-server``. Otherwise it is conda-forge's Valkey.
-``ROTA_TEST_VALKEY_OPTIONS`` is for the stores, such as ``functions=false``.
+`ROTA_TEST_VALKEY` is the program to start, such as Debian's `redis-server`. Otherwise it is conda-forge's Valkey.
+`ROTA_TEST_VALKEY_OPTIONS` adds store options to the URLs, such as `functions=false`.
 """
 
 from __future__ import annotations
@@ -19,14 +19,12 @@ from typing import Any
 import hiredis
 
 from support import conda_forge
-from support.postgres import _die_with_parent
+from support.postgres import RAM_DISK, die_with_parent
 from support.wait import until
-
-_MEMORY_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
 def find_program() -> Path:
-    """The server's program."""
+    """Return the server executable."""
     given = os.environ.get("ROTA_TEST_VALKEY")
     return Path(given) if given else conda_forge.find_binaries("valkey-server", 9) / "valkey-server"
 
@@ -40,35 +38,35 @@ def find_port() -> int:
 
 
 class Server:
-    """A server of our own. ``durable``: it syncs each write, for tests that kill it."""
+    """A temporary server. `durable` enables fsync after every write, for crash tests."""
 
     _common: tuple[str, ...] = ("--save", "", "--databases", "1001", "--repl-diskless-sync-delay", "0")
 
     def __init__(self, program: Path | None = None, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
         self.program = program or find_program()
-        self.folder = Path(tempfile.mkdtemp(prefix="rota-valkey-", dir=None if durable else _MEMORY_DISK))
+        self.folder = Path(tempfile.mkdtemp(prefix="rota-valkey-", dir=None if durable else RAM_DISK))
         self.port = find_port()
         log = ("--appendonly", "yes", "--appendfsync", "always") if durable else ()
         self._settings = (*self._common, *log, *settings)
         self.start()
 
     def start(self) -> None:
-        """Start it, also after ``crash``; returns when it answers."""
-        place = "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder
+        """Start or restart the server, and wait until it replies."""
+        address = "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.folder
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen(
-                [self.program, *self._file(), *place, *self._settings],
+                [self.program, *self._config_file(), *address, *self._settings],
                 stdout=log,
                 stderr=log,
-                preexec_fn=_die_with_parent,
+                preexec_fn=die_with_parent,
             )
-        until(self._answers)
+        until(self._is_up)
 
-    def _file(self) -> list[Path]:
-        """Return the file with settings that the server rewrites."""
+    def _config_file(self) -> list[Path]:
+        """Return the configuration file as arguments, if the server needs one."""
         return []
 
-    def _answers(self) -> bool:
+    def _is_up(self) -> bool:
         assert self.process.poll() is None, (self.folder / "log").read_text()
         try:
             return bool(self.execute("PING") == b"PONG")
@@ -76,48 +74,50 @@ class Server:
             return False
 
     def crash(self) -> None:
-        """Kill it."""
+        """Kill the server with SIGKILL."""
         self.process.kill()
         self.process.wait()
 
     def close(self) -> None:
-        """Stop it and remove its data."""
+        """Stop the server and remove its data."""
         self.crash()
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def start_replica(self) -> Server:
-        """Start a replica, which has everything when this returns."""
+        """Start a replica and wait for its initial sync."""
         replica = Server(settings=("--replicaof", "127.0.0.1", str(self.port)))
         until(lambda: b"master_link_status:up" in replica.execute("INFO", "replication"))
         return replica
 
     def url(self, database: int = 0) -> str:
-        """The URL of a database. Tests accept that nothing survives a crash."""
+        """Return the URL of a database. It suppresses the durability warning."""
         options = os.environ.get("ROTA_TEST_VALKEY_OPTIONS")
         return f"valkey://127.0.0.1:{self.port}/{database}?durability=snapshot" + (f"&{options}" if options else "")
 
     def execute(self, *command: str | int | bytes, database: int = 0) -> Any:
-        """Run one command and return its reply."""
+        """Run a command and return its raw reply. An error reply is returned, not raised."""
         reader = hiredis.Reader()
         with socket.create_connection(("127.0.0.1", self.port), 10) as connection:
             connection.sendall(hiredis.pack_command(("SELECT", database)) + hiredis.pack_command(command))
             replies: list[Any] = []
             while len(replies) < 2:
-                reader.feed(connection.recv(65536))
+                if not (data := connection.recv(65536)):
+                    raise ConnectionError("the server closed the connection")
+                reader.feed(data)
                 while (reply := reader.gets()) is not False:
                     replies.append(reply)
         return replies[1]
 
     def count_calls(self, act: Callable[[], object]) -> int:
-        """Return how many functions are called meanwhile."""
+        """Return how many functions the server runs during `act`."""
         self.execute("CONFIG", "RESETSTAT")
         act()
         return self.calls()
 
     def calls(self) -> int:
-        """How many functions were called since ``CONFIG RESETSTAT``."""
-        found = re.search(rb"cmdstat_(?:fcall|evalsha):calls=(\d+)", self.execute("INFO", "commandstats"))
-        return int(found[1]) if found else 0
+        """Return how many functions were called since `CONFIG RESETSTAT`."""
+        match = re.search(rb"cmdstat_(?:fcall|evalsha):calls=(\d+)", self.execute("INFO", "commandstats"))
+        return int(match[1]) if match else 0
 
 
 class ClusterServer(Server):
@@ -125,9 +125,9 @@ class ClusterServer(Server):
 
     _common = ("--save", "", "--cluster-enabled", "yes", "--cluster-node-timeout", "60000")
 
-    def __init__(self, *, durable: bool = False) -> None:
+    def __init__(self, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
         self.bus = find_port()
-        super().__init__(durable=durable, settings=("--cluster-port", str(self.bus)))
+        super().__init__(durable=durable, settings=("--cluster-port", str(self.bus), *settings))
         self.name: str = self.execute("CLUSTER", "MYID").decode()
 
 
@@ -148,19 +148,19 @@ class Cluster:
         return b"cluster_state:ok" in info and b"cluster_size:3" in info
 
     def url(self) -> str:
-        """The URL of the store."""
-        places = ",".join(f"127.0.0.1:{server.port}" for server in self.servers)
-        return f"valkey+cluster://{places}?{self.servers[0].url().partition('?')[2]}"
+        """Return the URL of the store."""
+        nodes = ",".join(f"127.0.0.1:{server.port}" for server in self.servers)
+        return f"valkey+cluster://{nodes}?{self.servers[0].url().partition('?')[2]}"
 
     def owner(self, slot: int) -> ClusterServer:
-        """The server that has a slot."""
+        """Return the node that owns a slot."""
         for first, last, (_, port, *_), *_ in self.servers[0].execute("CLUSTER", "SLOTS"):
             if first <= slot <= last:
                 return next(server for server in self.servers if server.port == port)
         raise LookupError(slot)
 
     def move(self, slot: int, first: bytes = b"", meanwhile: Callable[[], object] = bool) -> None:
-        """Move a slot to another server, key by key. ``meanwhile`` is called when the first key has moved."""
+        """Move a slot to another server, key by key. `meanwhile` is called when the first key has moved."""
         source = self.owner(slot)
         target = self.servers[self.servers.index(source) - 1]
         assert target.execute("CLUSTER", "SETSLOT", slot, "IMPORTING", source.name) == b"OK"
@@ -186,7 +186,7 @@ class Cluster:
         until(lambda: self.owner(slot) is target)
 
     def add_replica(self, primary: ClusterServer) -> ClusterServer:
-        """Start a replica, which has everything when this returns."""
+        """Start a replica and wait for its initial sync."""
         replica = ClusterServer()
         replica.execute("CLUSTER", "MEET", "127.0.0.1", primary.port, primary.bus)
         until(lambda: replica.execute("CLUSTER", "REPLICATE", primary.name) == b"OK")
@@ -206,7 +206,7 @@ class Cluster:
 
 
 class Sentinel(Server):
-    """Watches a primary, and lets its replica take over alone."""
+    """A single sentinel that monitors a primary and its replica."""
 
     _common = ()
 
@@ -215,7 +215,7 @@ class Sentinel(Server):
         super().__init__(settings=("--sentinel",))
         until(lambda: len(self.execute("SENTINEL", "REPLICAS", "mymaster")) == 1)
 
-    def _file(self) -> list[Path]:
+    def _config_file(self) -> list[Path]:
         file = self.folder / "sentinel.conf"
         file.write_text(
             f"sentinel monitor mymaster 127.0.0.1 {self._primary.port} 1\n"
@@ -227,11 +227,11 @@ class Sentinel(Server):
         return [file]
 
     def crash_primary(self) -> None:
-        """Kill the primary, and notice it soon."""
+        """Kill the primary, and shorten the failure detection time."""
         self._primary.crash()
         assert self.execute("SENTINEL", "SET", "mymaster", "down-after-milliseconds", 1000) == b"OK"
 
     def url(self, database: int = 0) -> str:
-        """The URL of a database of the primary."""
+        """Return the URL of a database of the primary."""
         _, _, options = super().url().partition("?")
         return f"valkey+sentinel://127.0.0.1:{self.port}/mymaster/{database}?{options}"

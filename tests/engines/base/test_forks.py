@@ -1,0 +1,82 @@
+"""A process never uses an inherited connection, however it was forked."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import rota
+from support.proxy import Proxy
+from support.wait import PATIENCE
+
+PROGRAM = """
+import ctypes, os, sys, time
+import rota
+
+fork = os.fork if sys.argv[2] == "python" else ctypes.PyDLL(None).fork
+store = rota.open(sys.argv[1])
+queue = store.queue("mail")
+queue.enqueue("parent")
+listener = store.listen("news", timeout=60)
+tx = store.session.engine.begin()
+tx.notify("news", "committed")
+
+# A fork in C does not reinitialize the GIL, so no other thread may be requesting it.
+sys.setswitchinterval(100)
+time.sleep(0.3)
+children = []
+for _ in range(2):
+    if (pid := fork()) == 0:
+        del tx
+        payloads = [[os.getpid(), number] for number in range(20)]
+        ids = [queue.enqueue(payload) for payload in payloads]
+        is_correct = [queue.get_job(job_id).payload for job_id in ids] == payloads
+        store.close()
+        os._exit(not is_correct)
+    children.append(pid)
+
+assert [os.waitpid(pid, 0)[1] for pid in children] == [0, 0]
+tx.commit(lambda: None)
+assert next(listener) == "committed"
+assert queue.stats().pending == 41
+"""
+
+
+@pytest.mark.parametrize("language", ["python", "c"])
+def test_children_leave_the_parents_connections_alone(network: Proxy, language: str) -> None:
+    subprocess.run([sys.executable, "-c", PROGRAM, network.url, language], check=True, timeout=PATIENCE)
+
+    assert network.connections >= 4
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_fork_while_other_threads_use_the_store(url: str) -> None:
+    stop = threading.Event()
+
+    def produce() -> None:
+        while not stop.is_set():
+            queue.enqueue("job")
+
+    def claim_in_child() -> int:
+        if (pid := os.fork()) == 0:
+            job = None
+            try:
+                job = queue.claim_one("child", wait=PATIENCE)
+            finally:
+                os._exit(job is None)
+        return os.waitpid(pid, 0)[1]
+
+    with rota.open(url, pool_size=1) as store, ThreadPoolExecutor() as threads:
+        queue = store.queue("mail")
+        producers = [threads.submit(produce) for _ in range(2)]
+        try:
+            assert [claim_in_child() for _ in range(5)] == [0] * 5
+        finally:
+            stop.set()
+        assert [producer.exception() for producer in producers] == [None, None]
+        assert queue.stats().processing == 5

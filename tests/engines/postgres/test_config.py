@@ -1,0 +1,97 @@
+"""PostgreSQL URLs, and the checks that run when a store is opened."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from urllib.parse import urlsplit
+
+import pytest
+
+import rota
+from rota.engines.postgres.diagnostics import find_problem
+from support.postgres import Server
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        "POSTGRES://{user}@{server}/{database}",
+        "postgresql+psycopg_async://{user}@{server}/{database}",
+        "postgresql+pg8000://{user}@{server}/{database}",
+        "postgresql+asyncpg://{user}@{server}/{database}?ssl=disable&prepared_statement_cache_size=0",
+        "postgresql+psycopg2://{user}@/{database}?host=127.0.0.1:1&host={server}",
+        "postgresql://{user}@127.0.0.1:1,{server}/{database}",
+        "postgresql://{user}@{server}?database={database}&command_timeout=60&connect_timeout=0",
+        "postgis://{user}@{server}/{database}?conn_max_age=600&currentSchema=shop",
+        "psql://{user}@{server}/{database}?sslmode=prefer",
+        "db+postgresql://{user}@{server}/{database}",
+    ],
+)
+def test_urls_of_other_libraries(postgres_url: str, template: str) -> None:
+    parts = urlsplit(postgres_url)
+    user, _, server = parts.netloc.rpartition("@")
+
+    with rota.open(template.format(user=user, server=server, database=parts.path[1:])) as store:
+        assert store.queues() == []
+
+
+@pytest.mark.parametrize("option", ["ssl=true", "ssl=require", "sslmode=require"])
+def test_tls_requirement_is_enforced(postgres_url: str, option: str) -> None:
+    with pytest.raises(rota.EngineUnavailable, match="SSL"):
+        rota.open(f"{postgres_url}?{option}")
+
+
+def test_server_settings_in_the_url_are_applied(postgres_url: str) -> None:
+    url = f"{postgres_url}?search_path=shop,%20public&options=-cjit%3Doff"
+    with rota.open(url) as store, store.transaction() as tx:
+        row = tx.connection.execute("SELECT current_setting('search_path'), current_setting('jit')").fetchone()
+
+    assert row == ("shop, public", "off")
+
+
+def test_several_hosts_select_the_primary(postgres_url: str, alter_database: Callable[[str, str], None]) -> None:
+    alter_database(postgres_url, "SET default_transaction_read_only = on")
+    url = postgres_url.replace("@", "@127.0.0.1:1,")
+
+    with pytest.raises(rota.EngineUnavailable, match="read-only"):
+        rota.open(url)
+    rota.open(url, target_session_attrs="any").close()
+
+
+@pytest.mark.parametrize("schema", ["", "Rota", "a-b", 'a"b', "1a", "a" * 64, "pg_rota", "ä", "a\0", "a%s", "a{b}"])
+def test_invalid_schema_names(schema: str) -> None:
+    with pytest.raises(ValueError, match="schema must have"):
+        rota.open("postgresql://127.0.0.1:1", schema=schema)
+
+
+@pytest.mark.parametrize(
+    ("version", "problem"),
+    [
+        ("PostgreSQL 16.2 (Debian 16.2-1.pgdg120+2) on x86_64-pc-linux-gnu, compiled by gcc", "None"),
+        ("PostgreSQL 18beta1 on x86_64-apple-darwin, compiled by Apple clang", "None"),
+        ("PostgreSQL 16.4, compiled by Visual C++ build 1940, 64-bit", "None"),
+        ("PostgreSQL 13.4 on aarch64-unknown-linux-gnu", "13 is too old"),
+        ("CockroachDB CCL v23.1.11 (x86_64-pc-linux-gnu, built 2023/09/27 01:53:43, go1.19.10)", "compatible"),
+        ("PostgreSQL 11.2-YB-2.20.1.0-b0 on x86_64-pc-linux-gnu, compiled by clang version 16.0.6", "compatible"),
+        ("PostgreSQL 12.12 (Greenplum Database 7.0.0 build commit:0a7a3566) on x86_64", "compatible"),
+        ("PostgreSQL 8.0.2 on i686-pc-linux-gnu, compiled by GCC gcc (GCC) 3.4.2, Redshift 1.0.55837", "compatible"),
+    ],
+)
+def test_supported_servers(version: str, problem: str) -> None:
+    assert problem in str(find_problem(version, "UTF8", "on"))
+
+
+def test_non_unicode_database_is_refused(postgres_server: Server) -> None:
+    postgres_server.execute("CREATE DATABASE latin1 ENCODING 'LATIN1' TEMPLATE template0 LOCALE 'C'")
+    try:
+        with pytest.raises(rota.EngineUnavailable, match=r"LATIN1.*ENCODING 'UTF8'"):
+            rota.open(postgres_server.dsn("latin1"), migrate=True)
+    finally:
+        postgres_server.drop_database("latin1")
+
+
+def test_disabled_array_nulls_is_refused(postgres_url: str, alter_database: Callable[[str, str], None]) -> None:
+    alter_database(postgres_url, "SET array_nulls = off")
+
+    with pytest.raises(rota.EngineUnavailable, match=r"array_nulls is off.*ALTER DATABASE"):
+        rota.open(postgres_url)
