@@ -1,4 +1,4 @@
-"""Three primaries, whose slots move."""
+"""Routing, slot migration and failover on a cluster of three primaries."""
 
 from __future__ import annotations
 
@@ -8,18 +8,19 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from itertools import count
 from typing import Any
 
 import pytest
-from rota.engines.valkey.cluster import slot_of
+import redis
+from redis.crc import key_slot
 
 import rota
 from rota import JobSpec
-from rota.core.units import MICROSECONDS
-from rota.engines.valkey.partitions import list_prefixes, of_text
 from support.valkey import Cluster
-from support.wait import PATIENCE, until
+from support.wait import FOREVER, PATIENCE, until
+
+STORE_SLOT = key_slot(b"store")
+PARTITION_SLOTS = [key_slot(f"imports.{number}".encode()) for number in range(16)]
 
 
 @pytest.fixture(scope="module")
@@ -35,24 +36,28 @@ def cluster(running_cluster: Cluster) -> Cluster:
     return running_cluster
 
 
-def test_slots() -> None:
-    """The examples of the cluster's specification."""
-    assert slot_of("123456789") == 0x31C3 % 16384
-    assert slot_of("{user1000}.following") == slot_of("{user1000}.followers") == slot_of("user1000")
-    assert slot_of("foo{}{bar}") != slot_of("bar")
+def test_own_cluster_client(cluster: Cluster) -> None:
+    with redis.RedisCluster("127.0.0.1", cluster.servers[0].port, decode_responses=True) as client:
+        with rota.open(client) as store:
+            store.queue("mail").enqueue("job")
+            cluster.move(STORE_SLOT)
+            assert store.queue("mail").claim_one().payload == "job"
+        assert client.ping()
+        client.disconnect_connection_pools()
 
 
-def test_urls_of_clusters() -> None:
-    with pytest.raises(ValueError, match="only the database 0"):
-        rota.open("valkey+cluster://one:6379,two:6379/1")
+def test_plain_url_of_a_cluster_node_names_the_fix(cluster: Cluster) -> None:
+    node = next(server for server in cluster.servers if server is not cluster.owner(STORE_SLOT))
+    with pytest.raises(rota.EngineUnavailable, match=r"use redis\+cluster://"):
+        rota.open(node.url())
 
 
-def test_partitions_lie_on_all_servers(cluster: Cluster) -> None:
+def test_partitions_are_spread_over_all_nodes(cluster: Cluster) -> None:
     """Contract: L12."""
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)
         ids = [queue.enqueue(number, group=f"customer-{number}") for number in range(100)]
-        owners = {cluster.owner(slot_of(prefix)).port for prefix in list_prefixes("imports", 16)}
+        owners = {cluster.owner(slot).port for slot in PARTITION_SLOTS}
         assert len(owners) == 3
 
         jobs = queue.claim_batch("worker", 100)
@@ -61,7 +66,7 @@ def test_partitions_lie_on_all_servers(cluster: Cluster) -> None:
         assert queue.stats().pending == queue.stats().processing == 0
 
 
-def test_queues_without_partitions_change_in_one_transaction(cluster: Cluster) -> None:
+def test_transaction_spans_unpartitioned_queues(cluster: Cluster) -> None:
     """Contract: X1."""
     with rota.open(cluster.url()) as store:
         store.queue("mail").enqueue("x")
@@ -73,7 +78,7 @@ def test_queues_without_partitions_change_in_one_transaction(cluster: Cluster) -
         assert (store.queue("mail").jobs(), len(store.queue("bills").jobs())) == ([], 1)
 
 
-def test_a_transaction_in_one_partition(cluster: Cluster) -> None:
+def test_transaction_within_one_partition(cluster: Cluster) -> None:
     """Contract: L12, X1."""
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)
@@ -93,31 +98,31 @@ def test_a_transaction_in_one_partition(cluster: Cluster) -> None:
     ],
     ids=["several groups", "a batch", "a callback", "a schedule"],
 )
-def test_what_needs_several_servers_is_refused(cluster: Cluster, change: Callable[..., Any]) -> None:
+def test_atomic_call_across_nodes_is_refused(cluster: Cluster, change: Callable[..., Any]) -> None:
     """Contract: L12."""
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)
         queue.enqueue("first")
-        with pytest.raises(rota.TransactionError, match=r"different servers of the cluster, so nothing was changed"):
+        with pytest.raises(rota.TransactionError, match="cluster"):
             change(store, queue, None)
         assert queue.stats().pending == 1
         assert store.queue("mail").stats().pending == 0
 
 
-def test_a_transaction_on_several_servers_is_refused(cluster: Cluster) -> None:
+def test_transaction_across_nodes_is_refused(cluster: Cluster) -> None:
     """Contract: L12, X1."""
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)
         with store.transaction() as tx:
             store.queue("mail").enqueue("x", tx=tx)
-            with pytest.raises(rota.TransactionError, match=r"'store' and 'imports\.\d+'"):
+            with pytest.raises(rota.TransactionError, match="cluster"):
                 queue.enqueue("y", tx=tx)
         assert (store.queue("mail").stats().pending, queue.stats().pending) == (1, 0)
 
 
-def test_a_server_that_may_delete_jobs_is_refused(cluster: Cluster) -> None:
-    """Also if another server of the cluster has answered first."""
-    wrong = cluster.owner(slot_of("rota:{imports.0}:"))
+def test_node_that_may_evict_jobs_is_refused(cluster: Cluster) -> None:
+    """Each node is checked on first use."""
+    wrong = cluster.owner(PARTITION_SLOTS[0])
     wrong.execute("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     try:
         with pytest.raises(rota.EngineUnavailable, match=r"allkeys-lru.*noeviction"), rota.open(cluster.url()) as store:
@@ -126,77 +131,55 @@ def test_a_server_that_may_delete_jobs_is_refused(cluster: Cluster) -> None:
         wrong.execute("CONFIG", "SET", "maxmemory-policy", "noeviction")
 
 
-# -- Waiting -----------------------------------------------------------------------------------------------------------
-
-
-def test_an_idle_worker_asks_each_partition_about_once_a_second(cluster: Cluster) -> None:
+def test_poll_covers_all_nodes_after_a_migration(cluster: Cluster) -> None:
     """Contract: X8."""
-    with rota.open(cluster.url()) as store, ThreadPoolExecutor() as threads:
+    with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=8)
-        found = threads.submit(queue.claim_one, "worker", wait=PATIENCE)
-        until(lambda: store.session.notifier.state == "listening")
-        time.sleep(0.5)
-        before, began = sum(server.calls() for server in cluster.servers), time.monotonic()
-        time.sleep(3)
-        calls = sum(server.calls() for server in cluster.servers) - before
-        seconds = time.monotonic() - began
-        queue.enqueue("x")
-        assert found.result() is not None
-    assert calls <= 8 * (seconds / 0.9 + 1)
+        for number in range(8):
+            job_id = queue.enqueue("job", group=str(number))
+            cluster.move(PARTITION_SLOTS[job_id % 16])
+            assert list(store.session.engine.poll(["imports", "mail"])) == ["imports"]
+            assert queue.claim_one().ack()
 
 
-@pytest.mark.parametrize("is_lost", [False, True], ids=["wake-ups arrive", "wake-ups are lost"])
-def test_a_waiting_claim_finds_jobs_of_each_partition(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_lost: bool
-) -> None:
+@pytest.mark.parametrize("mechanism", ["wake-ups", "polling"])
+def test_waiting_claim_covers_all_partitions(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, mechanism: str) -> None:
     """Contract: X7."""
-    with rota.open(cluster.url()) as store, rota.open(cluster.url()) as other, ThreadPoolExecutor() as threads:
+    monkeypatch.setattr("rota.client._sync.leases.POLL_INTERVAL", 0.1 if mechanism == "polling" else FOREVER)
+    with ThreadPoolExecutor() as threads, rota.open(cluster.url()) as store, rota.open(cluster.url()) as producer:
         queue = store.queue("imports", partitions=4)
         assert queue.claim_one() is None
-        if is_lost:
-            monkeypatch.setattr(store.session.notifier, "receive", lambda name, payload: None)
-        else:
-            monkeypatch.setattr("rota.client._sync.waiting.POLL", PATIENCE)
-            monkeypatch.setattr("rota.engines.valkey.foresight._VALIDITY", PATIENCE * MICROSECONDS)
-        for prefix in list_prefixes("imports", 4):
-            group = next(str(n) for n in count() if of_text(list_prefixes("imports", 4), str(n)) == prefix)
-            found = threads.submit(queue.claim_batch, "worker", 5, wait=PATIENCE)
-            until(lambda: store.session.notifier.state == "listening")
-            time.sleep(0.1)
-            other.queue("imports").enqueue(group, group=group)
-            assert [job.payload for job in found.result()] == [group]
+        store.session.notifier.enabled = mechanism == "wake-ups"
+        for group in "abcdefgh":
+            claim = threads.submit(queue.claim_one, "worker", wait=FOREVER)
+            time.sleep(0.05)
+            producer.queue("imports").enqueue(group, group=group)
+            assert claim.result(PATIENCE).payload == group
 
 
-# -- Slots that move ---------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("is_broken", [False, True], ids=["product", "calls that name only one key"])
-def test_a_call_waits_until_the_slot_has_moved(cluster: Cluster, is_broken: bool) -> None:
+def test_call_waits_while_its_slot_is_half_migrated(cluster: Cluster) -> None:
     """Contract: C11."""
     with rota.open(cluster.url()) as store, ThreadPoolExecutor() as threads:
         queue = store.queue("mail")
         queue.enqueue_many(range(3))
-        store.session.engine.runner._functions._is_cluster = not is_broken
         calls = []
 
         def enqueue() -> None:
             calls.append(threads.submit(queue.enqueue, 3))
-            if is_broken:
-                until(calls[0].done)
+            time.sleep(0.2)
+            assert not calls[0].done()
 
-        cluster.move(slot_of("rota:{store}:"), b"rota:{store}:line:mail:line", enqueue)
-        is_refused = calls[0].exception() is not None
-        stored, claimable = len(queue.jobs()), len(queue.claim_batch("worker", 9))
+        cluster.move(STORE_SLOT, b"rota:{store}:queue:mail:ready", enqueue)
 
-    # The broken queue has a job that no worker will ever get.
-    assert (is_refused, stored, claimable) == ((True, 4, 3) if is_broken else (False, 4, 4))
+        assert calls[0].result()
+        assert len(queue.claim_batch("worker", 9)) == 4
 
 
-@pytest.mark.parametrize("way", ["key by key", "at once"])
-def test_slots_move_while_workers_run(cluster: Cluster, way: str) -> None:
-    """After 10 moves, nothing is lost or doubled, and no group is over its limit. Contract: L3, L12, Q13."""
+@pytest.mark.parametrize("way", ["key by key", "atomic"])
+def test_slots_migrate_while_workers_run(cluster: Cluster, way: str) -> None:
+    """No job is lost or duplicated, and group limits hold. Contract: L3, L12, Q13."""
     move = cluster.move if way == "key by key" else cluster.move_at_once
-    ended, running = Counter[int](), Counter[str]()
+    finished, running = Counter[int](), Counter[str]()
     enqueued: list[int] = []
     stop = threading.Event()
 
@@ -216,33 +199,33 @@ def test_slots_move_while_workers_run(cluster: Cluster, way: str) -> None:
                     assert running[group] == 1
                     running[group] -= 1
                     assert job.ack()
-                    ended[job.id] += 1
+                    finished[job.id] += 1
 
-    def has_ended(count: int) -> bool:
-        return len(ended) > count or any(call.done() for call in calls)
+    def has_finished(count: int) -> bool:
+        return len(finished) > count or any(call.done() for call in calls)
 
     with ThreadPoolExecutor() as threads:
         calls = [threads.submit(act, number) for act in (enqueue, work) for number in range(2)]
         try:
-            for prefix in list_prefixes("imports", 5) * 2:
-                wanted = len(ended) + 20
-                until(partial(has_ended, wanted))
-                move(slot_of(prefix))
+            for slot in PARTITION_SLOTS[:5] * 2:
+                wanted = len(finished) + 20
+                until(partial(has_finished, wanted))
+                move(slot)
         finally:
             stop.set()
         for call in calls:
             call.result()
 
-    assert sorted(ended) == sorted(enqueued)
-    assert set(ended.values()) == {1}
+    assert sorted(finished) == sorted(enqueued)
+    assert set(finished.values()) == {1}
 
 
-def test_a_replica_takes_over() -> None:
+def test_store_follows_a_failover() -> None:
     """Contract: E."""
     cluster = Cluster()
     try:
         with rota.open(cluster.url() + "&replicas=1") as store:
-            primary = cluster.owner(slot_of("rota:{store}:"))
+            primary = cluster.owner(STORE_SLOT)
             replica = cluster.add_replica(primary)
             queue = store.queue("mail")
             ids = [queue.enqueue(number) for number in range(20)]

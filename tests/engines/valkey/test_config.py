@@ -145,7 +145,7 @@ def test_own_client_is_used_but_not_closed(server: dict[str, Any], settings: dic
 
 def test_own_client_neither_repeats_a_write_nor_waits_forever(valkey_url: str) -> None:
     with (
-        proxy(valkey_url) as network,
+        proxy(valkey_url.replace("valkey:", "redis:")) as network,
         redis.from_url(network.url.partition("?")[0], retry=Retry(NoBackoff(), 5), socket_timeout=None) as client,
         rota.open(client, socket_timeout=2) as store,
     ):

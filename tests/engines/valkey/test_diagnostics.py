@@ -122,5 +122,3 @@ def test_top_shows_when_the_memory_will_be_full(server: Server) -> None:
         engine.monitoring.report(report)
 
         assert re.search(r" of 100 MB of memory, which is full in \d+m at the present pace$", look(store, [], None)[0])
-
-

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import selectors
 import socket
@@ -21,6 +22,7 @@ from psycopg.types.numeric import Int8Dumper, IntLoader
 from psycopg.types.string import StrDumperUnknown, TextLoader
 
 from rota.core import forks
+from rota.core.notifier import ThreadEvent
 from rota.engines.base.statements import Statement
 from rota.engines.base.threads import BackgroundThread
 from rota.engines.postgres.errors import PostgresErrors
@@ -30,7 +32,6 @@ SERVER_TIME = Statement("SELECT (extract(epoch FROM clock_timestamp()) * 1000000
 ENCODINGS = ("UTF8", "SQL_ASCII")
 
 SLOW_STATEMENT_TIMEOUT = 3600.0
-WATCHDOG_INTERVAL = 0.5
 # Firewalls drop idle connections without telling either side.
 MAX_IDLE_TIME = 600.0
 
@@ -99,6 +100,7 @@ class Connection(psycopg.Connection[Any]):
         self._used_at = time.monotonic()
         self.deadline = self._used_at + timeout
         try:
+            _watchdog.get().check_at(self.deadline)
             yield
         except psycopg.Error as error:
             if error.sqlstate is None and isinstance(error, psycopg.OperationalError):
@@ -130,6 +132,7 @@ class Connection(psycopg.Connection[Any]):
         """Close the connection, unless that would terminate the session of a parent process."""
         if self.owner_pid == os.getpid():
             super().close()
+            _watchdog.get().recheck()
 
 
 class ConnectionSet:
@@ -148,6 +151,50 @@ class ConnectionSet:
         return [connection for connection in connections if connection.owner_pid == pid and not connection.closed]
 
 
+class Watchdog:
+    """Enforces deadlines, which psycopg lacks. TCP keepalives miss a frozen server whose kernel still responds."""
+
+    def __init__(self) -> None:
+        self._next_check = math.inf
+        self._requests: list[float] = []
+        self._wakeup = ThreadEvent()
+        self._thread = BackgroundThread("rota-postgres-watchdog", self._run, lambda: bool(self._requests))
+
+    def check_at(self, deadline: float) -> None:
+        """Make sure that the connections are checked no later than at a deadline."""
+        if deadline < self._next_check:
+            self._requests.append(deadline)
+            self._wakeup.set()
+            self._thread.start()
+
+    def recheck(self) -> None:
+        """Let the thread exit early if all connections are closed."""
+        self._wakeup.set()
+
+    def _run(self) -> None:
+        while True:
+            # Reset first, so that a statement that the scan misses makes a request.
+            planned, self._next_check = self._next_check, math.inf
+            deadlines = [self._requests.pop() for _ in range(len(self._requests))]
+            deadlines += self._abort_overdue()
+            if time.monotonic() < planned < math.inf:
+                deadlines.append(planned)
+            if not deadlines or not _connections.opened_by(os.getpid()):
+                return
+            self._next_check = min(deadlines)
+            self._wakeup.wait(self._next_check - time.monotonic())
+
+    def _abort_overdue(self) -> Iterator[float]:
+        """Abort overdue statements, and yield the deadlines of the others."""
+        for connection in _connections.opened_by(os.getpid()):
+            if (deadline := connection.deadline) is None:
+                continue
+            if deadline <= time.monotonic():
+                connection.abort()
+            else:
+                yield deadline
+
+
 def connect(parameters: dict[str, Any], schema: str, errors: PostgresErrors) -> Connection:
     """Open a connection. Raises `EngineUnavailable` on failure."""
     if callable(password := parameters.get("password")):
@@ -159,16 +206,7 @@ def connect(parameters: dict[str, Any], schema: str, errors: PostgresErrors) -> 
     errors.has_logged_in = True
     connection.schema = schema
     _connections.add(connection)
-    _watchdog.start()
     return connection
-
-
-def _abort_overdue_statements() -> None:
-    """Enforce deadlines, which psycopg lacks. TCP keepalives miss a frozen server whose kernel still responds."""
-    time.sleep(WATCHDOG_INTERVAL)
-    for connection in _connections.opened_by(os.getpid()):
-        if (deadline := connection.deadline) is not None and time.monotonic() > deadline:
-            connection.abort()
 
 
 def _detach_inherited_sockets() -> None:
@@ -180,7 +218,5 @@ def _detach_inherited_sockets() -> None:
 
 
 _connections = ConnectionSet()
-_watchdog = BackgroundThread(
-    "rota-postgres-watchdog", _abort_overdue_statements, lambda: bool(_connections.opened_by(os.getpid()))
-)
+_watchdog = forks.ProcessLocal(Watchdog)
 forks.in_child(_detach_inherited_sockets)

@@ -206,10 +206,11 @@ def _create_cluster_client(hosts: Sequence[tuple[str, int]], tls: dict[str, Any]
         def __init__(self, **kwargs: Any) -> None:
             super().__init__(**kwargs | tls)
 
+    host, port = hosts[0]
     # `connection_class` is only honoured together with a URL.
     return RedisCluster.from_url(
-        "redis://",
-        startup_nodes=[ClusterNode(host, port) for host, port in hosts],
+        f"redis://[{host}]:{port}" if ":" in host else f"redis://{host}:{port}",
+        startup_nodes=[ClusterNode(*address) for address in hosts],
         connection_class=TLSConnection if tls else Connection,
         require_full_coverage=False,
         **arguments,
