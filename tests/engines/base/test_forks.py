@@ -22,13 +22,12 @@ fork = os.fork if sys.argv[2] == "python" else ctypes.PyDLL(None).fork
 store = rota.open(sys.argv[1])
 queue = store.queue("mail")
 queue.enqueue("parent")
-listener = store.listen("news", timeout=60)
+# A fork in C is only safe while no other thread runs, and the listener's thread wakes up regularly.
+listener = store.listen("news", timeout=60) if fork is os.fork else None
 tx = store.session.engine.begin()
 tx.notify("news", "committed")
 
-# A fork in C does not reinitialize the GIL, so no other thread may be requesting it.
-sys.setswitchinterval(100)
-time.sleep(0.3)
+time.sleep(0.2)
 children = []
 for _ in range(2):
     if (pid := fork()) == 0:
@@ -41,6 +40,7 @@ for _ in range(2):
     children.append(pid)
 
 assert [os.waitpid(pid, 0)[1] for pid in children] == [0, 0]
+listener = listener or store.listen("news", timeout=60)
 tx.commit(lambda: None)
 assert next(listener) == "committed"
 assert queue.stats().pending == 41

@@ -14,8 +14,10 @@ The first character of a message is its type:
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import secrets
+import threading
 import time
 from collections.abc import Callable
 from functools import partial
@@ -40,6 +42,9 @@ SEND_INTERVAL_WITHOUT_LISTENERS = 0.2
 SENDER_IDLE_TIMEOUT = 5.0
 PROBE_TIMEOUT = 2.0
 MAX_IDENTIFIER_LENGTH = 63
+# A server such as uWSGI forks in C right after importing the application. Its children would deadlock on the GIL if
+# another thread were running at that moment, so the first wake-ups of the main thread are sent without one.
+INLINE_WAKEUPS = 10
 
 # Listeners share this advisory lock, so a sender that can take it knows that nobody listens.
 LISTENER_LOCK = int.from_bytes(b"rotb", "big")
@@ -55,6 +60,14 @@ SEND_WAKEUPS = Statement(
 REGISTER_LISTENER = Statement(f"SELECT pg_advisory_lock_shared({LISTENER_LOCK}, %s::int)")
 
 
+def _may_be_importing() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return threading.current_thread() is threading.main_thread()
+    return False
+
+
 class Sender:
     """Sends the wake-ups of one process from a background thread."""
 
@@ -64,14 +77,18 @@ class Sender:
         self.lock_key = crc32(channel.encode()) - 2**31
         self.id = secrets.token_hex(4)
         self._pending: set[str] = set()
+        self._post_count = itertools.count()
         self._has_work = ThreadEvent()
         self._thread = BackgroundThread("rota-postgres-sender", self._run, lambda: bool(self._pending))
 
     def post(self, address: str) -> None:
         """Schedule a wake-up."""
         self._pending.add(address)
-        self._has_work.set()
-        self._thread.start()
+        if next(self._post_count) < INLINE_WAKEUPS and _may_be_importing():
+            self._flush()
+        else:
+            self._has_work.set()
+            self._thread.start()
 
     @operation
     def send_probe(self, message: str) -> Steps[None]:
