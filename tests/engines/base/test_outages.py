@@ -15,7 +15,7 @@ import pytest
 
 import rota
 from support.proxy import Proxy, proxy
-from support.wait import PATIENCE, until
+from support.wait import FOREVER, PATIENCE, until
 
 
 def payloads(queue: Any) -> list[Any]:
@@ -95,7 +95,11 @@ def test_every_call_times_out_on_a_silent_server(network: Proxy) -> None:
         network.silent = True
         with pytest.raises(rota.OutcomeUnknown):
             tx.__exit__(None, None, None)
-        calls = [store.queues, lambda: store.listen("news"), lambda: rota.open(network.url, **timeouts)]
+        calls = [
+            store.queues,
+            lambda: store.listen("news"),
+            lambda: rota.open(network.url, connect_timeout=2, socket_timeout=FOREVER),
+        ]
         with ThreadPoolExecutor() as threads:
             for future in [threads.submit(call) for call in calls]:
                 assert isinstance(future.exception(PATIENCE), rota.EngineUnavailable)

@@ -78,7 +78,7 @@ def test_invalid_schema_names(schema: str) -> None:
     ],
 )
 def test_supported_servers(version: str, problem: str) -> None:
-    assert problem in str(find_problem(version, "UTF8", "on"))
+    assert problem in str(find_problem(version, "UTF8"))
 
 
 def test_non_unicode_database_is_refused(postgres_server: Server) -> None:
@@ -88,10 +88,3 @@ def test_non_unicode_database_is_refused(postgres_server: Server) -> None:
             rota.open(postgres_server.dsn("latin1"), migrate=True)
     finally:
         postgres_server.drop_database("latin1")
-
-
-def test_disabled_array_nulls_is_refused(postgres_url: str, alter_database: Callable[[str, str], None]) -> None:
-    alter_database(postgres_url, "SET array_nulls = off")
-
-    with pytest.raises(rota.EngineUnavailable, match=r"array_nulls is off.*ALTER DATABASE"):
-        rota.open(postgres_url)

@@ -121,12 +121,11 @@ def test_transaction_across_nodes_is_refused(cluster: Cluster) -> None:
 
 
 def test_node_that_may_evict_jobs_is_refused(cluster: Cluster) -> None:
-    """Each node is checked on first use."""
-    wrong = cluster.owner(PARTITION_SLOTS[0])
+    wrong = next(server for server in cluster.servers if server is not cluster.owner(STORE_SLOT))
     wrong.execute("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     try:
-        with pytest.raises(rota.EngineUnavailable, match=r"allkeys-lru.*noeviction"), rota.open(cluster.url()) as store:
-            store.queue("imports", partitions=16).enqueue("x")
+        with pytest.raises(rota.EngineUnavailable, match=r"allkeys-lru.*noeviction"):
+            rota.open(cluster.url())
     finally:
         wrong.execute("CONFIG", "SET", "maxmemory-policy", "noeviction")
 

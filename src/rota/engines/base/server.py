@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, ParamSpec, Protocol, TypeVar
+from typing import Any, ParamSpec, TypeVar
 
 from rota.core.clock import wall_clock
 from rota.core.units import MICROSECONDS
@@ -67,14 +67,3 @@ class ServerEngine:
         """Wait for running operations, then close all connections."""
         self.notifier.close()
         self.executor.close()
-
-
-class PartOwner(Protocol):
-    executor: Any
-    injected_now: Callable[[], int | None]
-
-
-class ServerPart:
-    def __init__(self, owner: Any, now: Any = None) -> None:
-        self.executor = owner.executor
-        self._now = now or owner.injected_now

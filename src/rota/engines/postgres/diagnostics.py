@@ -19,7 +19,7 @@ GENUINE_VERSION = re.compile(
     r"PostgreSQL (\d+)(\.\d+|devel|beta\d+|rc\d+)*( \((?!Greenplum|openGauss)[^)]*\))?"
     r"( on |, compiled by )(?!.*(Redshift|materialized))"
 )
-SERVER = Statement("SELECT version(), current_setting('server_encoding'), current_setting('array_nulls', true)")
+SERVER = Statement("SELECT version(), current_setting('server_encoding')")
 
 SETTINGS = (
     "server_version",
@@ -83,7 +83,7 @@ def check_server(connection: Connection, config: Config) -> None:
         raise EngineUnavailable(f"{config.url}: {problem}", lasting=True)
 
 
-def find_problem(version: str, encoding: str, array_nulls: str | None) -> str | None:
+def find_problem(version: str, encoding: str) -> str | None:
     """Return why Rota cannot use a server, if there is a reason."""
     match = GENUINE_VERSION.match(version)
     if match is None:
@@ -95,10 +95,6 @@ def find_problem(version: str, encoding: str, array_nulls: str | None) -> str | 
         return f"PostgreSQL {match[1]} is too old: Rota needs {MIN_MAJOR_VERSION} or newer"
     if encoding not in ENCODINGS:
         return f"the database's encoding {encoding} cannot store all characters: create it with ENCODING 'UTF8'"
-    if array_nulls == "off":
-        return (
-            "array_nulls is off, which corrupts NULL values: run ALTER DATABASE or ALTER ROLE ... SET array_nulls = on"
-        )
     return None
 
 

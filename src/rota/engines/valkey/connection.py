@@ -106,11 +106,16 @@ class Router:
 
     def node_for(self, key: str | bytes) -> Node:
         """Return the server that holds a key."""
-        client, name = self._client or self._create_client(), ""
-        if self._config.is_cluster:
-            node = client.get_node_from_key(key)
-            client, name = client.get_redis_connection(node), node.name
-        return self._nodes.get(name) or self._nodes.setdefault(name, Node(client.connection_pool, self._config))
+        client = self._client or self._create_client()
+        if not self._config.is_cluster:
+            return self._node("", client)
+        member = client.get_node_from_key(key)
+        return self._node(member.name, client.get_redis_connection(member))
+
+    def primaries(self) -> list[Node]:
+        """Return the primaries of a cluster."""
+        client = self._client or self._create_client()
+        return [self._node(member.name, client.get_redis_connection(member)) for member in client.get_primaries()]
 
     def reset(self) -> None:
         """Abandon the pools. Their connections close when they are garbage collected."""
@@ -134,6 +139,9 @@ class Router:
             node.close_idle()
         self._close_client()
 
+    def _node(self, name: str, client: Redis) -> Node:
+        return self._nodes.get(name) or self._nodes.setdefault(name, Node(client.connection_pool, self._config))
+
     def _create_client(self) -> Any:
         # Not under the lock: during an outage, each thread would wait for the timeouts of all others.
         client = create_client(self._config, self._errors)
@@ -153,8 +161,14 @@ class Router:
 
 def _handshake(custom: Callable[[Connection], None] | None, connection: Connection) -> None:
     """Log in and select the database. After a foreign exception, redis-py would pool the connection half set up."""
+    # redis-py has no public way to extend the connect timeout to the login.
+    sock = getattr(connection, "_sock", None)
     try:
+        if sock is not None:
+            sock.settimeout(connection.socket_connect_timeout)
         (custom or type(connection).on_connect)(connection)
+        if sock is not None:
+            sock.settimeout(connection.socket_timeout)
     except BaseException as error:
         connection.disconnect()
         if isinstance(error, Exception) and not isinstance(error, (RotaError, *DRIVER_ERRORS)):

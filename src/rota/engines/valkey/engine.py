@@ -53,6 +53,7 @@ class ValkeyEngine(ServerEngine):
         self.notifier = ValkeyNotifier(config, errors, self.executor)
         self._renewer = LockRenewer()
         try:
+            self.executor.connect()
             self._server_time()  # Connect first, so that the handshake does not skew the clock offset.
             self.clock.synchronize(self._server_time)
             self._check_store()

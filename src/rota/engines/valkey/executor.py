@@ -11,6 +11,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -100,6 +101,15 @@ class ValkeyExecutor(PoolExecutor):
                     raise self._errors.refused(error) from self._errors.cause(error)
             back_off(attempt)
             attempt += 1
+
+    def connect(self) -> None:
+        """Connect to the servers and check them. An unreachable cluster node is checked on first use instead."""
+        node, connection = self.acquire()
+        node.release(connection, disconnect=False)
+        if self._config.is_cluster:
+            for node in self._router.get().primaries():
+                with suppress(*DRIVER_ERRORS):
+                    node.release(node.acquire(), disconnect=False)
 
     def reset(self) -> None:
         """Replace the connection pools."""
