@@ -13,7 +13,7 @@ import pytest
 
 import rota
 
-from .programs import Response, Example, free_port, http, until
+from .programs import Example, Response, free_port, http, until
 
 APP = "uvicorn shop:app --port 8000"
 WORKER = "rota run shop"

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from .programs import Response, Example, free_port, http, until
+from .programs import Example, Response, free_port, http, until
 
 APP = "uvicorn app:app --port 8000"
 WORKER = "rota run app"

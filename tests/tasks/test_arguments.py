@@ -388,11 +388,12 @@ def test_a_datetime_keeps_its_offset_but_not_its_zone(app: rota.App) -> None:
         (pydantic.SecretStr, pydantic.SecretStr("x"), "asterisks"),
         (pydantic.PositiveInt, 0, "greater than 0"),
         (Change, {"name": "Ada"}, "convert it to Change"),
+        (Booking, Booking(day=date(2026, 1, 1), ticket=b"\xff"), "ticket: .*ser_json_bytes"),
         (Point, Point(1), "dataclass or pydantic model"),
     ],
 )
 def test_values_that_would_change_are_rejected(app: rota.App, annotation: Any, value: Any, advice: str) -> None:
-    with pytest.raises(TypeError, match=f"echo: value: .*{advice}"):
+    with pytest.raises(TypeError, match=f"echo: value.*{advice}"):
         received(app, annotation, value)
 
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 try:
     import sentry_sdk
-    from sentry_sdk.utils import event_from_exception
 except ImportError as error:
     raise ImportError("rota.contrib.sentry needs the Sentry SDK: pip install 'rota[sentry]'") from error
 
@@ -77,9 +76,7 @@ def _report_if_fatal(job: CurrentJob, error: BaseException) -> None:
     if not _is_fatal(job, error):
         return
     cause = (error.__cause__ or error) if isinstance(error, Fail | Retry) else error
-    options = sentry_sdk.get_client().options
-    event, hint = event_from_exception(cause, options or None, mechanism={"type": "rota", "handled": False})
-    sentry_sdk.capture_event(event, hint)
+    sentry_sdk.capture_exception(cause)
     vars(error)[_REPORTED] = vars(cause)[_REPORTED] = True
     if multiprocessing.parent_process() is not None:
         # A child process may be killed or recycled before the SDK's background thread has sent the event.

@@ -9,6 +9,7 @@ import copy
 import dataclasses
 import json
 import math
+import pathlib
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, time
@@ -125,6 +126,7 @@ class Serializer:
             ).decode()
         except ValueError as error:
             _check_scalars(value)
+            _check_model_bytes(value)
             raise ValidationError((), str(error)) from error
 
     def _serialize_with_unset(self, value: Any, unset: dict[str, list[str]]) -> str:
@@ -321,7 +323,7 @@ def _is_equal(sent: Any, received: Any) -> bool:
 
 
 def _describe_change(sent: Any, received: Any) -> str:
-    given, actual = type(sent).__name__, type(received).__name__
+    given, actual = ("Path" if isinstance(value, pathlib.Path) else type(value).__name__ for value in (sent, received))
     if received == object.__repr__(sent):
         return f"{given} cannot be stored: pass an ID or plain data instead"
     if isinstance(sent, pydantic.SecretStr | pydantic.SecretBytes | pydantic.Secret):
@@ -330,6 +332,17 @@ def _describe_change(sent: Any, received: Any) -> str:
     if given != actual:
         return f"{change}: convert it to {actual}, or annotate it as exactly {given}"
     return f"{change}: annotate its exact type, and make sure that validating it again does not change it"
+
+
+def _check_model_bytes(value: Any) -> None:
+    """Raise a ValidationError for binary data in a model that stores bytes as UTF-8, which is pydantic's default."""
+    for path, model in _find_models(value):
+        if model.model_config.get("ser_json_bytes", "utf8") != "utf8":
+            continue
+        for name, field in model:
+            if isinstance(field, bytes) and field.decode(errors="ignore").encode() != field:
+                advice = 'binary data needs ser_json_bytes="base64" and val_json_bytes="base64" in the model_config'
+                raise ValidationError((f"{path}.{name}".lstrip("."),), advice) from None
 
 
 def _check_scalars(value: Any, path: Path = ()) -> None:

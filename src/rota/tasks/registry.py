@@ -1,6 +1,5 @@
 """The registry: everything that an app defines, and all that its worker knows about it."""
 
-# Registries read each other's fields as they walk the tree.
 
 from __future__ import annotations
 

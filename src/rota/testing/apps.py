@@ -120,8 +120,6 @@ class _StoredSpec(JobSpec[Any]):
     def __eq__(self, other: object) -> bool:
         return isinstance(other, JobSpec) and self._key(self) == self._key(other)
 
-    __hash__ = None
-
     def _key(self, spec: JobSpec[Any]) -> tuple[Any, ...]:
         if spec.delay is None and spec.run_at is not None:
             ready_at = units.instant(spec.run_at, "run_at")

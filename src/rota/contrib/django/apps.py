@@ -44,6 +44,7 @@ def migrate(using: str, verbosity: int = 1, stdout: Any = None, plan: Any = None
             continue
         if verbosity >= 1:
             print(f"  Migrating Rota's tables in {using!r}", file=stdout)
-        with rota.open(url, **config.store_options | {"migrate": True}) as store:
+        options: dict[str, Any] = config.store_options | {"migrate": True}
+        with rota.open(url, **options) as store:
             if is_test_flush:
                 store.session.engine.transfer.clear()

@@ -34,7 +34,8 @@ class DjangoTransactions:
 
     async def asubmit(self, store: Store, write: Callable[[Any], T]) -> T:
         """Call `submit` in the thread where Django runs this async task's queries."""
-        return await sync_to_async(lambda: self.submit(store, write))()
+        value: T = await sync_to_async(lambda: self.submit(store, write))()
+        return value
 
     def joinable_connection(self, store: Store) -> Any:
         """Return Django's connection to the store's database if it is in a transaction, otherwise None."""
