@@ -60,7 +60,7 @@ def test_retries_continue_until_success(make: Callable[..., Project], caplog: py
     assert result.started_at < result.last_attempted_at == result.finished_at
     assert result.worker_ids == [ANY] * 3
     # The log names the exception of the task, not the Retry around it.
-    failed = [record for record in caplog.records if record.getMessage().startswith("handler_failed")]
+    failed = [record for record in caplog.records if record.getMessage().startswith("job_failed")]
     assert [vars(record)["error"] for record in failed] == ["Refused"] * 2
 
 

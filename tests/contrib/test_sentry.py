@@ -14,6 +14,7 @@ from support.scripts import run_python, write_files
 MONITORING = """
 import json
 import rota.contrib.sentry, sentry_sdk
+from sentry_sdk.integrations.logging import LoggingIntegration
 from shop import app
 
 class FileTransport(sentry_sdk.transport.Transport):
@@ -22,7 +23,9 @@ class FileTransport(sentry_sdk.transport.Transport):
             with open("events.jsonl", "a") as file:
                 file.write(json.dumps(event) + "\\n")
 
-sentry_sdk.init("http://key@127.0.0.1/1", transport=FileTransport, auto_enabling_integrations=False)
+sentry_sdk.init(
+    "http://key@127.0.0.1/1", transport=FileTransport, auto_enabling_integrations=False, integrations=[%s]
+)
 rota.contrib.sentry.install(app)
 """
 SHOP = """
@@ -75,11 +78,11 @@ def main():
 """
 
 
-@pytest.fixture(scope="module")
-def events(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[Any]]:
+@pytest.fixture(scope="module", params=["", "LoggingIntegration(event_level=40)"], ids=["default", "log-events"])
+def events(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[Any]]:
     """The events of one worker run, by task."""
     directory: Path = tmp_path_factory.mktemp("sentry")
-    write_files(directory, {"shop.py": SHOP, "monitoring.py": MONITORING})
+    write_files(directory, {"shop.py": SHOP, "monitoring.py": MONITORING % request.param})
     run_python(directory, "-c", "import monitoring, shop; shop.main()")
     by_task: dict[str, list[Any]] = {}
     for event in map(json.loads, (directory / "events.jsonl").read_text().splitlines()):

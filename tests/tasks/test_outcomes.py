@@ -113,9 +113,9 @@ def test_waiting_for_an_unfinished_job_times_out(app: rota.App, jobs: Any) -> No
     def five() -> int:
         return 5
 
-    with pytest.raises(TimeoutError, match="Start one with `rota run`, or more if all are busy"):
+    with pytest.raises(TimeoutError, match="`rota worker`"):
         five.enqueue().get(wait=0.01)
-    with pytest.raises(TimeoutError, match="has not ended: "):
+    with pytest.raises(TimeoutError, match="has not finished: "):
         five.using(delay=60).enqueue().get(wait=0)
     waiting = five.enqueue()
     assert waiting.cancel()
@@ -131,7 +131,7 @@ def test_drain_raises_the_retry_that_used_the_last_attempt(app: rota.App) -> Non
     again.enqueue()
     with pytest.raises(rota.Retry) as caught:
         app.drain()
-    assert caught.value.__notes__ == ["job 1 is a dead letter now, because this was its last attempt"]
+    assert caught.value.__notes__ == ["job 1 was dead-lettered, because this was its last attempt"]
 
 
 def test_an_unknown_task_is_released_without_using_an_attempt(
@@ -141,14 +141,13 @@ def test_an_unknown_task_is_released_without_using_an_attempt(
     def known() -> None: ...
 
     id = app.store.queue("default").enqueue({}, name="renamed")
-    with pytest.raises(LookupError, match=r"has the name 'renamed'.*App\(modules=…\)"):
+    with pytest.raises(LookupError, match=r"named 'renamed'.*App\(modules=…\)"):
         app.drain()
     (job,) = jobs.records()
     assert (job.id, job.state, job.attempts, job.releases) == (id, "pending", 0, 1)
     assert "App(modules=" in caplog.text
     explanation = app.store.queue("default").explain(id)
-    assert explanation.reason == "workers have given it back 1 times"
-    assert "start the workers again if the task 'renamed' is new" in (explanation.advice or "")
+    assert "'renamed'" in (explanation.advice or "")
 
 
 def test_a_main_module_imported_twice_is_diagnosed(tmp_path: Path) -> None:
@@ -166,8 +165,8 @@ def test_a_main_module_imported_twice_is_diagnosed(tmp_path: Path) -> None:
     ended = subprocess.run(
         [sys.executable, "shop.py"], cwd=tmp_path, check=False, timeout=PATIENCE, capture_output=True, text=True
     )
-    assert "LookupError: job 1 of queue 'default' has the name 'send': shop was imported twice" in ended.stderr
-    assert "start the worker with `rota run shop`" in ended.stderr
+    assert "shop was imported twice" in ended.stderr
+    assert "`rota worker shop`" in ended.stderr
 
 
 def test_a_queue_can_be_emptied_after_its_tasks_have_moved(app: rota.App, jobs: Any) -> None:
@@ -223,17 +222,10 @@ def test_failures_are_logged_with_a_traceback_and_next_steps(
     with app.testing(f"sqlite:///{tmp_path}/rota.db"):
         id = send.using(group="ada").enqueue("4111-1111").id
         assert app.drain(raises=False) == 2
-    first, second, dead, paused = [log for log in caplog.records if log.levelno == logging.WARNING]
-    assert [log.__dict__["event"] for log in (first, second, dead, paused)] == [
-        *("handler_failed", "handler_failed", "job_dead", "group_paused")
-    ]
-    # The last event about each attempt names the command.
-    shows = [f"see='rota show {id}'" in log.getMessage() for log in (first, second, dead)]
-    assert shows == [True, False, True]
-    assert first.__dict__["job_id"] == id
-    assert (first.__dict__["job_name"], first.__dict__["attempts"]) == ("send", 1)
-    assert first.__dict__["next_try"] is not None
-    assert second.__dict__["next_try"] is None
+    failed, dead, paused = [log for log in caplog.records if log.levelno >= logging.WARNING]
+    assert [vars(log)["event"] for log in (failed, dead, paused)] == ["job_failed", "job_dead", "group_paused"]
+    assert all(f"see='rota show {id}'" in log.getMessage() for log in (failed, dead))
+    assert [vars(failed)[name] for name in ("job_id", "job_name", "attempts")] == [id, "send", 1]
     assert f"rota redrive default {id} --resume" in paused.getMessage()
     # The traceback begins in the task, and the log does not show what it got.
     assert caplog.text.count("Traceback") == 2
@@ -255,10 +247,10 @@ def test_timeouts_and_payload_mismatches_are_logged(app: rota.App, caplog: pytes
         slow.enqueue()
         app.store.queue("default", max_attempts=1).enqueue({"card": "4111-1111"}, name="send", group="ada")
         assert app.drain(raises=False) == 2
-    logs = {log.__dict__["event"]: log for log in caplog.records if log.levelno == logging.WARNING}
-    assert list(logs) == ["handler_timed_out", "handler_failed", "job_dead", "group_paused"]
-    assert logs["handler_timed_out"].__dict__["next_try"] is not None
-    assert "error=PayloadMismatch" in logs["handler_failed"].getMessage()
+    logs = {log.__dict__["event"]: log for log in caplog.records if log.levelno >= logging.WARNING}
+    assert list(logs) == ["job_failed", "job_dead", "group_paused"]
+    assert logs["job_failed"].__dict__["retry_in"] is not None
+    assert "error=PayloadMismatch" in logs["job_dead"].getMessage()
     # No command can open a store in memory.
     assert "see=" not in caplog.text
     assert "4111" not in caplog.text

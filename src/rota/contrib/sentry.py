@@ -5,6 +5,7 @@ from __future__ import annotations
 import multiprocessing
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 try:
@@ -46,19 +47,28 @@ def install(app: App) -> None:
         ```
     """
     registry = app._registry
+    if _MIDDLEWARE in registry.middleware(None):
+        return
     registry.add_outermost_middleware(_MIDDLEWARE)
     registry.add_setup_module(sys._getframe(1).f_globals["__name__"])
+    app.on_dead(_report_if_missed)
     sentry_sdk.get_global_scope().add_event_processor(_process_worker_log)
 
 
-def _job_scope() -> Iterator[None]:
-    job = current_job()
+@contextmanager
+def _isolated(job: CurrentJob) -> Iterator[None]:
     with sentry_sdk.isolation_scope() as scope:
         scope.clear_breadcrumbs()
         scope.set_new_propagation_context()
         scope.set_transaction_name(job.name or job.queue or "", source="task")
         scope.set_tags(_tags(job.id, job.name, job.queue))
         scope.set_context("job", {"group": job.group, "attempts": job.attempts, "max_attempts": job.max_attempts})
+        yield
+
+
+def _job_scope() -> Iterator[None]:
+    job = current_job()
+    with _isolated(job):
         try:
             yield
         except Exception as error:
@@ -77,7 +87,7 @@ def _report_if_fatal(job: CurrentJob, error: BaseException) -> None:
         return
     cause = (error.__cause__ or error) if isinstance(error, Fail | Retry) else error
     sentry_sdk.capture_exception(cause)
-    vars(error)[_REPORTED] = vars(cause)[_REPORTED] = True
+    vars(error)[_REPORTED] = vars(cause)[_REPORTED] = "middleware"
     if multiprocessing.parent_process() is not None:
         # A child process may be killed or recycled before the SDK's background thread has sent the event.
         sentry_sdk.flush(_FLUSH_TIMEOUT_SECONDS)
@@ -93,15 +103,24 @@ def _is_fatal(job: CurrentJob, error: BaseException) -> bool:
     return task is not None and not isinstance(error, Retry) and task.options.is_final(error)
 
 
-def _process_worker_log(event: Event, hint: Hint) -> Event | None:
-    """Handle the worker's log record for a dead letter, which Sentry's logging integration turns into an event.
+def _report_if_missed(job: CurrentJob, error: BaseException) -> None:
+    """Capture an error that the middleware did not see, such as a timeout or a crash."""
+    if _claim_report(error, "hook"):
+        with _isolated(job):
+            sentry_sdk.capture_exception(error)
 
-    It is a duplicate if the middleware saw the error, and the only report after a timeout or a crash.
-    """
+
+def _claim_report(error: BaseException, reporter: str) -> bool:
+    """Return whether this reporter is the first to get to the error. They may run in different threads."""
+    return bool(vars(error).setdefault(_REPORTED, reporter) == reporter)
+
+
+def _process_worker_log(event: Event, hint: Hint) -> Event | None:
+    """Avoid a second event from the worker's `job_dead` record, if the SDK turns error logs into events."""
     record = hint.get("log_record")
     if record is None or not record.name.startswith("rota.") or getattr(record, "event", None) != "job_dead":
         return event
-    if record.exc_info and hasattr(record.exc_info[1], _REPORTED):
+    if record.exc_info and not _claim_report(record.exc_info[1], "log"):
         return None
     fields = vars(record)
     event.setdefault("tags", {}).update(_tags(fields["job_id"], fields.get("job_name"), fields["queue"]))

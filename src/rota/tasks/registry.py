@@ -1,6 +1,5 @@
 """The registry: everything that an app defines, and all that its worker knows about it."""
 
-
 from __future__ import annotations
 
 import logging
@@ -111,10 +110,9 @@ class Registry:
         self.add_setup_module(resource.__module__)
 
     def add_outermost_middleware(self, middleware: Resource[Any]) -> None:
-        """Register middleware that wraps all other middleware, unless it is already registered."""
-        if middleware not in self._middleware:
-            self._middleware.insert(0, middleware)
-            self._record_change()
+        """Register middleware that wraps all other middleware."""
+        self._middleware.insert(0, middleware)
+        self._record_change()
 
     def add_hook(self, name: HookName, hook: Hook) -> None:
         """Register a hook. Raise TypeError if its signature is wrong."""

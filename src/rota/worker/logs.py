@@ -127,6 +127,9 @@ def _describe_error(execution: Execution) -> tuple[str | None, BaseException | N
     error = execution.decision.exception
     if error is None:
         return None, None
+    if isinstance(error, Retry | Fail) and error.__cause__ is not None and "\n" in (error.reason or ""):
+        # The reason is the cause's traceback, which would otherwise be logged three times.
+        error = error.__cause__
     summary = type(error).__name__
     if isinstance(error, UnreadablePayload | PayloadMismatch):
         redacted = type(error)("details omitted because they may quote the payload: see the job's last error")
