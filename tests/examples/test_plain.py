@@ -23,4 +23,4 @@ def test_all_jobs_run_and_events_stay_ordered(example: Callable[[str], Example])
     for order in ("order-1", "order-2"):
         assert [line for line in lines() if line.startswith(order)] == [f"{order} {event}" for event in EVENTS]
     assert {line for line in lines() if not line.startswith("order")} == MAILS
-    assert worker.output.count("handler_failed") == 2
+    assert worker.output.count("job_failed") == 2

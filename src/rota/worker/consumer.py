@@ -140,8 +140,10 @@ class Consumer:
 
     def _settlement(self, execution: Execution) -> Settlement:
         claim, decision = execution.claim, execution.decision
+        if decision.result is not None:
+            return Settlement(claim, "ack", result=_encode_result(execution))
         if decision.outcome == "ack":
-            return Settlement(claim, "ack", result=None if decision.result is None else _encode_result(execution))
+            return Settlement(claim, "ack")
         if decision.outcome == "retry" and decision.delay is None:
             decision.delay = units.seconds(rules.backoff(claim.backoff, claim.attempts, self._session.rng.random()))
         delay = None if decision.delay is None else round(decision.delay * units.MICROSECONDS)

@@ -21,7 +21,7 @@ from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources, open_resources
 from rota.worker import django
 from rota.worker.errors import UnknownTask, UnreadablePayload, unwrap_group
-from rota.worker.policy import Decision, decide_error, defer
+from rota.worker.policy import ACK, Decision, decide_error, defer
 
 ExecutorKind = Literal["thread", "asyncio", "process"]
 
@@ -60,7 +60,7 @@ class Handler:
                 job.returned = self._check_result(self.call(job))
         except BaseException as error:
             return self._decide(error)
-        return Decision("ack", result=job.returned)
+        return ACK if job.returned is None else Decision("ack", result=job.returned)
 
     async def arun(self, job: Any) -> Decision:
         """Run an async handler. The caller provides a fresh asyncio task."""
@@ -73,7 +73,7 @@ class Handler:
                 job.returned = self._check_result(await self.call(job))
         except BaseException as error:
             return self._decide(error)
-        return Decision("ack", result=job.returned)
+        return ACK if job.returned is None else Decision("ack", result=job.returned)
 
     def _decide(self, error: BaseException) -> Decision:
         if isinstance(error, MemoryError):

@@ -5,10 +5,9 @@ from __future__ import annotations
 import copy
 import sys
 import threading
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from functools import partial
 
 from rota.core import units
 from rota.core.clock import monotonic
@@ -40,8 +39,13 @@ class Histogram:
         self.total = 0.0
 
     def observe(self, values: Sequence[float]) -> None:
-        """Add values."""
-        self.counts.update(map(partial(bisect_left, self.bounds), values))
+        """Add sorted values, a bucket at a time."""
+        start = 0
+        while start < len(values):
+            bucket = bisect_left(self.bounds, values[start])
+            end = bisect_right(values, self.bounds[bucket]) if bucket < len(self.bounds) else len(values)
+            self.counts[bucket] += end - start
+            start = end
         self.total += sum(values)
 
     def copy(self) -> Histogram:
@@ -74,8 +78,10 @@ class TaskMetrics:
             if execution.duration is not None and execution.outcome != "release":
                 claim = execution.claim
                 durations.append(execution.duration)
-                waits.append((claim.claimed_at - max(claim.run_at, claim.enqueued_at)) / units.MICROSECONDS)
-        self.waits.observe(waits)
+                ready_at = claim.run_at if claim.run_at > claim.enqueued_at else claim.enqueued_at
+                waits.append((claim.claimed_at - ready_at) / units.MICROSECONDS)
+        durations.sort()
+        self.waits.observe(sorted(waits))
         self.durations.observe(durations)
         self.fine_durations.observe(durations)
 

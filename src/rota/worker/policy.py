@@ -34,6 +34,10 @@ class Decision:
     """For logs and hooks. Only `error` is stored."""
 
 
+ACK = Decision("ack")
+"""Shared by all jobs that succeed without a result."""
+
+
 def decide_error(error: BaseException, *, is_final: bool = False) -> Decision:
     """Decide how to settle a job whose handler raised. Even `SystemExit` only ends the attempt."""
     try:

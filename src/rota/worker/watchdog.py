@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 
 from rota.core.clock import monotonic
 from rota.worker.dispatcher import Dispatcher
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.logs import INFO, WARNING, log, log_job
-from rota.worker.policy import Decision
 from rota.worker.service import Service
 
-INTERVAL = 0.25
+MIN_INTERVAL, MAX_INTERVAL = 0.01, 0.25
 MAX_BUFFER_WAIT = 0.25
 MAX_START_WAIT = 1.0
 # Seconds that a cancelled async handler has to unwind before it is abandoned.
@@ -51,8 +50,11 @@ class Watchdog(Service):
         shortest_lease = min(dispatcher.consumer.visibility for dispatcher in dispatchers)
         self._stall_threshold = min(max(shortest_lease / 3, 0.5), 5.0)
         self._finished_during_stall: set[str] = set()
-        events.job_started.subscribe(self._on_started)
-        events.job_returned.subscribe(self._on_returned)
+        events.jobs_settled.subscribe(self._on_settled)
+        # Every job must be seen at least once before its timeout.
+        configs = [dispatcher.consumer.config for dispatcher in dispatchers]
+        timeouts = [handler.timeout for config in configs for handler in (*config.tasks.values(), *config.handlers)]
+        self._interval = max(min([MAX_INTERVAL, *filter(None, timeouts)]), MIN_INTERVAL)
 
     def step(self) -> float:
         """Run all checks, and return the time until the next one."""
@@ -61,26 +63,21 @@ class Watchdog(Service):
             self._log_stall(now - self._next_check)
         else:
             self._check_store_calls(now)
-        self._next_check = now + INTERVAL
+        self._next_check = now + self._interval
         self._stalled_after = self._next_check + self._stall_threshold
         for dispatcher in self._dispatchers:
             if dispatcher.running or dispatcher.buffer:
                 self._check_queue(dispatcher, now)
         return max(self._next_check - monotonic(), 0)
 
-    def _on_started(self, execution: Execution) -> None:
-        timeout = execution.handler.timeout
-        if timeout is not None and monotonic() + timeout < self._next_check:
-            self.wake()
-
-    def _on_returned(self, execution: Execution, decision: Decision) -> None:
-        # The culprit of a stall often returns before this service gets to run again.
+    def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
+        # The culprit of a stall may be settled before this service gets to run again.
         if monotonic() > self._stalled_after:
-            self._finished_during_stall.add(_task_name(execution))
+            self._finished_during_stall.update(_started_tasks(executions))
 
     def _log_stall(self, seconds: float) -> None:
-        running = {_task_name(execution) for queue in self._dispatchers for execution in list(queue.running)}
-        tasks = sorted(running | self._finished_during_stall)
+        leases = [execution for dispatcher in self._dispatchers for execution in list(dispatcher.consumer.leases)]
+        tasks = sorted(_started_tasks(leases) | self._finished_during_stall)
         self._finished_during_stall.clear()
         log(WARNING, "worker_stalled", seconds=round(seconds, 1), tasks=tasks, hint=STALL_HINT)
 
@@ -122,5 +119,5 @@ class Watchdog(Service):
                 self._on_fatal(RuntimeError(message))
 
 
-def _task_name(execution: Execution) -> str:
-    return execution.claim.name or execution.handler.label
+def _started_tasks(executions: Sequence[Execution]) -> set[str]:
+    return {execution.claim.name or execution.handler.label for execution in executions if execution.started_at}

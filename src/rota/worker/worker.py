@@ -105,7 +105,9 @@ class Worker:
         for name, consumer in consumers.items():
             limit = consumer.config.max_processes
             process = ProcessExecutor(self._processes, limit, self._threads, self.events, self._fail, self._admit)
-            self._dispatchers[name] = Dispatcher(consumer, {**shared, "process": process}, self._admit, self._completer.put)
+            self._dispatchers[name] = Dispatcher(
+                consumer, {**shared, "process": process}, self._admit, self._completer.put
+            )
 
     def _create_services(self, store: Store) -> None:
         session, names, turnstile = store.session, list(self._dispatchers), Turnstile()
@@ -167,8 +169,8 @@ class Worker:
 
     def finish(self, reason: StopReason = "requested") -> None:
         """Stop claiming, and exit once the claimed jobs are done, however long that takes."""
-        # Any other reason overrides recycling, after which the caller would start a new worker.
-        if self.stop_reason in (None, "max_jobs", "max_memory"):
+        # An explicit stop overrides recycling, after which the caller would start a new worker.
+        if self.stop_reason is None or (self.stop_reason in ("max_jobs", "max_memory") and reason != "burst"):
             self.stop_reason = reason
         self._fetcher.is_enabled = False
         self._stop_requests.put(None)
@@ -240,7 +242,6 @@ class Worker:
             self._resume_run()
 
     def _start(self) -> None:
-        self.state = "working"
         log(INFO, "worker_started", worker_id=self._options.worker_id, queues=list(self._dispatchers))
         for name, dispatcher in self._dispatchers.items():
             config = dispatcher.consumer.config
@@ -249,6 +250,7 @@ class Worker:
             log(INFO, "queue_registered", queue=name, concurrency=config.concurrency, tasks=sorted(tasks))
         for schedule in self._registry.schedules():
             log(INFO, "schedule_registered", schedule=schedule.name, when=str(schedule.when))
+        self.state = "working"
         # A burst worker does its maintenance when it runs out of jobs.
         maintenance = [] if self._options.burst else self._maintenance
         # The fetcher starts last, because claimed jobs need all the other services.

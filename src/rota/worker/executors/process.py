@@ -79,7 +79,7 @@ class ChildProcess:
                     raise ProcessStartError(f"a child process did not start within {START_TIMEOUT:g} s")
         except EOFError:
             status = self._describe_exit()
-            if (self._process.exitcode or 0) < 0:
+            if execution.interruption or -(self._process.exitcode or 0) in child.STOP_SIGNALS:
                 # Not a broken import: until it has started, a child also receives the terminal's Ctrl-C.
                 raise
             hint = "see its output on stderr"
