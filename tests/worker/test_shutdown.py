@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker import runner
+from rota.worker import signals
 from support.wait import FOREVER, PATIENCE, not_hanging, until
 from support.workers import (
     ANY_ENGINE,
@@ -314,7 +314,7 @@ def test_signal_is_forwarded_to_the_embedding_server(store: rota.Store) -> None:
 
 @MEMORY
 def test_duplicated_signal_does_not_end_the_grace_period(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "DUPLICATE_SIGNAL_WINDOW", 1)
+    monkeypatch.setattr(signals, "DUPLICATE_WINDOW", 1)
     worker, done = HandlerApp(store), list[Any]()
 
     @worker.handles("q")

@@ -25,9 +25,6 @@ from rota.worker.metrics import TaskKey, TaskMetrics
 from rota.worker.threads import call_in_daemon_thread
 from rota.worker.worker import Worker
 
-# An init process such as dumb-init may repeat a signal that the worker also received directly.
-DUPLICATE_SIGNAL_WINDOW = 0.05
-
 
 class Runner:
     """Implements the worker methods of `App`, which documents them. An app has one runner per process."""
@@ -168,7 +165,7 @@ class Runner:
         return {} if worker is None else worker.metrics.snapshot()
 
     def _on_signal(self, number: int) -> None:
-        if self.received_signals and monotonic() - self._last_signal_at < DUPLICATE_SIGNAL_WINDOW:
+        if self.received_signals and monotonic() - self._last_signal_at < signals.DUPLICATE_WINDOW:
             return
         self._last_signal_at = monotonic()
         self.received_signals.append(number)

@@ -14,6 +14,9 @@ from rota.core import forks
 from rota.tasks.context import running_job
 from rota.worker.errors import Interrupted
 
+# An init process such as dumb-init may repeat a signal that the worker also received directly.
+DUPLICATE_WINDOW = 0.05
+
 # Several apps can run on one event loop. Only the main thread changes these lists.
 _listeners: list[Callable[[int], None]] = []
 _installed: list[_SignalHandler] = []

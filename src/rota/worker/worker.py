@@ -17,7 +17,7 @@ from rota.client._sync.store import Store
 from rota.core.clock import monotonic
 from rota.tasks.registry import Registry, running_app
 from rota.tasks.resources import run_on_loop
-from rota.worker import event_loop
+from rota.worker import event_loop, signals
 from rota.worker.completer import Completer
 from rota.worker.config import QueueConfig, WorkerOptions
 from rota.worker.consumer import Consumer
@@ -261,6 +261,9 @@ class Worker:
         self.state = "stopping"
         for service in (self._fetcher, *self._maintenance):
             service.stop()
+        if self.stop_reason == "signal":
+            # A signal sent in response to the next log line must not be mistaken for a duplicate.
+            time.sleep(signals.DUPLICATE_WINDOW)
         log(INFO, "worker_stopping", reason=self.stop_reason, running=len(self._running()), grace=self._options.grace)
         # A claim that is in flight may still deliver jobs.
         self._fetcher.join(min(monotonic() + JOIN_TIMEOUT, self._grace_ends_at))
