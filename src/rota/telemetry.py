@@ -30,22 +30,6 @@ def is_enabled() -> bool:
 
 
 @contextmanager
-def enqueue(queue: str, jobs: Sequence[NewJob]) -> Iterator[ProducerSpan]:
-    """Trace an enqueue, if tracing is enabled. Store the span's `jobs`, which carry the trace context."""
-    span = ProducerSpan(jobs)
-    if not is_enabled():
-        yield span
-        return
-    span.start(queue)
-    try:
-        yield span
-    except BaseException as error:
-        span.end(error, type(error).__qualname__)
-        raise
-    span.end(None, None)
-
-
-@contextmanager
 def process(
     queue: str,
     claim: Claim,
@@ -124,13 +108,23 @@ class _JobSpan:
 
 
 class ProducerSpan(_JobSpan):
-    """The span around storing jobs."""
+    """A context manager that traces an enqueue, if tracing is enabled. Store its `jobs`, which carry the context."""
 
-    def __init__(self, jobs: Sequence[NewJob]) -> None:
+    def __init__(self, queue: str, jobs: Sequence[NewJob]) -> None:
+        self._queue = queue
         self.jobs = jobs
 
+    def __enter__(self) -> ProducerSpan:
+        if is_enabled():
+            self.start()
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, error: BaseException | None, traceback: object) -> None:
+        if self._span is not None:
+            self.end(error, None if error_type is None else error_type.__qualname__)
+
     @_log_errors()
-    def start(self, queue: str) -> None:
+    def start(self) -> None:
         """Start the span and add its context to the jobs' headers."""
         from opentelemetry import propagate, trace
 
@@ -138,7 +132,7 @@ class ProducerSpan(_JobSpan):
             "messaging.operation.type": "send",
             "messaging.batch.message_count": len(self.jobs) if len(self.jobs) > 1 else None,
         }
-        self._start("enqueue", queue, attributes, None, kind=trace.SpanKind.PRODUCER)
+        self._start("enqueue", self._queue, attributes, None, kind=trace.SpanKind.PRODUCER)
         carrier: dict[str, str] = {}
         propagate.inject(carrier)
         if carrier:

@@ -99,7 +99,7 @@ def test_groups_say_what_explain_says_about_them(cli: Cli, store: rota.Store) ->
 
     _, ada, bob, cid = cli.ok("groups", "orders").out.splitlines()
     assert ada.endswith("its group already runs 1 of 1 jobs, behind job 1")
-    assert bob.endswith("it waits for its next attempt (next job in 10d)")
+    assert bob.endswith("it is waiting for its next attempt (next job in 10d)")
     assert "it" not in cid
 
 
@@ -210,7 +210,7 @@ def test_explain_names_the_dead_job_that_paused_its_group(cli: Cli, store: rota.
     for words in ((str(waiting),), ("--group", "a (b)")):
         explained = " ".join(cli.ok("explain", "q", *words).out.split())
         assert "its group is paused: job 1 died: failed" in explained
-        assert "`rota redrive q 1`, unless it may be left out, then" in explained
+        assert "`rota redrive q 1`, unless it can be skipped, then" in explained
         assert "`rota resume q --group 'a (b)'`" in explained
 
 

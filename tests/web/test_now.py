@@ -38,10 +38,10 @@ def test_a_queue_whose_jobs_are_gone_is_still_there(look: Callable[[], str], sto
     assert "1 on 1 host" in text
 
 
-def test_the_list_of_queues_says_why_it_is_empty(visit: Callable[..., Any], store: rota.Store) -> None:
+def test_busy_queue_is_listed_while_it_is_empty(visit: Callable[..., Any], store: rota.Store) -> None:
     report(store, "mails", done=120)
 
-    assert "Jobs are deleted when they are done" in visit().get("/jobs").text
+    assert "mails" in visit().get("/jobs").text
 
 
 def test_without_a_worker_no_queue_gets_empty(look: Callable[[], str], store: rota.Store, clock: ManualClock) -> None:

@@ -107,7 +107,7 @@ def test_a_job_says_why_it_does_not_run(browser: Browser, store: rota.Store, clo
     frame = 'File "/srv/shop/images.py", line 58, in resize'
     claim.retry(f"Traceback (most recent call last):\n  {frame}\nOSError: cut", 60)
     failed = text_of(browser.get(f"/jobs/{first}?queue=images").text)
-    assert "because it waits for its next attempt." in failed
+    assert "because it is waiting for its next attempt." in failed
     assert "1 OSError cut resize, shop/images.py:58" in failed
     assert f"rota run-now images {first} Run it now…" in failed
 

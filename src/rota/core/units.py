@@ -88,7 +88,7 @@ def priority(value: int, name: str = "priority") -> int:
 
 
 def _from_number(value: object, name: str, accepted: str) -> int:
-    if isinstance(value, bool) or not isinstance(value, int | float):
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise TypeError(f"{name} must be {accepted}, got {value!r}")
     if isinstance(value, int):
         return value * MICROSECONDS

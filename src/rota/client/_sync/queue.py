@@ -199,7 +199,7 @@ class Queue:
         scope = self._session.scope(tx, runtime.IS_ASYNC)
         if not jobs:
             return []
-        with telemetry.enqueue(self.name, jobs) as span:
+        with telemetry.ProducerSpan(self.name, jobs) as span:
             results = runtime.call(scope.runner, scope.bind(self._engine).enqueue, span.jobs)
             span.record_results(results)
         scope.wake(self.context.address)
@@ -211,7 +211,7 @@ class Queue:
         if batch.queue == self.name:
             # The handle stores its options once. Repeating them would conflict with a later `store.configure()`.
             batch = batch._replace(options={})
-        with telemetry.enqueue(self.name, [*jobs, batch.callback]) as span:
+        with telemetry.ProducerSpan(self.name, [*jobs, batch.callback]) as span:
             *members, callback = span.jobs
             batch = batch._replace(callback=callback)
             batch_id = runtime.call(scope.runner, scope.bind(self._engine).enqueue_batch, members, batch)
