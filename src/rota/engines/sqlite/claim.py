@@ -22,9 +22,9 @@ from rota.engines.sqlite.rows import (
 DUE_TIMERS = f"{TIMERS} AND stage IN ('active', 'delayed', 'ready') AND valid_until < :now"
 DUE_TIMERS_EXCEPT_LEASES = f"{TIMERS} AND stage IN ('delayed', 'ready') AND valid_until < :now"
 
-# A job's queue position and ID, followed by the fields of its prospective `Claim` that come after the token.
-_CANDIDATE_COLUMNS = "sort_key, sequence, id, " + select_list(
-    Claim._fields[2:],
+# A job's prospective `Claim` without its token, followed by its queue position.
+_CANDIDATE_COLUMNS = select_list(
+    [*(field for field in Claim._fields if field != "token"), "sort_key", "sequence"],
     group=GROUP_NAME,
     payload=PAYLOAD,
     attempts="attempts + 1",
@@ -149,10 +149,10 @@ def _find_candidates(db: Database, queue: StoredQueue, request: ClaimRequest, li
     if queue.options.transport:
         # Priority only filters here, so merge the priority levels by queue position.
         levels = [select(priority, priority) for priority in claimable_priorities(db, queue, floor)]
-        rows = list(heapq.merge(*levels))[:limit]
+        rows = list(heapq.merge(*levels, key=lambda row: row[-2:]))[:limit]
     else:
         rows = select(floor, MAX_INTEGER)
-    return [Claim(job_id, token, *fields) for token, (_, _, job_id, *fields) in enumerate(rows, db.last_id() + 1)]
+    return [Claim(row[0], token, *row[1:-2]) for token, row in enumerate(rows, db.last_id() + 1)]
 
 
 def _may_add_heads(queue: StoredQueue, candidates: list[Claim]) -> bool:

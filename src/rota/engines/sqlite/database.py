@@ -14,7 +14,7 @@ Method = TypeVar("Method", bound=Callable[..., Any])
 MAX_INTEGER = 2**63 - 1
 
 # Lists are bound as JSON and expanded with `json_each`, so one prepared statement serves any length.
-to_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+to_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
 
 
 class Database:

@@ -5,7 +5,7 @@ sequence, after which a stale claim could otherwise settle an unrelated job.
 """
 
 from collections.abc import Sequence
-from itertools import zip_longest
+from itertools import groupby, zip_longest
 
 from rota.core import rules
 from rota.core.models import Claim, Settlement
@@ -22,6 +22,11 @@ SELECT_LEASES = f"""
         OR :is_transport AND {NOT_EXPIRED}
             AND EXISTS (SELECT 1 FROM rota_group_claims WHERE group_id = job.group_id AND token = job.token))"""
 
+COUNT_PLAIN_LEASES = f"""
+    SELECT count(*) FROM rota_jobs NOT INDEXED
+    WHERE id BETWEEN :first_id AND :last_id AND token = id + :token_offset AND claimed_at = :claimed_at
+        AND {HAS_VALID_LEASE} AND queue_id = :queue_id AND keep_done = 0 AND batch_id IS NULL"""
+
 RENEW_LEASE = f"""
     UPDATE rota_jobs SET valid_until = :deadline, progress = coalesce(:progress, progress)
     WHERE id = :id AND queue_id = :queue_id AND token = :token AND claimed_at = :claimed_at AND {HAS_VALID_LEASE}"""
@@ -29,6 +34,8 @@ RENEW_LEASE = f"""
 
 def settle(db: Database, queue: StoredQueue, settlements: Sequence[Settlement], strict: bool) -> list[bool]:
     """Apply each outcome and return which leases were valid. Acks are collected and applied in bulk."""
+    if _try_plain_acks(db, queue, settlements):
+        return [True] * len(settlements)
     ids = to_json([settlement.claim.id for settlement in settlements])
     leases = set(db.all(SELECT_LEASES, ids=ids, queue_id=queue.id, is_transport=queue.options.transport))
     validity = []
@@ -72,6 +79,38 @@ def heartbeat(
         )
         deadlines.append(deadline if is_renewed else None)
     return deadlines
+
+
+def _try_plain_acks(db: Database, queue: StoredQueue, settlements: Sequence[Settlement]) -> bool:
+    """Apply the settlements if all are valid acks of jobs without a group, batch or `keep_done`.
+
+    A busy worker sends little else, and deleting such jobs by ID range is much cheaper than the general path.
+    """
+    claims = {item.claim.id: item.claim for item in settlements if item.outcome == "ack" and item.claim.group is None}
+    if len(claims) < len(settlements):
+        return False
+    # The key is constant along consecutive IDs that were claimed together.
+    keys = {
+        job_id: (job_id - index, claim.token - job_id, claim.claimed_at)
+        for index, (job_id, claim) in enumerate(sorted(claims.items()))
+    }
+    id_ranges = []
+    for (_, token_offset, claimed_at), run in groupby(keys, key=keys.__getitem__):
+        ids = list(run)
+        valid_leases = db.scalar(
+            COUNT_PLAIN_LEASES,
+            queue_id=queue.id,
+            first_id=ids[0],
+            last_id=ids[-1],
+            token_offset=token_offset,
+            claimed_at=claimed_at,
+        )
+        if valid_leases < len(ids):
+            return False
+        id_ranges.append((ids[0], ids[-1]))
+    db.execute_many("DELETE FROM rota_jobs WHERE id BETWEEN ? AND ?", id_ranges)
+    db.execute_many("DELETE FROM rota_payloads WHERE job_id BETWEEN ? AND ?", id_ranges)
+    return True
 
 
 def _settle_unsuccessful(db: Database, queue: StoredQueue, settlement: Settlement) -> None:
