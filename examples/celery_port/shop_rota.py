@@ -26,7 +26,7 @@ def charge(order: int, cents: int, address: str) -> None:
     send_mail.enqueue(address, f"Order {order} is paid.")
 
 
-@app.task(retry_on=OSError, timeout=60)
+@app.task(retry_on=OSError, max_attempts=4, timeout=60)
 def build_report(month: str) -> dict[str, int]:
     return post("reports", month=month)
 
