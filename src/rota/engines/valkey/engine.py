@@ -54,7 +54,6 @@ class ValkeyEngine(ServerEngine):
         self._renewer = LockRenewer()
         try:
             self.executor.connect()
-            self._server_time()  # Connect first, so that the handshake does not skew the clock offset.
             self.clock.synchronize(self._server_time)
             self._check_store()
         except BaseException:
