@@ -51,5 +51,5 @@ def test_roles(open_as: Callable[[str], rota.Store]) -> None:
             orders.pause,
             lambda: orders.purge("pending"),
         ):
-            with pytest.raises(rota.EngineUnavailable, match="the role lacks a right"):
+            with pytest.raises(rota.EngineUnavailable, match="the role lacks a privilege"):
                 change()
