@@ -20,10 +20,7 @@ WHOLE_QUEUE = ""
 InjectedClock = Callable[[], int | None]
 """Returns the `p_now` argument: the time of an injected clock, or `None` to use the server's."""
 
-
-def to_json(value: Any) -> str:
-    """Encode a value as compact JSON."""
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+to_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
 
 
 def to_bigints(values: Iterable[int]) -> str:

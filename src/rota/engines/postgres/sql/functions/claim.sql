@@ -97,7 +97,10 @@ BEGIN
     END IF;
     RETURN QUERY
     SELECT ready.* FROM unnest(v_ranges) r, LATERAL (
-        SELECT ctid, priority, group_key, _group_order(j, p_options.ordered), _is_last_attempt(j) FROM jobs j
+        SELECT ctid, priority, group_key,
+            CASE WHEN group_key IS NOT NULL THEN _group_order(j, p_options.ordered) END,
+            _is_last_attempt(j)
+        FROM jobs j
         WHERE _in_range(j, r) AND sort_key < v_max_key AND NOT _is_expired(j, p_now)
             -- Invariant 4 in groups.sql.
             AND (group_key IS NULL OR NOT EXISTS (
