@@ -1,4 +1,4 @@
-"""The settings, and the commands of ``manage.py``."""
+"""Settings and management commands."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def test_store_options_follow_the_settings() -> None:
 
 
 @pytest.mark.parametrize(
-    ("settings", "why", "errors"),
+    ("settings", "message_part", "errors"),
     [
         (SQLITE | {"NAME": ":memory:"}, "in-memory SQLite", []),
         (SQLITE | {"NAME": "file:mine?mode=memory&cache=shared"}, "in-memory SQLite", []),
@@ -97,11 +97,11 @@ def test_store_options_follow_the_settings() -> None:
         (POSTGRES, "NAME", ["rota.E001"]),
     ],
 )
-def test_unsupported_databases_are_reported(settings: dict[str, Any], why: str, errors: list[str]) -> None:
+def test_unsupported_databases_are_reported(settings: dict[str, Any], message_part: str, errors: list[str]) -> None:
     """A test run with a database in memory needs no store unless it enqueues a task, so its check reports nothing."""
     with database("there", **settings), setting(database="there"):
         backend: Any = framework.task_backends["default"]
-        with pytest.raises(ImproperlyConfigured, match=why):
+        with pytest.raises(ImproperlyConfigured, match=message_part):
             _ = backend.rota_config.url
         assert [message.id for message in backend.check()] == [*errors, "rota.W001"]
 
@@ -114,7 +114,7 @@ def test_unknown_database_alias() -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "why"),
+    ("options", "message_part"),
     [
         ({"databse": "default"}, "OPTIONS has no"),
         ({"url": "sqlite:///a.db", "database": "default"}, "a url and a database"),
@@ -123,8 +123,8 @@ def test_unknown_database_alias() -> None:
         ({"backoff": "soon"}, "backoff"),
     ],
 )
-def test_invalid_options_are_rejected(options: dict[str, Any], why: str) -> None:
-    with setting(**options), pytest.raises(framework.InvalidTaskBackend, match=why):
+def test_invalid_options_are_rejected(options: dict[str, Any], message_part: str) -> None:
+    with setting(**options), pytest.raises(framework.InvalidTaskBackend, match=message_part):
         _ = framework.task_backends["default"]
 
 
@@ -156,8 +156,8 @@ for command in sys.argv[1:]:
 """
 
 
-class Managed:
-    """A project in a folder of its own, for commands."""
+class DiskProject:
+    """A project on disk, for running management commands."""
 
     def __init__(self, folder: Path, *apps: str) -> None:
         self.folder = folder
@@ -196,13 +196,13 @@ class Managed:
 def test_check_warns_without_the_application(tmp_path: Path) -> None:
     # Django reads TASKS only if an application uses tasks.
     (tmp_path / "shop.py").write_text("import rota.contrib.django.framework\n")
-    status, output = Managed(tmp_path, "shop").manage("check")
+    status, output = DiskProject(tmp_path, "shop").manage("check")
     assert status == 0, output
     assert "(rota.W001) TASKS['default']: rota.contrib.django is not in INSTALLED_APPS" in output
 
 
 def test_migrate_creates_the_tables(tmp_path: Path) -> None:
-    project = Managed(tmp_path, "rota.contrib.django")
+    project = DiskProject(tmp_path, "rota.contrib.django")
     (tmp_path / "test_nothing.py").write_text(
         "from django.test import TestCase\n\nclass Nothing(TestCase):\n    def test_nothing(self): pass\n"
     )
@@ -236,11 +236,8 @@ class Committed(TransactionTestCase):
 
 
 def test_the_test_runner_can_drop_its_database(tmp_path: Path, postgres_url: str) -> None:
-    """PostgreSQL drops no database that a session uses, and stores stay open with the process.
-
-    What one test has committed is gone before the next. For that, Django needs an application with models.
-    """
-    project = Managed(tmp_path, "rota.contrib.django", "django.contrib.contenttypes")
+    """PostgreSQL cannot drop a database that is in use. Jobs must also be flushed between tests."""
+    project = DiskProject(tmp_path, "rota.contrib.django", "django.contrib.contenttypes")
     settings = tmp_path / "settings.py"
     real = database_settings(postgres_url)
     # The test runner creates the second one in memory, which no store can use.
@@ -287,7 +284,7 @@ print([result.return_value for result in results])
     ],
 )
 def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:
-    project = Managed(tmp_path, "rota.contrib.django")
+    project = DiskProject(tmp_path, "rota.contrib.django")
     (tmp_path / "shop.py").write_text(SHOP)
     site = project.start("-c", SITE)
     assert site.stdout is not None
@@ -305,7 +302,7 @@ def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:
 
 def test_a_check_and_wrong_options_open_no_store(tmp_path: Path) -> None:
     wrong = {"--queue other": "'other'", "--concurrency 0": "concurrency", "--backend other": "other"}
-    status, output = Managed(tmp_path, "rota.contrib.django").manage(
+    status, output = DiskProject(tmp_path, "rota.contrib.django").manage(
         "check", *(f"rota_worker {options}" for options in wrong)
     )
     assert status == 0, output
@@ -313,16 +310,16 @@ def test_a_check_and_wrong_options_open_no_store(tmp_path: Path) -> None:
     assert output.startswith(fine)
     logs = output.removeprefix(fine).split("exit code 1\n")
     assert len(logs) == 4, output
-    for text, why in zip(logs, wrong.values(), strict=False):
-        assert why in text
+    for text, message_part in zip(logs, wrong.values(), strict=False):
+        assert message_part in text
     assert not (tmp_path / "site.db").exists()
 
 
 @pytest.mark.parametrize(
-    ("missing", "why"),
+    ("missing", "message_part"),
     [("django", "needs Django: pip"), ("django_tasks", "the package django-tasks")],
 )
-def test_missing_dependencies_are_named(missing: str, why: str) -> None:
+def test_missing_dependencies_are_named(missing: str, message_part: str) -> None:
     code = f"import sys\nsys.modules[{missing!r}] = None\n"
     if missing == "django_tasks":
         code += "import django\ndjango.VERSION = (5, 2, 1, 'final', 0)\ndjango.get_version = lambda: '5.2.1'\n"
@@ -334,4 +331,4 @@ def test_missing_dependencies_are_named(missing: str, why: str) -> None:
     )
     assert done.returncode == 1
     assert "ImportError: rota.contrib.django needs" in done.stderr
-    assert why in done.stderr
+    assert message_part in done.stderr

@@ -119,7 +119,7 @@ def test_only_a_commit_wakes_workers(site: Project, monkeypatch: pytest.MonkeyPa
 
 
 def test_the_store_may_be_opened_within_a_transaction(site: Project) -> None:
-    """As by a view that is the first to enqueue in its process."""
+    """This happens in a process's first request."""
     site.app.close()
     with transaction.atomic(using=site.alias):
         site.execute("INSERT INTO notes (text) VALUES (%s)", "ada")
@@ -185,7 +185,7 @@ def test_tasks_can_use_the_database(site: Project, name: str) -> None:
 
 
 def test_a_lost_connection_is_replaced_for_the_next_job(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In each app, but not within the transaction of a test, nor if the test forbids access to the database."""
+    """This applies to any app, except inside a test's transaction or when the test blocks database access."""
     app = rota.App("memory://")
 
     @app.task
@@ -206,7 +206,7 @@ def test_a_lost_connection_is_replaced_for_the_next_job(site: Project, monkeypat
         note.enqueue("third")
         assert app.drain() == 1
         assert site.notes() == ["first", "first", "second", "second", "third"]
-    # As pytest-django does it. The connection is open.
+    # Block an open connection the way pytest-django does.
     monkeypatch.setattr(site.connection, "ensure_connection", Mock(side_effect=RuntimeError("no access")))
     app.task(name="other")(lambda: None).enqueue()
     assert app.drain() == 1

@@ -78,7 +78,11 @@ def main():
 """
 
 
-@pytest.fixture(scope="module", params=["", "LoggingIntegration(event_level=40)"], ids=["default", "log-events"])
+@pytest.fixture(
+    scope="module",
+    params=["", pytest.param("LoggingIntegration(event_level=40)", marks=pytest.mark.long)],
+    ids=["default", "log-events"],
+)
 def events(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[Any]]:
     """The events of one worker run, by task."""
     directory: Path = tmp_path_factory.mktemp("sentry")

@@ -6,6 +6,8 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from .programs import Example, free_port, http, until
 
 PRINT_SENTRY_EVENTS = """
@@ -48,6 +50,7 @@ def test_one_worker_runs_everything_that_views_commit(example: Callable[[str], E
     assert worker.output.count("Sentry: ") == worker.output.count("Sentry: look_up_company 2") == 1
 
 
+@pytest.mark.long
 def test_reload_restarts_the_worker_gracefully(example: Callable[[str], Example]) -> None:
     django = example("django")
     worker = django.start("python manage.py rota_worker", "--reload")

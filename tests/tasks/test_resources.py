@@ -21,7 +21,7 @@ from tasks import processes, sessions
 
 @pytest.fixture
 def run(app: rota.App) -> Callable[[str], None]:
-    """Let the worker of the app run all jobs, in one of three ways."""
+    """Run all jobs with drain(), adrain() or a real worker."""
 
     def run(how: str) -> None:
         if how == "drain":
@@ -244,13 +244,13 @@ def test_effect_result_and_ack_in_one_commit(app: rota.App, run: Callable[[str],
 
 @pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
 def test_child_processes_open_their_own_resources(url: str, sqlite_file: Path) -> None:
-    """They open resources of their own, from all modules, and use the store of the app."""
+    """They import all modules with resources, and use the app's store."""
     app = sessions.app.bind(url)
     thread = threading.Thread(target=app.run, daemon=True)
     thread.start()
     pid, pool, session = (result := processes.describe.enqueue("x")).get(wait=PATIENCE)
     assert (pool, session) == (f"pool of {pid}", f"session of job {result.id}")
-    # The child of a task that forks must not answer for it.
+    # A task's forked child must not report a result in its place.
     assert [forked.get(wait=PATIENCE) for forked in [processes.fork.enqueue() for _ in range(3)]] == [1, 1, 1]
     assert processes.start_and_terminate.enqueue().get(wait=PATIENCE) == [-signal.SIGTERM] * 2
     dead = processes.refuse.using(group="x").enqueue()
