@@ -135,6 +135,7 @@ import select, socket, sys
 del select.poll
 import asyncio
 loop = asyncio.new_event_loop()
+import redis  # It may import psutil, which expects AF_UNIX on this platform.
 del socket.AF_UNIX
 loop.add_reader = loop.add_writer = None
 import rota

@@ -110,13 +110,14 @@ def test_every_call_times_out_on_a_silent_server(network: Proxy) -> None:
 def test_worker_recovers_without_a_restart(url: str, network: Proxy, fault: str) -> None:
     seen: set[int] = set()
     app = rota.App(network.url, socket_timeout=2)
+    app.queue("mail", visibility=3)
 
     @app.handler("mail")
     def handle(job: Any) -> None:
         seen.add(job.payload)
 
     with rota.open(url) as producer, ThreadPoolExecutor() as threads:
-        queue = producer.queue("mail", visibility=2, max_attempts=None)
+        queue = producer.queue("mail", max_attempts=None)
         worker = threads.submit(app.run)
         try:
             for start in (0, 200):

@@ -8,10 +8,9 @@ from __future__ import annotations
 import concurrent.futures
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from rota.core.forks import ProcessLocal
 
@@ -19,6 +18,40 @@ if TYPE_CHECKING:
     import asyncio
 
 T = TypeVar("T")
+
+
+class Call(Generic[T]):
+    """A blocking call that runs at most once, and reports its outcome to the current event loop."""
+
+    def __init__(self, function: Callable[[], T]) -> None:
+        import asyncio
+
+        self.outcome: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        self._function = function
+        self._once = threading.Lock()
+
+    def skip(self) -> bool:
+        """Keep the call from starting. Return False if it already has."""
+        return self._once.acquire(blocking=False)
+
+    def run(self) -> None:
+        """Make the call, unless it has started, or was skipped or cancelled."""
+        if not self._once.acquire(blocking=False) or self.outcome.cancelled():
+            return
+        try:
+            result = self._function()
+        except BaseException as error:
+            self._report(self.outcome.set_exception, error)
+        else:
+            self._report(self.outcome.set_result, result)
+
+    def _report(self, setter: Callable[[Any], None], value: object) -> None:
+        def resolve() -> None:
+            if not self.outcome.cancelled():
+                setter(value)
+
+        with suppress(RuntimeError):  # The event loop is closed.
+            self.outcome.get_loop().call_soon_threadsafe(resolve)
 
 
 class ThreadPool:
@@ -32,9 +65,7 @@ class ThreadPool:
 
     async def run(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
         """Call a function in a thread. Once started, it continues even if the awaiting task is cancelled."""
-        import asyncio
-
-        return await asyncio.wrap_future(self._submit(partial(function, *args, **kwargs)))
+        return await self.submit(partial(function, *args, **kwargs)).outcome
 
     async def run_shielded(
         self, function: Callable[[], T], undo: Callable[[T], object] | None = None, undo_in: ThreadPool | None = None
@@ -49,41 +80,31 @@ class ThreadPool:
         """
         import asyncio
 
-        future = self._submit(function)
-        outcome = asyncio.wrap_future(future)
+        call = self.submit(function)
         try:
-            await asyncio.wait([outcome])
+            await asyncio.wait([call.outcome])
         except asyncio.CancelledError:
-            if undo is None or not future.cancel():
-                await _wait_despite_cancellation(outcome)
-                if undo is not None and future.exception() is None:
-                    undone = ThreadPool._submit(undo_in or self, partial(undo, future.result()))
-                    await _wait_despite_cancellation(asyncio.wrap_future(undone))
+            if undo is None or not call.skip():
+                await _wait_despite_cancellation(call.outcome)
+                if undo is not None and call.outcome.exception() is None:
+                    undoing = (undo_in or self).submit(partial(undo, call.outcome.result()))
+                    await _wait_despite_cancellation(undoing.outcome)
             raise
-        return outcome.result()
+        return call.outcome.result()
+
+    def submit(self, function: Callable[[], T]) -> Call[T]:
+        """Schedule a call."""
+        call = Call(function)
+        try:
+            self._executor.get().submit(call.run)
+        except RuntimeError:
+            call.run()
+        return call
 
     def close(self) -> None:
         """Let the threads exit. This does not wait, because it may run in one of them."""
         with suppress(RuntimeError):  # The interpreter is shutting down.
             self._executor.get().shutdown(wait=False)
-
-    def _submit(self, function: Callable[[], T]) -> Future[T]:
-        future: Future[T] = Future()
-        once = threading.Lock()
-
-        def run() -> None:
-            # An executor that fails to start a thread has already queued the call, and may still run it.
-            if once.acquire(blocking=False) and future.set_running_or_notify_cancel():
-                try:
-                    future.set_result(function())
-                except BaseException as error:
-                    future.set_exception(error)
-
-        try:
-            self._executor.get().submit(run)
-        except RuntimeError:
-            run()
-        return future
 
 
 async def _wait_despite_cancellation(future: asyncio.Future[Any]) -> None:

@@ -81,6 +81,10 @@ class Connection(psycopg.Connection[Any]):
         self.is_read_committed = True
         self._used_at = time.monotonic()
         self._was_aborted = False
+        self._selector = Selector()
+        self._selector.register(self.fileno(), selectors.EVENT_READ)
+        # A reused cursor keeps its adapters. A reference cycle would keep a dropped connection open.
+        self._cursor = Cursor(weakref.proxy(self), row_factory=tuple_row)
 
     def __del__(self, *_: object) -> None:
         """Emit no `ResourceWarning`: closing a store is optional."""
@@ -89,7 +93,7 @@ class Connection(psycopg.Connection[Any]):
         """Run a statement and return its rows or row count. A timeout closes the connection."""
         if statement.slow:
             timeout = max(timeout, SLOW_STATEMENT_TIMEOUT)
-        cursor = Cursor(self, row_factory=tuple_row)
+        cursor = self._cursor
         with self.time_limit(timeout):
             cursor.execute(with_schema(statement.text, self.schema), values, prepare=None if prepare else False)
         return cursor.fetchall() if statement.returns_rows else cursor.rowcount
@@ -117,10 +121,8 @@ class Connection(psycopg.Connection[Any]):
 
     def was_terminated(self) -> bool:
         """Return whether the server has ended the session since the last statement."""
-        with Selector() as selector:
-            # The server only writes to an idle session to terminate it.
-            selector.register(self.fileno(), selectors.EVENT_READ)
-            return bool(selector.select(0))
+        # The server only writes to an idle session to terminate it.
+        return bool(self._selector.select(0))
 
     def abort(self) -> None:
         """Make a call that is blocked in another thread fail."""

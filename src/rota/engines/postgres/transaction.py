@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
 import time
@@ -227,8 +228,16 @@ class TransactionManager:
             raise
 
     async def begin_async(self) -> PostgresTransaction:
-        """Begin a transaction whose `connection` is async. If the task is cancelled, the finalizer ends it."""
-        transaction = await self._threads.run(self.begin, time.monotonic())
+        """Begin a transaction whose `connection` is async."""
+        call = self._threads.submit(partial(self.begin, time.monotonic()))
+        try:
+            await asyncio.wait([call.outcome])
+        except asyncio.CancelledError:
+            # Do not delay the cancellation: the call may be waiting for a connection.
+            call.skip()
+            call.outcome.add_done_callback(self._roll_back_abandoned)
+            raise
+        transaction = call.outcome.result()
         transaction.connection = BorrowedAsyncConnection(transaction.connection)
         return transaction
 
@@ -236,6 +245,10 @@ class TransactionManager:
         """Close the pool. Open transactions close their connections when they end."""
         self._pool.close()
         self._threads.close()
+
+    def _roll_back_abandoned(self, outcome: asyncio.Future[PostgresTransaction]) -> None:
+        if outcome.exception() is None:
+            self._context.executor.threads.submit(outcome.result().rollback)
 
     def _begin_on_live_connection(self, requested_at: float, *, retry: bool = True) -> Checkout:
         errors = self._context.errors

@@ -243,9 +243,14 @@ def close_client(client: Any) -> None:
         server.connection_pool.disconnect(inuse_connections=False)
 
 
+def stringify(command: Sequence[Any]) -> list[str | bytes]:
+    """Convert numbers to text. hiredis crashes if a signal handler raises while it does that itself."""
+    return [repr(value) if isinstance(value, (int, float)) else value for value in command]
+
+
 def send(connection: Connection, *command: Any) -> Any:
     """Send a command exactly once, and return its reply."""
-    connection.send_command(*command, check_health=False)
+    connection.send_command(*stringify(command), check_health=False)
     try:
         return connection.read_response()
     except redis.ConnectionError as error:

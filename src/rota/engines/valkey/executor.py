@@ -21,7 +21,7 @@ from rota.core import forks
 from rota.engines.base.executor import PoolExecutor, back_off
 from rota.engines.base.statements import Statement
 from rota.engines.valkey.config import Config
-from rota.engines.valkey.connection import Node, Router, send
+from rota.engines.valkey.connection import Node, Router, send, stringify
 from rota.engines.valkey.errors import (
     DRIVER_ERRORS,
     RECONNECT,
@@ -195,7 +195,7 @@ class ValkeyExecutor(PoolExecutor):
 
 
 def _send_all(commands: list[Sequence[Any]], connection: Connection) -> list[Any]:
-    connection.send_packed_command(connection.pack_commands(commands), check_health=False)
+    connection.send_packed_command(connection.pack_commands(map(stringify, commands)), check_health=False)
     try:
         return [connection.read_response() for _ in commands]
     except ResponseError:
