@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from rota import JobSpec
 from rota.core.models import WorkerReport
 from rota.testing import ManualClock
 from support.valkey import Server
-from support.wait import PATIENCE
+from support.wait import PATIENCE, until
 
 GUIDE = Path(__file__).parents[3] / "docs/how-to/redis.md"
 
@@ -87,3 +88,31 @@ def test_a_function_that_fails_halfway_has_an_unknown_outcome(grant: Grant, func
 
         with pytest.raises(rota.OutcomeUnknown):
             queue.enqueue("second")
+
+
+def test_a_worker_without_channels_polls_and_warns_once(grant: Grant, caplog: pytest.LogCaptureFixture) -> None:
+    url = grant("~* resetchannels +@all")
+    app = rota.App(url)
+    succeeded: list[int] = []
+
+    @app.task(name="flaky", backoff=0.2)
+    def flaky(number: int) -> None:
+        if rota.current_job().attempts == 1:
+            raise RuntimeError("first attempt")
+        succeeded.append(number)
+
+    worker = threading.Thread(target=app.run, kwargs={"signals": False})
+    worker.start()
+    try:
+        until(lambda: "&rota:events" in caplog.text)
+        with rota.open(url) as producer:
+            for number in range(10):
+                producer.queue("default").enqueue_many([flaky.item(number)])
+        until(lambda: len(succeeded) == 10)
+    finally:
+        app.stop()
+        worker.join()
+        app.close()
+
+    assert sorted(succeeded) == list(range(10))
+    assert sum("&rota:events" in message for message in caplog.messages) == 1
