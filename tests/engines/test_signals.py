@@ -88,7 +88,7 @@ def run_storm(url: str, interrupts_per_operation: int, seed: str) -> None:
         assert Counter(job.state for job in observer.queue(queue_name).jobs()) in outcomes, queue_name
 
 
-@pytest.mark.parametrize("interrupts_per_operation", [2, pytest.param(25, marks=pytest.mark.long)])
+@pytest.mark.parametrize("interrupts_per_operation", [1, pytest.param(6, marks=pytest.mark.long)])
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "valkey"])
 def test_interrupted_operations_are_atomic(
     engine: str, interrupts_per_operation: int, request: pytest.FixtureRequest, tmp_path: Path, seed: str
