@@ -58,8 +58,7 @@ def is_interrupted(operation: Callable[[], object], delay: float) -> bool:
     return False
 
 
-def run_storm(url: str, interrupts_per_operation: int, seed: str) -> None:
-    rng = random.Random(seed)
+def run_storm(url: str, interrupts_per_operation: int) -> None:
     sys.unraisablehook = lambda unraisable: None  # Some signals arrive in finalizers.
     observer, store = rota.open(url), rota.open(url)
     expected = {}
@@ -71,7 +70,7 @@ def run_storm(url: str, interrupts_per_operation: int, seed: str) -> None:
             queue.sweep_expired()
             expected[queue.name] = [INITIAL_STATES + Counter(effect)]
             # Adapt the delay to this machine, so that signals arrive throughout the operation.
-            if not is_interrupted(partial(operation, store, queue, queue.claim_one()), rng.uniform(1e-6, max_delay)):
+            if not is_interrupted(partial(operation, store, queue, queue.claim_one()), random.uniform(1e-6, max_delay)):
                 max_delay *= 0.7
                 continue
             max_delay *= 1.1
@@ -91,7 +90,7 @@ def run_storm(url: str, interrupts_per_operation: int, seed: str) -> None:
 @pytest.mark.parametrize("interrupts_per_operation", [1, pytest.param(6, marks=pytest.mark.long)])
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "valkey"])
 def test_interrupted_operations_are_atomic(
-    engine: str, interrupts_per_operation: int, request: pytest.FixtureRequest, tmp_path: Path, seed: str
+    engine: str, interrupts_per_operation: int, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     if engine == "sqlite":
         url = f"sqlite:///{tmp_path}/rota.db?durability=normal"
@@ -99,4 +98,4 @@ def test_interrupted_operations_are_atomic(
     else:
         url = request.getfixturevalue(f"{engine}_url")
 
-    Fork(run_storm, url, interrupts_per_operation, seed).finish()
+    Fork(run_storm, url, interrupts_per_operation).finish()
