@@ -390,3 +390,15 @@ def test_temporary_tables_do_not_shadow_the_stores(store: Any, postgres_url: str
         store.queue("mail").enqueue("job", tx=connection)
 
     assert store.queue("mail").claim_one().payload == "job"
+
+
+def test_next_due_includes_the_expiry_of_a_job_that_awaits_requeueing(postgres_url: str) -> None:
+    """Contract: Q14."""
+    clock = ManualClock(1000)
+    with rota.open(postgres_url, clock=clock) as store:
+        queue = store.queue("mail")
+        queue.enqueue_many([rota.JobSpec("first", group="ada", expires=10), rota.JobSpec("second", group="ada")])
+        queue.claim_one("worker", visibility=5)
+        clock.advance(9)
+
+        assert queue.stats().next_due_at == 1010

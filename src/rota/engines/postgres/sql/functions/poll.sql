@@ -6,6 +6,11 @@ BEGIN
     RETURN least(
         (SELECT _key_time(min(_first_key(ROW(queue, kind, greatest(low, _due_key(p_since)), high))))
             FROM _ranges(p_queue, VARIADIC _timed_stages() || ARRAY['expiring'])),
+        -- Overdue jobs get their next timer only when a claim requeues them.
+        (SELECT min(instant)
+            FROM (SELECT * FROM _scan_jobs(p_queue, _timed_stages(), _due_key(p_since)) LIMIT {CLEANUP_LIMIT}) overdue,
+                unnest(ARRAY[run_at, expires_at]) AS instant
+            WHERE instant > p_since),
         -- These get their timer only when a claim makes them the head of their group.
         (SELECT run_at FROM jobs
             WHERE queue = p_queue AND stage = 'blocked' AND run_at > enqueued_at AND run_at > p_since
