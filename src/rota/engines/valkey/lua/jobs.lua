@@ -72,6 +72,15 @@ local function decode(ref, record)
     return job
 end
 
+-- Returns whether a record has a valid lease with this token, and acking it involves nothing but its deletion.
+function jobs.is_plain_lease(record, expected_token)
+    local _, state, flags, _, _, _, _, _, expires_at, token, _, deadline, _, group, unique_key, _, options_start =
+        struct.unpack(STATE, record)
+    local options = decode_options(record:sub(options_start))
+    return state == PROCESSING and flags == HOLDS_SLOT and token == expected_token and deadline >= now
+        and expires_at == NEVER and group == '' and unique_key == '' and options.keep_done == 0 and not options.batch
+end
+
 -- Returns a job, or false if it does not exist. Within a call, the same ref always gives the same table.
 function jobs.load(queue, ref)
     return queue.jobs[ref] or jobs.load_many(queue, {ref})[1]

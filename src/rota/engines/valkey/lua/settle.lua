@@ -89,9 +89,33 @@ function settle.apply(queue, job, settlement)
     apply_requested_pause(queue, job, settlement)
 end
 
+-- Deletes the jobs without decoding them if every settlement is a plain ack, and returns whether it did. This has the
+-- same effect as lifecycle.complete() but is much cheaper, and acks limit the throughput of very short jobs.
+local function try_plain_acks(queue, partition)
+    if #partition.ids == 0 or #partition.ids > SCAN_LIMIT then
+        return false
+    end
+    local keys, refs, seen = queue.keys, util.map(partition.ids, util.to_ref), {}
+    for i, record in ipairs(db.get_many(keys.jobs, refs)) do
+        local is_plain = record and not partition.settlements[i] and jobs.is_plain_lease(record, partition.tokens[i])
+        if not is_plain or seen[record] then
+            return false
+        end
+        seen[record] = true
+    end
+    db.call('ZREM', keys.leases, unpack(refs))
+    db.call('ZREM', keys.live, unpack(refs))
+    db.call('HDEL', keys.jobs, unpack(refs))
+    db.call('HDEL', keys.payloads, unpack(refs))
+    return true
+end
+
 -- Returns whether each lease was valid. With "strict", nothing is applied unless all of them are.
 -- Request: strict, partitions = list of {prefix, ids, tokens, settlements}
-function api.settle(_, request)
+function api.settle(first_queue, request)
+    if #request.partitions == 1 and try_plain_acks(first_queue, request.partitions[1]) then
+        return util.map(request.partitions[1].ids, function() return true end)
+    end
     local valid, all_valid = {}, true
     for _, partition in ipairs(request.partitions) do
         partition.jobs = settle.find_leased(queues.open(partition.prefix), partition.ids, partition.tokens)
