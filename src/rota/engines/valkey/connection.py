@@ -218,7 +218,7 @@ def _create_cluster_client(hosts: Sequence[tuple[str, int]], tls: dict[str, Any]
         """Carries the TLS options, because `RedisCluster` silently drops some, such as the host name check."""
 
         def __init__(self, **kwargs: Any) -> None:
-            super().__init__(**kwargs | tls)
+            redis.SSLConnection.__init__(self, **kwargs | tls)
 
     host, port = hosts[0]
     # `connection_class` is only honoured together with a URL.
