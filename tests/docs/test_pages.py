@@ -45,7 +45,7 @@ def test_examples_do_what_the_page_says(page: Path, tmp_path: Path, request: pyt
     path = f"{Path(sys.executable).parent}{os.pathsep}{environment['PATH']}"
     # As on a terminal, each line is printed at once.
     environment |= {"PATH": path, "COLUMNS": "100", "PYTHONUNBUFFERED": "1"}
-    if page.name == "conformance.md":
+    if page.name == "engines.md":
         environment["PYTHONPATH"] = os.pathsep.join([str(ROOT / "src"), str(ROOT / "tests")])
     for text, fixture in SERVERS.items():
         if text in page.read_text(encoding="utf-8"):

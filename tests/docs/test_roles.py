@@ -11,7 +11,7 @@ from runner import read_blocks
 
 import rota
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "how-to" / "postgresql.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations" / "postgresql.md"
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ The public API differs from tests/packaging/public_api.txt (- the file, + the co
 
 If this is intended, regenerate the file with `python tests/packaging/public_api.py` and add a line to CHANGELOG.md:
 under "Added" for a new name, parameter or option; under "Changed", with what programs have to do, if one is gone or
-renamed, has another default, or became required. docs/how-to/upgrading.md says in which versions that may happen."""
+renamed, has another default, or became required. docs/operations/upgrading.md says in which versions that may happen."""
 
 
 def test_public_api_matches_the_snapshot() -> None:

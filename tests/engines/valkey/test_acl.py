@@ -16,7 +16,7 @@ from rota.testing import ManualClock
 from support.valkey import Server
 from support.wait import PATIENCE, until
 
-GUIDE = Path(__file__).parents[3] / "docs/how-to/redis.md"
+GUIDE = Path(__file__).parents[3] / "docs/operations/redis.md"
 
 Grant = Callable[[str], str]
 
