@@ -23,7 +23,7 @@ def find_binaries(package: str = "postgresql", version: int | str = VERSION) -> 
     cache = Path.home() / ".cache" if os.geteuid() else Path("/var/cache")
     folder = cache / "rota-tests" / f"{package}-{version}"
     folder.parent.mkdir(parents=True, exist_ok=True)
-    with open(folder.with_suffix(".lock"), "w") as lock:
+    with open(f"{folder}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (complete := folder / "complete").exists():
             shutil.rmtree(folder, ignore_errors=True)
