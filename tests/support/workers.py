@@ -182,7 +182,9 @@ def record(queue: rota.Queue, job_id: int) -> rota.JobRecord:
 def worker_threads() -> list[str]:
     """Return the names of live worker threads, excluding those of the engines."""
     names = [thread.name for thread in threading.enumerate() if thread.name.startswith("rota-")]
-    return sorted(name for name in names if not name.startswith(("rota-sqlite", "rota-postgres", "rota-valkey")))
+    return sorted(
+        name for name in names if not name.startswith(("rota-sqlite", "rota-postgres", "rota-valkey", "rota-listener"))
+    )
 
 
 def as_style(style: str, function: Callable[[Any], Any]) -> Callable[[Any], Any]:

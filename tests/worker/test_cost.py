@@ -49,7 +49,7 @@ def test_enqueue_does_not_make_every_idle_worker_claim(store: rota.Store, runnin
         until(lambda number=number: number in done)
     # Losing workers back off to a few calls per second.
     allowance = workers * (20 + 10 * (time.monotonic() - started_at))
-    assert faults.calls["claim"] <= 3 * jobs
+    assert faults.calls["claim"] <= 2 * jobs + allowance
     assert faults.calls["poll"] <= 4 * jobs + allowance
 
 

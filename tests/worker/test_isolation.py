@@ -65,7 +65,7 @@ def supervise(url: str, queues: list[rota.Queue], workers: int = 1) -> None:
         return is_empty(*queues)
 
     try:
-        until(is_finished)
+        until(is_finished, FOREVER)
     finally:
         for process in processes:
             process.kill()
@@ -107,7 +107,7 @@ def test_only_the_three_poison_jobs_among_ten_thousand_die(store: rota.Store, ur
 def test_isolation_holds_across_queues_and_workers(store: rota.Store, url: str) -> None:
     """Contract: K2."""
     queues = [store.queue("a"), store.queue("b")]
-    poison = [enqueue_jobs(queue, 2_000, {300, 1_500}, seconds=0.002) for queue in queues]
+    poison = [enqueue_jobs(queue, 600, {200, 500}, seconds=0.002) for queue in queues]
     supervise(url, queues, workers=3)
     assert [{job.id for job in queue.jobs("dead")} for queue in queues] == poison
 

@@ -18,6 +18,7 @@ MAX_PREFETCH_JOBS = 1_000
 MAX_PREFETCH_BYTES = 8 * 1024 * 1024
 PREFETCH_SECONDS = 0.05
 SLOW_JOB_SECONDS = 0.1
+CONTENTION_BACKOFF = (0.0, 0.002, 0.01, 0.05, 0.25, 0.25, 0.25)
 
 
 @dataclass(slots=True)
@@ -135,7 +136,7 @@ class Prefetch:
 
 def contention_backoff(misses: int) -> float:
     """Return how long to hold off after `misses` consecutive wake-ups or claims that yielded no job."""
-    return min(0.001 * (2.0 ** min(misses, 10) - 1), 0.25)
+    return CONTENTION_BACKOFF[min(misses, len(CONTENTION_BACKOFF) - 1)]
 
 
 def outage_backoff(failures: int, random: float) -> float:

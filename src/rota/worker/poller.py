@@ -9,7 +9,7 @@ from rota.client.session import POLL_INTERVAL
 from rota.core import units
 from rota.core.clock import monotonic
 from rota.engines.protocol import Engine
-from rota.worker.policy import contention_backoff
+from rota.worker.policy import CONTENTION_BACKOFF, contention_backoff
 from rota.worker.service import Turnstile
 
 
@@ -63,7 +63,9 @@ class Poller:
     def record_claim(self, queue: str, count: int, *, is_drained: bool) -> None:
         """Record how many jobs a claim returned, and whether that exhausted the queue."""
         if count:
-            self._empty_claims[queue] = self._fruitless_polls = 0
+            self._empty_claims[queue] = 0
+            # Recover gradually: one lucky claim does not mean that the other workers are gone.
+            self._fruitless_polls = max(min(self._fruitless_polls, len(CONTENTION_BACKOFF)) - 2, 0)
             self._next_partial_poll = 0.0
         elif is_drained:
             self._empty_claims[queue] += 1
@@ -84,7 +86,6 @@ class Poller:
         if now >= self._next_full_poll:
             with self._turnstile.turn():
                 self._poll(self._queues)
-            self._next_full_poll = now + POLL_INTERVAL
         elif self._stale and now >= self._next_partial_poll:
             self._poll(list(self._stale))
             self._next_partial_poll = now + contention_backoff(self._fruitless_polls)
@@ -94,6 +95,8 @@ class Poller:
         answers = self._engine.poll(queues)
         now = monotonic()
         self._stale.clear()
+        if len(queues) == len(self._queues):
+            self._next_full_poll = now + POLL_INTERVAL
         for queue in self._due_at.keys() & queues:
             del self._due_at[queue]
         for queue, next_due in answers.items():
