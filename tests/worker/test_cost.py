@@ -6,10 +6,12 @@ import asyncio
 import time
 from typing import Any
 
+import pytest
+
 import rota
 from rota.worker import policy
 from support.faults import Faults
-from support.wait import until
+from support.wait import FOREVER, until
 from support.workers import (
     ANY_ENGINE,
     MEMORY,
@@ -92,3 +94,15 @@ def test_rate_limited_queue_is_not_claimed_in_a_loop(store: rota.Store, running:
     running(app)
     until(lambda: len(done) >= 20)
     assert faults.calls["claim"] <= 2 * len(done) + 10
+
+
+@pytest.mark.parametrize("engine", ["postgresql"], indirect=True)
+def test_worker_stops_listening_to_useless_notifications(store: rota.Store, url: str, running: Any) -> None:
+    app, done, notifier = HandlerApp(store), list[str](), store.session.notifier
+    app.handles("q")(done.append)
+    running(app)
+    until(lambda: notifier.state == "listening")
+    with rota.open(url) as producer:
+        until(lambda: producer.queue("q").enqueue("later", delay=FOREVER) and notifier.state == "paused")
+        producer.queue("q").enqueue("now")
+        until(lambda: done == ["now"] and notifier.state == "listening")

@@ -13,10 +13,8 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
-from functools import partial
 
 from rota.core.clock import monotonic
-from rota.core.notifier import Notifier, queue_address
 from rota.errors import EngineUnavailable, RotaError, SchemaMismatch, StoreClosed
 from rota.worker import policy
 from rota.worker.completer import Completer
@@ -27,7 +25,7 @@ from rota.worker.execution import Execution
 from rota.worker.hooks import HookRunner
 from rota.worker.logs import INFO, WARNING, log, log_job
 from rota.worker.poller import Poller
-from rota.worker.service import CallbackWaiter, Service
+from rota.worker.service import Service
 
 MAX_PENDING_HOOKS = 1_000
 RECHECK_INTERVAL = 0.05
@@ -46,7 +44,6 @@ class Fetcher(Service):
         dispatchers: Mapping[str, Dispatcher],
         *,
         poller: Poller,
-        notifier: Notifier,
         completer: Completer,
         hooks: HookRunner,
         events: Events,
@@ -59,7 +56,6 @@ class Fetcher(Service):
         """Cleared to stop claiming at once. Unlike `stop`, that is safe in a signal handler."""
         self._dispatchers = dispatchers
         self._poller = poller
-        self._notifier = notifier
         self._completer = completer
         self._hooks = hooks
         self._context = context
@@ -79,16 +75,13 @@ class Fetcher(Service):
 
     def run(self) -> None:
         """Listen for notifications for as long as the thread runs."""
-        waiters = [CallbackWaiter(queue_address(name), partial(self._on_notified, name)) for name in self._dispatchers]
         try:
-            for waiter in waiters:
-                self._notifier.add(waiter)
+            self._poller.subscribe(self.wake)
             super().run()
         except BaseException as error:
             self._on_fatal(error)
         finally:
-            for waiter in waiters:
-                self._notifier.remove(waiter)
+            self._poller.unsubscribe()
 
     def on_error(self, error: Exception) -> None:
         """Stop the worker if retrying cannot help."""
@@ -125,10 +118,6 @@ class Fetcher(Service):
                 break
             has_jobs |= self._fetch_queue(self._dispatchers[name])
         return has_jobs or self._suspect_queue is not None
-
-    def _on_notified(self, queue: str) -> None:
-        self._poller.notify(queue)
-        self.wake()
 
     def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
         if durations := [execution.duration for execution in executions if execution.duration is not None]:

@@ -3,24 +3,29 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from rota.client.session import POLL_INTERVAL
 from rota.core import units
 from rota.core.clock import monotonic
+from rota.core.notifier import queue_address
 from rota.engines.protocol import Engine
 from rota.worker.policy import CONTENTION_BACKOFF, contention_backoff
-from rota.worker.service import Turnstile
+from rota.worker.service import CallbackWaiter, Turnstile
+
+MUTE_AFTER_POLLS = 5
+MUTE_SECONDS = 5.0
 
 
 class Poller:
     """Combines notifications with one periodic poll that covers all queues. Times are monotonic.
 
     Every idle worker is notified of every new job, but only one gets it. To avoid a thundering herd, a worker that
-    keeps losing this race reacts less and less often, and with a read-only poll instead of a claim. The worker that
-    won last reacts at once.
+    keeps losing this race reacts less and less often, and with a read-only poll instead of a claim. Eventually it
+    mutes the queue's notifications for a few seconds and only polls. The worker that won last reacts at once.
 
-    `notify` and `unblock` may be called from any thread. The other methods belong to the fetcher's thread.
+    `unblock` may be called from any thread. The other methods belong to the fetcher's thread.
     """
 
     def __init__(self, engine: Engine, queues: Sequence[str], turnstile: Turnstile) -> None:
@@ -36,13 +41,27 @@ class Poller:
         """Queues to poll before the next full poll."""
         self._empty_claims: Counter[str] = Counter()
         self._backoff_until: dict[str, float] = {}
+        self._waiters: dict[str, CallbackWaiter] = {}
+        self._muted_until: dict[str, float] = {}
         self._fruitless_polls = 0
         self._next_partial_poll = 0.0
         self._next_full_poll = monotonic() + POLL_INTERVAL
 
-    def notify(self, queue: str) -> None:
-        """Record that the store announced a change in a queue."""
-        self._notified.add(queue)
+    def subscribe(self, wake: Callable[[], None]) -> None:
+        """Call `wake` whenever the store announces a change in one of the queues."""
+
+        def on_notified(queue: str) -> None:
+            self._notified.add(queue)
+            wake()
+
+        for queue in self._queues:
+            self._waiters[queue] = CallbackWaiter(queue_address(queue), partial(on_notified, queue))
+            self._engine.notifier.add(self._waiters[queue])
+
+    def unsubscribe(self) -> None:
+        """Stop receiving notifications."""
+        for waiter in self._waiters.values():
+            self._engine.notifier.remove(waiter)
 
     def unblock(self, queue: str) -> None:
         """Request a claim without polling or backoff."""
@@ -55,6 +74,7 @@ class Poller:
             self._due_at[notified[0]] = 0.0
         else:
             self._stale.update(notified)
+        self._update_muted(notified)
         self._poll_if_due()
         self._due_at.update(dict.fromkeys(_take_all(self._unblocked), 0.0))
         now = monotonic()
@@ -80,6 +100,17 @@ class Poller:
         if self._stale:
             deadlines.append(self._next_partial_poll)
         return min(deadlines)
+
+    def _update_muted(self, notified: list[str]) -> None:
+        now = monotonic()
+        if self._fruitless_polls >= MUTE_AFTER_POLLS and now < self._next_partial_poll:
+            for queue in notified:
+                self._muted_until[queue] = now + MUTE_SECONDS
+                self._engine.notifier.remove(self._waiters[queue])
+        for queue, until in list(self._muted_until.items()):
+            if until < now or not self._empty_claims[queue]:
+                del self._muted_until[queue]
+                self._engine.notifier.add(self._waiters[queue])
 
     def _poll_if_due(self) -> None:
         now = monotonic()

@@ -117,7 +117,6 @@ class Worker:
         self._fetcher = Fetcher(
             self._dispatchers,
             poller=Poller(session.engine, names, turnstile),
-            notifier=session.notifier,
             completer=self._completer,
             hooks=self._hooks,
             events=self.events,

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Protocol
 
+from rota.core.notifier import ThreadEvent
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.threads import BackgroundThread
 from rota.errors import EngineUnavailable
@@ -36,6 +37,9 @@ class Subscriber(Protocol):
     def ping(self, timeout: float) -> None:
         """Raise an exception unless the server replies in time."""
 
+    def set_paused(self, is_paused: bool, timeout: float) -> None:
+        """Stop or resume receiving, if that saves the server any work."""
+
     def interrupt(self) -> None:
         """Make `receive` return or raise. Called from another thread."""
 
@@ -50,14 +54,17 @@ class Listener:
         self,
         connect: Callable[[], Subscriber],
         is_needed: Callable[[], bool],
+        may_pause: Callable[[], bool],
         on_subscribed: Callable[[], None],
         errors: ErrorTranslator,
         socket_timeout: float,
     ) -> None:
         self.state = "idle"
-        """One of "idle", "connecting", "listening", "disconnected" and "refused"."""
+        """One of "idle", "connecting", "listening", "paused", "disconnected" and "refused"."""
         self._connect = connect
         self._is_needed = is_needed
+        self._may_pause = may_pause
+        self._resumed = ThreadEvent()
         self._on_subscribed = on_subscribed
         self._errors = errors
         self._ping_interval = min(PING_INTERVAL, socket_timeout)
@@ -70,6 +77,7 @@ class Listener:
 
     def start(self) -> None:
         """Start listening in the background."""
+        self._resumed.set()
         self._thread.start()
 
     def wait_until_listening(self) -> None:
@@ -84,6 +92,7 @@ class Listener:
     def stop(self) -> None:
         """Stop listening for good."""
         self._thread.stop()
+        self._resumed.set()
         if (subscriber := self._subscriber) is not None:
             subscriber.interrupt()
         self._thread.join(1)
@@ -100,7 +109,7 @@ class Listener:
                 self._listen()
                 break
             except Exception as error:
-                if self.state == "listening":
+                if self.state in ("listening", "paused"):
                     self.state, delay = "disconnected", MIN_RECONNECT_DELAY
                 else:
                     self._record_failure(error)
@@ -135,8 +144,22 @@ class Listener:
                 needed_at = now
             elif now > needed_at + IDLE_TIMEOUT:
                 return
-            if now < pinged_at + self._ping_interval:
+            if self._may_pause():
+                self._pause(subscriber)
+            elif now < pinged_at + self._ping_interval:
                 subscriber.receive(pinged_at + self._ping_interval - now)
             else:
                 subscriber.ping(self._ping_timeout)
                 pinged_at = now
+
+    def _pause(self, subscriber: Subscriber) -> None:
+        """Stop receiving until `start` is called again."""
+        self._resumed.clear()
+        # Change the state before checking again, so that `wait_until_listening` cannot return just before a pause.
+        self.state = "paused"
+        if self._may_pause() and self._is_active():
+            subscriber.set_paused(True, self._ping_timeout)
+            self._resumed.wait(self._ping_interval)
+            subscriber.set_paused(False, self._ping_timeout)
+            self._on_subscribed()
+        self.state = "listening"

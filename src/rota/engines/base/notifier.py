@@ -7,7 +7,7 @@ from functools import lru_cache
 from hashlib import blake2b
 
 from rota.core import forks
-from rota.core.notifier import ChannelQueue, Notifier, Waiter, channel_address
+from rota.core.notifier import WORKERS, ChannelQueue, Notifier, Waiter, channel_address
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.listener import Listener, Subscriber
 
@@ -28,7 +28,7 @@ class ServerNotifier(Notifier, ABC):
         self._subscriptions: dict[ChannelQueue, None] = {}
         # Wake-ups sent while the listener was disconnected are lost, so it wakes everyone after subscribing.
         self._listener = forks.ProcessLocal(
-            lambda: Listener(self.connect, self._is_needed, self.wake_all, errors, socket_timeout)
+            lambda: Listener(self.connect, self._is_needed, self._may_pause, self.wake_all, errors, socket_timeout)
         )
         forks.watch(self)
 
@@ -86,6 +86,10 @@ class ServerNotifier(Notifier, ABC):
         if child:
             self.forked()
             self._subscriptions.clear()
+
+    def _may_pause(self) -> bool:
+        """Return whether only maintenance is waiting, which means that a worker has briefly muted all its queues."""
+        return self._waiters.keys() == {WORKERS} and not self._subscriptions
 
     def _is_needed(self) -> bool:
         return bool(self._subscriptions or (self.enabled and self._waiters))

@@ -136,7 +136,7 @@ class PostgresSubscriber:
 
     def subscribe(self, timeout: float) -> None:
         """Listen, and verify that a notification from another connection arrives."""
-        self._connection.run(Statement(f'LISTEN "{self._sender.channel}"', returns_rows=False), timeout=timeout)
+        self.set_paused(False, timeout)
         probe = f"p{secrets.token_hex(8)}"
         self._sender.send_probe(probe)
         if not self._wait_for(probe):
@@ -160,6 +160,11 @@ class PostgresSubscriber:
     def ping(self, timeout: float) -> None:
         """Read the server's time, which also corrects clock drift."""
         self._clock.synchronize(lambda: self._connection.run(SERVER_TIME, timeout=timeout)[0][0])
+
+    def set_paused(self, is_paused: bool, timeout: float) -> None:
+        """Unlisten or listen. Every notification costs each listening backend a transaction."""
+        command = "UNLISTEN" if is_paused else "LISTEN"
+        self._connection.run(Statement(f'{command} "{self._sender.channel}"', returns_rows=False), timeout=timeout)
 
     def interrupt(self) -> None:
         """Make `receive` raise."""

@@ -65,6 +65,9 @@ class ValkeySubscriber:
         """Subscribe again, which is harmless and needs no further permission."""
         self.subscribe(timeout)
 
+    def set_paused(self, is_paused: bool, timeout: float) -> None:
+        """Stay subscribed, which costs the server very little."""
+
     def interrupt(self) -> None:
         """Provoke a reply, so that `receive` returns."""
         with suppress(*DRIVER_ERRORS):
