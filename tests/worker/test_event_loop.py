@@ -203,7 +203,8 @@ def test_closing_the_event_loop_releases_jobs(store: rota.Store) -> None:
     until(lambda: not worker_threads())
     queue.enqueue(2)
     assert [(job.state, job.attempts) for job in queue.jobs()] == [("pending", 0)] * 2
-    run._log_destroy_pending = False  # type: ignore[attr-defined]
+    assert not run.done()
+    loop.set_exception_handler(lambda loop, context: None)  # Silences "Task was destroyed".
 
 
 def test_several_threads_can_drain_one_app(store: rota.Store) -> None:

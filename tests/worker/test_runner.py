@@ -97,7 +97,7 @@ def test_worker_waits_for_a_locked_database(sqlite_file: Path, running: Any) -> 
     blocker.execute("COMMIT")
     blocker.close()
     until(lambda: worker.health().state == "working")
-    with rota.open(url) as store:
+    with rota.open(f"sqlite:///{sqlite_file}") as store:
         store.queue("q").enqueue(1)
         until(lambda: seen == [1])
     run.stop()
