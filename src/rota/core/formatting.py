@@ -1,0 +1,71 @@
+"""Human-readable counts, durations and times, shared by the CLI and the dashboard."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+MISSING = "–"
+
+# Each unit's suffix, its length in seconds, and the amount at which the next unit takes over.
+_UNITS = (("ms", 0.001, 1_000), ("s", 1, 100), ("m", 60, 100), ("h", 3_600, 48))
+_DAY = 86_400
+
+
+def format_count(value: float, capped: bool = False) -> str:
+    """Return `1,934`, or `10,000+` if counting stopped at a cap."""
+    return f"{value:,.0f}+" if capped else f"{value:,.0f}"
+
+
+def pluralize(count: int, noun: str, capped: bool = False) -> str:
+    """Return `1 job`, `2 batches` or `10,000+ jobs`."""
+    if count != 1 or capped:
+        noun += "es" if noun.endswith(("ch", "s")) else "s"
+    return f"{format_count(count, capped)} {noun}"
+
+
+def format_percent(fraction: float) -> str:
+    """Return a fraction as `2.5%`. Only exact values are shown as `0%` or `100%`."""
+    if 0 < fraction < 0.001:
+        return "<0.1%"
+    if 0.999 < fraction < 1:
+        return ">99.9%"
+    return f"{round(fraction * 100, 1):g}%"
+
+
+def format_duration(seconds: float | None) -> str:
+    """Return a duration in a single unit, such as `250ms`, `1.5s`, `47m`, `3h` or `12d`."""
+    if seconds is None:
+        return MISSING
+    if seconds <= 0:
+        return "0s"
+    for suffix, length, limit in _UNITS:
+        if round(seconds / length) < limit:
+            return _format_amount(seconds / length) + suffix
+    return _format_amount(seconds / _DAY) + "d"
+
+
+def format_relative(instant: float | None, now: float) -> str:
+    """Return a POSIX time as `3m ago`, `now` or `in 20s`."""
+    if instant is None:
+        return MISSING
+    seconds = round(instant - now)
+    if seconds == 0:
+        return "now"
+    return f"in {format_duration(seconds)}" if seconds > 0 else f"{format_duration(-seconds)} ago"
+
+
+def format_time(instant: float | None, now: float | None = None, *, seconds: bool = True) -> str:
+    """Return a POSIX time in UTC, as `2026-03-01 14:05:09`. The date is omitted if it is the same as that of `now`."""
+    if instant is None:
+        return MISSING
+    try:
+        time = datetime.fromtimestamp(instant, UTC)
+    except (OverflowError, OSError, ValueError):
+        return "the distant future" if instant > 0 else "the distant past"
+    clock = f"{time:%H:%M:%S}" if seconds else f"{time:%H:%M}"
+    is_today = now is not None and instant // _DAY == now // _DAY
+    return clock if is_today else f"{time.date()} {clock}"
+
+
+def _format_amount(amount: float) -> str:
+    return f"{round(amount, 1):g}" if amount < 10 else f"{amount:.0f}"
