@@ -13,6 +13,7 @@ from bench.libraries import LIBRARIES
 from bench.report import Results, draw_chart, render_markdown
 from bench.scaling import SHAPES, cost_per_job
 from bench.servers import SERVERS, Server
+from bench.workflows import WORKFLOW_LIBRARIES, cost_per_step
 from bench.workloads import WORKLOADS
 
 ROOT = Path(__file__).parent.parent
@@ -34,6 +35,8 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
         for name, workload in WORKLOADS.items():
             for library in LIBRARIES:
                 yield Benchmark(name, library.database, library.name, partial(workload, library))
+        for name in WORKFLOW_LIBRARIES:
+            yield Benchmark("workflow", "PostgreSQL", name, partial(cost_per_step, name))
     for database in SERVERS:
         for shape in SHAPES:
             yield Benchmark("scaling", database, "Rota", partial(cost_per_job, shape))

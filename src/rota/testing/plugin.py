@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from rota import Store
+    from rota.client._sync.store import Store
     from rota.testing import ManualClock
 
 
@@ -44,12 +44,12 @@ def rota_clock() -> ManualClock:
 @pytest.fixture
 def rota_store(rota_url: str, rota_clock: ManualClock) -> Iterator[Store]:
     """An empty store that uses ``rota_clock``. In async tests, call ``rota_store.as_async()``."""
-    import rota
+    from rota.client.connect import open as open_store
     from rota.testing.apps import check_empty
 
-    with rota.open(rota_url, clock=rota_clock, migrate=True) as store:
+    with open_store(rota_url, clock=rota_clock, migrate=True) as store:
         check_empty(store, "rota_store")
         yield store
     # Reopen it, because the test may have closed it.
-    with rota.open(rota_url, clock=rota_clock) as store:
+    with open_store(rota_url, clock=rota_clock) as store:
         store.session.engine.transfer.clear()
