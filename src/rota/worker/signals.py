@@ -80,8 +80,9 @@ class _SignalHandler:
 
     def restore(self) -> None:
         """Reinstall the previous handler, unless the application has replaced this one."""
-        if signal.getsignal(self._number) == self:
-            signal.signal(self._number, signal.SIG_DFL if self._previous is None else self._previous)
+        number, previous = self._number, self._previous
+        if signal.getsignal(number) is self:
+            signal.signal(number, signal.SIG_DFL if previous is None else previous)
 
 
 def _stop_signals() -> list[signal.Signals]:

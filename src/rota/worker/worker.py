@@ -90,11 +90,11 @@ class Worker:
         self._create_services(store)
 
     def _create_pipeline(self, store: Store, queues: Sequence[QueueConfig]) -> None:
-        consumers = {
+        self._consumers = {
             config.name: Consumer(config, self._registry, store.session, self.events, self._options.worker_id)
             for config in queues
         }
-        self._completer = Completer(consumers)
+        self._completer = Completer(self._consumers)
         self._threads = ThreadPool("rota-handler")
         self._processes = ProcessPool(self._registry, self._options)
         shared: dict[ExecutorKind, Executor] = {
@@ -102,7 +102,7 @@ class Worker:
             "asyncio": AsyncioExecutor(self.events),
         }
         self._dispatchers: dict[str, Dispatcher] = {}
-        for name, consumer in consumers.items():
+        for name, consumer in self._consumers.items():
             limit = consumer.config.max_processes
             process = ProcessExecutor(self._processes, limit, self._threads, self.events, self._fail, self._admit)
             self._dispatchers[name] = Dispatcher(
@@ -128,7 +128,7 @@ class Worker:
         self._store_services = [self._fetcher, self._completer, self._heartbeat]
         self._watchdog = Watchdog(self._dispatchers.values(), self._store_services, self.events, self._fail)
         self._reporter = Reporter(
-            session.engine, self._options.worker_id, self._dispatchers, self.metrics, self.events, turnstile
+            session.engine, self._options.worker_id, self._consumers, self.metrics, self.events, turnstile
         )
         self._maintenance = [
             Sweeper(store, names, turnstile),
@@ -311,7 +311,7 @@ class Worker:
 
     def _flush(self) -> None:
         """Wait until all outcomes are stored or their leases have expired, and then for their hooks."""
-        consumers = [dispatcher.consumer for dispatcher in self._dispatchers.values()]
+        consumers = self._consumers.values()
         longest_lease = max(consumer.visibility for consumer in consumers)
         self._wait_until(lambda: not any(consumer.leases for consumer in consumers), longest_lease, JOIN_TIMEOUT)
         earliest = monotonic() + CLEANUP_TIMEOUT

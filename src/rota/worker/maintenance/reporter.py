@@ -14,7 +14,7 @@ from rota.core.clock import monotonic
 from rota.core.models import NewMetric, WorkerReport
 from rota.engines.protocol import Engine
 from rota.errors import OutcomeUnknown, RotaError
-from rota.worker.dispatcher import Dispatcher
+from rota.worker.consumer import Consumer
 from rota.worker.errors import UnknownTask
 from rota.worker.events import Events
 from rota.worker.execution import Execution
@@ -38,7 +38,7 @@ class Reporter(MaintenanceService):
         self,
         engine: Engine,
         worker_id: str,
-        dispatchers: Mapping[str, Dispatcher],
+        consumers: Mapping[str, Consumer],
         metrics: Metrics,
         events: Events,
         turnstile: Turnstile,
@@ -46,7 +46,7 @@ class Reporter(MaintenanceService):
         super().__init__(turnstile)
         self._engine = engine
         self._worker_id = worker_id
-        self._dispatchers = dispatchers
+        self._consumers = consumers
         self._metrics = metrics
         self._reported: dict[TaskKey, TaskMetrics] = {}
         self._unknown_tasks: dict[TaskKey, float] = {}
@@ -60,7 +60,7 @@ class Reporter(MaintenanceService):
 
     def maintain(self) -> float:
         """Store the worker's status, and the metrics collected since the last report."""
-        self._report(self._describe(), queues=list(self._dispatchers))
+        self._report(self._describe(), queues=list(self._consumers))
         return INTERVAL
 
     def _report(self, about: str | None, queues: list[str]) -> None:
@@ -87,15 +87,16 @@ class Reporter(MaintenanceService):
         for key, seen_at in self._unknown_tasks.copy().items():
             if monotonic() - seen_at > UNKNOWN_TASK_RETENTION:
                 del self._unknown_tasks[key]
-        running = [execution for dispatcher in self._dispatchers.values() for execution in list(dispatcher.running)]
+        leases = [execution for consumer in self._consumers.values() for execution in list(consumer.leases)]
+        running = [execution for execution in leases if execution.started_at and execution.duration is None]
         oldest = heapq.nsmallest(MAX_LISTED, running, key=lambda execution: execution.claimed_at)
         return json.dumps(
             {
                 "host": socket.gethostname(),
                 "version": rota_version(),
                 "process": os.getpid(),
-                "queues": list(self._dispatchers),
-                "concurrency": sum(dispatcher.concurrency for dispatcher in self._dispatchers.values()),
+                "queues": list(self._consumers),
+                "concurrency": sum(consumer.config.concurrency for consumer in self._consumers.values()),
                 "busy": len(running),
                 "unknown": list(self._unknown_tasks)[:MAX_LISTED],
                 "running": [(job.claim.id, job.queue, job.claim.name, job.claim.claimed_at) for job in oldest],
