@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from functools import partial
 
@@ -12,13 +13,19 @@ from rota.worker.policy import Decision
 
 
 class Tracer:
-    """Opens and closes spans, if the application had imported OpenTelemetry when the worker started."""
+    """Opens and closes spans, once the application has imported OpenTelemetry."""
 
     def __init__(self, events: Events) -> None:
         self._spans: dict[Execution, AbstractContextManager[object]] = {}
-        if telemetry.is_enabled():
-            events.job_started.subscribe(self._on_started)
-            events.job_returned.subscribe(self._on_returned)
+        self._events = events
+        self._is_tracing = False
+        events.jobs_claimed.subscribe(self._on_claimed)
+
+    def _on_claimed(self, queue: str, executions: Sequence[Execution]) -> None:
+        if not self._is_tracing and telemetry.is_enabled():
+            self._is_tracing = True
+            self._events.job_returned.subscribe(self._on_returned)
+            self._events.job_started.subscribe(self._on_started)
 
     def _on_started(self, execution: Execution) -> None:
         span = telemetry.process(execution.queue, execution.claim, partial(_error_type, execution))
@@ -26,7 +33,9 @@ class Tracer:
         span.__enter__()
 
     def _on_returned(self, execution: Execution, decision: Decision) -> None:
-        span, error = self._spans.pop(execution), decision.exception
+        span, error = self._spans.pop(execution, None), decision.exception
+        if span is None:
+            return  # The job started before tracing did.
         if error is None or decision.outcome == "release":
             span.__exit__(None, None, None)
         else:
