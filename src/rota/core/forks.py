@@ -11,6 +11,7 @@ Servers that fork in C, such as uWSGI, bypass Python's fork hooks. `ProcessLocal
 from __future__ import annotations
 
 import os
+import sys
 import threading
 import time
 import weakref
@@ -80,6 +81,15 @@ def in_child(hook: Callable[[], None]) -> None:
 def left(deadline: float) -> float:
     """Return how many seconds `before_fork` may wait for its next lock."""
     return max(deadline - time.monotonic(), MIN_LOCK_TIMEOUT)
+
+
+def is_uwsgi_master() -> bool:
+    """Return whether uWSGI forks its workers from this process, which must therefore start no threads.
+
+    Without Python's hooks, a child deadlocks if another thread held or awaited the GIL at the time of the fork.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    return uwsgi is not None and uwsgi.worker_id() == 0 and uwsgi.masterpid() in (0, os.getpid())
 
 
 def check() -> None:

@@ -23,6 +23,7 @@ UWSGI = "pyuwsgi --http-socket fd://{fd} --module web_app:wsgi --need-app --mast
 GUNICORN = "gunicorn web_app:wsgi --bind fd://{fd} --workers 2"
 SERVERS = {
     "uwsgi": UWSGI,
+    "uwsgi-without-master": UWSGI.replace(" --master", ""),
     "uwsgi-threads": f"{UWSGI} --threads 2",
     "gunicorn-sync": f"{GUNICORN} --preload",
     "gunicorn-gthread": f"{GUNICORN} --preload --threads 4",

@@ -1,5 +1,8 @@
 """A web application that uses its store at import time, and answers each request with the ID of a new job."""
 
+import sys
+import threading
+
 import rota
 
 app = rota.App()
@@ -10,7 +13,12 @@ def record(path: str) -> None:
     pass
 
 
-record.enqueue("import")
+for _ in range(20):
+    record.enqueue("import")
+app.store.queue("empty").claim_one(wait=0.05)
+
+# uWSGI forks without Python's hooks, now and whenever it replaces a worker. Any other thread can deadlock the child.
+assert "uwsgi" not in sys.modules or threading.active_count() == 1, threading.enumerate()
 
 
 def wsgi(environ, start_response):

@@ -45,7 +45,7 @@ class ServerNotifier(Notifier, ABC):
         """Register a waiter and start the listener."""
         forks.check()
         super().add(waiter)
-        if self.enabled:
+        if self.enabled and not forks.is_uwsgi_master():
             self._listener.get().start()
 
     def subscribe(self, channel: str) -> ChannelQueue:

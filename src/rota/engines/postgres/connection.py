@@ -164,7 +164,7 @@ class Watchdog:
 
     def check_at(self, deadline: float) -> None:
         """Make sure that the connections are checked no later than at a deadline."""
-        if deadline < self._next_check:
+        if deadline < self._next_check and not forks.is_uwsgi_master():
             self._requests.append(deadline)
             self._wakeup.set()
             self._thread.start()

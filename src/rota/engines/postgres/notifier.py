@@ -84,7 +84,7 @@ class Sender:
     def post(self, address: str) -> None:
         """Schedule a wake-up."""
         self._pending.add(address)
-        if next(self._post_count) < INLINE_WAKEUPS and _may_be_importing():
+        if forks.is_uwsgi_master() or (next(self._post_count) < INLINE_WAKEUPS and _may_be_importing()):
             self._flush()
         else:
             self._has_work.set()

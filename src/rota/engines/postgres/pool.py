@@ -103,11 +103,31 @@ class ProcessPool(ConnectionPool[Connection]):
                 self.close(timeout=0)
 
 
+class ThreadlessPool:
+    """Replaces psycopg_pool, which always runs threads, in uWSGI's master process."""
+
+    def __init__(self, config: Config, errors: PostgresErrors) -> None:
+        self.owner_pid = os.getpid()
+        self._connect = partial(connect, config.parameters, config.schema, errors)
+        self._idle: list[Connection] = []
+
+    def getconn(self) -> Connection:
+        """Return an idle connection, or open a new one."""
+        with suppress(IndexError):
+            if not (connection := self._idle.pop()).is_stale():
+                return connection
+        return self._connect()
+
+    def putconn(self, connection: Connection) -> None:
+        """Keep a connection for reuse. It closes when it is garbage collected."""
+        self._idle.append(connection)
+
+
 class Checkout(NamedTuple):
     """A borrowed connection."""
 
     connection: Connection
-    pool: ProcessPool
+    pool: ProcessPool | ThreadlessPool
 
     def release(self) -> None:
         """Return the connection. It is discarded if a statement or transaction is still open."""
@@ -125,6 +145,7 @@ class Pool:
         self._config = config.pool
         self._errors = errors
         self._current = forks.ProcessLocal(partial(ProcessPool, config, errors, min_size))
+        self._threadless = forks.ProcessLocal(partial(ThreadlessPool, config, errors))
         self._is_closed = False
 
     def acquire(self, requested_at: float) -> Checkout:
@@ -135,6 +156,9 @@ class Pool:
             EngineBusy: If all connections stay in use.
             StoreClosed: If the pool is closed.
         """
+        if forks.is_uwsgi_master() and not self._is_closed:
+            threadless = self._threadless.get()
+            return Checkout(threadless.getconn(), threadless)
         wait = MIN_WAIT
         while not self._is_closed:
             pool = self._current.get()
@@ -175,6 +199,7 @@ class Pool:
 
     def reset(self) -> None:
         """Close idle connections now, and borrowed ones when they are released."""
+        self._threadless.pop()
         if (pool := self._current.pop()) is not None:
             pool.close(timeout=MIN_WAIT)
 
