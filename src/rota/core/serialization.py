@@ -139,7 +139,7 @@ class Serializer:
 
     def _validate(self, text: str) -> Any:
         try:
-            return self._adapter.validate_json(text, by_name=True)
+            return self._adapter.validator.validate_json(text, by_name=True)
         except pydantic.ValidationError as error:
             first = error.errors()[0]
         if first["type"] == "json_invalid" and not first["loc"]:

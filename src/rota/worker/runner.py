@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import multiprocessing
 import random
 import threading
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 
 from rota.client._sync.store import Store
 from rota.core import validation
@@ -131,7 +132,9 @@ class Runner:
             if self._is_stop_requested:
                 worker.state = "idle"
             else:
-                await worker.run()
+                # A worker that handles the signals is the process's main program, so it may tune the collector.
+                with _frozen_heap() if handles_signals else nullcontext():
+                    await worker.run()
 
     @contextmanager
     def _exclusive_run(self, options: WorkerOptions) -> Iterator[None]:
@@ -214,6 +217,16 @@ async def _open_store(binding: Binding) -> Store:
             if failures:
                 log(INFO, "store_recovered")
             return store
+
+
+@contextmanager
+def _frozen_heap() -> Iterator[None]:
+    """Keep the garbage collector from rescanning the imported application, which stalls every thread."""
+    gc.freeze()
+    try:
+        yield
+    finally:
+        gc.unfreeze()
 
 
 def _enable_logger() -> None:

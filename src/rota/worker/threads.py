@@ -40,21 +40,20 @@ class ThreadPool:
             RuntimeError: If the system cannot start another thread.
         """
         with self._lock:
-            if self._idle:
-                self._idle.pop().notify()
-            elif len(self._threads) < self._max_threads:
+            if len(self._calls) >= len(self._idle) and len(self._threads) < self._max_threads:
                 thread = threading.Thread(target=self._work, name=self._name, daemon=True)
                 thread.start()
                 self._threads.add(thread)
             self._calls.append(call)
+            self._wake_one()
 
     def close(self, deadline: float = 0) -> None:
         """Let threads exit as soon as they are idle, and wait for them until a monotonic deadline."""
         with self._lock:
             self._is_closed = True
             threads = list(self._threads)
-            while self._idle:
-                self._idle.pop().notify()
+            for wakeup in self._idle:
+                wakeup.notify()
         for thread in threads:
             thread.join(max(deadline - monotonic(), 0))
 
@@ -68,13 +67,21 @@ class ThreadPool:
         with self._lock:
             while not self._calls and not self._is_closed:
                 self._idle.append(wakeup)
-                if not wakeup.wait(IDLE_TIMEOUT) and wakeup in self._idle:
-                    self._idle.remove(wakeup)
+                was_woken = wakeup.wait(IDLE_TIMEOUT)
+                self._idle.remove(wakeup)
+                if not was_woken:
                     break
-            if self._calls:
-                return self._calls.popleft()
-            self._threads.discard(threading.current_thread())
-            return None
+            if not self._calls:
+                self._threads.discard(threading.current_thread())
+                return None
+            call = self._calls.popleft()
+            self._wake_one()
+            return call
+
+    def _wake_one(self) -> None:
+        """Wake a thread, which wakes the next if calls remain. Woken all at once, they would only fight for the GIL."""
+        if self._calls and self._idle:
+            self._idle[-1].notify()
 
 
 def resolve(future: Future[T], call: Callable[[], T]) -> None:

@@ -49,6 +49,8 @@ def split_ids(prefixes: Sequence[str], ids: Sequence[int]) -> dict[str, list[int
 
 def restore_order(split: Mapping[str, Sequence[int]], results: Iterable[T]) -> list[T]:
     """Put results that were collected partition by partition back into input order."""
+    if len(split) == 1:
+        return list(results)
     by_index = dict(zip(chain(*split.values()), results, strict=True))
     return [by_index[index] for index in range(len(by_index))]
 
