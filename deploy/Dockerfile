@@ -1,12 +1,12 @@
-# A program with its tasks, for workers and for the web page. Replace "shop" by the name of your module.
-# The tag of the image is in BASE.
+# The image for workers and the dashboard. Replace "shop" with your module's name.
+# BASE includes the tag, which hadolint cannot see.
 # hadolint global ignore=DL3006
 ARG BASE=python:3.13-slim
 
 FROM ${BASE} AS build
 WORKDIR /srv/shop
 RUN python3 -m venv .venv
-# requirements.txt has a line "rota[postgres,web]". Wheels that it names can lie next to it.
+# requirements.txt must include Rota with the postgres and web extras, and can refer to local wheels.
 COPY requirements.txt *.whl ./
 RUN .venv/bin/pip install --no-cache-dir --requirement requirements.txt
 
@@ -14,9 +14,10 @@ FROM ${BASE}
 ENV PATH=/srv/shop/.venv/bin:$PATH PYTHONUNBUFFERED=1
 WORKDIR /srv/shop
 COPY --from=build /srv/shop/.venv .venv
+# Add a COPY line for each of your packages.
 COPY *.py ./
-# A number, so that Kubernetes can see that it is not root.
+# Kubernetes needs a numeric user ID to enforce runAsNonRoot.
 USER 10001
 HEALTHCHECK --interval=10s --timeout=3s --start-period=1m \
     CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:8080/healthz', timeout=2)"]
-CMD ["rota", "run", "shop", "--health", "0.0.0.0:8080"]
+CMD ["rota", "worker", "shop", "--health", "0.0.0.0:8080"]

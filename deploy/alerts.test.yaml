@@ -3,14 +3,14 @@ rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: nothing is wrong
+  - name: healthy system
     interval: 1m
     input_series:
       - {series: 'rota_worker_info{instance="a", worker_id="1", version="1"}', values: 1x60}
       - {series: 'rota_worker_store_up{instance="a"}', values: 1x60}
       - {series: 'rota_queue_oldest_ready_seconds{instance="a", queue="mails"}', values: 200x60}
       - {series: 'rota_queue_paused{instance="a", queue="mails"}', values: 0x60}
-      # Jobs have died last week, a claim was lost before, and a third of the attempts fail.
+      # Old dead letters, an old lost lease and a 33% failure rate must not alert.
       - {series: 'rota_queue_jobs{instance="a", queue="mails", state="dead"}', values: 7x60}
       - {series: 'rota_worker_claims_lost_total{instance="a", queue="mails"}', values: 1x60}
       - {series: 'rota_worker_jobs_total{instance="a", queue="mails", outcome="ack"}', values: 0+20x60}
@@ -29,7 +29,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="RotaNoWorker", alertstate="firing", severity="critical"}', value: 1}
 
-  - name: the store of one worker does not answer
+  - name: one worker cannot reach the store
     interval: 1m
     input_series:
       - {series: 'rota_worker_store_up{instance="a"}', values: 1x9 0x10}
@@ -42,7 +42,7 @@ tests:
           - labels: ALERTS{alertname="RotaStoreDown", alertstate="firing", instance="a", severity="critical"}
             value: 1
 
-  - name: jobs wait in a queue, and in one that is paused
+  - name: high latency in an active queue and a paused queue
     interval: 1m
     input_series:
       # Two workers see the first queue.
@@ -56,7 +56,7 @@ tests:
       - eval_time: 59m
         expr: ALERTS{alertstate="firing", queue!=""}
         exp_samples:
-          - labels: ALERTS{alertname="RotaQueueWaits", alertstate="firing", queue="mails", severity="warning"}
+          - labels: ALERTS{alertname="RotaQueueLatencyHigh", alertstate="firing", queue="mails", severity="warning"}
             value: 1
       - eval_time: 60m
         expr: ALERTS{alertstate="firing", queue="reports"}
@@ -64,7 +64,7 @@ tests:
           - labels: ALERTS{alertname="RotaQueuePaused", alertstate="firing", queue="reports", severity="warning"}
             value: 1
 
-  - name: jobs die, in one queue more than are counted
+  - name: new dead letters and a capped count
     interval: 1m
     input_series:
       - {series: 'rota_queue_jobs{instance="a", queue="mails", state="dead"}', values: 7x30 8x60}
@@ -74,12 +74,12 @@ tests:
       - eval_time: 29m
         expr: ALERTS{queue!=""}
         exp_samples:
-          - labels: ALERTS{alertname="RotaJobsDie", alertstate="firing", queue="reports", severity="warning"}
+          - labels: ALERTS{alertname="RotaDeadLetters", alertstate="firing", queue="reports", severity="warning"}
             value: 1
       - eval_time: 35m
         expr: ALERTS{queue="mails"}
         exp_samples:
-          - labels: ALERTS{alertname="RotaJobsDie", alertstate="firing", queue="mails", severity="warning"}
+          - labels: ALERTS{alertname="RotaDeadLetters", alertstate="firing", queue="mails", severity="warning"}
             value: 1
       - {eval_time: 60m, expr: 'ALERTS{queue="mails"}'}
 
@@ -92,14 +92,14 @@ tests:
       - {series: 'rota_worker_jobs_total{instance="b", queue="mails", outcome="release"}', values: 0+50x60}
     alert_rule_test:
       - eval_time: 30m
-        alertname: RotaAttemptsFail
+        alertname: RotaFailureRateHigh
         exp_alerts:
           - exp_labels: {severity: warning, queue: mails}
             exp_annotations:
-              summary: 75% of the attempts in queue mails fail
-              description: The jobs are tried again. The log of the workers and the web page show their errors.
+              summary: 75% of attempts in queue mails are failing
+              description: Run `rota failures` or open the dashboard to see the errors.
 
-  - name: a worker lost claims
+  - name: lost leases
     interval: 1m
     input_series:
       - {series: 'rota_worker_claims_lost_total{instance="a", queue="mails"}', values: 0x30 2x60}
@@ -108,6 +108,6 @@ tests:
       - eval_time: 35m
         expr: ALERTS{queue!=""}
         exp_samples:
-          - labels: ALERTS{alertname="RotaClaimsLost", alertstate="firing", queue="mails", severity="warning"}
+          - labels: ALERTS{alertname="RotaLeasesLost", alertstate="firing", queue="mails", severity="warning"}
             value: 1
       - {eval_time: 60m, expr: 'ALERTS{queue!=""}'}

@@ -1,5 +1,5 @@
-# Alert rules for Prometheus, on the metrics of the workers (--health). Each worker also exports the numbers of the
-# queues that it works on, so rules about queues take the highest of them.
+# Prometheus alerting rules for the metrics from `rota worker --health`. Every worker exports the same rota_queue_*
+# values, so the rules aggregate them with max.
 groups:
   - name: rota
     rules:
@@ -8,30 +8,30 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No worker runs
-          description: Prometheus has found no worker for 5 minutes. `rota workers` lists those that the store knows.
+          summary: No workers are running
+          description: No worker has been scraped for 5 minutes. Check `rota workers`.
 
       - alert: RotaStoreDown
         expr: rota_worker_store_up == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The store of {{ $labels.instance }} does not answer
+          summary: Worker {{ $labels.instance }} cannot reach the store
           description: >-
-            The worker keeps the outcomes of its jobs and goes on when the store answers. Jobs whose claims lapse before
-            that run again. `rota doctor` says what is wrong with the store.
+            The worker reconnects automatically, but jobs whose leases expire meanwhile will run again.
+            Run `rota doctor` to diagnose the store.
 
-      - alert: RotaQueueWaits
+      - alert: RotaQueueLatencyHigh
         expr: >-
           max by (queue) (rota_queue_oldest_ready_seconds) > 300
           unless on (queue) max by (queue) (rota_queue_paused) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Jobs of queue {{ $labels.queue }} wait for {{ $value | humanizeDuration }}
+          summary: The oldest ready job in queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }}
           description: >-
-            There are too few workers, or a limit holds the jobs back. `rota explain {{ $labels.queue }}` says which,
-            and `rota top` shows what the workers do.
+            The queue needs more workers, or a limit is throttling it. Check `rota explain {{ $labels.queue }}`
+            and `rota top`.
 
       - alert: RotaQueuePaused
         expr: max by (queue) (rota_queue_paused) == 1
@@ -39,35 +39,35 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Queue {{ $labels.queue }} has been paused for an hour
-          description: If that was forgotten, run `rota resume {{ $labels.queue }}`.
+          description: If this is unintended, run `rota resume {{ $labels.queue }}`.
 
-      # The number stops at 10,000.
-      - alert: RotaJobsDie
+      # The gauge is capped at 10,000, after which it cannot show growth.
+      - alert: RotaDeadLetters
         expr: >-
           max by (queue) (delta(rota_queue_jobs{state="dead"}[15m])) > 0
           or max by (queue) (rota_queue_jobs{state="dead"}) >= 10000
         labels: {severity: warning}
         annotations:
-          summary: Jobs of queue {{ $labels.queue }} fail for good
+          summary: Dead letters are accumulating in queue {{ $labels.queue }}
           description: >-
-            `rota failures {{ $labels.queue }}` shows why. When the cause is repaired, `rota redrive {{ $labels.queue }}
-            --all` runs them again.
+            `rota failures {{ $labels.queue }}` shows the errors. After fixing the cause, run
+            `rota redrive {{ $labels.queue }} --all`.
 
-      - alert: RotaAttemptsFail
+      - alert: RotaFailureRateHigh
         expr: >-
           sum by (queue) (rate(rota_worker_jobs_total{outcome=~"retry|fail"}[15m]))
           / sum by (queue) (rate(rota_worker_jobs_total{outcome!="release"}[15m])) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the attempts in queue {{ $labels.queue }} fail"
-          description: The jobs are tried again. The log of the workers and the web page show their errors.
+          summary: "{{ $value | humanizePercentage }} of attempts in queue {{ $labels.queue }} are failing"
+          description: Run `rota failures` or open the dashboard to see the errors.
 
-      - alert: RotaClaimsLost
+      - alert: RotaLeasesLost
         expr: sum by (queue) (increase(rota_worker_claims_lost_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: Workers lost claims of queue {{ $labels.queue }}
+          summary: Workers lost leases in queue {{ $labels.queue }}
           description: >-
-            The jobs were cancelled, or the worker or the store stood still for longer than the visibility of the queue.
-            In the second case, the jobs run again.
+            Either running jobs were cancelled, or a worker or the store stalled past the visibility timeout,
+            in which case the jobs are redelivered.

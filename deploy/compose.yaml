@@ -1,5 +1,5 @@
-# PostgreSQL, a worker and the web page on one machine. Put this file and the Dockerfile next to your program, write
-# POSTGRES_PASSWORD and ROTA_WEB_TOKEN into the file .env, and run: docker compose up --detach --build
+# PostgreSQL, a worker and the dashboard on one machine. Put this file and the Dockerfile next to your code, set
+# POSTGRES_PASSWORD and ROTA_WEB_TOKEN in .env, and run: docker compose up --detach --build
 name: shop
 
 x-rota: &rota
@@ -7,7 +7,7 @@ x-rota: &rota
   image: shop
   environment: &environment
     ROTA_URL: postgresql://shop@db/shop
-    PGPASSWORD: ${POSTGRES_PASSWORD:?write a long random text into .env}
+    PGPASSWORD: ${POSTGRES_PASSWORD:?set a long random value in .env}
   restart: unless-stopped
   read_only: true
   tmpfs: [/tmp]
@@ -19,13 +19,13 @@ services:
     image: postgres:18
     environment:
       POSTGRES_USER: shop
-      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?write a long random text into .env}
+      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?set a long random value in .env}
     volumes: ["db:/var/lib/postgresql"]
     restart: unless-stopped
-    # So that it can write everything to the disk when it stops.
+    # Allow time for the shutdown checkpoint.
     stop_grace_period: 2m
     healthcheck:
-      # While the database is being created, the server does not listen on this address.
+      # Probe over TCP, which is disabled until initialization has finished.
       test: [CMD, pg_isready, --host=127.0.0.1, --username=shop]
       interval: 5s
       start_period: 2m
@@ -41,18 +41,18 @@ services:
   # For more workers: docker compose up --detach --scale worker=3
   worker:
     <<: *rota
-    # Running tasks have 25 seconds to end.
+    # Must exceed the worker's --grace (25 seconds by default).
     stop_grace_period: 40s
     depends_on:
       migrate: {condition: service_completed_successfully}
 
-  # http://127.0.0.1:8300/?token=… with the token from .env. Only this machine can open it.
+  # http://127.0.0.1:8300/?token=… with the token from .env. Bound to localhost.
   web:
     <<: *rota
     command: [rota, web, --host, 0.0.0.0, --changes]
     environment:
       <<: *environment
-      ROTA_WEB_TOKEN: ${ROTA_WEB_TOKEN:?write a long random text into .env}
+      ROTA_WEB_TOKEN: ${ROTA_WEB_TOKEN:?set a long random value in .env}
     ports: ["127.0.0.1:8300:8300"]
     healthcheck:
       test: [CMD, python, -c, "import socket; socket.create_connection(('127.0.0.1', 8300), 3)"]

@@ -1,4 +1,4 @@
-# Creates the tables, or brings them up to date. Run it before the workers of a new version start:
+# Creates or upgrades the schema. Run it before each rollout:
 #   kubectl replace --force --filename migrate.yaml && kubectl wait --for=condition=complete --timeout=5m job/shop-migrate
 apiVersion: batch/v1
 kind: Job

@@ -1,6 +1,6 @@
-# The web page. Nothing outside of the cluster can reach it, so open it through a tunnel:
+# The dashboard. It is not exposed outside the cluster, so forward its port:
 #   kubectl port-forward service/shop-web 8300
-# and then http://127.0.0.1:8300/?token=… with the token from the secret.
+# Then open http://127.0.0.1:8300/?token=… with the token from the secret.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,7 +21,7 @@ spec:
       containers:
         - name: web
           image: registry.example.org/shop:1
-          # Add --changes to let it change something.
+          # Read-only unless you add --changes.
           args: [rota, web, --host, 0.0.0.0]
           env:
             - name: ROTA_URL

@@ -14,13 +14,13 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
     spec:
-      # Running tasks have 25 seconds to end (--grace).
+      # Must exceed the worker's --grace (25 seconds by default).
       terminationGracePeriodSeconds: 40
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         seccompProfile: {type: RuntimeDefault}
-      # If a node fails, the workers on the others go on.
+      # Spread workers across nodes to survive a node failure.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -35,7 +35,7 @@ spec:
               valueFrom: {secretKeyRef: {name: shop, key: ROTA_URL}}
           ports:
             - {name: health, containerPort: 8080}
-          # Importing the program may take two minutes.
+          # Allow two minutes for imports.
           startupProbe:
             httpGet: {path: /healthz, port: health}
             periodSeconds: 2
@@ -44,7 +44,7 @@ spec:
             httpGet: {path: /healthz, port: health}
             timeoutSeconds: 5
             failureThreshold: 6
-          # A worker that waits for its database is not ready, and is not restarted.
+          # A database outage fails readiness only, so it causes no restarts.
           readinessProbe:
             httpGet: {path: /readyz, port: health}
             timeoutSeconds: 2
@@ -52,7 +52,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          # Measure what your tasks need.
+          # Adjust these to your workload.
           resources:
             requests: {cpu: 250m, memory: 256Mi}
             limits: {memory: 512Mi}
@@ -62,7 +62,7 @@ spec:
         - name: tmp
           emptyDir: {}
 ---
-# When nodes are drained, the workers move one after the other.
+# Evict one worker at a time when draining nodes.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,8 +1,9 @@
-"""Runs the examples of one page in the current directory: ``python runner.py PAGE``.
+"""Execute a page's examples in the current directory: ``python runner.py PAGE``.
 
-The Python blocks of a page share one module. A block that begins with the name of a file in a comment is written to
-that file, for later blocks to use. An ``output`` block has what the Python block before it prints. Console blocks run
-in a shell. In an output, ``...`` stands for any text.
+- ``python`` blocks share one namespace. A block that starts with a file name in a comment is saved to that file.
+- An ``output`` block is the expected output of the Python block before it.
+- ``console`` blocks run in a shell. Each command must succeed, and match its output if the page shows any.
+- In expected output, ``...`` matches any text.
 """
 
 from __future__ import annotations
@@ -21,21 +22,20 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, NamedTuple
 
-# Seconds after which a page counts as hanging. Only a guard: no machine that works needs as long.
-PATIENCE = 240
+PAGE_TIMEOUT_SECONDS = 240
 
 _FENCE = re.compile(r"^```(?P<kind>[^\n`]*)\n(?P<text>.*?)^```$", re.DOTALL | re.MULTILINE)
 _FILE = re.compile(r"# (?P<name>[\w./-]+\.py)\n")
-# A command, which may go on after a backslash, and its output.
+# A command, with any continuation lines, and its expected output.
 _COMMAND = re.compile(r"^\$ (?P<command>(?:.*\\\n)*.*)\n(?P<output>(?:(?!\$ ).*\n)*)", re.MULTILINE)
 
 
-class WrongExample(Exception):
-    """An example does not do what its page says."""
+class ExampleError(Exception):
+    """An example failed or printed unexpected output."""
 
 
 class Block(NamedTuple):
-    """A fenced block of a page. ``line`` is the number of its first line of text."""
+    """A fenced code block whose content starts at ``line``."""
 
     kind: str
     text: str
@@ -43,28 +43,28 @@ class Block(NamedTuple):
 
     @property
     def file(self) -> str | None:
-        """The name of the file that the block belongs into."""
-        found = _FILE.match(self.text) if self.kind == "python" else None
-        return found and found["name"]
+        """The path to save the block to, if it names one."""
+        match = _FILE.match(self.text) if self.kind == "python" else None
+        return match and match["name"]
 
 
 def read_blocks(text: str) -> list[Block]:
     """Return the fenced blocks of a page, in order."""
     return [
-        Block(found["kind"].strip(), found["text"], text.count("\n", 0, found.start("text")) + 1)
-        for found in _FENCE.finditer(text)
+        Block(match["kind"].strip(), match["text"], text.count("\n", 0, match.start("text")) + 1)
+        for match in _FENCE.finditer(text)
     ]
 
 
 def run_page(page: Path) -> int:
-    """Run all examples of a page, and return how many there were. Raises ``WrongExample`` for the first wrong one."""
-    # Otherwise, the worker would print its warnings to stderr.
+    """Run a page's examples and return their count. Stop at the first failure."""
+    # Keep the worker's warnings off stderr, which must stay empty.
     logging.getLogger("rota").addHandler(logging.NullHandler())
     module = types.ModuleType("page")
     sys.modules["page"] = module
     sys.path.insert(0, "")
     blocks = read_blocks(page.read_text(encoding="utf-8"))
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + PAGE_TIMEOUT_SECONDS
     count = 0
     for block, following in zip(blocks, [*blocks[1:], None], strict=True):
         if block.file:
@@ -85,7 +85,7 @@ def run_page(page: Path) -> int:
 
 def run_python(page: Path, block: Block, module: types.ModuleType) -> str:
     """Run a block, and return what it prints."""
-    # Line numbers in tracebacks are those of the page.
+    # Pad the source so that tracebacks show the page's line numbers.
     code = compile("\n" * (block.line - 1) + block.text, str(page), "exec")
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed):
@@ -93,14 +93,14 @@ def run_python(page: Path, block: Block, module: types.ModuleType) -> str:
     return printed.getvalue()
 
 
-def run_command(command: str, output: str, place: str, deadline: float) -> None:
-    """Run a command, and compare what it prints if the page shows an output.
+def run_command(command: str, output: str, location: str, deadline: float) -> None:
+    """Run a shell command and check its output.
 
-    A line ``^C`` in the output stands for Ctrl-C, which the command gets when it has printed everything above it.
+    A ``^C`` line sends SIGINT once the command has printed everything above that line.
     """
     above, interrupt, below = output.partition("^C\n")
     if interrupt:
-        # Otherwise, the shell would end with the signal, whatever the command does.
+        # Replace the shell, so that the exit status is the command's own.
         command = f"exec {command}"
     with TemporaryFile() as file:
         process = subprocess.Popen(
@@ -110,7 +110,7 @@ def run_command(command: str, output: str, place: str, deadline: float) -> None:
             if interrupt:
                 while not matches(above, read(file)) and process.poll() is None and time.monotonic() < deadline:
                     time.sleep(0.05)
-                # If the command has ended by itself, what it has printed says why.
+                # The command may already have exited.
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGINT)
             code = process.wait(max(deadline - time.monotonic(), 10))
@@ -118,33 +118,33 @@ def run_command(command: str, output: str, place: str, deadline: float) -> None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
         printed = read(file)
-    # Celery's worker ends with 1 after Ctrl-C.
+    # Celery's worker exits with status 1 after Ctrl-C.
     if code and not (interrupt and code == 1 and command.startswith("exec celery ")):
-        raise WrongExample(f"{place}: {command}\nended with exit code {code}:\n{printed}")
+        raise ExampleError(f"{location}: {command}\nexited with status {code}:\n{printed}")
     if output:
-        compare(above + below, printed, place)
+        compare(above + below, printed, location)
 
 
 def read(file: IO[bytes]) -> str:
     """Return what a command has printed into a file so far."""
-    # The command shares the position in the file, so this must not change it.
+    # pread leaves the file offset alone, which the command shares.
     return os.pread(file.fileno(), 1_000_000, 0).decode()
 
 
-def compare(shown: str, printed: str, place: str) -> None:
-    """Raise ``WrongExample`` if an example prints something else than its page shows."""
-    if not matches(shown, printed):
-        raise WrongExample(f"{place}: the page shows\n{shown}\nbut the example prints\n{printed}")
+def compare(expected: str, printed: str, location: str) -> None:
+    """Raise ``ExampleError`` unless the output matches."""
+    if not matches(expected, printed):
+        raise ExampleError(f"{location}: expected\n{expected}\nbut got\n{printed}")
 
 
-def matches(shown: str, printed: str) -> bool:
-    """Return whether an example prints what its page shows."""
-    shown, printed = (re.sub(r"[ \t]+$", "", text.strip("\n"), flags=re.MULTILINE) for text in (shown, printed))
-    return re.fullmatch(".*?".join(re.escape(part) for part in shown.split("...")), printed, re.DOTALL) is not None
+def matches(expected: str, printed: str) -> bool:
+    """Compare output, ignoring trailing whitespace and treating ``...`` as a wildcard."""
+    expected, printed = (re.sub(r"[ \t]+$", "", text.strip("\n"), flags=re.MULTILINE) for text in (expected, printed))
+    return re.fullmatch(".*?".join(re.escape(part) for part in expected.split("...")), printed, re.DOTALL) is not None
 
 
 if __name__ == "__main__":
     try:
         print(f"{run_page(Path(sys.argv[1]))} examples")
-    except WrongExample as error:
+    except ExampleError as error:
         sys.exit(str(error))

@@ -1,4 +1,4 @@
-"""The roles in the page about PostgreSQL have the rights that they need, and no others."""
+"""The grants in the PostgreSQL guide give each role the documented privileges."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations" / "postgresql
 
 @pytest.fixture
 def open_as(empty_postgres_url: str) -> Iterator[Callable[[str], rota.Store]]:
-    """Opens the store as one of the roles."""
+    """Return a function that opens the store as a given role."""
     rota.open(empty_postgres_url, migrate=True).close()
     (grants,) = [block.text for block in read_blocks(PAGE.read_text(encoding="utf-8")) if block.kind == "sql"]
     with psycopg.connect(empty_postgres_url, autocommit=True) as connection:
@@ -27,7 +27,7 @@ def open_as(empty_postgres_url: str) -> Iterator[Callable[[str], rota.Store]]:
         connection.execute("DROP OWNED BY shop, reports; DROP ROLE shop, reports")
 
 
-def test_roles(open_as: Callable[[str], rota.Store]) -> None:
+def test_application_can_write_and_reports_can_only_read(open_as: Callable[[str], rota.Store]) -> None:
     with open_as("shop") as store:
         orders = store.queue("orders", ordered=True, on_dead="pause")
         orders.enqueue("created", group="17", unique_key="17-created")

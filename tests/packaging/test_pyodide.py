@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).parent
+GUIDE = HERE.parents[1] / "docs/guides/in-memory.md"
 PACKAGE = "pyodide@314"
 EXPECTED = """\
 no threads
@@ -40,3 +42,15 @@ def test_the_memory_engine_runs_without_threads(pyodide: Path, wheel: Path) -> N
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout == EXPECTED
+
+
+@pytest.mark.long
+def test_the_documented_example(pyodide: Path, wheel: Path) -> None:
+    project = pyodide.parents[2]
+    (script,) = re.findall(r"```javascript\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
+    (project / "queue.mjs").write_text(script, encoding="utf-8")
+    shutil.copy(wheel, project)
+
+    output = subprocess.check_output(["node", "queue.mjs"], cwd=project, text=True, timeout=180)
+
+    assert output == "hello from WebAssembly\n"
