@@ -1,4 +1,4 @@
-"""The apps that a command line names."""
+"""Loads the app that a `MODULE[:APP]` argument names."""
 
 from __future__ import annotations
 
@@ -6,40 +6,78 @@ import os
 import sys
 import traceback
 from operator import attrgetter
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
 
-from rota.app import App
-from rota.cli.exits import FAILED, USAGE, CommandError
-from rota.worker import django
+import rota
+from rota.cli.errors import CommandError, ExitCode, signal_exit_code
+from rota.client.session import Target
+
+if TYPE_CHECKING:
+    from rota.tasks.registry import Registry
 
 
-def load(target: str) -> App:
-    """Return the app that ``MODULE:NAME`` names, or the only one of ``MODULE``."""
-    name, _, path = target.partition(":")
-    if not name or "/" in name or name.endswith(".py"):
-        dotted = os.path.normpath(name).removesuffix(".py").replace("/", ".")
-        advice = f"write {dotted}" if all(map(str.isidentifier, dotted.split("."))) else "for example shop.tasks:app"
-        raise CommandError(USAGE, f"{target!r} is not the name of a module: {advice}")
-    # As with `python -m`, modules are also found in the current directory.
-    sys.path.insert(0, os.getcwd())
+def load_app(target: str) -> rota.App:
+    """Import `MODULE`, and return its attribute `APP` or else its only app."""
+    name, _, attribute = target.partition(":")
+    module = _import(name)
+    apps = {f"{name}:{key}": value for key, value in vars(module).items() if isinstance(value, rota.App)}
+    if attribute:
+        try:
+            app = attrgetter(attribute)(module)
+        except AttributeError:
+            app = None
+        if not isinstance(app, rota.App):
+            raise ValueError(f"{target} is not a rota.App (apps in that module: {', '.join(apps) or 'none'})")
+        return app
+    if not apps:
+        raise ValueError(f"module {name!r} has no rota.App: name the module that creates it")
+    if len(set(apps.values())) > 1:
+        raise ValueError(f"module {name!r} has several apps: choose from {', '.join(apps)}")
+    return next(iter(apps.values()))
+
+
+def import_tasks(app: rota.App) -> None:
+    """Import the app's task modules, which the worker would otherwise do when it starts."""
+    try:
+        _registry(app).import_modules()
+    except (Exception, SystemExit) as error:
+        raise _import_failure("the app's task modules", error) from None
+
+
+def store_address(app: rota.App) -> tuple[Target, dict[str, Any]]:
+    """Return the arguments with which the app would call `rota.open`."""
+    return _registry(app).binding.address
+
+
+def worker_exit_code(app: rota.App) -> int:
+    """Return success after a graceful shutdown, or the signal's status if a second signal cut it short."""
+    return signal_exit_code(app.stopped_by[-1]) if len(app.stopped_by) > 1 else ExitCode.OK
+
+
+def _registry(app: rota.App) -> Registry:
+    return app._registry  # noqa: SLF001 (the CLI must inspect an app without opening its store)
+
+
+def _import(name: str) -> ModuleType:
+    from rota.worker import django
+
+    if not name or "/" in name or os.sep in name or name.endswith(".py"):
+        parts = os.path.normpath(name).removesuffix(".py").split(os.sep)
+        fix = f"write {'.'.join(parts)}" if all(map(str.isidentifier, parts)) else "use the form shop.tasks:app"
+        raise ValueError(f"{name!r} is not a module name: {fix}")
+    sys.path.insert(0, os.getcwd())  # As `python -m` does.
     try:
         django.set_up()
-        __import__(name)
+        __import__(name)  # Unlike `import_module`, this keeps importlib's frames out of tracebacks.
     except (Exception, SystemExit) as error:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
-            raise CommandError(USAGE, f"there is no module {error.name!r} in {os.getcwd()} or in sys.path") from None
-        # The first frame is this one.
-        traceback.print_exception(error.with_traceback(error.__traceback__ and error.__traceback__.tb_next))
-        raise CommandError(FAILED, f"importing {name} failed: {type(error).__name__}: {error}") from None
-    module = sys.modules[name]
-    apps = {name: value for name, value in vars(module).items() if isinstance(value, App)}
-    if not path and len(set(apps.values())) == 1:
-        return next(iter(apps.values()))
-    if not path and apps:
-        raise CommandError(USAGE, f"{name} has several apps: name one of {', '.join(f'{name}:{app}' for app in apps)}")
-    try:
-        found = attrgetter(path)(module) if path else None
-    except AttributeError:
-        found = None
-    if not isinstance(found, App):
-        raise CommandError(USAGE, f"{target} is not a rota.App; apps of {name}: {', '.join(apps) or 'none'}")
-    return found
+            raise ValueError(f"no module named {error.name!r} in {os.getcwd()} or on sys.path") from None
+        raise _import_failure(name, error) from None
+    return sys.modules[name]
+
+
+def _import_failure(what: str, error: BaseException) -> CommandError:
+    """Print the application's traceback, without the CLI's own frame."""
+    traceback.print_exception(type(error), error, error.__traceback__ and error.__traceback__.tb_next)
+    return CommandError(f"importing {what} failed: {type(error).__name__}: {error}")

@@ -1,6 +1,7 @@
-"""Text for a terminal: times, tables and JSON documents.
+"""Terminal output: messages, tables, JSON and progress bars.
 
-Names, payloads and errors come from other programs. ``escape`` makes them harmless, and everything here uses it.
+Names, payloads and errors are untrusted. Everything printed here goes through `escape`, and reaches rich as `Text` so
+that it is never parsed as markup.
 """
 
 from __future__ import annotations
@@ -11,196 +12,218 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
-import unicodedata
-from collections.abc import Iterable, Sequence
-from datetime import datetime
-from itertools import zip_longest
-from typing import TYPE_CHECKING, Any, TextIO
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
-from rota.core import tracebacks
-from rota.core.models import State
+import click
+
+from rota.core.formatting import MISSING
 
 if TYPE_CHECKING:
-    from rota import Group, QueueStats
+    from rich.console import Console
+    from rich.progress import Progress
+    from rich.table import Table
+    from rich.text import Text
 
-# Control characters could change what is on the screen. Bidirectional marks and line separators could make a line look
-# like another one. Lone surrogates cannot be encoded.
-_HIDDEN = re.compile("[\x00-\x1f\x7f-\x9f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ud800-\udfff]")
+Row = Mapping[str, object]
 
-# The longest cell of a table that is not printed on a terminal. ``show`` and ``--json`` print everything.
-_LONGEST_CELL = 120
-_NARROWEST_COLUMN = 8
-_GAP = "  "
-# The size and the name of each unit of time, and up to how many seconds it is used.
-_UNITS = ((1, "s", 100), (60, "m", 6_000), (3_600, "h", 172_800), (86_400, "d", float("inf")))
+# Control characters, invisible and bidirectional formatting characters, and lone surrogates.
+_UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ud800-\udfff]")
+_NUMBER = re.compile(r"[\d,]*\+?")
+_MAX_CELL_WIDTH = 120
+_MIN_COLUMN_WIDTH = 14
+_COLUMN_GAP = 2
+_UNLIMITED_WIDTH = 10_000
+
+
+class Colored(NamedTuple):
+    """A table cell or field value with a colour."""
+
+    value: object
+    color: str | None
 
 
 def escape(text: str) -> str:
-    """Return text that is safe for a terminal, on one line."""
-    return _HIDDEN.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
+    """Make control characters visible, so that text stays on one line and cannot manipulate the terminal."""
+    return _UNSAFE.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
-def is_screen(stream: TextIO) -> bool:
-    """Return whether control sequences can write anywhere on the terminal of a stream."""
-    return stream.isatty() and os.name == "posix" and os.environ.get("TERM") != "dumb"
+def is_terminal(stream: TextIO) -> bool:
+    """Return whether a stream understands escape sequences."""
+    return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 
-# -- Values ------------------------------------------------------------------------------------------------------------
+def uses_color(stream: TextIO) -> bool:
+    """Return whether to colour a stream, following https://no-color.org."""
+    return is_terminal(stream) and not os.environ.get("NO_COLOR")
 
 
-def duration_text(seconds: float | None) -> str:
-    """Return a duration as the command line takes it, such as ``90s`` or ``3h``."""
-    if seconds is None:
-        return ""
-    if 0 < seconds < 1:
-        return f"{seconds * 1_000:.0f}ms"
-    size, unit = next((size, unit) for size, unit, limit in _UNITS if seconds < limit)
-    return f"{round(seconds / size, 1 if seconds < 10 * size else None):g}{unit}"
+def style(text: str, *, err: bool = False, **styles: Any) -> str:
+    """Escape text, and apply `click.style` if stdout (with `err`, stderr) uses colour."""
+    is_styled = any(styles.values()) and uses_color(sys.stderr if err else sys.stdout)
+    return click.style(escape(text), **styles) if is_styled else escape(text)
 
 
-def relative_text(instant: float | None, now: float) -> str:
-    """Return an instant as seen from now, such as ``3m ago`` or ``in 20s``."""
-    if instant is None:
-        return ""
-    seconds = round(instant - now)
-    return "now" if not seconds else f"in {duration_text(seconds)}" if seconds > 0 else f"{duration_text(-seconds)} ago"
+def shell_join(*words: object) -> str:
+    """Quote a command line for this platform's shell."""
+    args = [str(word) for word in words]
+    return subprocess.list2cmdline(args) if sys.platform == "win32" else shlex.join(args)
 
 
-def time_text(instant: float | None, now: float) -> str:
-    """Return an instant in the time zone of this machine, and as seen from now."""
-    if instant is None:
-        return ""
-    try:
-        local = datetime.fromtimestamp(instant).astimezone().strftime("%Y-%m-%d %H:%M:%S %Z")
-    except (OverflowError, OSError, ValueError):
-        local = f"{instant:.0f} s after 1970"
-    return f"{local} ({relative_text(instant, now)})"
+def inline_command(*words: object) -> str:
+    """Format a `rota` command for use in a sentence."""
+    return f"`{shell_join('rota', *words)}`"
 
 
-def counted(number: int | str, what: str) -> str:
-    """Return ``1 job``, ``2 jobs`` or ``10000+ jobs``."""
-    return f"{number} {what}" if number == 1 else f"{number} {what}s"
+# Messages
 
 
-def shell_command(*words: object) -> str:
-    """Return a command line of Rota that can be copied into a shell."""
-    return f"`{shlex.join(['rota', *map(str, words)])}`"
+def echo(text: str = "", **styles: Any) -> None:
+    """Print a line of the command's result."""
+    click.echo(style(text, **styles))
 
 
-def count_text(stats: QueueStats, state: State) -> int | str:
-    """Return the number of jobs in a state, with a plus if there are more than were counted."""
-    number: int = getattr(stats, state)
-    return f"{number}+" if state in stats.capped else number
+def info(text: str) -> None:
+    """Print a line that is not part of the result on stderr."""
+    _echo_stderr(escape(text))
 
 
-def suspension_text(one: QueueStats | Group, now: float) -> str:
-    """Return why a queue or a group is paused or held back by a limit, and until when."""
-    text = one.reason or ("paused" if one.paused else "")
-    what = "ends" if one.paused else "next job"
-    return text if one.until is None else f"{text} ({what} {relative_text(one.until, now)})"
+def warn(text: str) -> None:
+    """Print a warning on stderr."""
+    _echo_stderr(f"{style('Warning:', err=True, fg='yellow', bold=True)} {escape(text)}")
 
 
-def jobs_text(ids: Iterable[int]) -> str:
-    """Return the names of a few jobs."""
-    return ", ".join(f"job {id}" for id in ids)
+def error(text: str) -> None:
+    """Print an error, which may have several lines, on stderr."""
+    lines = "\n  ".join(map(escape, text.split("\n")))
+    _echo_stderr(f"{style('Error:', err=True, fg='red', bold=True)} {lines}")
 
 
-def payload_text(payload: Any) -> str:
-    """Return a payload as JSON on one line, or the reason why it cannot be decoded."""
-    if isinstance(payload, Exception):
-        return f"<{payload}>"
-    return json.dumps(payload, ensure_ascii=False, separators=(",", ":"))
+def _echo_stderr(text: str) -> None:
+    with suppress(OSError):  # A full log disk must not keep a worker from starting.
+        click.echo(text, err=True)
 
 
-def error_line(error: str | None) -> str:
-    """Return an error for a table: of a traceback, only the exception that was raised last."""
-    frames, raised = tracebacks.split_error(error or "")
-    return raised.partition("\n")[0] if frames else error or ""
+# JSON
 
 
-def print_json(document: Any) -> None:
-    """Print one JSON document in ASCII, so that no text in it can act on a terminal."""
-    print(json.dumps(document, indent=2, default=_record))
+def print_json(document: object) -> None:
+    """Print a JSON document. Non-ASCII and control characters are escaped."""
+    click.echo(json.dumps(document, indent=2, default=json_default))
 
 
-def _record(value: Any) -> Any:
-    """Return the fields of a record. A payload that cannot be decoded is null, and ``payload_error`` says why."""
-    fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-    errors = {name: error for name, error in fields.items() if isinstance(error, Exception)}
-    return fields | dict.fromkeys(errors) | {f"{name}_error": str(error) for name, error in errors.items()}
+def json_default(value: Any) -> object:
+    """Convert a record, or whatever a custom codec has decoded, for `json.dumps`."""
+    return record_fields(value) if dataclasses.is_dataclass(value) else repr(value)
 
 
-# -- Tables ------------------------------------------------------------------------------------------------------------
+def record_fields(record: Any) -> dict[str, Any]:
+    """Return a dataclass's fields. An undecodable payload becomes `None`, with the reason in `payload_error`."""
+    fields = {field.name: getattr(record, field.name) for field in dataclasses.fields(record)}
+    errors = {name: value for name, value in fields.items() if isinstance(value, Exception)}
+    return fields | dict.fromkeys(errors) | {f"{name}_error": str(value) for name, value in errors.items()}
 
 
-def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]], **needed: int) -> None:
-    """Print a table. On a terminal it is not wider than the terminal."""
-    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
-    for line in table_lines(columns, rows, width, **needed):
-        print(line)
+# Fields, tables and progress bars
 
 
-def table_lines(columns: Sequence[str], rows: Sequence[Sequence[Any]], width: int | None, **needed: int) -> list[str]:
-    """Return the lines of a table that is not wider than ``width``. Empty columns are left out.
-
-    ``None`` is an empty cell. Columns of numbers are aligned to the right, and are never cut. If the terminal is too
-    narrow, the last columns are left out, and the last line names them. ``needed`` has the least width of columns that
-    say too little in a few characters.
-    """
-    cells = [["" if value is None else escape(str(value)) for value in row] for row in rows]
-    kept = [(name.upper(), *column) for name, *column in zip(columns, *cells, strict=True) if any(column)]
-    limits = [_LONGEST_CELL if width is None else width] * len(kept)
-    widths = [min(limit, max(map(_width, column))) for limit, column in zip(limits, kept, strict=True)]
-    is_number = [all(re.fullmatch(r"\d*\+?", cell) for cell in column[1:]) for column in kept]
-    needs = [needed.get(name.lower(), _NARROWEST_COLUMN) for name, *_ in kept]
-    least = [size if is_ else min(size, need) for size, is_, need in zip(widths, is_number, needs, strict=True)]
-    omitted: list[str] = []
-    if width is not None:
-        while len(least) > 1 and _total(least) > width:
-            least.pop()
-            omitted.insert(0, kept.pop()[0])
-        widths, is_number = widths[: len(least)], is_number[: len(least)]
-        while _total(widths) > max(width, _total(least)):
-            widths[max(range(len(widths)), key=lambda index: widths[index] - least[index])] -= 1
-    lines = [
-        _GAP.join(_fit(cell, size, number) for cell, size, number in zip(row, widths, is_number, strict=True)).rstrip()
-        for row in zip(*kept, strict=True)
-    ]
-    if omitted:
-        lines.append(f"(no space for {', '.join(omitted)})")
-    return lines if width is None else [_fit(line, width, False).rstrip() for line in lines]
+def print_fields(fields: Row) -> None:
+    """Print aligned labels and values, omitting empty ones. Nothing is truncated."""
+    cells = {label: _cell(value) for label, value in fields.items()}
+    width = max(len(label) for label, (text, _) in cells.items() if text)
+    for label, (text, color) in cells.items():
+        for index, line in enumerate(text.split("\n") if text else []):
+            prefix = "" if index else label
+            click.echo(f"{style(prefix.ljust(width), dim=True)}  {style(line, fg=color)}")
 
 
-def _total(widths: list[int]) -> int:
-    return sum(widths) + len(_GAP) * (len(widths) - 1)
+def print_table(rows: Sequence[Row]) -> None:
+    """Print rows whose keys are the column titles. On a terminal, the table is fitted to its width."""
+    from rich.console import Console
+
+    size = shutil.get_terminal_size()
+    width = size.columns if sys.stdout.isatty() else _UNLIMITED_WIDTH
+    renderer = Console(width=width, height=size.lines, color_system="standard" if uses_color(sys.stdout) else None)
+    with renderer.capture() as capture:
+        renderer.print(make_table(rows, width))
+    for line in capture.get().splitlines():
+        click.echo(line.rstrip())
 
 
-def print_fields(fields: Iterable[tuple[str, Any]]) -> None:
-    """Print names and values, one on each line. Each line of a text with several lines is indented."""
-    words = {True: "yes", False: "no"}
-    pairs = [
-        (name, words[value] if isinstance(value, bool) else str(value))
-        for name, value in fields
-        if value not in (None, "")
-    ]
-    width = max((len(name) for name, _ in pairs), default=0)
-    for name, value in pairs:
-        for head, line in zip_longest([name], value.split("\n"), fillvalue=""):
-            print(f"{head:<{width}}  {escape(line)}".rstrip())
+def make_table(rows: Sequence[Row], width: int) -> Table:
+    """Build a table without empty columns. To fit `width`, text is truncated and the last columns are dropped."""
+    from rich.table import Table
+
+    table = Table(box=None, pad_edge=False, header_style="bold", caption_justify="left", caption_style="dim")
+    columns: list[list[Text]] = []
+    dropped = []
+    used = -_COLUMN_GAP
+    for title in rows[0]:
+        header, cells = make_text(title.upper()), [make_text(row[title]) for row in rows]
+        if not any(cells):
+            continue
+        is_numeric = all(_NUMBER.fullmatch(cell.plain) for cell in cells)
+        full_width = max(cell.cell_len for cell in (header, *cells))
+        used += _COLUMN_GAP + (full_width if is_numeric else min(full_width, _MIN_COLUMN_WIDTH))
+        if used > width and columns:
+            dropped.append(header.plain)
+            continue
+        # rich shrinks only the columns that may wrap, so numbers always keep their digits.
+        table.add_column(header, justify="right" if is_numeric else "left", no_wrap=is_numeric)
+        columns.append(cells)
+    for row in zip(*columns, strict=True):
+        table.add_row(*row)
+    if dropped:
+        table.caption = f"Widen the terminal to see {', '.join(dropped)}."
+    return table
 
 
-def _fit(text: str, width: int, is_number: bool) -> str:
-    if _width(text) > width:
-        while text and _width(text) > width - 1:
-            text = text[:-1]
-        text += "…"
-    padding = " " * (width - _width(text))
-    return padding + text if is_number else text + padding
+def make_text(value: object) -> Text:
+    """Convert a value to a single escaped line of bounded length."""
+    from rich.text import Text
+
+    plain, color = _cell(value)
+    text = Text(escape(plain[: 2 * _MAX_CELL_WIDTH]), style=color or "", no_wrap=True, overflow="ellipsis")
+    text.truncate(_MAX_CELL_WIDTH)
+    return text
 
 
-def _width(text: str) -> int:
-    """Return how many columns of a terminal a text takes."""
-    if text.isascii():
-        return len(text)
-    return sum(0 if unicodedata.combining(c) else 2 if unicodedata.east_asian_width(c) in "WF" else 1 for c in text)
+def _cell(value: object) -> tuple[str, str | None]:
+    value, color = value if isinstance(value, Colored) else (value, None)
+    if isinstance(value, bool):
+        return "yes" if value else "no", color
+    return "" if value in (None, MISSING) else str(value), color
+
+
+def make_console(stream: TextIO) -> Console:
+    """Create a console for live displays."""
+    from rich.console import Console
+
+    return Console(file=stream, color_system="auto" if uses_color(stream) else None, markup=False, highlight=False)
+
+
+def progress_bar() -> Progress:
+    """Create a transient progress bar on stderr, which stays hidden unless that is a terminal."""
+    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
+
+    console = make_console(sys.stderr)
+    console.quiet = not is_terminal(sys.stderr)
+    return Progress(
+        TextColumn("{task.description}", markup=False),
+        BarColumn(),
+        TaskProgressColumn(),
+        TimeElapsedColumn(),
+        console=console,
+        disable=console.quiet,
+        transient=True,
+        redirect_stdout=False,
+    )
+
+
+def join_ids(ids: Iterable[int]) -> str:
+    """Return `job 1` or `jobs 1, 2`."""
+    numbers = [str(job_id) for job_id in ids]
+    return f"{'job' if len(numbers) == 1 else 'jobs'} {', '.join(numbers)}"

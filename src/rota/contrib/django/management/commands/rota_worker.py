@@ -11,7 +11,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.utils import autoreload
 
-from rota.cli.run import exit_code, set_up_logging
+from rota.cli.apps import worker_exit_code
+from rota.cli.logs import configure_logging
 from rota.contrib.django.application import get_app
 from rota.contrib.django.framework import task_backends
 from rota.errors import RotaError
@@ -41,7 +42,7 @@ class Command(BaseCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         """Run the worker until it is stopped."""
-        set_up_logging(verbose=options["verbosity"] > 1, quiet=options["quiet"] or options["verbosity"] == 0)
+        configure_logging(verbose=options["verbosity"] > 1, quiet=options["quiet"] or options["verbosity"] == 0)
         if not options["reload"]:
             self._run(options)
         elif options["burst"]:
@@ -73,5 +74,5 @@ class Command(BaseCommand):
             app.run(**{name: options[name] for name in _RUN_OPTIONS})
         except (ImproperlyConfigured, RotaError, RuntimeError, TypeError, ValueError, OSError) as error:
             raise CommandError("\n".join([str(error), *getattr(error, "__notes__", ())])) from error
-        if exit_code(app):
-            sys.exit(exit_code(app))
+        if exit_code := worker_exit_code(app):
+            sys.exit(exit_code)

@@ -1,0 +1,207 @@
+"""`rota failures`, `dead` and `redrive`."""
+
+from __future__ import annotations
+
+import heapq
+from typing import Any, NamedTuple
+
+import click
+
+import rota
+from rota.cli import options, output
+from rota.cli.context import CliContext
+from rota.cli.errors import NotFound
+from rota.cli.formatting import WORKER_LOST, format_attempts, format_error, format_payload
+from rota.cli.output import Row, inline_command, join_ids, style
+from rota.core.formatting import format_count, format_relative, pluralize
+
+_MAX_MESSAGE_LENGTH = 300
+
+
+class _Failure(NamedTuple):
+    queue: str
+    group: rota.ErrorGroup
+    worker_lost: bool
+    """Whether the group's latest job died because its worker was lost."""
+
+
+@options.command()
+@options.queues
+@options.dead_letter_filters
+@options.limit
+@options.common
+def failures(ctx: CliContext, queues: tuple[str, ...], limit: int, **filters: Any) -> None:
+    """Group dead and retrying jobs by their error."""
+    where = rota.DeadLetterFilter(**filters)
+    groups = [
+        (queue, group)
+        for queue in ctx.queues(queues)
+        for retrying in (True, False)
+        for group in queue.failures(where, retrying=retrying, limit=limit + 1)
+    ]
+    # Retries come first: they are an ongoing problem, which old dead letters must not crowd out.
+    groups.sort(key=lambda pair: (not pair[1].retrying, -pair[1].count))
+    shown = [_Failure(queue.name, group, _lost_its_worker(queue, group.example)) for queue, group in groups[:limit]]
+
+    if ctx.json or not shown:
+        documents = [{"queue": queue, **output.record_fields(group), "worker_lost": lost} for queue, group, lost in shown]
+        ctx.print_result(documents, "No dead or retrying jobs" + (" match." if any(filters.values()) else "."))
+    else:
+        click.echo("\n\n".join(_format_failure(failure, ctx.store.now()) for failure in shown))
+        _suggest_remedies(ctx, shown)
+    if len(groups) > limit:
+        ctx.print_next_page("--limit", 2 * limit)
+
+
+def _lost_its_worker(queue: rota.Queue, job_id: int) -> bool:
+    job = queue.get_job(job_id)
+    return job is not None and job.worker_lost
+
+
+def _format_failure(failure: _Failure, now: float) -> str:
+    group = failure.group
+    state, color = ("retrying", "yellow") if group.retrying else ("dead", "red")
+    count = style(f"{format_count(group.count, group.capped)} {state}", fg=color, bold=True)
+    lines = [f"{count} in {style(failure.queue)}: {style(group.error, bold=True)}"]
+    if group.message and group.message != group.error:
+        lines.append(style(group.message[:_MAX_MESSAGE_LENGTH]))
+    if failure.worker_lost:
+        lines.append(f"Job {group.example}: {WORKER_LOST}")
+    if group.place:
+        lines.append(style(f"in {group.place}", dim=True))
+    first, last = format_relative(group.first_at, now), format_relative(group.last_at, now)
+    lines.append(style(f"first seen {first}, last seen {last} (job {group.example})", dim=True))
+    return "\n  ".join(lines)
+
+
+def _suggest_remedies(ctx: CliContext, failures: list[_Failure]) -> None:
+    steps: dict[str, list[object]] = {"Details": ["show", failures[0].group.example]}
+    if largest := next((failure for failure in failures if not failure.group.retrying), None):
+        selector = [largest.queue, "--cause", largest.group.cause]
+        steps |= {"Retry": ["redrive", *selector], "Delete": ["purge", *selector]}
+    ctx.suggest(steps)
+
+
+@options.command()
+@options.queues
+@options.dead_letter_filters
+@click.option("--newest-first", is_flag=True, help="Sort by descending ID.")
+@options.limit
+@click.option("--after", type=int, metavar="ID", help="Continue after this job.")
+@options.common
+def dead(ctx: CliContext, queues: tuple[str, ...], newest_first: bool, limit: int, after: int | None, **filters: Any) -> None:
+    """List the dead-letter queue."""
+    where = rota.DeadLetterFilter(**filters)
+    pages = [_read_dead_letters(queue, where, limit + 1, after, newest_first) for queue in ctx.queues(queues)]
+    jobs = list(heapq.merge(*pages, key=lambda job: job.id, reverse=newest_first))
+
+    def to_row(job: rota.JobRecord) -> Row:
+        return {
+            "id": job.id,
+            "queue": None if len(queues) == 1 else job.queue,
+            "died": format_relative(job.died_at, ctx.store.now()),
+            "task": job.name,
+            "error": format_error(job),
+            "payload": format_payload(job.payload),
+            "group": job.group,
+        }
+
+    ctx.print_list(jobs[:limit], to_row, empty="No dead jobs.")
+    if len(jobs) > limit:
+        ctx.print_next_page("--after", jobs[limit - 1].id)
+    if jobs:
+        job_id = jobs[0].id
+        ctx.suggest({"Details": ["show", job_id], "Retry": ["redrive", job_id], "Delete": ["purge", job_id]})
+
+
+def _read_dead_letters(queue: rota.Queue, where: rota.DeadLetterFilter, limit: int, after: int | None, newest_first: bool) -> list[rota.JobRecord]:
+    jobs: list[rota.JobRecord] = []
+    while len(jobs) < limit:
+        page = queue.page(where=where, newest_first=newest_first, limit=limit - len(jobs), after=after)
+        jobs += page.jobs
+        if page.next is None:
+            break
+        after = page.next
+    return jobs
+
+
+@options.command()
+@options.selection("[QUEUE] [ID]...")
+@click.option("--all", "select_all", is_flag=True, help="Redrive all of the queue's dead jobs.")
+@options.dead_letter_filters
+@click.option("--limit", type=options.count, metavar="N", help="Redrive at most this many, oldest first.")
+@click.option("--rate", type=options.rate, help="Spread the jobs out at this rate, such as 50/s.")
+@click.option("--resume", is_flag=True, help="Also resume the jobs' groups if they are paused.")
+@click.option("--dry-run", is_flag=True, help="Show what would happen without changing anything.")
+@options.yes
+@options.common
+def redrive(ctx: CliContext, targets: tuple[str, ...], queue: str | None, select_all: bool, limit: int | None, rate: str | None, resume: bool, dry_run: bool, yes: bool, **filters: Any) -> None:
+    """Retry dead jobs with a fresh set of attempts.
+
+    \b
+      rota redrive 42
+      rota redrive mail --error Timeout --since 2h --rate 50/s
+      rota redrive mail --all --dry-run
+    """
+    queue, ids = ctx.select(targets, queue)
+    ids = sorted(ids)[:limit]
+    where = rota.DeadLetterFilter(**filters)
+    is_bulk = select_all or where != rota.DeadLetterFilter()
+    if ids and not is_bulk:
+        previews = [(handle, handle.redrive(job_ids, dry_run=True)) for handle, job_ids in ctx.locate(queue, ids)]
+    elif queue is not None and is_bulk and not ids:
+        handle = ctx.queue(queue)
+        preview = handle.redrive(where=where, limit=limit, dry_run=True)
+        if preview.ids and not (yes or dry_run):
+            ctx.confirm(f"redrive {pluralize(preview.count, 'dead job')} in queue {queue!r}")
+        previews = [(handle, preview)]
+    else:
+        raise click.UsageError("expected either job IDs, or a queue with --all or a filter")
+
+    results = {
+        handle.name: preview if dry_run else _redrive(ctx, handle, preview.ids, rate, resume)
+        for handle, preview in previews
+        if preview.ids
+    }
+    total = _sum_results(list(results.values()))
+    text = f"{'Would requeue' if dry_run else 'Requeued'} {pluralize(total.count, 'dead job')}."
+    ctx.print_result(total, text if total.count else "No dead jobs match.")
+    for name, result in results.items():
+        _warn_about_side_effects(name, result, resume)
+    if skipped := sorted(set(ids) - set(total.ids)):
+        raise NotFound(f"not in the dead-letter queue: {join_ids(skipped)}")
+
+
+def _redrive(ctx: CliContext, queue: rota.Queue, ids: list[int], rate: str | None, resume: bool) -> rota.RedriveResult:
+    try:
+        with output.progress_bar() as progress:
+            progress.add_task(f"Requeueing {pluralize(len(ids), 'job')}", total=None)
+            result = queue.redrive(ids, rate=rate)
+    except (KeyboardInterrupt, rota.RotaError):
+        ctx.audit("Interrupted: some jobs may have been requeued.", queue=queue.name)
+        raise
+    ctx.audit(f"Requeued {pluralize(result.count, 'dead job')}.", queue=queue.name, ids=result.ids)
+    if resume:
+        for group in result.paused_groups:
+            queue.resume(group)
+    return result
+
+
+def _sum_results(results: list[rota.RedriveResult]) -> rota.RedriveResult:
+    return rota.RedriveResult(
+        ids=[job_id for result in results for job_id in result.ids],
+        count=sum(result.count for result in results),
+        paused_groups=[group for result in results for group in result.paused_groups],
+        keys_taken=sum(result.keys_taken for result in results),
+    )
+
+
+def _warn_about_side_effects(queue: str, result: rota.RedriveResult, resume: bool) -> None:
+    if result.keys_taken:
+        output.warn(f"{pluralize(result.keys_taken, 'job')} will run without a unique key, because it is taken.")
+    if result.paused_groups and not resume:
+        first, *others = result.paused_groups
+        message = f"group {first!r} is paused: run {inline_command('resume', queue, '--group', first)}."
+        if others:
+            message += f" For {len(others):,} more, see {inline_command('groups', queue, '--paused')}."
+        output.warn(message)

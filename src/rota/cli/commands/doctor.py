@@ -1,0 +1,172 @@
+"""`rota doctor`."""
+
+from __future__ import annotations
+
+import logging
+import platform
+import re
+import shutil
+import textwrap
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import rota
+from rota.cli import options, output
+from rota.cli.context import CliContext
+from rota.core.formatting import format_duration
+
+Diagnostics = dict[str, Any]
+
+MAX_BLOCKER_SECONDS = 3_600
+MAX_BLOCKER_TRANSACTIONS = 1_000_000
+_MAX_CLOCK_SKEW_SECONDS = 5
+_MAX_USAGE = 0.8
+_MAX_NOTIFICATION_QUEUE_PERCENT = 10
+
+_VACUUM_REMEDIES = {
+    "transaction": "run SELECT pg_terminate_backend({name}), and set idle_in_transaction_session_timeout",
+    "prepared transaction": "commit it, or run ROLLBACK PREPARED '{name}'",
+    "replication slot": "end long queries on its standby, or run SELECT pg_drop_replication_slot('{name}')",
+    "standby": "end its long queries, or set hot_standby_feedback = off there",
+}
+
+
+@options.command()
+@options.common
+def doctor(ctx: CliContext) -> None:
+    """Check the store's durability and configuration."""
+    report = {"rota": rota.__version__, "python": platform.python_version(), "url": ctx.store.url, **_read_diagnostics(ctx.store)}
+    warnings = list(find_problems(report))
+    if ctx.json:
+        output.print_json(report | {"warnings": warnings})
+        return
+    report["quick_check"] = "\n".join(report.get("quick_check", []))
+    report["vacuum_blockers"] = "\n".join(map(_describe_blocker, report.get("vacuum_blockers", [])))
+    output.print_fields({name.replace("_", " "): value for name, value in report.items()})
+
+    wrapper = textwrap.TextWrapper(shutil.get_terminal_size().columns, break_long_words=False, break_on_hyphens=False)
+    for paragraph in [f"Warning: {warning}" for warning in warnings] or ["No problems found."]:
+        output.echo()
+        for line in wrapper.wrap(paragraph):
+            output.echo(line, fg="yellow" if warnings else "green")
+
+
+def _read_diagnostics(store: rota.Store) -> Diagnostics:
+    report = store.diagnostics()
+    if report.get("notifications", "off") == "off" or report.get("standby"):
+        return report
+    # The listener connects on demand, so subscribe once to learn whether it works. Its log would repeat our warning.
+    logging.getLogger("rota.listener").addHandler(logging.NullHandler())
+    with suppress(rota.EngineUnavailable):
+        store.listen("doctor").close()
+    return store.diagnostics()
+
+
+def find_problems(report: Diagnostics) -> Iterator[str]:
+    """Yield a warning, with its remedy, for each risk in a store's diagnostics."""
+    if abs(skew := report.get("clock_ahead_seconds") or 0) > _MAX_CLOCK_SKEW_SECONDS:
+        yield (
+            f"the server's clock and this machine's differ by {abs(skew):.0f} seconds, so jobs with run_at start early "
+            "or late: synchronize the clocks"
+        )
+    checks = {
+        "sqlite": [_check_sqlite],
+        "valkey": [_check_valkey],
+        "postgresql": [_check_postgres, _check_replication, _check_vacuum],
+    }
+    for check in checks[report["engine"]]:
+        yield from check(report)
+
+
+def _check_sqlite(report: Diagnostics) -> Iterator[str]:
+    if report["quick_check"] != ["ok"]:
+        yield "the database is corrupt (see quick check): restore it from a backup"
+    if report["wal_reset_bug"]:
+        yield (
+            f"SQLite {report['sqlite_version']} has a WAL bug that can corrupt a file with concurrent writers. Rota "
+            "works around it, but if other programs write to this file, upgrade to SQLite 3.51.3 or later"
+        )
+    if report["readable_by_others"]:
+        yield f"other users can read the database (mode {report['file_mode']}): run chmod 600 {report['path']}"
+    if report["durability"] == "normal":
+        yield "with durability=normal, a power failure can lose recent commits: use durability=full to prevent that"
+
+
+def _check_valkey(report: Diagnostics) -> Iterator[str]:
+    if report["append_only_file"] != "always":
+        yield (
+            f"writes may not be synced to disk (append-only file: {report['append_only_file']}), so a crash can lose "
+            "recent jobs: run CONFIG SET appendonly yes, CONFIG SET appendfsync always, CONFIG REWRITE"
+        )
+    if report["memory_limit_bytes"] and report["memory_bytes"] > _MAX_USAGE * report["memory_limit_bytes"]:
+        yield "the server is nearly out of memory, and will then reject new jobs: raise maxmemory"
+    if report.get("notifications") == "refused":
+        yield "the server refuses Pub/Sub, so workers fall back to polling: grant the ACL user access to Rota's channel"
+
+
+def _check_postgres(report: Diagnostics) -> Iterator[str]:
+    if report["standby"]:
+        yield "the server is a read-only standby: connect to the primary"
+    if "off" in (report["fsync"], report["synchronous_commit"]):
+        yield "fsync or synchronous_commit is off, so a power failure can lose data: turn both on"
+    if report["connections"] > _MAX_USAGE * int(report["max_connections"]):
+        yield (
+            f"{report['connections']} of {report['max_connections']} connections are in use: reduce pool_size, or add "
+            "a connection pooler such as PgBouncer"
+        )
+    if report["notification_queue_percent"] > _MAX_NOTIFICATION_QUEUE_PERCENT:
+        yield (
+            f"the NOTIFY queue is {report['notification_queue_percent']}% full: find the listening session with an "
+            "open transaction in pg_stat_activity, and end it"
+        )
+    if report["notifications"] == "refused":
+        yield (
+            f"{'the pooler' if report['pooler'] else 'the server'} does not deliver notifications, so workers fall "
+            "back to polling: set listen_url= to a direct connection"
+        )
+
+
+def _check_replication(report: Diagnostics) -> Iterator[str]:
+    if slots := report["unused_replication_slots"]:
+        yield (
+            f"unused replication slots ({slots}) retain WAL until the disk is full: start their standbys, or call "
+            "pg_drop_replication_slot"
+        )
+    if not report["role_sees_all_sessions"]:
+        yield f"other roles' transactions and standbys were not checked: run GRANT pg_read_all_stats TO {report['role']}"
+        return
+    names, connected = report["synchronous_standby_names"], report["synchronous_standbys"]
+    if not names or report["synchronous_commit"] in ("off", "local"):
+        if report["standbys"]:
+            yield (
+                "replication is asynchronous, so a failover can lose recent commits: set synchronous_standby_names "
+                "and synchronous_commit = on"
+            )
+        return
+    quorum = re.match(r"\s*(?:any\s+|first\s+)?(\d+)\s*\(", names, re.IGNORECASE)
+    required = int(quorum[1]) if quorum else 1
+    if connected < required:
+        yield (
+            f"commits are blocked, because {connected} of {required} required synchronous standbys are connected: "
+            "start them, or change synchronous_standby_names"
+        )
+    elif connected == required:
+        yield "commits will block if a synchronous standby fails: add a spare to synchronous_standby_names"
+
+
+def _check_vacuum(report: Diagnostics) -> Iterator[str]:
+    if "off" in (report["autovacuum"], report["track_counts"]):
+        yield "autovacuum or track_counts is off, so table bloat will slow down claims: turn both on"
+    if tables := report["tables_without_autovacuum"]:
+        yield f"autovacuum is off for {tables}, which causes bloat: run ALTER TABLE ... RESET (autovacuum_enabled)"
+    for blocker in report["vacuum_blockers"]:
+        if (blocker["seconds"] or 0) > MAX_BLOCKER_SECONDS or blocker["transactions"] > MAX_BLOCKER_TRANSACTIONS:
+            remedy = _VACUUM_REMEDIES[blocker["kind"]].format_map(blocker)
+            yield f"vacuum is blocked by {_describe_blocker(blocker)}: {remedy}"
+
+
+def _describe_blocker(blocker: Diagnostics) -> str:
+    if blocker["seconds"] is None:
+        return f"{blocker['kind']} {blocker['name']} ({blocker['transactions']:,} transactions old)"
+    return f"{blocker['kind']} {blocker['name']} (open for {format_duration(blocker['seconds'])})"

@@ -1,0 +1,119 @@
+"""`rota enqueue`."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Any
+
+import click
+
+import rota
+from rota.cli import options, output
+from rota.cli.context import CliContext
+from rota.cli.files import read_lines
+from rota.core.formatting import pluralize
+
+_INPUT_ERRORS = (ValueError, rota.PayloadError, RecursionError)
+
+
+def _header(text: str) -> tuple[str, str]:
+    name, separator, value = text.partition("=")
+    if not separator:
+        raise ValueError(f"{text!r} is not of the form NAME=VALUE")
+    return name, value
+
+
+@options.command()
+@click.argument("queue")
+@click.argument("payload", required=False)
+@click.option("--jsonl", type=click.Path(allow_dash=True), metavar="FILE", help="Enqueue one job per line, atomically.")
+@click.option("--text", "is_text", is_flag=True, help="Treat payloads as plain text instead of JSON.")
+@click.option("--name", metavar="TASK", help="The task that runs the job.")
+@click.option("--group", metavar="GROUP", help="The job's group, such as a tenant.")
+@click.option("--group-by", metavar="FIELD", help="Take the group from this payload field.")
+@click.option("--priority", type=int, default=0, metavar="N", help="Higher priorities run first.")
+@click.option("--delay", type=options.duration, help="Run after this delay, such as 90s or 5m.")
+@click.option("--run-at", type=options.future_time, metavar="TIME", help="Run at a time such as 2030-01-31T08:00Z.")
+@click.option("--expires", type=options.duration, help="Dead-letter the job if it has not run by then.")
+@click.option("--max-attempts", type=options.count, default="3", metavar="N", help="Maximum number of attempts.")
+@click.option("--backoff", type=options.duration, default="5s", help="Base delay between retries.")
+@click.option("--keep-done", type=options.duration, help="Keep the job for this long after it succeeds.")
+@click.option("--keep-dead", type=options.duration, help="Delete the job this long after it dies.")
+@click.option("--unique-key", metavar="KEY", help="Skip the job if another one holds this key.")
+@click.option("--unique-for", type=options.duration, help="Hold the key for at least this long.")
+@click.option("--header", "headers", type=_header, multiple=True, metavar="NAME=VALUE", help="A header. Repeatable.")
+@options.common
+def enqueue(ctx: CliContext, queue: str, payload: str | None, jsonl: str | None, is_text: bool, group: str | None, group_by: str | None, headers: tuple[tuple[str, str], ...], **job_options: Any) -> None:
+    """Enqueue a job, or one for each line of a file.
+
+    PAYLOAD is JSON. For a task, it is an object of keyword arguments. Pass `-` as the payload or file to read stdin.
+
+    \b
+      rota enqueue mail '{"order": 7}' --name send_receipt
+      rota enqueue orders --jsonl orders.jsonl --group-by customer
+    """
+    if group is not None and group_by is not None:
+        raise click.UsageError("expected either --group or --group-by, but not both")
+    if jsonl is not None and job_options["unique_key"] is not None:
+        raise click.UsageError("--unique-key cannot be combined with --jsonl: only the first line would be enqueued")
+
+    def parse(text: str) -> dict[str, Any]:
+        value = text if is_text else _parse_json(text)
+        job_group = group if group_by is None else _read_group(value, group_by)
+        return {"payload": value, "group": job_group, "headers": dict(headers), **job_options}
+
+    if payload is not None and jsonl is None:
+        _enqueue_one(ctx, queue, payload, parse)
+    elif jsonl is not None and payload is None:
+        _enqueue_file(ctx, queue, jsonl, parse)
+    else:
+        raise click.UsageError("expected either a payload or --jsonl FILE")
+
+
+def _enqueue_one(ctx: CliContext, queue: str, payload: str, parse: Callable[[str], dict[str, Any]]) -> None:
+    try:
+        job = parse(sys.stdin.buffer.read().decode("utf-8-sig") if payload == "-" else payload)
+        job_id = ctx.open().queue(queue).enqueue(**job, on_conflict="raise" if job["unique_key"] else "return")
+    except rota.DuplicateJob as duplicate:
+        output.warn(str(duplicate))
+        job_id = duplicate.job
+    except _INPUT_ERRORS as error:
+        raise ValueError(f"{error}; nothing was stored") from None
+    ctx.print_result([job_id], str(job_id))
+
+
+def _enqueue_file(ctx: CliContext, queue: str, path: str, parse: Callable[[str], dict[str, Any]]) -> None:
+    location = ""
+
+    def read_specs(lines: Iterator[bytes]) -> Iterator[rota.JobSpec[Any]]:
+        # `enqueue_many` validates each job as it reads it, so `location` identifies the offending line.
+        nonlocal location
+        for number, line in enumerate(lines, start=1):
+            location = f"line {number}: "
+            if line.strip():
+                yield rota.JobSpec(**parse(line.decode("utf-8-sig").rstrip("\r\n")))
+        location = ""
+
+    with read_lines(path, "Enqueueing") as lines:
+        try:
+            ids = ctx.open().queue(queue).enqueue_many(read_specs(lines))
+        except _INPUT_ERRORS as error:
+            raise ValueError(f"{location}{error}; nothing was stored") from None
+    ctx.print_result(ids, f"Enqueued {pluralize(len(ids), 'job')}.")
+
+
+def _parse_json(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except ValueError as error:
+        raise ValueError(f"{text[:60]!r} is not JSON ({error}): for plain text, add --text") from None
+
+
+def _read_group(payload: Any, field: str) -> str:
+    value = payload.get(field) if isinstance(payload, dict) else None
+    if type(value) not in (str, int):
+        raise ValueError(f"the payload has no string or integer field {field!r}")
+    return str(value)

@@ -1,0 +1,225 @@
+"""`rota jobs`, `show`, `explain`, `run-now` and `cancel`."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Callable
+from typing import Any, get_args
+
+import click
+
+import rota
+from rota.cli import options, output
+from rota.cli.context import CliContext
+from rota.cli.errors import NotFound
+from rota.cli.formatting import WORKER_LOST, format_attempts, format_error, format_payload, format_state, format_timestamp
+from rota.cli.output import Colored, Row, inline_command, join_ids
+from rota.client.records import count_old_failures
+from rota.core import rules
+from rota.core.formatting import format_duration, format_relative
+from rota.core.models import State, Waiting
+
+# A group name may contain parentheses, but `resume` is always the last call in a piece of advice.
+_API_CALL = re.compile(r"\b(?P<method>redrive|run_now)\(\[?(?P<id>\d+)\]?\)|\bresume\((?P<group>.*)\)")
+
+
+@options.command()
+@click.argument("queue")
+@click.option("--state", type=click.Choice(get_args(State) + get_args(Waiting)), help="Only jobs in this state.")
+@click.option("--group", metavar="GROUP", help="Only jobs in this group.")
+@click.option("--name", metavar="TASK", help="Only jobs of this task.")
+@click.option("--batch", type=options.count, metavar="ID", help="Only members of this batch.")
+@click.option("--search", help="Only jobs whose payload contains this text. Examines up to 2,000 jobs per page.")
+@click.option("--newest-first", is_flag=True, help="Sort by descending ID.")
+@click.option("--next", "upcoming", is_flag=True, help="List the jobs that workers would claim next.")
+@options.limit
+@click.option("--after", type=int, metavar="ID", help="Continue after this job.")
+@options.common
+def jobs(ctx: CliContext, queue: str, upcoming: bool, search: str | None, limit: int, **filters: Any) -> None:
+    """List the jobs in a queue.
+
+    WHEN is the time at which a job is due, started or finished. Successful jobs are listed only if they were enqueued
+    with keep_done.
+
+    \b
+      rota jobs mail --state retrying --newest-first
+      rota jobs mail --search ada@example.com
+    """
+    if upcoming and (search or any(filters.values())):
+        raise click.UsageError("--next cannot be combined with filters or sorting")
+    handle = ctx.queue(queue)
+    if upcoming:
+        page = rota.JobPage(handle.peek(limit), None)
+    elif search:
+        page = handle.page(search=search, limit=limit, **filters)
+    else:
+        records = handle.jobs(limit=limit + 1, **filters)
+        page = rota.JobPage(records[:limit], records[limit - 1].id if len(records) > limit else None)
+
+    empty = "No jobs are ready." if upcoming else "No jobs." if page.next is None else "No matches on this page."
+    ctx.print_list(page.jobs, lambda job: _job_row(job, ctx.store.now()), empty=empty)
+    if page.next is not None:
+        ctx.print_next_page("--after", page.next)
+
+
+def _job_row(job: rota.JobRecord, now: float) -> Row:
+    is_running = job.state == "processing"
+    return {
+        "id": job.id,
+        "state": format_state(job, now),
+        "when": format_relative(job.died_at or job.done_at or (job.claimed_at if is_running else job.run_at), now),
+        "task": job.name,
+        "group": job.group,
+        "attempts": format_attempts(job),
+        "payload": format_payload(job.payload),
+        "error": format_error(job),
+        "priority": job.priority or None,
+        "worker": job.worker_id if is_running else None,
+    }
+
+
+@options.command()
+@options.selection("[QUEUE] ID")
+@options.common
+def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
+    """Show a job's details and recent errors."""
+    job = _get_job(ctx, *ctx.select(targets, queue))
+    if ctx.json:
+        output.print_json(job)
+        return
+    now = ctx.store.now()
+    output.print_fields(
+        {
+            "job": job.id,
+            "task": job.name,
+            "queue": job.queue,
+            "group": job.group,
+            "state": format_state(job, now),
+            **_explain_job(ctx.store, job),
+            "progress": job.progress and f"{job.progress.done:.0%} {job.progress.text}".rstrip(),
+            "payload": format_payload(job.payload),
+            "result": None if job.result is None else format_payload(job.result),
+            "headers": format_payload(job.headers) if job.headers else None,
+            "unique key": job.unique_key,
+            "batch": job.batch,
+            "priority": job.priority or None,
+            "attempts": format_attempts(job) + (" since it was redriven" if count_old_failures(job) else ""),
+            "releases": job.releases or None,
+            "enqueued": format_timestamp(job.enqueued_at, now),
+            "due": format_timestamp(job.run_at, now) if job.state == "pending" else None,
+            "started": format_timestamp(job.claimed_at, now),
+            "expires": format_timestamp(job.expires_at, now),
+            "worker": job.worker_id,
+        }
+    )
+    for failure in job.failures:
+        when, duration = format_timestamp(failure.at, now), format_duration(failure.seconds)
+        output.echo()
+        output.echo(f"Failed {when} on {failure.worker_id} after {duration}", fg="red")
+        for line in failure.error.rstrip().split("\n"):
+            output.echo(f"  {line}")
+
+
+@options.command()
+@options.selection("[QUEUE] [ID]")
+@click.option("--group", metavar="GROUP", help="Explain this group's next job.")
+@options.common
+def explain(ctx: CliContext, targets: tuple[str, ...], queue: str | None, group: str | None) -> None:
+    """Explain why a job is not running.
+
+    \b
+      rota explain 42
+      rota explain orders --group customer-7
+    """
+    queue, ids = ctx.select(targets, queue)
+    if group is None:
+        job = _get_job(ctx, queue, ids)
+        if ctx.json:
+            output.print_json(ctx.store.queue(job.queue).explain(job.id))
+        else:
+            output.print_fields(_explain_job(ctx.store, job))
+        return
+    if queue is None or ids:
+        raise click.UsageError("--group takes a queue instead of a job ID")
+    explanation = ctx.queue(queue).explain(group=group)
+    if explanation.reason == rules.NO_SUCH_JOB:
+        raise NotFound(f"queue {queue!r} has no jobs in group {group!r}: see {inline_command('groups', queue)}")
+    if ctx.json:
+        output.print_json(explanation)
+    else:
+        output.print_fields(_explanation_fields(explanation, queue, group, ctx.store.now()))
+
+
+def _get_job(ctx: CliContext, queue: str | None, ids: list[int]) -> rota.JobRecord:
+    if len(ids) != 1:
+        raise click.UsageError("expected exactly one job ID")
+    job_id = ids[0]
+    if queue is not None and (job := ctx.store.queue(queue).get_job(job_id)):
+        return job
+    job = ctx.store.get_job(job_id)
+    if job is None:
+        raise NotFound(f"job {job_id} not found in {ctx.store.url}: successful jobs are only kept with keep_done")
+    if queue is not None:
+        raise NotFound(f"job {job_id} is in queue {job.queue!r}, not in {queue!r}")
+    return job
+
+
+def _explain_job(store: rota.Store, job: rota.JobRecord) -> Row:
+    explanation = store.queue(job.queue).explain(job.id)
+    fields = _explanation_fields(explanation, job.queue, job.group, store.now())
+    if job.worker_lost:
+        fields["why"] = Colored(f"{explanation.reason}\n{WORKER_LOST}", "red")
+    return fields
+
+
+def _explanation_fields(explanation: rota.Explanation, queue: str, group: str | None, now: float) -> dict[str, object]:
+    def to_command(call: re.Match[str]) -> str:
+        """Translate a Python call in the advice into its CLI equivalent."""
+        if call["method"]:
+            return inline_command(call["method"].replace("_", "-"), queue, call["id"])
+        return inline_command("resume", queue, *(["--group", group] if call["group"] else []))
+
+    return {
+        "why": explanation.reason,
+        "behind": join_ids(explanation.jobs) if explanation.jobs else None,
+        "since": format_timestamp(explanation.since, now),
+        "until": format_timestamp(explanation.until, now),
+        "advice": Colored(_API_CALL.sub(to_command, explanation.advice or ""), "cyan"),
+    }
+
+
+@options.command()
+@options.selection("[QUEUE] ID...")
+@options.common
+def run_now(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
+    """Make scheduled or retrying jobs ready immediately."""
+    queue, ids = ctx.select(targets, queue)
+    _change_jobs(ctx, queue, ids, rota.Queue.run_now, message="Made {} ready.", required="scheduled or retrying")
+
+
+@options.command()
+@options.selection("[QUEUE] ID...")
+@options.common
+def cancel(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
+    """Cancel pending or running jobs.
+
+    A running job's worker finds out at its next heartbeat. To delete a dead job, use `rota purge ID`.
+    """
+    queue, ids = ctx.select(targets, queue)
+    _change_jobs(ctx, queue, ids, rota.Queue.cancel, message="Cancelled {}.", required="pending or running")
+
+
+def _change_jobs(ctx: CliContext, queue: str | None, ids: list[int], change: Callable[[rota.Queue, int], bool], *, message: str, required: str) -> None:
+    """Apply `change` to each job, then fail if any of them was not in the `required` state."""
+    if not ids:
+        raise click.UsageError("expected at least one job ID")
+    changed = []
+    for handle, job_ids in ctx.locate(queue, ids):
+        if changed_here := [job_id for job_id in job_ids if change(handle, job_id)]:
+            ctx.audit(message.format(join_ids(changed_here)), queue=handle.name, ids=changed_here)
+            changed += changed_here
+    if changed or ctx.json:
+        ctx.print_result(changed, message.format(join_ids(changed)))
+    if skipped := sorted(set(ids) - set(changed)):
+        raise NotFound(f"not {required}: {join_ids(skipped)} (see {inline_command('show', skipped[0])})")

@@ -1,0 +1,137 @@
+"""`rota schedules`."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import click
+
+import rota
+from rota.cli import options, output
+from rota.cli.context import CliContext
+from rota.cli.errors import NotFound
+from rota.cli.formatting import format_error, format_state
+from rota.cli.output import Colored, Row
+from rota.client.records import is_late
+from rota.core import cron
+from rota.core.formatting import format_duration, format_relative
+
+
+@click.group(cls=options.ListGroup)
+@options.store
+def schedules() -> None:
+    """List and control cron and interval schedules."""
+
+
+@schedules.command("list")
+@click.argument("names", metavar="[NAME]...", nargs=-1)
+@click.option("--next", "runs", type=options.count, default="1", metavar="N", help="Number of upcoming runs to show.")
+@options.limit
+@click.option("--after", metavar="NAME", help="Continue after this schedule.")
+@options.common
+def list_schedules(ctx: CliContext, names: tuple[str, ...], runs: int, limit: int, after: str | None) -> None:
+    """List schedules with their next and last runs."""
+    store = ctx.store
+    records = [_get_schedule(store, name) for name in names] or store.schedules.list(limit=limit + 1, after=after)
+    shown = records if names else records[:limit]
+    if ctx.json:
+        output.print_json([_document(store, schedule, runs) for schedule in shown])
+    elif shown:
+        output.print_table([row for schedule in shown for row in _rows(store, schedule, runs)])
+    else:
+        output.echo("No schedules. A worker registers its app's schedules when it starts.")
+    if len(records) > len(shown):
+        ctx.print_next_page("--after", shown[-1].name)
+
+
+def _document(store: rota.Store, schedule: rota.Schedule, runs: int) -> dict[str, Any]:
+    upcoming = [] if schedule.paused else store.schedules.next(schedule.name, runs)
+    return output.record_fields(schedule) | {"next": upcoming, "last": _describe_last_job(store, schedule)}
+
+
+def _rows(store: rota.Store, schedule: rota.Schedule, runs: int) -> list[Row]:
+    """Return the schedule's row, followed by one for each further upcoming run."""
+    now = store.now()
+    upcoming: list[object] = []
+    if schedule.paused:
+        upcoming.append(Colored(f"paused: {schedule.reason}" if schedule.reason else "paused", "yellow"))
+    else:
+        if is_late(schedule, now):
+            upcoming.append(Colored("overdue: no worker is firing it", "red"))
+        upcoming += [_format_run(schedule, instant, now) for instant in store.schedules.next(schedule.name, runs)]
+    row = {
+        "name": schedule.name,
+        "when": schedule.when if isinstance(schedule.when, str) else f"every {format_duration(schedule.when)}",
+        "next run": upcoming[0] if upcoming else None,
+        "last run": format_relative(schedule.last_fire_time, now),
+        "last job": _describe_last_job(store, schedule),
+    }
+    return [row, *(dict.fromkeys(row) | {"next run": run} for run in upcoming[1:])]
+
+
+def _format_run(schedule: rota.Schedule, instant: float, now: float) -> str:
+    relative = format_relative(instant, now)
+    if not isinstance(schedule.when, str):
+        return relative
+    return f"{relative} ({datetime.fromtimestamp(instant, cron.find_zone(schedule.tz)):%a %d %b %H:%M %Z})"
+
+
+def _describe_last_job(store: rota.Store, schedule: rota.Schedule) -> str:
+    if schedule.last_job is None:
+        return ""
+    job = store.queue(schedule.item.queue or "default").get_job(schedule.last_job)
+    if job is None:  # It may have succeeded, or have been deleted.
+        return f"{schedule.last_job}: finished"
+    text = f"{job.id}: {format_state(job, store.now()).value}"
+    return f"{text}, {format_error(job)}" if job.state == "dead" else text
+
+
+@schedules.command()
+@click.argument("name")
+@options.common
+def run(ctx: CliContext, name: str) -> None:
+    """Enqueue a schedule's job now."""
+    _get_schedule(ctx.store, name)
+    job_id = ctx.store.schedules.run_now(name)
+    ctx.report_change(job_id, f"Enqueued job {job_id}.")
+
+
+@schedules.command()
+@click.argument("name")
+@click.option("--reason", help="A note to show in the CLI and on the dashboard.")
+@options.common
+def pause(ctx: CliContext, name: str, reason: str | None) -> None:
+    """Pause a schedule."""
+    _get_schedule(ctx.store, name)
+    changed = ctx.store.schedules.pause(name, reason=reason)
+    ctx.report_change(changed, f"Paused schedule {name!r}." if changed else f"Schedule {name!r} is already paused.")
+
+
+@schedules.command()
+@click.argument("name")
+@options.common
+def resume(ctx: CliContext, name: str) -> None:
+    """Resume a schedule, skipping the runs it missed."""
+    _get_schedule(ctx.store, name)
+    changed = ctx.store.schedules.resume(name)
+    ctx.report_change(changed, f"Resumed schedule {name!r}." if changed else f"Schedule {name!r} is not paused.")
+
+
+@schedules.command()
+@click.argument("name")
+@options.common
+def delete(ctx: CliContext, name: str) -> None:
+    """Delete a schedule."""
+    schedule = _get_schedule(ctx.store, name)
+    ctx.report_change(ctx.store.schedules.delete(name), f"Deleted schedule {name!r}.")
+    if schedule.declared:
+        output.warn("the next worker will recreate it, unless you also remove its app.schedule() call.")
+
+
+def _get_schedule(store: rota.Store, name: str) -> rota.Schedule:
+    schedule = store.schedules.get(name)
+    if schedule is None:
+        raise NotFound(f"schedule {name!r} not found: see `rota schedules list`")
+    return schedule

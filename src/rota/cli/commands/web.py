@@ -1,0 +1,90 @@
+"""`rota web`."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from contextlib import closing, suppress
+from importlib.util import find_spec
+
+import click
+
+import rota
+from rota.cli import options, output
+from rota.cli.context import CliContext, current_user
+from rota.cli.errors import CommandError
+from rota.core.redaction import place_of
+
+DEFAULT_PORT = 8300
+
+
+@options.command()
+@click.option("--host", default="127.0.0.1", metavar="HOST", help="Address to listen on.")
+@click.option("--port", type=int, default=DEFAULT_PORT, metavar="PORT", help="Port to listen on.")
+@click.option("--changes/--no-changes", default=None, help="Allow actions such as retrying and deleting jobs. By default, only on a loopback address.")
+@click.option("--root-path", metavar="PATH", help="URL prefix behind a reverse proxy, such as /rota.")
+@options.store
+@click.pass_obj
+def web(ctx: CliContext, host: str, port: int, changes: bool | None, root_path: str | None) -> None:
+    """Serve the dashboard.
+
+    This prints a sign-in link with a random token. Set ROTA_WEB_TOKEN to choose the token yourself.
+    """
+    check_installed()
+    import uvicorn
+
+    from rota.web import app as create_dashboard
+    from rota.web.proxies import behind
+    from rota.web.security import SignIn, is_loopback
+
+    token, is_local = os.environ.get("ROTA_WEB_TOKEN"), is_loopback(host)
+    if not (token or is_local or sys.stdout.isatty()):
+        raise ValueError(
+            f"set ROTA_WEB_TOKEN (for example to the output of `openssl rand -hex 24`) to listen on {host}: "
+            "a generated token would end up in your logs"
+        )
+    with closing(_create_app(ctx)) as app, _listen(host, port) as listener:
+        port = listener.getsockname()[1]
+        auth = SignIn(
+            port=port,
+            changes=is_local if changes is None else changes,
+            token=token,
+            # Remote users share the token, so the audit log identifies them by address instead.
+            user=current_user() if is_local else None,
+        )
+        prefix = f"/{(root_path or '').strip('/')}".rstrip("/")
+        dashboard = behind(prefix, auth.protect(create_dashboard(app, authorize=auth.authorize)))
+        address = f"[{host}]" if ":" in host else host
+        output.echo(f"http://{address}:{port}{prefix}/?token={'$ROTA_WEB_TOKEN' if token else auth.token}", fg="cyan")
+        # The access log would record the token.
+        config = uvicorn.Config(dashboard, log_level="warning", lifespan="off")
+        with suppress(KeyboardInterrupt):
+            uvicorn.Server(config).run([listener])
+
+
+def check_installed() -> None:
+    """Raise `ValueError` unless the dashboard's dependencies are installed."""
+    for package in ("starlette", "jinja2", "uvicorn"):
+        if find_spec(package) is None:
+            raise ValueError(f"the dashboard needs the package {package}: pip install 'rota[web]'")
+
+
+def _create_app(ctx: CliContext) -> rota.App:
+    """Check the store, and return an app that opens it lazily, since a SQLite file may not exist yet."""
+    try:
+        with ctx.store as store:
+            output.info(f"Dashboard for {place_of(store.url)}")
+    except rota.EngineUnavailable as error:
+        if not isinstance(error.__cause__, FileNotFoundError):
+            raise
+        output.warn(str(error))
+    target, store_options = ctx.address
+    return rota.App(target, **store_options | {"create": False})
+
+
+def _listen(host: str, port: int) -> socket.socket:
+    try:
+        return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
+    except (OSError, OverflowError) as error:
+        raise CommandError(f"cannot listen on {host} port {port} ({error}): choose another --port") from None

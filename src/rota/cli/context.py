@@ -1,0 +1,194 @@
+"""The state of one invocation: its store, and how it reports results."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import re
+import shlex
+import socket
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from difflib import get_close_matches
+from functools import cached_property
+from typing import Any, TypeVar
+
+import click
+
+import rota
+from rota.cli import apps, output
+from rota.cli.errors import CommandError, NotFound
+from rota.client.session import StoreUrl, Target
+from rota.core.redaction import masked
+
+T = TypeVar("T")
+
+_JOB_ID = re.compile(r"[0-9]{1,18}")
+
+
+class CliContext:
+    """Passed to every command. The attributes `url`, `app` and `json` hold the options of the same names."""
+
+    def __init__(self, args: Sequence[str] = ()) -> None:
+        self.args = args
+        self.url: str | None = None
+        self.app: str | None = None
+        self.json = False
+        self._store: rota.Store | None = None
+
+    # The store
+
+    @cached_property
+    def address(self) -> tuple[Target, dict[str, Any]]:
+        """The URL or Redis client, and the other arguments of `rota.open`."""
+        if self.app is None:
+            return StoreUrl(self.url).resolve(), {}
+        if self.url is not None:
+            raise ValueError("--app and --url both select a store: pass only one of them")
+        return apps.store_address(apps.load_app(self.app))
+
+    def open(self, **options: Any) -> rota.Store:
+        """Open the store as `rota.open` does, which creates a missing SQLite file."""
+        target, app_options = self.address
+        check_shared(target)
+        self._store = rota.open(target, **app_options | options)
+        return self._store
+
+    @property
+    def store(self) -> rota.Store:
+        """The store, which must exist. It is opened on first use."""
+        return self._store or self.open(create=False)
+
+    def child_url(self) -> str:
+        """Return the store's URL, including credentials, for a child process's `ROTA_URL`."""
+        target, options = self.address
+        if not isinstance(target, str) or options.keys() & {"schema", "prefix"}:
+            raise ValueError(f"a URL alone does not identify the store of {self.app}: pass --url instead of --app")
+        return target
+
+    def close(self) -> None:
+        """Close the store if it was opened."""
+        if self._store is not None:
+            self._store.close()
+
+    # Queues and jobs
+
+    def queue(self, name: str, *, must_exist: bool = False) -> rota.Queue:
+        """Get a queue. An unknown name is only a warning by default, because idle, empty queues leave no trace."""
+        queue, known = self.store.queue(name), self.store.queues()
+        if name not in known:
+            message = f"queue {name!r} is unused or does not exist."
+            if matches := get_close_matches(name, known, n=1):
+                message += f" Did you mean {matches[0]!r}?"
+            if must_exist:
+                raise NotFound(message)
+            output.warn(message)
+        return queue
+
+    def queues(self, names: Sequence[str]) -> list[rota.Queue]:
+        """Get the named queues, or all of them if `names` is empty."""
+        return [self.queue(name) for name in names] or [self.store.queue(name) for name in self.store.queues()]
+
+    def select(self, targets: Sequence[str], queue: str | None) -> tuple[str | None, list[int]]:
+        """Split the arguments `[QUEUE] [ID]...` into a queue name and job IDs."""
+        if queue is None and targets and self._is_queue_name(targets[0]):
+            queue, *targets = targets
+        for target in targets:
+            if not _JOB_ID.fullmatch(target):
+                raise click.UsageError(f"{target!r} is not a job ID")
+        return queue, list(dict.fromkeys(map(int, targets)))
+
+    def _is_queue_name(self, word: str) -> bool:
+        if not _JOB_ID.fullmatch(word):
+            return True
+        if word not in self.store.queues():
+            return False
+        if self.store.get_job(int(word)) is not None:
+            raise click.UsageError(f"{word} is both a queue and a job ID: name the queue with --queue")
+        return True
+
+    def locate(self, queue: str | None, ids: list[int]) -> list[tuple[rota.Queue, list[int]]]:
+        """Group job IDs by queue. Unless `queue` is given, they are looked up, and unknown ones are omitted."""
+        if queue is not None:
+            return [(self.queue(queue), ids)]
+        by_queue: dict[str, list[int]] = {}
+        for job_id in ids:
+            if job := self.store.get_job(job_id):
+                by_queue.setdefault(job.queue, []).append(job_id)
+        return [(self.store.queue(name), job_ids) for name, job_ids in by_queue.items()]
+
+    # Results
+
+    def print_result(self, document: object, text: str) -> None:
+        """Print `document` with `--json`, and `text` otherwise."""
+        if self.json:
+            output.print_json(document)
+        else:
+            output.echo(text)
+
+    def print_list(self, records: Sequence[T], to_row: Callable[[T], output.Row], *, empty: str) -> None:
+        """Print records as JSON or as a table. `empty` replaces a table without rows."""
+        if self.json or not records:
+            self.print_result(records, empty)
+        else:
+            output.print_table([to_row(record) for record in records])
+
+    def print_next_page(self, option: str, cursor: object) -> None:
+        """Say how to continue a list that was cut off."""
+        output.info(f"For more, add {output.shell_join(option, cursor)}")
+
+    def suggest(self, steps: Mapping[str, Sequence[object]]) -> None:
+        """On a terminal, print labelled `rota` commands that the user may want to run next."""
+        if self.json or not steps or not sys.stdout.isatty():
+            return
+        store = ["--app", self.app] if self.app else ["--url", masked(self.url)] if self.url else []
+        commands = {label: output.escape(output.shell_join("rota", *words, *store)) for label, words in steps.items()}
+        output.echo()
+        output.print_fields({f"{label}:": output.Colored(command, "cyan") for label, command in commands.items()})
+
+    # Changes
+
+    def confirm(self, action: str) -> None:
+        """Ask before a bulk change, and end the command unless the user agrees."""
+        if not sys.stdin.isatty():
+            raise ValueError(f"cannot ask for confirmation without a terminal: add --yes to {action}")
+        if not click.confirm(output.escape(f"This will {action} on {self.store.url}. Continue?"), err=True):
+            raise CommandError("not confirmed, so nothing was changed")
+
+    def report_change(self, document: object, text: str, *, queue: str | None = None) -> None:
+        """Audit and print a change. A falsy `document` means that nothing changed."""
+        if document:
+            self.audit(text, queue=queue)
+        self.print_result(document, text)
+
+    def audit(self, outcome: str | None = None, *, queue: str | None = None, ids: Iterable[int] = ()) -> None:
+        """Add this command to the audit log. The change has already happened, so a failure is only a warning."""
+        command = shlex.join(["rota", *_without_store_options(self.args)])
+        try:
+            self.store.log_action(current_user(), command, queue=queue, outcome=outcome, ids=ids)
+        except rota.RotaError as error:
+            output.warn(f"could not write to the audit log: {error}")
+
+
+def check_shared(target: Target) -> None:
+    """Refuse an in-memory store, which other processes cannot reach."""
+    if isinstance(target, str) and target.startswith("memory:"):
+        raise ValueError(f"{target} exists only inside one process: use a SQLite, PostgreSQL or Redis URL")
+
+
+def current_user() -> str:
+    """Return `user@host` for the audit log."""
+    try:
+        user = getpass.getuser()
+    except (ImportError, KeyError, OSError):  # Containers often run as a user without a name.
+        user = "unknown" if sys.platform == "win32" else str(os.getuid())
+    return f"{user}@{socket.gethostname()}"
+
+
+def _without_store_options(args: Sequence[str]) -> Iterator[str]:
+    remaining = iter(args)
+    for arg in remaining:
+        if arg in ("--url", "--app"):
+            next(remaining, None)
+        elif not arg.startswith(("--url=", "--app=")):
+            yield arg

@@ -1,0 +1,84 @@
+"""The sample shop behind `rota demo --web`. Edit it, and start your own worker with `rota worker shop`."""
+
+import asyncio
+import random
+
+import rota
+
+app = rota.App()
+app.queue("orders", ordered=True, on_dead="pause")
+app.queue("images", max_running=2)
+
+mail_server_is_up = True
+
+
+class CardDeclined(Exception):
+    """The bank refused the payment."""
+
+
+class MailTimeout(Exception):
+    """The mail server did not respond."""
+
+
+@app.task(queue="orders", max_attempts=1)
+async def charge(order: int, customer: int) -> None:
+    """Charge an order. Each customer's orders are processed in sequence."""
+    await asyncio.sleep(random.uniform(0.05, 0.4))
+    check_card(order, customer)
+    await send_receipt.aenqueue(order)
+
+
+def check_card(order: int, customer: int) -> None:
+    """Decline one customer's card, which pauses that customer's orders."""
+    if customer == 31:
+        raise CardDeclined(f"Cannot charge order {order}: the card has expired")
+
+
+@app.task(queue="mail", max_attempts=2, backoff=2)
+async def send_receipt(order: int) -> None:
+    """Email the receipt for an order."""
+    await asyncio.sleep(random.uniform(0.02, 0.2))
+    deliver(order)
+
+
+def deliver(order: int) -> None:
+    """Pass a receipt to the mail server."""
+    if not mail_server_is_up:
+        raise MailTimeout("No response from smtp.example.com within 30 s")
+    render_receipt({"order": order} if order % 50 == 0 else {"order": order, "vat_id": f"EU{order}"})
+
+
+def render_receipt(invoice: dict[str, object]) -> str:
+    """Format a receipt. This has a bug for you to fix: not every invoice has a VAT ID."""
+    return f"Order {invoice['order']}, VAT ID {invoice['vat_id']}"
+
+
+@app.task(queue="images")
+async def resize(image: int) -> None:
+    """Create a product photo's thumbnail."""
+    await asyncio.sleep(random.uniform(1, 5))
+
+
+@app.task(queue="images")
+async def publish_catalog() -> None:
+    """Publish the catalog once its batch of photos has been resized."""
+    await asyncio.sleep(1)
+
+
+@app.task(queue="webhooks", max_attempts=20, backoff=600)
+def notify_warehouse(order: int) -> None:
+    """Call a service that is down, so these jobs keep waiting for a retry."""
+    raise ConnectionError("warehouse.example.com refused the connection")
+
+
+@app.task
+async def simulate_customers() -> None:
+    """Place a few orders."""
+    for _ in range(random.randint(0, 4)):
+        order, customer = random.randint(10_000, 99_999), random.randint(1, 40)
+        await charge.using(group=f"customer-{customer}").aenqueue(order, customer)
+    await resize.aenqueue(random.randint(1, 999))
+
+
+app.schedule(2, simulate_customers.item(), name="customers")
+app.schedule("0 3 * * *", publish_catalog.item(), name="nightly-catalog")

@@ -1,0 +1,62 @@
+"""Short descriptions of jobs and queues, shared by several commands."""
+
+from __future__ import annotations
+
+import json
+
+from rota.cli.output import Colored, json_default
+from rota.client.records import Group, JobRecord, QueueStats, count_old_failures
+from rota.core import tracebacks
+from rota.core.formatting import format_relative, format_time
+
+WORKER_LOST = "its worker was lost (it crashed, was killed or stalled)"
+
+_STATE_COLORS = {"processing": "cyan", "done": "green", "dead": "red", "retrying": "yellow"}
+
+
+def format_state(job: JobRecord, now: float) -> Colored:
+    """Return a job's state, telling scheduled and retrying jobs apart from other pending ones."""
+    state: str = job.state
+    if state == "pending" and job.attempts:
+        state = "retrying"
+    elif state == "pending" and job.run_at > max(now, job.enqueued_at):
+        state = "scheduled"
+    return Colored(state, _STATE_COLORS.get(state))
+
+
+def format_attempts(job: JobRecord) -> str:
+    """Return the used and allowed attempts, such as `2/3`."""
+    return str(job.attempts) if job.max_attempts is None else f"{job.attempts}/{job.max_attempts}"
+
+
+def format_error(job: JobRecord) -> str:
+    """Summarize a job's last error in one line."""
+    _, exception = tracebacks.split_error(job.last_error or job.reason or "")
+    summary = exception.partition("\n")[0]
+    if job.worker_lost:
+        return f"worker lost ({summary})"
+    if summary and job.state != "dead" and 0 < count_old_failures(job) == len(job.failures):
+        return f"redriven after {summary}"
+    return summary
+
+
+def format_payload(payload: object) -> str:
+    """Return a payload as compact JSON, or the reason why it cannot be decoded."""
+    if isinstance(payload, Exception):
+        return f"<{payload}>"
+    return json.dumps(payload, ensure_ascii=False, separators=(",", ":"), default=json_default)
+
+
+def format_timestamp(instant: float | None, now: float) -> str | None:
+    """Return a POSIX time as `2026-03-01 14:05:09 UTC (3m ago)`."""
+    return None if instant is None else f"{format_time(instant)} UTC ({format_relative(instant, now)})"
+
+
+def format_blocker(subject: QueueStats | Group, now: float) -> str:
+    """Describe the pause or limit that blocks a queue or group, if any."""
+    text = subject.reason or ""
+    if subject.paused:
+        text = f"paused: {text}" if text else "paused"
+    if subject.until is not None:
+        text += f" ({'resumes' if subject.paused else 'next job'} {format_relative(subject.until, now)})"
+    return text

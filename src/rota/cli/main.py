@@ -1,0 +1,141 @@
+"""The entry point, the command list and error reporting."""
+
+from __future__ import annotations
+
+import io
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from contextlib import closing
+from difflib import get_close_matches
+from typing import Any
+
+import click
+
+from rota import __version__
+from rota.cli import options, output
+from rota.cli.commands import (
+    batches, completion, dead_letters, demo, doctor, enqueue, exec, jobs, limits, migrate, monitoring, queues, schedules, transfer, web, worker)
+from rota.cli.context import CliContext
+from rota.cli.errors import EXIT_CODE_HELP, CommandError, ExitCode, exit_code_for, signal_exit_code
+from rota.core.redaction import masked_text
+from rota.errors import RotaError
+
+SECTIONS: dict[str, list[click.Command]] = {
+    "Run": [worker.worker, exec.exec_, web.web, demo.demo],
+    "Monitor": [monitoring.stats, monitoring.top, monitoring.workers, monitoring.audit],
+    "Jobs": [enqueue.enqueue, jobs.jobs, jobs.show, jobs.explain, jobs.run_now, jobs.cancel, batches.batches, schedules.schedules],
+    "Failures": [dead_letters.failures, dead_letters.dead, dead_letters.redrive],
+    "Queues": [queues.groups, queues.pause, queues.resume, limits.configure, limits.limit, queues.purge, queues.sweep],
+    "Administration": [migrate.migrate, doctor.doctor, transfer.copy, transfer.export, transfer.import_, completion.completion],
+}
+
+# What users of other task queues are likely to try.
+_SUGGESTIONS = {
+    "beat": "worker",
+    "dashboard": "web",
+    "delete": "purge",
+    "flower": "web",
+    "info": "stats",
+    "list": "jobs",
+    "log": "audit",
+    "requeue": "redrive",
+    "retry": "redrive",
+    "revoke": "cancel",
+    "run": "worker",
+    "start": "worker",
+    "suspend": "pause",
+}
+
+
+class _RootGroup(click.Group):
+    context_class = options.StyledContext
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self.commands))
+        for title, commands in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(f"{command.name:{width}}", command.get_short_help_str(80)) for command in commands])
+        with formatter.section("Exit codes"):
+            formatter.write_dl([(str(code), text) for code, text in EXIT_CODE_HELP.items()])
+
+    def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+        name = args[0]
+        if name not in self.commands and not ctx.resilient_parsing:
+            matches = [_SUGGESTIONS[name]] if name in _SUGGESTIONS else get_close_matches(name, self.commands, n=1)
+            if matches:
+                ctx.fail(f"No such command {name!r}. Did you mean `rota {matches[0]}`?")
+        return super().resolve_command(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        # Click would exit with status 1 for both of these.
+        try:
+            return super().invoke(ctx)
+        except (KeyboardInterrupt, click.Abort):
+            return ExitCode.INTERRUPTED
+        except BrokenPipeError:
+            return ExitCode.BROKEN_PIPE
+
+
+@click.group(
+    "rota",
+    cls=_RootGroup,
+    commands=[command for commands in SECTIONS.values() for command in commands],
+    context_settings={"help_option_names": ["-h", "--help"], "show_default": True, "max_content_width": 100},
+    epilog="Run `rota COMMAND --help` for details, or `rota demo` to see Rota at work.",
+)
+@options.store
+@click.version_option(__version__, message="rota %(version)s")
+def cli() -> None:
+    """Rota, a task queue for SQLite, PostgreSQL, Redis and Valkey."""
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run the command line.
+
+    Args:
+        argv: The arguments after the program name. Defaults to this process's arguments.
+
+    Returns:
+        The exit code.
+    """
+    _prepare_streams()
+    if os.getpid() == 1:
+        # A container's first process ignores SIGTERM unless it installs a handler.
+        signal.signal(signal.SIGTERM, lambda number, frame: os._exit(signal_exit_code(number)))
+    args = list(sys.argv[1:] if argv is None else argv)
+    try:
+        with closing(CliContext(args)) as context:
+            return cli.main(args or ["--help"], prog_name="rota", obj=context, standalone_mode=False) or ExitCode.OK
+    except click.UsageError as error:
+        if error.ctx is not None:
+            click.echo(f"{error.ctx.get_usage()}\nTry `{error.ctx.command_path} --help` for help.\n", err=True)
+        output.error(masked_text(error.format_message()))
+        return ExitCode.USAGE
+    except (CommandError, RotaError, ValueError, OSError) as error:
+        output.error("\n".join([str(error), *getattr(error, "__notes__", ())]))
+        return exit_code_for(error)
+    finally:
+        _discard_unwritable_output()
+
+
+def _prepare_streams() -> None:
+    for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
+        if getattr(sys, name) is None:
+            # Occupy a closed descriptor, or a database file could get its number and receive our output.
+            null = os.open(os.devnull, os.O_RDWR)
+            os.set_inheritable(null, True)
+            setattr(sys, name, os.fdopen(null, "w" if descriptor else "r", closefd=False))
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        # Stored text may not fit the output encoding, especially in Windows pipes.
+        sys.stdout.reconfigure(errors="backslashreplace")
+
+
+def _discard_unwritable_output() -> None:
+    """Keep Python from failing again at exit, when it flushes to a closed pipe or a full disk."""
+    for stream in (sys.stdout, sys.stderr):
+        try:
+            stream.flush()
+        except OSError:
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
