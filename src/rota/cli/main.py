@@ -16,7 +16,23 @@ import click
 from rota import __version__
 from rota.cli import options, output
 from rota.cli.commands import (
-    batches, completion, dead_letters, demo, doctor, enqueue, exec, jobs, limits, migrate, monitoring, queues, schedules, transfer, web, worker)
+    batches,
+    completion,
+    dead_letters,
+    demo,
+    doctor,
+    enqueue,
+    exec,
+    jobs,
+    limits,
+    migrate,
+    monitoring,
+    queues,
+    schedules,
+    transfer,
+    web,
+    worker,
+)
 from rota.cli.context import CliContext
 from rota.cli.errors import EXIT_CODE_HELP, CommandError, ExitCode, exit_code_for, signal_exit_code
 from rota.core.redaction import masked_text
@@ -25,10 +41,26 @@ from rota.errors import RotaError
 SECTIONS: dict[str, list[click.Command]] = {
     "Run": [worker.worker, exec.exec_, web.web, demo.demo],
     "Monitor": [monitoring.stats, monitoring.top, monitoring.workers, monitoring.audit],
-    "Jobs": [enqueue.enqueue, jobs.jobs, jobs.show, jobs.explain, jobs.run_now, jobs.cancel, batches.batches, schedules.schedules],
+    "Jobs": [
+        enqueue.enqueue,
+        jobs.jobs,
+        jobs.show,
+        jobs.explain,
+        jobs.run_now,
+        jobs.cancel,
+        batches.batches,
+        schedules.schedules,
+    ],
     "Failures": [dead_letters.failures, dead_letters.dead, dead_letters.redrive],
     "Queues": [queues.groups, queues.pause, queues.resume, limits.configure, limits.limit, queues.purge, queues.sweep],
-    "Administration": [migrate.migrate, doctor.doctor, transfer.copy, transfer.export, transfer.import_, completion.completion],
+    "Administration": [
+        migrate.migrate,
+        doctor.doctor,
+        transfer.copy,
+        transfer.export,
+        transfer.import_,
+        completion.completion,
+    ],
 }
 
 # What users of other task queues are likely to try.
@@ -56,11 +88,15 @@ class _RootGroup(click.Group):
         width = max(map(len, self.commands))
         for title, commands in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(f"{command.name:{width}}", command.get_short_help_str(80)) for command in commands])
+                formatter.write_dl(
+                    [(f"{command.name:{width}}", command.get_short_help_str(80)) for command in commands]
+                )
         with formatter.section("Exit codes"):
             formatter.write_dl([(str(code), text) for code, text in EXIT_CODE_HELP.items()])
 
-    def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if name not in self.commands and not ctx.resilient_parsing:
             matches = [_SUGGESTIONS[name]] if name in _SUGGESTIONS else get_close_matches(name, self.commands, n=1)

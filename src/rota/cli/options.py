@@ -99,7 +99,13 @@ def _combine(*decorators: Callable[[F], F]) -> Callable[[F], F]:
 
 
 store = _combine(
-    click.option("--url", type=url, callback=_remember, expose_value=False, help="Store URL. Defaults to $ROTA_URL, then sqlite:///rota.db."),
+    click.option(
+        "--url",
+        type=url,
+        callback=_remember,
+        expose_value=False,
+        help="Store URL. Defaults to $ROTA_URL, then sqlite:///rota.db.",
+    ),
     click.option("--app", metavar="MODULE[:APP]", callback=_remember, expose_value=False, help="Use this app's store."),
 )
 json = click.option("--json", is_flag=True, callback=_remember, expose_value=False, help="Print JSON.")

@@ -34,7 +34,9 @@ class ProgramHandler:
         start_error: Why the program could not be started, in which case the worker has been stopped.
     """
 
-    def __init__(self, args: list[str], *, url: str, timeout: float | None, raw: bool, stop_worker: Callable[[], None]) -> None:
+    def __init__(
+        self, args: list[str], *, url: str, timeout: float | None, raw: bool, stop_worker: Callable[[], None]
+    ) -> None:
         self.outcomes: Counter[str] = Counter()
         self.start_error: OSError | None = None
         self._args = args

@@ -11,7 +11,7 @@ import rota
 from rota.cli import options, output
 from rota.cli.context import CliContext
 from rota.cli.errors import NotFound
-from rota.cli.formatting import WORKER_LOST, format_attempts, format_error, format_payload
+from rota.cli.formatting import WORKER_LOST, format_error, format_payload
 from rota.cli.output import Row, inline_command, join_ids, style
 from rota.core.formatting import format_count, format_relative, pluralize
 
@@ -44,7 +44,9 @@ def failures(ctx: CliContext, queues: tuple[str, ...], limit: int, **filters: An
     shown = [_Failure(queue.name, group, _lost_its_worker(queue, group.example)) for queue, group in groups[:limit]]
 
     if ctx.json or not shown:
-        documents = [{"queue": queue, **output.record_fields(group), "worker_lost": lost} for queue, group, lost in shown]
+        documents = [
+            {"queue": queue, **output.record_fields(group), "worker_lost": lost} for queue, group, lost in shown
+        ]
         ctx.print_result(documents, "No dead or retrying jobs" + (" match." if any(filters.values()) else "."))
     else:
         click.echo("\n\n".join(_format_failure(failure, ctx.store.now()) for failure in shown))
@@ -89,7 +91,9 @@ def _suggest_remedies(ctx: CliContext, failures: list[_Failure]) -> None:
 @options.limit
 @click.option("--after", type=int, metavar="ID", help="Continue after this job.")
 @options.common
-def dead(ctx: CliContext, queues: tuple[str, ...], newest_first: bool, limit: int, after: int | None, **filters: Any) -> None:
+def dead(
+    ctx: CliContext, queues: tuple[str, ...], newest_first: bool, limit: int, after: int | None, **filters: Any
+) -> None:
     """List the dead-letter queue."""
     where = rota.DeadLetterFilter(**filters)
     pages = [_read_dead_letters(queue, where, limit + 1, after, newest_first) for queue in ctx.queues(queues)]
@@ -114,7 +118,9 @@ def dead(ctx: CliContext, queues: tuple[str, ...], newest_first: bool, limit: in
         ctx.suggest({"Details": ["show", job_id], "Retry": ["redrive", job_id], "Delete": ["purge", job_id]})
 
 
-def _read_dead_letters(queue: rota.Queue, where: rota.DeadLetterFilter, limit: int, after: int | None, newest_first: bool) -> list[rota.JobRecord]:
+def _read_dead_letters(
+    queue: rota.Queue, where: rota.DeadLetterFilter, limit: int, after: int | None, newest_first: bool
+) -> list[rota.JobRecord]:
     jobs: list[rota.JobRecord] = []
     while len(jobs) < limit:
         page = queue.page(where=where, newest_first=newest_first, limit=limit - len(jobs), after=after)
@@ -135,7 +141,18 @@ def _read_dead_letters(queue: rota.Queue, where: rota.DeadLetterFilter, limit: i
 @click.option("--dry-run", is_flag=True, help="Show what would happen without changing anything.")
 @options.yes
 @options.common
-def redrive(ctx: CliContext, targets: tuple[str, ...], queue: str | None, select_all: bool, limit: int | None, rate: str | None, resume: bool, dry_run: bool, yes: bool, **filters: Any) -> None:
+def redrive(
+    ctx: CliContext,
+    targets: tuple[str, ...],
+    queue: str | None,
+    select_all: bool,
+    limit: int | None,
+    rate: str | None,
+    resume: bool,
+    dry_run: bool,
+    yes: bool,
+    **filters: Any,
+) -> None:
     """Retry dead jobs with a fresh set of attempts.
 
     \b

@@ -36,7 +36,12 @@ _VACUUM_REMEDIES = {
 @options.common
 def doctor(ctx: CliContext) -> None:
     """Check the store's durability and configuration."""
-    report = {"rota": rota.__version__, "python": platform.python_version(), "url": ctx.store.url, **_read_diagnostics(ctx.store)}
+    report = {
+        "rota": rota.__version__,
+        "python": platform.python_version(),
+        "url": ctx.store.url,
+        **_read_diagnostics(ctx.store),
+    }
     warnings = list(find_problems(report))
     if ctx.json:
         output.print_json(report | {"warnings": warnings})

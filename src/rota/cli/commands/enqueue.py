@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from typing import Any
 
 import click
@@ -46,7 +45,17 @@ def _header(text: str) -> tuple[str, str]:
 @click.option("--unique-for", type=options.duration, help="Hold the key for at least this long.")
 @click.option("--header", "headers", type=_header, multiple=True, metavar="NAME=VALUE", help="A header. Repeatable.")
 @options.common
-def enqueue(ctx: CliContext, queue: str, payload: str | None, jsonl: str | None, is_text: bool, group: str | None, group_by: str | None, headers: tuple[tuple[str, str], ...], **job_options: Any) -> None:
+def enqueue(
+    ctx: CliContext,
+    queue: str,
+    payload: str | None,
+    jsonl: str | None,
+    is_text: bool,
+    group: str | None,
+    group_by: str | None,
+    headers: tuple[tuple[str, str], ...],
+    **job_options: Any,
+) -> None:
     """Enqueue a job, or one for each line of a file.
 
     PAYLOAD is JSON. For a task, it is an object of keyword arguments. Pass `-` as the payload or file to read stdin.

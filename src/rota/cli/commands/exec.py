@@ -42,7 +42,19 @@ class _ExecCommand(options.Command):
 @options.worker
 @options.store
 @click.pass_obj
-def exec_(ctx: CliContext, queues: tuple[str, ...], program: list[str], concurrency: int, drain: bool, max_jobs: int | None, timeout: float | None, raw: bool, grace: float, quiet: bool, verbose: bool) -> int:
+def exec_(
+    ctx: CliContext,
+    queues: tuple[str, ...],
+    program: list[str],
+    concurrency: int,
+    drain: bool,
+    max_jobs: int | None,
+    timeout: float | None,
+    raw: bool,
+    grace: float,
+    quiet: bool,
+    verbose: bool,
+) -> int:
     """Run an external program for each job.
 
     The program receives the JSON payload on stdin, and the environment variables ROTA_URL, ROTA_QUEUE, ROTA_ID,

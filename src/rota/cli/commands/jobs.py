@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from collections.abc import Callable
 from typing import Any, get_args
@@ -13,7 +12,14 @@ import rota
 from rota.cli import options, output
 from rota.cli.context import CliContext
 from rota.cli.errors import NotFound
-from rota.cli.formatting import WORKER_LOST, format_attempts, format_error, format_payload, format_state, format_timestamp
+from rota.cli.formatting import (
+    WORKER_LOST,
+    format_attempts,
+    format_error,
+    format_payload,
+    format_state,
+    format_timestamp,
+)
 from rota.cli.output import Colored, Row, inline_command, join_ids
 from rota.client.records import count_old_failures
 from rota.core import rules
@@ -210,7 +216,15 @@ def cancel(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None
     _change_jobs(ctx, queue, ids, rota.Queue.cancel, message="Cancelled {}.", required="pending or running")
 
 
-def _change_jobs(ctx: CliContext, queue: str | None, ids: list[int], change: Callable[[rota.Queue, int], bool], *, message: str, required: str) -> None:
+def _change_jobs(
+    ctx: CliContext,
+    queue: str | None,
+    ids: list[int],
+    change: Callable[[rota.Queue, int], bool],
+    *,
+    message: str,
+    required: str,
+) -> None:
     """Apply `change` to each job, then fail if any of them was not in the `required` state."""
     if not ids:
         raise click.UsageError("expected at least one job ID")

@@ -38,12 +38,29 @@ def _changes(values: dict[str, Any]) -> dict[str, Any]:
 @click.argument("queue")
 @click.option("--ordered", type=_resettable(click.BOOL), metavar="yes|no", help="Run each group's jobs in FIFO order.")
 @click.option("--max-running", type=_resettable(options.count), metavar="N", help="Concurrency limit across workers.")
-@click.option("--max-running-per-group", type=_resettable(options.count), metavar="N", help="Concurrency limit for each group.")
+@click.option(
+    "--max-running-per-group", type=_resettable(options.count), metavar="N", help="Concurrency limit for each group."
+)
 @click.option("--rate", type=_resettable(options.rate), metavar="RATE", help="Rate limit, such as 60/m.")
 @click.option("--rate-per-group", type=_resettable(options.rate), metavar="RATE", help="Rate limit for each group.")
-@click.option("--limits", type=_resettable(lambda text: text.split(",")), metavar="NAME,...", help="Shared limits, defined with `rota limit`.")
-@click.option("--on-dead", type=_resettable(click.Choice(get_args(OnDead))), metavar="continue|pause", help="What a group does when one of its jobs dies.")
-@click.option("--partitions", type=_resettable(options.count), metavar="N", help="Number of Redis cluster shards. Set before the first job.")
+@click.option(
+    "--limits",
+    type=_resettable(lambda text: text.split(",")),
+    metavar="NAME,...",
+    help="Shared limits, defined with `rota limit`.",
+)
+@click.option(
+    "--on-dead",
+    type=_resettable(click.Choice(get_args(OnDead))),
+    metavar="continue|pause",
+    help="What a group does when one of its jobs dies.",
+)
+@click.option(
+    "--partitions",
+    type=_resettable(options.count),
+    metavar="N",
+    help="Number of Redis cluster shards. Set before the first job.",
+)
 @click.option("--create", is_flag=True, help="Configure a queue that is not in use yet.")
 @options.common
 def configure(ctx: CliContext, queue: str, create: bool, **values: Any) -> None:

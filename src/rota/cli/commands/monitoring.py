@@ -32,7 +32,14 @@ _SAMPLED_JOBS_PER_QUEUE = 200
 
 @options.command()
 @options.queues
-@click.option("--since", "window", type=options.positive_duration, default="1h", metavar="DURATION", help="Time range for DONE, up to 7d.")
+@click.option(
+    "--since",
+    "window",
+    type=options.positive_duration,
+    default="1h",
+    metavar="DURATION",
+    help="Time range for DONE, up to 7d.",
+)
 @options.common
 def stats(ctx: CliContext, queues: tuple[str, ...], window: float) -> None:
     """Show each queue's backlog, failures and throughput.

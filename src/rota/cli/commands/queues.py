@@ -96,7 +96,15 @@ def resume(ctx: CliContext, queue: str, group: str | None) -> None:
 @options.dead_letter_filters
 @options.yes
 @options.common
-def purge(ctx: CliContext, targets: tuple[str, ...], queue: str | None, state: State | None, group: str | None, yes: bool, **filters: Any) -> None:
+def purge(
+    ctx: CliContext,
+    targets: tuple[str, ...],
+    queue: str | None,
+    state: State | None,
+    group: str | None,
+    yes: bool,
+    **filters: Any,
+) -> None:
     """Delete jobs by ID, by error or in bulk.
 
     With only a queue, this deletes all of its jobs, including running ones. Filters other than --state and --group

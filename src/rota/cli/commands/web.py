@@ -22,7 +22,11 @@ DEFAULT_PORT = 8300
 @options.command()
 @click.option("--host", default="127.0.0.1", metavar="HOST", help="Address to listen on.")
 @click.option("--port", type=int, default=DEFAULT_PORT, metavar="PORT", help="Port to listen on.")
-@click.option("--changes/--no-changes", default=None, help="Allow actions such as retrying and deleting jobs. By default, only on a loopback address.")
+@click.option(
+    "--changes/--no-changes",
+    default=None,
+    help="Allow actions such as retrying and deleting jobs. By default, only on a loopback address.",
+)
 @click.option("--root-path", metavar="PATH", help="URL prefix behind a reverse proxy, such as /rota.")
 @options.store
 @click.pass_obj

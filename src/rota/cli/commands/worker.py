@@ -23,7 +23,13 @@ _CLEANUP_SECONDS = 10
 @options.command()
 @click.argument("target", metavar="MODULE[:APP]", required=False)
 @click.option("-Q", "--queue", "queues", metavar="QUEUE", multiple=True, help="Consume only this queue. Repeatable.")
-@click.option("-c", "--concurrency", type=options.count, metavar="N", help="Concurrent jobs per queue. Defaults to the app's setting, or to 10 (for processes, one per CPU).")
+@click.option(
+    "-c",
+    "--concurrency",
+    type=options.count,
+    metavar="N",
+    help="Concurrent jobs per queue. Defaults to the app's setting, or to 10 (for processes, one per CPU).",
+)
 @click.option("--burst", is_flag=True, help="Exit when no job is ready.")
 @click.option("--reload", is_flag=True, help="Restart when a Python file changes. For development.")
 @click.option("--max-jobs", type=options.count, metavar="N", help="Recycle a process after this many jobs.")
@@ -33,7 +39,15 @@ _CLEANUP_SECONDS = 10
 @options.worker
 @options.store
 @click.pass_obj
-def worker(ctx: CliContext, target: str | None, queues: tuple[str, ...], reload: bool, quiet: bool, verbose: bool, **run_options: Any) -> int:
+def worker(
+    ctx: CliContext,
+    target: str | None,
+    queues: tuple[str, ...],
+    reload: bool,
+    quiet: bool,
+    verbose: bool,
+    **run_options: Any,
+) -> int:
     """Run an app's tasks and schedules.
 
     Ctrl-C or SIGTERM starts a graceful shutdown, and a second signal releases the running jobs immediately. The worker
@@ -116,7 +130,9 @@ def _run_with_reloader(args: list[str], grace: float) -> int:
 
     directory = os.getcwd()
     output.info(f"Watching {directory} for changes.")
-    watcher = watchfiles.watch(directory, watch_filter=watchfiles.PythonFilter(), rust_timeout=_WATCH_TIMEOUT_MS, yield_on_timeout=True)
+    watcher = watchfiles.watch(
+        directory, watch_filter=watchfiles.PythonFilter(), rust_timeout=_WATCH_TIMEOUT_MS, yield_on_timeout=True
+    )
     next(watcher)  # Start watching before the worker reads any file.
     with Supervisor(stop_timeout=grace + _CLEANUP_SECONDS) as supervisor:
         supervisor.start("worker", *args)

@@ -84,7 +84,11 @@ def _count_out_of_order(jobs: list[rota.JobRecord]) -> int:
     runs_by_group = defaultdict(list)
     for job in jobs:
         runs_by_group[job.group].append(job.result)
-    return sum(later["started_at"] < earlier["finished_at"] for runs in runs_by_group.values() for earlier, later in pairwise(runs))
+    return sum(
+        later["started_at"] < earlier["finished_at"]
+        for runs in runs_by_group.values()
+        for earlier, later in pairwise(runs)
+    )
 
 
 def _print_next_steps(url: str) -> None:

@@ -6,7 +6,6 @@ import math
 import random
 import time
 import traceback
-from collections import Counter
 from collections.abc import Callable
 from types import ModuleType
 
