@@ -1,136 +1,126 @@
-"""Writes the generated parts of the documentation. With ``--check``, it only names those that are out of date (exit 1).
-
-These are the regions between ``<!-- generated: NAME -->`` and ``<!-- end: NAME -->`` in README.md and docs.
-"""
+"""Regenerate the regions between `<!-- generated: NAME -->` and `<!-- end: NAME -->` in the documentation."""
 
 from __future__ import annotations
 
-import argparse
+import inspect
 import re
-import sys
 import tomllib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from textwrap import dedent, fill
+from typing import Any
 
-from rota.cli import exits, values
-from rota.cli.parser import COMMANDS, CommandParser
+import click
+
+from rota.cli.errors import EXIT_CODE_HELP
+from rota.cli.main import SECTIONS
 
 ROOT = Path(__file__).resolve().parent.parent
 _REGION = re.compile(r"(<!-- generated: (?P<name>[\w-]+) -->\n).*?(<!-- end: (?P=name) -->)", re.DOTALL)
 
 
-def table(head: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> str:
+def table(header: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> str:
     """Return a Markdown table."""
-    lines = [head, ("---",) * len(head), *rows]
-    return "\n".join("| " + " | ".join(str(cell).replace("|", "\\|") for cell in line) + " |" for line in lines)
-
-
-# -- The command line --------------------------------------------------------------------------------------------------
+    lines = [header, ("---",) * len(header), *rows]
+    return "\n".join("| " + " | ".join(map(str, line)) + " |" for line in lines)
 
 
 def commands() -> str:
-    """Return a section for each command with its arguments."""
-    parts = []
-    for name in COMMANDS:
-        parser = CommandParser(command=name, prog=f"rota {name}")
-        parser.load()
-        parts += [f"### rota {name}", parser.description or "", f"```text\n{_usage(parser)}\n```", _arguments(parser)]
-        parts += map(_paragraph, (parser.epilog or "").split("\n\n"))
-    return "\n\n".join(filter(None, parts))
+    """Return the CLI's help pages as Markdown."""
+    blocks = []
+    for title, members in SECTIONS.items():
+        blocks.append(f"## {title}")
+        for command in members:
+            blocks += _describe_command(f"rota {command.name}", command)
+    return "\n\n".join(blocks)
 
 
-def _paragraph(text: str) -> str:
-    """Return a paragraph of a help text. Indented lines are examples."""
-    return f"```text\n{dedent(text)}\n```" if text.startswith(" ") else fill(text, 120, break_on_hyphens=False)
+def _describe_command(path: str, command: click.Command) -> Iterator[str]:
+    if isinstance(command, click.Group):
+        for name, subcommand in command.commands.items():
+            yield from _describe_command(f"{path} {name}", subcommand)
+        return
+    context = click.Context(command)
+    yield f"### {path}"
+    yield _code_block(" ".join([path, *command.collect_usage_pieces(context)]))
+    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+        if paragraph.startswith("\b\n"):
+            yield _code_block(dedent(paragraph.removeprefix("\b\n")))
+        else:
+            yield fill(_quote_options(paragraph), 120, break_on_hyphens=False)
+    options = [param for param in command.params if isinstance(param, click.Option)]
+    if rows := [_describe_option(option, context) for option in options if option.name not in ("url", "app")]:
+        yield table(("Option", "Description"), rows)
 
 
-def _usage(parser: argparse.ArgumentParser) -> str:
-    if parser.usage:
-        return parser.usage
-    shapes = {"?": "[{0}]", "*": "[{0} ...]", "+": "{0} [{0} ...]", "None": "{0}"}
-    words = [shapes[str(one.nargs)].format(one.metavar) for one in parser._actions if not one.option_strings]
-    return " ".join([parser.prog, *words, "[options]"])
+def _describe_option(option: click.Option, context: click.Context) -> tuple[str, str]:
+    names, description = ", ".join(option.opts + option.secondary_opts), _quote_options(option.help or "")
+    metavar = "" if option.is_flag else option.make_metavar(context)
+    if "|" in metavar:  # Markdown dialects disagree on how to escape a pipe in a table.
+        description += f" One of {', '.join(f'`{choice}`' for choice in metavar.strip('[]').split('|'))}."
+        metavar = "VALUE"
+    if type(option.default) in (str, int):
+        description += f" Default: `{option.default}`."
+    return f"`{f'{names} {metavar}'.strip()}`", description
 
 
-def _arguments(parser: argparse.ArgumentParser) -> str:
-    rows = []
-    for action in parser._actions:
-        value = "" if action.nargs == 0 else f" {action.metavar or '|'.join(action.choices or [action.dest.upper()])}"
-        names = ", ".join(name + value for name in action.option_strings)
-        if action.help and action.dest not in ("help", "url", "app"):
-            rows.append((f"`{names or action.metavar}`", action.help))
-    return table(("argument", "meaning"), rows) if rows else ""
+def _quote_options(text: str) -> str:
+    """Put options and environment variables in backticks, unless they already are."""
+    return re.sub(r"`[^`]*`|--[a-z-]+|ROTA_\w+", lambda match: f"`{match[0].strip('`')}`", text)
 
 
-def command_values() -> str:
-    """Return how times are written on the command line."""
-    return values.HELP
+def _code_block(text: str) -> str:
+    return f"```text\n{text}\n```"
 
 
 def exit_codes() -> str:
-    """Return a table of the exit codes."""
-    return table(("code", "meaning"), exits.MEANING.items())
-
-
-# -- The pages of the site ---------------------------------------------------------------------------------------------
+    """Return a table of the CLI's exit codes."""
+    return table(("Code", "Meaning"), EXIT_CODE_HELP.items())
 
 
 def pages() -> str:
-    """Return a list of all pages for ``llms.txt``, each with its first sentence."""
-    project = tomllib.loads((ROOT / "zensical.toml").read_text(encoding="utf-8"))["project"]
-    lines = []
-    for title, entries in ((title, entries) for part in project["nav"] for title, entries in part.items()):
-        lines += [f"## {title}", "", *_list_pages(entries), ""]
-    return "\n".join(lines).strip()
+    """Return the site's navigation for `llms.txt`, with the first sentence of each page."""
+    navigation = tomllib.loads((ROOT / "zensical.toml").read_text(encoding="utf-8"))["project"]["nav"]
+    sections = [(title, target) for entry in navigation for title, target in entry.items()]
+    return "\n\n".join(f"## {title}\n\n" + "\n".join(_list_pages(title, target)) for title, target in sections)
 
 
-def _list_pages(entries: list[dict[str, object]]) -> Iterable[str]:
-    for title, target in (pair for entry in entries for pair in entry.items()):
-        if isinstance(target, list):
-            yield from _list_pages(target)
-        else:
-            yield f"- [{title}]({Path(str(target)).with_suffix('.html')}): {_first_sentence(str(target))}"
+def _list_pages(title: str, target: str | list[dict[str, Any]]) -> Iterator[str]:
+    if isinstance(target, str):
+        yield f"- [{title}]({target.removesuffix('.md')}.html): {_first_sentence(target)}"
+        return
+    for entry in target:
+        for child_title, child in entry.items():
+            yield from _list_pages(child_title, child)
 
 
 def _first_sentence(page: str) -> str:
-    """Return the first sentence under a page's heading, without links."""
-    paragraph = (ROOT / "docs" / page).read_text(encoding="utf-8").split("\n\n")[1].replace("\n", " ")
-    return re.split(r"(?<=[.:]) ", re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", paragraph))[0].rstrip(".:") + "."
+    """Return the first sentence below a page's title, without links."""
+    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
+    paragraph = text[text.index("# ") :].split("\n\n")[1].replace("\n", " ")
+    plain = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", paragraph)
+    return re.split(r"(?<=[.:]) ", plain)[0].rstrip(".:") + "."
 
 
-# -- Files -------------------------------------------------------------------------------------------------------------
-
-REGIONS: dict[str, Callable[[], str]] = {
-    "commands": commands,
-    "command-values": command_values,
-    "exit-codes": exit_codes,
-    "pages": pages,
-}
+REGIONS: dict[str, Callable[[], str]] = {"commands": commands, "exit-codes": exit_codes, "pages": pages}
 
 
-def update(page: Path, *, check: bool) -> bool:
-    """Write the regions of a page, unless ``check`` is set. Return whether they were up to date."""
-    text = page.read_text(encoding="utf-8")
-    fresh = _REGION.sub(lambda found: f"{found[1]}\n{REGIONS[found['name']]()}\n\n{found[3]}", text)
-    if fresh != text:
-        print(f"{'out of date' if check else 'written'}: {page.relative_to(ROOT)}")
-        if not check:
-            page.write_text(fresh, encoding="utf-8")
-    return fresh == text
-
-
-def main() -> int:
-    """Write or check all pages."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--check", action="store_true", help="change nothing; exit 1 if something is out of date")
-    check = parser.parse_args().check
-    files = [ROOT / "README.md", ROOT / "docs" / "llms.txt", *sorted((ROOT / "docs").rglob("*.md"))]
-    outdated = [page for page in files if not update(page, check=check)]
+@click.command(help=__doc__)
+@click.option("--check", is_flag=True, help="Change nothing, and fail if a file is out of date.")
+def main(check: bool) -> None:
+    """Update or check every page."""
+    outdated = []
+    for page in (ROOT / "README.md", ROOT / "docs" / "llms.txt", *sorted((ROOT / "docs").rglob("*.md"))):
+        text = page.read_text(encoding="utf-8")
+        updated = _REGION.sub(lambda match: f"{match[1]}\n{REGIONS[match['name']]()}\n\n{match[3]}", text)
+        if updated != text:
+            outdated.append(str(page.relative_to(ROOT)))
+            if not check:
+                page.write_text(updated, encoding="utf-8")
+                click.echo(f"Updated {outdated[-1]}")
     if check and outdated:
-        print("run: python docs/generate.py", file=sys.stderr)
-    return 1 if check and outdated else 0
+        raise click.ClickException(f"out of date: {', '.join(outdated)}. Run `python docs/generate.py`.")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

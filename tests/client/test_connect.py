@@ -11,7 +11,6 @@ import pydantic
 import pytest
 
 import rota
-from rota.cli.session import Session
 from rota.testing import ManualClock
 
 
@@ -58,8 +57,7 @@ def test_relative_path_survives_chdir(monkeypatch: pytest.MonkeyPatch, tmp_path:
     monkeypatch.delenv("ROTA_URL", raising=False)
     monkeypatch.chdir(tmp_path)
     apps = [rota.App(), rota.App("sqlite:///rota.db?durability=normal"), rota.App(rota.open("sqlite:///rota.db"))]
-    pending, session = rota.aopen("sqlite:///rota.db"), Session(None)
-    assert session.shown_url == "sqlite:///rota.db"
+    pending = rota.aopen("sqlite:///rota.db")
     (tmp_path / "other").mkdir()
     monkeypatch.chdir("other")
 
@@ -72,8 +70,8 @@ def test_relative_path_survives_chdir(monkeypatch: pytest.MonkeyPatch, tmp_path:
         app.store.queue().enqueue("x")
         with rota.open(app.store.session.address[0]) as store:
             store.queue().enqueue("x")
-    assert session.open().queue().stats().pending == 7
-    for resource in (session, *apps, apps[-1].store):
+    assert apps[0].store.queue().stats().pending == 7
+    for resource in (*apps, apps[-1].store):
         resource.close()
     assert not list(Path.cwd().iterdir())
 

@@ -280,7 +280,7 @@ print([result.return_value for result in results])
     "command",
     [
         ["-m", "django", "rota_worker"],
-        pytest.param(["-m", "rota", "run", "shop:worker"], marks=pytest.mark.long),
+        pytest.param(["-m", "rota", "worker", "shop:worker"], marks=pytest.mark.long),
     ],
 )
 def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:

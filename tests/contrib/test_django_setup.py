@@ -50,7 +50,7 @@ def test_the_cli_sets_up_django_for_a_plain_app(tmp_path: Path) -> None:
         queue = store.queue("default", keep_done=60)
         ids = [queue.enqueue({}, name=name) for name in ("in_thread", "in_process")]
         worker = subprocess.Popen(
-            [sys.executable, "-m", "rota", "run", "shop.tasks", "--quiet"],
+            [sys.executable, "-m", "rota", "worker", "shop.tasks", "--quiet"],
             cwd=tmp_path,
             env=env | {"DJANGO_SETTINGS_MODULE": "settings"},
         )
@@ -66,7 +66,7 @@ def test_the_cli_sets_up_django_for_a_plain_app(tmp_path: Path) -> None:
 def test_missing_django_settings_do_not_break_other_apps(tmp_path: Path, settings: str) -> None:
     (tmp_path / "plain.py").write_text("import rota\napp = rota.App()")
     subprocess.run(
-        [sys.executable, "-c", "from rota.cli.apps import load; load('plain')"],
+        [sys.executable, "-c", "from rota.cli.apps import load_app; load_app('plain')"],
         cwd=tmp_path,
         env=os.environ | {"DJANGO_SETTINGS_MODULE": settings},
         check=True,

@@ -11,9 +11,9 @@ from urllib.request import urlopen
 import pytest
 
 import rota
-from rota.cli.parser import COMMANDS, build_parser
-from support.wait import until
+from rota.cli.main import cli
 from support.probes import Samples, samples
+from support.wait import until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json")
@@ -66,11 +66,11 @@ def test_advice_names_real_commands(file: str) -> None:
     commands = re.findall(r"`rota ([\w-]+)", (DEPLOY / file).read_text(encoding="utf-8"))
 
     assert commands
-    assert set(commands) <= set(COMMANDS)
+    assert set(commands) <= set(cli.commands)
 
 
 def test_workers_get_the_time_that_they_need_to_stop() -> None:
-    grace = build_parser().parse_args(["run", "shop"]).grace
+    grace = cli.commands["worker"].make_context("worker", ["shop"]).params["grace"]
     limits = {
         "rota.service": r"^TimeoutStopSec=(\d+)$",
         "compose.yaml": r"^    stop_grace_period: (\d+)s$",

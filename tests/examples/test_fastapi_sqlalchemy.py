@@ -16,7 +16,7 @@ import rota
 from .programs import Example, Response, free_port, http, until
 
 APP = "uvicorn shop:app --port 8000"
-WORKER = "rota run shop"
+WORKER = "rota worker shop"
 # The task of the example, in a worker that hangs before or after its ack, but always before the commit.
 STUCK = """
 import asyncio

@@ -13,7 +13,7 @@ EVENTS = ["created", "paid", "sent"]
 def test_all_jobs_run_and_events_stay_ordered(example: Callable[[str], Example]) -> None:
     plain = example("plain")
     plain.run("python shop.py")
-    worker = plain.start("rota run shop")
+    worker = plain.start("rota worker shop")
 
     def lines() -> list[str]:
         return [line.partition("INFO root: ")[2] for line in worker.lines() if "INFO root: " in line]

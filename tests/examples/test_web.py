@@ -11,7 +11,7 @@ import pytest
 from .programs import Example, Response, free_port, http, until
 
 APP = "uvicorn app:app --port 8000"
-WORKER = "rota run app"
+WORKER = "rota worker app"
 
 
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("postgresql", marks=pytest.mark.long)])

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import argparse
 import dis
 import inspect
 from importlib import import_module
 from pathlib import Path
 from typing import Any, get_overloads
 
-from rota.cli import exits
-from rota.cli.parser import COMMANDS, CommandParser
+import click
+
+from rota.cli.errors import ExitCode
+from rota.cli.main import cli
 from rota.testing import plugin
 
 FILE = Path(__file__).with_name("public_api.txt")
@@ -35,9 +36,8 @@ def text() -> str:
     """Return the public API, one name on each line."""
     blocks = [_describe(module, name) for module in MODULES for name in sorted(import_module(module).__all__)]
     blocks.append([f"fixture {name}" for name in vars(plugin) if name.startswith("rota_")])
-    blocks += map(_command, COMMANDS)
-    codes = {name: code for name, code in vars(exits).items() if name.isupper() and isinstance(code, int)}
-    blocks.append([f"exit code {code}: {name}" for name, code in codes.items()])
+    blocks += [_command(f"rota {name}", command) for name, command in cli.commands.items()]
+    blocks.append([f"exit code {code}: {code.name}" for code in ExitCode])
     return "\n\n".join("\n".join(block) for block in blocks) + "\n"
 
 
@@ -82,21 +82,17 @@ def _signature(function: Any) -> str:
     return str(inspect.Signature(shown))
 
 
-def _command(name: str) -> list[str]:
-    parser = CommandParser(command=name, prog=f"rota {name}")
-    parser.load()
-    shared = [option for option in SHARED_OPTIONS if any(action.dest == option for action in parser._actions)]
-    lines = [f"{parser.prog} {' '.join(f'--{option}' for option in shared)}"]
-    for action in parser._actions:
-        if action.dest in shared:
-            continue
-        words = [", ".join(action.option_strings)] if action.option_strings else []
-        if action.nargs != 0:
-            value = "|".join(action.choices) if action.choices else action.metavar or action.dest.upper()
-            words.append(f"{value}{action.nargs or ''}")
-        if action.default not in (None, False, [], "", argparse.SUPPRESS):
-            words.append(f"(default {action.default})")
-        lines.append(f"{parser.prog} {' '.join(words)}")
+def _command(path: str, command: click.Command) -> list[str]:
+    if isinstance(command, click.Group):
+        return [line for name, child in command.commands.items() for line in _command(f"{path} {name}", child)]
+    context = click.Context(command)
+    shared = [f"--{param.name}" for param in command.params if param.name in SHARED_OPTIONS]
+    lines = [" ".join([path, *command.collect_usage_pieces(context), *shared])]
+    for param in command.params:
+        if isinstance(param, click.Option) and param.name not in SHARED_OPTIONS:
+            names, _ = param.get_help_record(context)
+            default = f" (default {param.default})" if type(param.default) in (str, int) else ""
+            lines.append(f"{path} {names}{default}")
     return lines
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import sys
+import threading
 import traceback
 from operator import attrgetter
 from types import ModuleType
@@ -15,6 +17,8 @@ from rota.client.session import Target
 
 if TYPE_CHECKING:
     from rota.tasks.registry import Registry
+
+_THREAD_EXIT_TIMEOUT = 5
 
 
 def load_app(target: str) -> rota.App:
@@ -37,8 +41,10 @@ def load_app(target: str) -> rota.App:
     return next(iter(apps.values()))
 
 
-def import_tasks(app: rota.App) -> None:
+def import_tasks(app: rota.App, target: str) -> None:
     """Import the app's task modules, which the worker would otherwise do when it starts."""
+    # Child processes must import the entry module too, since it may set up logging or Sentry.
+    _registry(app).add_setup_module(target.partition(":")[0])
     try:
         _registry(app).import_modules()
     except (Exception, SystemExit) as error:
@@ -53,6 +59,25 @@ def store_address(app: rota.App) -> tuple[Target, dict[str, Any]]:
 def worker_exit_code(app: rota.App) -> int:
     """Return success after a graceful shutdown, or the signal's status if a second signal cut it short."""
     return signal_exit_code(app.stopped_by[-1]) if len(app.stopped_by) > 1 else ExitCode.OK
+
+
+def limit_exit_time(code: int) -> None:
+    """Call just before exiting. Python waits for non-daemon threads, and one left by a task may never end."""
+
+    def blocking_threads() -> list[str]:
+        main = threading.main_thread()
+        return [thread.name for thread in threading.enumerate() if not thread.daemon and thread is not main]
+
+    def force_exit() -> None:
+        if names := blocking_threads():
+            logging.getLogger("rota").warning("Exiting without waiting for these threads: %s", ", ".join(names))
+            logging.shutdown()
+            os._exit(code)
+
+    if blocking_threads():
+        timer = threading.Timer(_THREAD_EXIT_TIMEOUT, force_exit)
+        timer.daemon = True
+        timer.start()
 
 
 def _registry(app: rota.App) -> Registry:

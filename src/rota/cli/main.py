@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from rota import __version__
-from rota.cli import options, output
+from rota.cli import apps, options, output
 from rota.cli.commands import (
     batches,
     completion,
@@ -131,16 +131,24 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run the command line.
 
     Args:
-        argv: The arguments after the program name. Defaults to this process's arguments.
+        argv: The arguments after the program name. By default, run as this process's main program.
 
     Returns:
         The exit code.
     """
+    if argv is not None:
+        return _run(list(argv))
     _prepare_streams()
     if os.getpid() == 1:
         # A container's first process ignores SIGTERM unless it installs a handler.
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(signal_exit_code(number)))
-    args = list(sys.argv[1:] if argv is None else argv)
+    code = _run(sys.argv[1:])
+    _discard_unwritable_output()
+    apps.limit_exit_time(code)
+    return code
+
+
+def _run(args: list[str]) -> int:
     try:
         with closing(CliContext(args)) as context:
             return cli.main(args or ["--help"], prog_name="rota", obj=context, standalone_mode=False) or ExitCode.OK
@@ -152,8 +160,6 @@ def main(argv: Sequence[str] | None = None) -> int:
     except (CommandError, RotaError, ValueError, OSError) as error:
         output.error("\n".join([str(error), *getattr(error, "__notes__", ())]))
         return exit_code_for(error)
-    finally:
-        _discard_unwritable_output()
 
 
 def _prepare_streams() -> None:

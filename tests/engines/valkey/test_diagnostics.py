@@ -9,8 +9,8 @@ from contextlib import closing
 import pytest
 
 import rota
-from rota.cli.doctor import find_dangers
-from rota.cli.top import look
+from rota.cli import main
+from rota.cli.commands.doctor import find_problems
 from rota.core.models import WorkerReport
 from rota.engines.valkey.diagnostics import find_problem
 from rota.testing import ManualClock
@@ -96,29 +96,33 @@ def test_supported_servers(info: dict[str, str], is_supported: bool) -> None:
 def test_doctor_reports_durability_and_memory_risks(server: Server) -> None:
     with rota.open(server.url()) as store:
         engine = store.session.engine
-        (warning,) = find_dangers(engine.diagnostics())
-        assert "not always synced (snapshots only)" in warning
+        (warning,) = find_problems(engine.diagnostics())
+        assert "snapshots only" in warning
         server.execute("CONFIG", "SET", "appendonly", "yes")
         server.execute("CONFIG", "SET", "appendfsync", "always")
-        assert list(find_dangers(engine.diagnostics())) == []
+        assert list(find_problems(engine.diagnostics())) == []
 
         server.execute("CONFIG", "SET", "maxmemory", engine.diagnostics()["memory_bytes"] + 1000)
-        (warning,) = find_dangers(engine.diagnostics())
-        assert "memory of the server is nearly full" in warning
+        (warning,) = find_problems(engine.diagnostics())
+        assert "nearly out of memory" in warning
 
 
-def test_top_shows_when_the_memory_will_be_full(server: Server) -> None:
+def test_top_shows_when_the_memory_will_be_full(server: Server, capsys: pytest.CaptureFixture[str]) -> None:
+    def headline() -> str:
+        assert main(["top", "--url", server.url()]) == 0
+        return capsys.readouterr().out.splitlines()[0]
+
     clock = ManualClock()
     with rota.open(server.url(), clock=clock) as store:
         engine = store.session.engine
         report = WorkerReport("worker", None, [], [])
         engine.monitoring.report(report)
-        assert "memory" not in look(store, [], None)[0]
+        assert "memory" not in headline()
         server.execute("CONFIG", "SET", "maxmemory", 100_000_000)
-        assert re.fullmatch(r"The server uses \d+ of 100 MB of memory", look(store, [], None)[0])
+        assert re.fullmatch(r"0 workers, server memory \d+ of 100 MB", headline())
 
         store.queue("mail").enqueue_many(["x" * 1000] * 2000)
         clock.advance(60)
         engine.monitoring.report(report)
 
-        assert re.search(r" of 100 MB of memory, which is full in \d+m at the present pace$", look(store, [], None)[0])
+        assert re.search(r" of 100 MB \(full in \d+m at this rate\)$", headline())

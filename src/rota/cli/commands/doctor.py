@@ -139,7 +139,7 @@ def _check_replication(report: Diagnostics) -> Iterator[str]:
             "pg_drop_replication_slot"
         )
     if not report["role_sees_all_sessions"]:
-        yield f"other roles' transactions and standbys were not checked: run GRANT pg_read_all_stats TO {report['role']}"
+        yield f"cannot check standbys or other roles' sessions: run GRANT pg_read_all_stats TO {report['role']}"
         return
     names, connected = report["synchronous_standby_names"], report["synchronous_standbys"]
     if not names or report["synchronous_commit"] in ("off", "local"):

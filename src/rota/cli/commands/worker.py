@@ -93,7 +93,7 @@ def _load(ctx: CliContext, target: str, *, quiet: bool) -> rota.App:
         _, own_options = apps.store_address(app)
         kept = {name: own_options[name] for name in ("codec", "max_payload_bytes") if name in own_options}
         app.bind(selected.resolve(), **kept | store_options)
-    apps.import_tasks(app)
+    apps.import_tasks(app, target)
 
     url, _ = apps.store_address(app)
     if not isinstance(url, str):

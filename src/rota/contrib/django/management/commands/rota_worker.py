@@ -11,7 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.utils import autoreload
 
-from rota.cli.apps import worker_exit_code
+from rota.cli.apps import limit_exit_time, worker_exit_code
 from rota.cli.logs import configure_logging
 from rota.contrib.django.application import get_app
 from rota.contrib.django.framework import task_backends
@@ -39,6 +39,15 @@ class Command(BaseCommand):
         add("--worker", dest="worker_id", metavar="ID", help="A unique worker ID (default: generated).")
         add("--health", metavar="[HOST:]PORT", help="Serve /healthz, /readyz and /metrics.")
         add("-q", "--quiet", action="store_true", help="Log only warnings and errors.")
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        """Run from the command line, and exit even if a task has left a thread running."""
+        try:
+            super().run_from_argv(argv)
+        except SystemExit as error:
+            limit_exit_time(error.code if isinstance(error.code, int) else 1)
+            raise
+        limit_exit_time(0)
 
     def handle(self, *args: Any, **options: Any) -> None:
         """Run the worker until it is stopped."""
