@@ -219,10 +219,9 @@ BEGIN
         )
         SELECT * FROM leased;
         v_leased := v_leased + cardinality(v_chosen.o_rows);
-        EXIT WHEN NOT v_chosen.o_has_successors;
+        EXIT WHEN v_leased = v_wanted OR NOT v_chosen.o_has_successors;
         PERFORM _compact_ranges_if_needed(p_queue);
         v_status := _refresh_groups(p_now, p_queue);
-        EXIT WHEN v_leased = v_wanted;
         IF round = c_max_rounds THEN
             v_status := 'again';
         END IF;

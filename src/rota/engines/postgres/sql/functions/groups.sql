@@ -168,7 +168,7 @@ DECLARE
     v_head record;
     v_next record;
     v_position record;
-    v_running bigint;
+    v_running bigint := 0;
 BEGIN
     SELECT ctid, g AS state INTO v_stored FROM groups g WHERE group_key = p_group_key ORDER BY version DESC LIMIT 1;
     v_state := _apply_changes(p_options, v_stored.state, p_changes);
@@ -192,11 +192,14 @@ BEGIN
     END IF;
     v_state.blocked_from := coalesce(v_next.position, v_state.blocked_from);
 
-    SELECT count(*) INTO v_running FROM (
-        SELECT FROM unnest(p_ranges) r, LATERAL (
-            SELECT FROM jobs WHERE group_key = p_group_key AND stage = r.kind AND sort_key BETWEEN r.low AND r.high
-            ORDER BY sort_key DESC) j
-        WHERE r.kind <> 'blocked' LIMIT coalesce(p_options.max_running_per_group, 1)) running;
+    -- Running jobs only matter for the group's limit, and for whether it is empty.
+    IF p_options.max_running_per_group IS NOT NULL OR v_next.ctid IS NULL THEN
+        SELECT count(*) INTO v_running FROM (
+            SELECT FROM unnest(p_ranges) r, LATERAL (
+                SELECT FROM jobs WHERE group_key = p_group_key AND stage = r.kind AND sort_key BETWEEN r.low AND r.high
+                ORDER BY sort_key DESC) j
+            WHERE r.kind <> 'blocked' LIMIT coalesce(p_options.max_running_per_group, 1)) running;
+    END IF;
 
     v_plan.demote_row := v_head.ctid;
     IF v_next.ctid IS NULL AND v_running = 0 THEN
