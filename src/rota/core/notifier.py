@@ -48,8 +48,9 @@ class ThreadEvent:
 
     def set(self) -> None:
         """End the current or next wait."""
-        with suppress(RuntimeError):  # Already set.
-            self._is_clear.release()
+        if self._is_clear.locked():
+            with suppress(RuntimeError):  # Another thread has just set it.
+                self._is_clear.release()
 
     def clear(self) -> None:
         """Reset the event."""

@@ -47,7 +47,7 @@ def one_of(value: T, what: str, choices: tuple[str, ...]) -> T:
 
 def headers(value: Mapping[str, str] | None) -> dict[str, str] | None:
     """Validate and copy job headers. Empty headers become `None`."""
-    if value is None:
+    if value is None or value == {}:
         return None
     if not isinstance(value, Mapping):
         raise TypeError(f"headers must be a dict of str to str, got {value!r}")

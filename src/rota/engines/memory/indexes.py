@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import count
 from typing import Any, Generic, TypeVar
@@ -87,7 +88,7 @@ class IdSet:
     """A set of IDs, split into pages so that a range scan does not have to sort all of them."""
 
     def __init__(self, values: Iterable[int] = ()) -> None:
-        self._pages: dict[int, set[int]] = {}
+        self._pages: defaultdict[int, set[int]] = defaultdict(set)
         self._size = 0
         for value in values:
             self.add(value)
@@ -97,7 +98,7 @@ class IdSet:
 
     def add(self, value: int) -> None:
         """Add an ID that is not yet in the set."""
-        self._pages.setdefault(value // PAGE_SIZE, set()).add(value)
+        self._pages[value // PAGE_SIZE].add(value)
         self._size += 1
 
     def remove(self, value: int) -> None:
