@@ -80,3 +80,33 @@ def test_fork_while_other_threads_use_the_store(url: str) -> None:
             stop.set()
         assert [producer.exception() for producer in producers] == [None, None]
         assert queue.stats().processing == 5
+
+
+PATCHED_AFTER_FORK = """
+import os, signal, sys, time
+import rota
+
+store = rota.open(sys.argv[1])
+queue = store.queue("mail")
+if pid := os.fork():
+    sys.exit(bool(os.waitpid(pid, 0)[1]))
+signal.alarm(60)
+
+import gevent.monkey
+gevent.monkey.patch_all()
+
+def enqueue_slowly():
+    with store.transaction() as tx:
+        queue.enqueue("job", unique_key="shared", tx=tx)
+        time.sleep(0.05)
+
+news = store.listen("news", timeout=60)
+gevent.joinall([gevent.spawn(enqueue_slowly) for _ in range(2)], raise_error=True)
+gevent.spawn(store.notify, "news", "hello")
+assert next(news) == "hello"
+"""
+
+
+def test_waiting_does_not_block_greenlets_if_gevent_patches_after_the_fork(url: str) -> None:
+    """This is the order of events under `gunicorn --preload`."""
+    subprocess.run([sys.executable, "-c", PATCHED_AFTER_FORK, url], check=True, timeout=PATIENCE)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import select
 import selectors
 import socket
 import time
@@ -11,6 +12,7 @@ import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import lru_cache
+from types import BuiltinFunctionType
 from typing import Any
 
 import psycopg
@@ -20,6 +22,7 @@ from psycopg.types.array import ListDumper
 from psycopg.types.bool import BoolDumper, BoolLoader
 from psycopg.types.numeric import Int8Dumper, IntLoader
 from psycopg.types.string import StrDumperUnknown, TextLoader
+from psycopg.waiting import wait_select
 
 from rota.core import forks
 from rota.core.notifier import ThreadEvent
@@ -88,6 +91,15 @@ class Connection(psycopg.Connection[Any]):
 
     def __del__(self, *_: object) -> None:
         """Emit no `ResourceWarning`: closing a store is optional."""
+
+    def wait(self, gen: Any, interval: float = 0.1, *args: Any, **kwargs: Any) -> Any:
+        """Wait for the server without blocking other greenlets.
+
+        psycopg only detects monkey patching at import, which is too early under `gunicorn --preload`.
+        """
+        if isinstance(select.select, BuiltinFunctionType):
+            return super().wait(gen, interval, *args, **kwargs)
+        return wait_select(gen, self.pgconn.socket, interval, *args, **kwargs)
 
     def run(self, statement: Statement, values: Sequence[Any] = (), *, timeout: float, prepare: bool = False) -> Any:
         """Run a statement and return its rows or row count. A timeout closes the connection."""

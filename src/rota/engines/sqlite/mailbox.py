@@ -85,9 +85,7 @@ class Mailbox:
         """Wait up to `timeout` seconds for messages, and return the distinct ones."""
         messages: set[str] = set()
         with suppress(OSError, ValueError):  # The socket is drained or closed.
-            poll = select.poll()
-            poll.register(self._socket, select.POLLIN)
-            if poll.poll(timeout * 1000):
+            if _wait_until_readable(self._socket, timeout):
                 for _ in range(MAX_MESSAGES_PER_RECEIVE):
                     messages.add(self._socket.recv(MAX_MESSAGE_BYTES).decode())
         return messages
@@ -117,3 +115,12 @@ def _make_private_directory(path: str) -> None:
 def _is_private(path: str) -> bool:
     status = os.lstat(path)
     return stat.S_ISDIR(status.st_mode) and status.st_uid == os.getuid() and not status.st_mode & 0o077
+
+
+def _wait_until_readable(sock: socket.socket, timeout: float) -> bool:
+    # select() fails on high file descriptors, but eventlet removes poll().
+    if not hasattr(select, "poll"):
+        return bool(select.select([sock], [], [], timeout)[0])
+    poll = select.poll()
+    poll.register(sock, select.POLLIN)
+    return bool(poll.poll(timeout * 1000))
