@@ -10,7 +10,7 @@ import redis
 
 import rota
 from support.valkey import Sentinel, Server
-from support.wait import PATIENCE
+from support.wait import PATIENCE, until
 
 
 @pytest.fixture
@@ -100,3 +100,12 @@ def test_write_refused_by_a_demoted_primary_is_retried(primary: Server, replica:
         store.queue("mail").enqueue("after")
 
     assert payloads(replica) == ["before", "after"]
+
+
+def test_writes_leave_an_old_primary_that_still_accepts_them(replica: Server, sentinel: Sentinel) -> None:
+    with rota.open(sentinel.url()) as store:
+        replica.execute("REPLICAOF", "NO", "ONE")
+        sentinel.execute("SENTINEL", "REMOVE", "mymaster")
+        sentinel.execute("SENTINEL", "MONITOR", "mymaster", "127.0.0.1", replica.port, 1)
+
+        until(lambda: store.queue("mail").enqueue("after") and payloads(replica))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -26,6 +27,8 @@ from rota.errors import RotaError
 SHRINK_INTERVAL = 15.0
 # Firewalls drop idle connections without telling either side.
 MAX_IDLE_TIME = 240.0
+PRIMARY_CHECK_INTERVAL = 0.25
+PRIMARY_CHECK_INTERVAL_AFTER_ERROR = 60.0
 # The executor enforces pool_size by waiting. redis-py would raise an error instead.
 UNLIMITED = 2**31
 # Client-side caching and maintenance notifications need RESP3, and are tied to the pool that enabled them.
@@ -44,6 +47,24 @@ class PasswordProvider(redis.CredentialProvider):
         return (self._username, self._fetch()) if self._username else (self._fetch(),)
 
 
+class PrimaryTracker:
+    """Notices a planned Sentinel failover, after which the old primary accepts writes for seconds and discards them."""
+
+    def __init__(self, pool: redis.SentinelConnectionPool) -> None:
+        self._pool = pool
+        self._address: tuple[str, int] | None = None
+        self._next_check_at = 0.0
+
+    def is_outdated(self, connection: Connection) -> bool:
+        """Return whether the sentinels name a different server. Without an answer, the connection is trusted."""
+        if time.monotonic() >= self._next_check_at:
+            self._address, self._next_check_at = None, time.monotonic() + PRIMARY_CHECK_INTERVAL_AFTER_ERROR
+            with suppress(*DRIVER_ERRORS):
+                self._address = self._pool.get_master_address()
+                self._next_check_at = time.monotonic() + PRIMARY_CHECK_INTERVAL
+        return self._address not in (None, (connection.host, connection.port))
+
+
 class Node:
     """The connection pool of one server."""
 
@@ -54,6 +75,7 @@ class Node:
         arguments["redis_connect_func"] = partial(_handshake, arguments.get("redis_connect_func"))
         self._pool = ConnectionPool(connection_class=template.connection_class, **arguments)
         self._config = config
+        self._primary = PrimaryTracker(template) if isinstance(template, redis.SentinelConnectionPool) else None
         self._is_checked = False
         self._used_at = self._shrunk_at = time.monotonic()
 
@@ -64,9 +86,7 @@ class Node:
         self._used_at = time.monotonic()
         connection: Connection = self._pool.get_connection()
         try:
-            try:
-                connection.check_health()
-            except DRIVER_ERRORS:
+            if self._is_stale(connection):
                 connection.disconnect()
                 connection.connect()
             if not self._is_checked:
@@ -92,6 +112,13 @@ class Node:
         if time.monotonic() - self._shrunk_at > SHRINK_INTERVAL:
             self._shrunk_at = time.monotonic()
             self.close_idle()
+
+    def _is_stale(self, connection: Connection) -> bool:
+        try:
+            connection.check_health()
+        except DRIVER_ERRORS:
+            return True
+        return self._primary is not None and self._primary.is_outdated(connection)
 
 
 class Router:
