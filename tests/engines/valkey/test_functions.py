@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
 import rota
@@ -55,3 +57,17 @@ def test_workers_can_drain_a_server_that_is_out_of_memory(policy: str) -> None:
             assert queue.enqueue("accepted")
     finally:
         server.close()
+
+
+@pytest.mark.parametrize("command", ["CONFIG SET maxmemory 1", "ACL SETUSER default -function"])
+def test_scripts_are_used_if_functions_cannot_be_loaded(command: str, caplog: pytest.LogCaptureFixture) -> None:
+    with closing(Server()) as server:
+        with rota.open(server.url()) as store:
+            store.queue("mail").enqueue("job")
+        server.execute("FUNCTION", "FLUSH")
+        server.execute(*command.split())
+
+        with rota.open(server.url()) as store:
+            assert [job.ack() for job in store.queue("mail").claim_batch("worker", 5)] == [True]
+
+    assert caplog.text.count("Falling back to slower Lua scripts") == 1

@@ -65,7 +65,7 @@ class ValkeyExecutor(PoolExecutor):
         if statement == PIPELINE:
             return self._execute_pipeline(values)
         key = self._routing_key(values)
-        call = partial(self._call, self._command(statement, values), 0 if read_only else self._config.replicas)
+        call = partial(self._call, (statement, values), 0 if read_only else self._config.replicas)
         for attempt in itertools.count(1):
             try:
                 return self._with_connection(key, call)
@@ -156,14 +156,14 @@ class ValkeyExecutor(PoolExecutor):
             node.close_idle()
             self._router.get().refresh()
 
-    def _call(self, command: Sequence[Any], replicas: int, connection: Connection) -> Any:
+    def _call(self, request: Request, replicas: int, connection: Connection) -> Any:
         try:
-            reply = send(connection, *command)
+            reply = send(connection, *self._command(*request))
         except ResponseError as error:
             if not is_missing_function(error):
                 raise
             self._functions.load(partial(send, connection))
-            reply = send(connection, *command)
+            reply = send(connection, *self._command(*request))
         if replicas:
             self._wait_for_replicas(connection, replicas)
         return reply

@@ -6,6 +6,7 @@ deployment. Loading a version deletes those that have been idle for a week; a cl
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -15,6 +16,10 @@ from importlib.resources import files
 from typing import Any
 
 from redis import ResponseError
+
+from rota.engines.valkey.errors import error_code, is_unknown_command
+
+logger = logging.getLogger("rota.valkey")
 
 # A server that is out of memory refuses only these functions, so that workers can still drain the queues.
 DENY_OOM = frozenset({"enqueue", "enqueue_batch", "replace_schedule", "commit", "load"})
@@ -52,7 +57,12 @@ class Functions:
         try:
             send("FUNCTION", "LOAD", _library())
         except ResponseError as error:
-            if "already exists" not in str(error):
+            # Scripts load even on a full server, so a new release can still drain it.
+            if error_code(error) in ("OOM", "NOPERM") or is_unknown_command(error):
+                logger.warning("Falling back to slower Lua scripts: FUNCTION LOAD was refused (%s)", error_code(error))
+                self._as_scripts = True
+                self.load(send)
+            elif "already exists" not in str(error):
                 raise
         with suppress(ResponseError):  # The ACL may deny this cleanup.
             _delete_idle_libraries(send)
