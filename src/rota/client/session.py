@@ -31,7 +31,7 @@ Tx = Any
 Target = Any
 """A URL, or a redis-py client."""
 
-_RELATIVE_SQLITE_URL = re.compile(r"(?i)\s*sqlite:///(?!/|:memory:)")
+_RELATIVE_SQLITE_URL = re.compile(r"(?i)\s*(?:\w+\+)?sqlite(?:\+\w+)?:///(?!/|:memory:)")
 _THREADS_INHERIT_CONTEXT = getattr(sys.flags, "thread_inherit_context", False)
 
 # Weak references, so that a transaction whose `__exit__` was interrupted does not block writes forever.

@@ -12,13 +12,14 @@ _SECRET_OPTION = re.compile(r"(?i)([?&;][^=&;]*(?:password|passwd|pwd|secret|scr
 
 def masked(url: str) -> str:
     """Mask the secrets in a URL. It errs on the side of masking, since a password may contain `@`, `/` or `?`."""
+    url = _SECRET_OPTION.sub(r"\1***", url)
     scheme = _SCHEME.match(url)
     start = scheme.end() if scheme else 0
     if "@" in url[start:] and not url.startswith(("sqlite:", "memory:")):
         user, _, location = url[start:].rpartition("@")
         name, colon, _ = user.partition(":")
         url = url[:start] + name + (":***" if colon else "") + "@" + location
-    return _SECRET_OPTION.sub(r"\1***", url)
+    return url
 
 
 def place_of(url: str) -> str:

@@ -39,6 +39,7 @@ def test_unknown_option_lists_the_valid_ones(scheme: str) -> None:
         "ada:x/s3cret#@127.0.0.1:1",
         "ada:s3cret?x@127.0.0.1:1",
         "127.0.0.1:1?password=s3cret",
+        "127.0.0.1:1?password=x@s3cret&unknown=1",
         "127.0.0.1:1?password=s3cret&unknown=1",
     ],
 )
@@ -47,3 +48,16 @@ def test_tracebacks_hide_the_password(scheme: str, location: str) -> None:
         rota.open(scheme + location)
 
     assert "s3cret" not in "".join(traceback.format_exception(caught.value))
+
+
+def test_relative_sqlalchemy_url_survives_a_change_of_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "other").mkdir()
+    monkeypatch.chdir(tmp_path)
+    app = rota.App("sqlite+aiosqlite:///shop.db")
+    monkeypatch.chdir("other")
+
+    app.store.close()
+
+    assert (tmp_path / "shop.db").exists()

@@ -8,6 +8,8 @@ from urllib.parse import urlsplit
 import pytest
 
 import rota
+from rota.engines.base.urls import parse_url
+from rota.engines.postgres.config import from_url
 from rota.engines.postgres.diagnostics import find_problem
 from support.postgres import Server
 
@@ -23,6 +25,7 @@ from support.postgres import Server
         "postgresql://{user}@127.0.0.1:1,{server}/{database}",
         "postgresql://{user}@{server}?database={database}&command_timeout=60&connect_timeout=0",
         "postgis://{user}@{server}/{database}?conn_max_age=600&currentSchema=shop",
+        "postgresql://{user}:what?a#password@{server}/{database}?application_name=shop@web",
         "psql://{user}@{server}/{database}?sslmode=prefer",
         "db+postgresql://{user}@{server}/{database}",
     ],
@@ -88,3 +91,14 @@ def test_non_unicode_database_is_refused(postgres_server: Server) -> None:
             rota.open(postgres_server.dsn("latin1"), migrate=True)
     finally:
         postgres_server.drop_database("latin1")
+
+
+def test_socket_directory_in_the_path() -> None:
+    with pytest.raises(rota.EngineUnavailable, match=r'socket "/cloudsql/shop:eu:db/\.s\.PGSQL'):
+        rota.open("postgres://shop:secret@//cloudsql/shop:eu:db/shop")
+
+
+def test_listen_url_inherits_the_tls_settings() -> None:
+    _, location, options = parse_url("postgresql://pooler?sslmode=verify-full", {"listen_url": "postgresql://server"})
+
+    assert from_url(location, options).listen_parameters["sslmode"] == "verify-full"

@@ -8,8 +8,10 @@ from typing import Any
 from rota.core.redaction import masked
 from rota.engines.base.options import Options
 
+# libpq and SQLAlchemy allow a question mark in a password, unless it would follow a port number.
+CREDENTIALS = r"[^:/?@\[]*:(?!\d+[?,])[^/@]*@"
 # Celery prefixes SQLAlchemy URLs with db+, sqla+ or sqlalchemy+.
-URL = r"(?is)(?:(?:db|sqla|sqlalchemy)\+)?([a-z][\w+.-]*)://([^?]*)(?:\?(.*))?"
+URL = rf"(?is)(?:(?:db|sqla|sqlalchemy)\+)?([a-z][\w+.-]*)://((?:{CREDENTIALS})?[^?]*)(?:\?(.*))?"
 # Patterns of accepted schemes, and the canonical scheme for each.
 SCHEMES = {
     r"memory": "memory",

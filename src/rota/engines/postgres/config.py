@@ -19,6 +19,7 @@ from rota.engines.base.urls import parse_url
 DEFAULT_SCHEMA = "rota"
 SCHEMA_NAME = re.compile(r"(?!pg_)[a-z_][a-z0-9_]{0,62}")
 SECRET_PARAMETERS = ("password", "sslpassword", "oauth_client_secret", "scram_client_key", "scram_server_key")
+INHERITED_BY_LISTENER = ("password", "passfile", "ssl", "channel_binding", "require_auth")
 DEFAULT_PARAMETERS = {
     "application_name": "rota",
     "tcp_user_timeout": 30_000,
@@ -125,7 +126,8 @@ def _listen_parameters(url: str, store_query: dict[str, Any], pool: PoolConfig) 
         raise ValueError(f"listen_url must begin with postgresql://, got {options.url!r}")
     parameters = _connection_parameters(location, _query_parameters(options), pool)
     options.reject_unknown()
-    return {"password": store_query.get("password")} | parameters
+    # The store's password must not travel over a less secure connection by accident.
+    return {name: value for name, value in store_query.items() if name.startswith(INHERITED_BY_LISTENER)} | parameters
 
 
 def _query_parameters(options: Options) -> dict[str, Any]:
@@ -167,6 +169,10 @@ def _parse_location(location: str) -> dict[str, Any]:
     credentials, at, server = location.rpartition("@")
     if re.match(r"[^:]*(:\d+)?/|.*@.*/", credentials):
         raise ValueError("the URL is ambiguous: write @ and / in a name or password as %40 and %2F")
+    if server.startswith("//"):
+        # django-environ's form for a Unix socket: //directory/database
+        directory, _, database = server[1:].rpartition("/")
+        server = f"{quote(unquote(directory), safe='')}/{database}"
     escaped = ":".join(quote(unquote(part), safe="") for part in credentials.split(":", 1))
     try:
         return conninfo_to_dict(f"postgresql://{escaped}{at}{server}")
