@@ -15,13 +15,7 @@ JOB_COLUMNS = column_list(JobRow._fields)
 QUEUE_NAMES = Statement("SELECT {schema}.queue_names(%s)")
 OPTIONS = Statement("SELECT options FROM {schema}.queues WHERE name = %s")
 GET = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.get_job(%s, %s)")
-WATCH = Statement(
-    f"""WITH job AS (SELECT *, %s::text AS channel FROM {{schema}}.get_job(%s, %s)), registered AS (
-        INSERT INTO {{schema}}.job_waiters SELECT id, queue, channel FROM job WHERE finished_at IS NULL
-            AND NOT EXISTS (SELECT FROM {{schema}}.job_waiters WHERE job_id = job.id AND channel = job.channel OFFSET 0)
-    )
-    SELECT {JOB_COLUMNS} FROM job"""
-)
+WATCH = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.watch_job(%s, %s, %s)")
 PEEK = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.peek(%s, %s, %s)")
 LIST_JOBS = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.list_jobs(%s, %s, {JSON}, %s, %s, %s)")
 FIND_KEY = Statement("SELECT {schema}.find_key(%s, %s, %s)")
@@ -56,7 +50,7 @@ def get(queue: str, job_id: int) -> Steps[JobRow | None]:
 
 def watch(queue: str, job_id: int, channel: str) -> Steps[JobRow | None]:
     """Return a job, and ask for a notification on `channel` when it next changes."""
-    rows = yield WATCH, (channel, queue, job_id)
+    rows = yield WATCH, (queue, job_id, channel)
     return JobRow._make(rows[0]) if rows else None
 
 

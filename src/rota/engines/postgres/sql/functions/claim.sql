@@ -236,8 +236,10 @@ BEGIN
     END IF;
 END $$;
 
--- The jobs that a claim would get. It really claims them and then rolls back, so the two cannot disagree.
-CREATE OR REPLACE FUNCTION peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF all_jobs LANGUAGE plpgsql AS $$
+-- The IDs that a claim would get. It really claims them and then rolls back, so the two cannot disagree. It is
+-- SECURITY DEFINER for read-only roles.
+CREATE OR REPLACE FUNCTION peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[]
+LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE
     -- With a frozen clock, no lease expires and no rate limit recovers during the dry run.
     v_now bigint := clock(p_now);
@@ -253,5 +255,11 @@ BEGIN
     EXCEPTION WHEN SQLSTATE 'RT001' THEN
         NULL;  -- variables survive the rollback
     END;
-    RETURN QUERY SELECT job.* FROM unnest(v_ids) AS job_id, get_job(p_queue, job_id) job;
+    RETURN v_ids;
+END $$;
+
+-- Reads those jobs with the caller's own privileges.
+CREATE OR REPLACE FUNCTION peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF all_jobs LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN QUERY SELECT job.* FROM unnest(peek_ids(p_now, p_queue, p_n)) AS job_id, get_job(p_queue, job_id) job;
 END $$;

@@ -259,3 +259,14 @@ BEGIN
     o_due_at := (next_due(o_now, p_queue, 0)).o_due_at;
     o_pause := _pause_json(o_now, p_queue, '');
 END $$;
+
+-- Returns a job, and asks for a notification when it changes. A caller that cannot write has to poll instead.
+CREATE OR REPLACE FUNCTION watch_job(p_queue text, p_id bigint, p_channel text) RETURNS SETOF all_jobs
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF has_table_privilege('job_waiters', 'INSERT') AND NOT current_setting('transaction_read_only')::boolean THEN
+        INSERT INTO job_waiters SELECT id, queue, p_channel FROM _job(p_queue, p_id)
+        WHERE NOT EXISTS (SELECT FROM job_waiters WHERE job_id = p_id AND channel = p_channel);
+    END IF;
+    RETURN QUERY SELECT * FROM get_job(p_queue, p_id);
+END $$;
