@@ -116,13 +116,13 @@ def test_dump_restored_without_a_restart(postgres_url: str, postgres_server: Ser
 
 
 def test_jobs_are_found_after_moving_to_a_server_with_lower_transaction_ids(postgres_url: str) -> None:
+    """A client connected before the data had arrived, so the new server is not detected afterwards."""
     with rota.open(postgres_url) as store:
         store.queue("mail").enqueue("restored")
         store.queue("mail").sweep_expired()
     with psycopg.connect(postgres_url) as connection:
         connection.execute("UPDATE rota.scan_ranges SET xid = '999999999'")
         assert connection.execute("UPDATE rota.scan_cursors SET next_xid = '999999999'").rowcount == 1
-        connection.execute("UPDATE rota.meta SET server_started = server_started - interval '1 day'")
 
     with rota.open(postgres_url) as store:
         queue = store.queue("mail")

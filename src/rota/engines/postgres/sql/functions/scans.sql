@@ -60,10 +60,15 @@ END $$;
 -- Reading
 
 CREATE OR REPLACE FUNCTION _scan_cursor(p_queue text) RETURNS scan_cursors LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_cursor scan_cursors;
 BEGIN
-    RETURN coalesce(
-        (SELECT c FROM scan_cursors c WHERE queue = p_queue ORDER BY version DESC LIMIT 1),
-        ROW(p_queue, 0, '0', '{}', 0)::scan_cursors);
+    SELECT * INTO v_cursor FROM scan_cursors WHERE queue = p_queue ORDER BY version DESC LIMIT 1;
+    -- A cursor from the future was restored or replicated from another server, and would hide every new job.
+    IF NOT FOUND OR v_cursor.next_xid > pg_snapshot_xmax(pg_current_snapshot()) THEN
+        RETURN ROW(p_queue, v_cursor.version, '0', '{}', 0)::scan_cursors;
+    END IF;
+    RETURN v_cursor;
 END $$;
 
 -- A queue's rows in scan_ranges.
