@@ -9,7 +9,6 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -27,8 +26,8 @@ from rota.errors import RotaError
 SHRINK_INTERVAL = 15.0
 # Firewalls drop idle connections without telling either side.
 MAX_IDLE_TIME = 240.0
-PRIMARY_CHECK_INTERVAL = 0.25
-PRIMARY_CHECK_INTERVAL_AFTER_ERROR = 60.0
+MIN_PRIMARY_CHECK_INTERVAL = 0.25
+MAX_PRIMARY_CHECK_INTERVAL = 60.0
 # The executor enforces pool_size by waiting. redis-py would raise an error instead.
 UNLIMITED = 2**31
 # Client-side caching and maintenance notifications need RESP3, and are tied to the pool that enabled them.
@@ -53,15 +52,18 @@ class PrimaryTracker:
     def __init__(self, pool: redis.SentinelConnectionPool) -> None:
         self._pool = pool
         self._address: tuple[str, int] | None = None
+        self._interval = MIN_PRIMARY_CHECK_INTERVAL
         self._next_check_at = 0.0
 
     def is_outdated(self, connection: Connection) -> bool:
         """Return whether the sentinels name a different server. Without an answer, the connection is trusted."""
         if time.monotonic() >= self._next_check_at:
-            self._address, self._next_check_at = None, time.monotonic() + PRIMARY_CHECK_INTERVAL_AFTER_ERROR
-            with suppress(*DRIVER_ERRORS):
-                self._address = self._pool.get_master_address()
-                self._next_check_at = time.monotonic() + PRIMARY_CHECK_INTERVAL
+            self._next_check_at = time.monotonic() + MAX_PRIMARY_CHECK_INTERVAL  # Other threads need not ask too.
+            try:
+                self._address, self._interval = self._pool.get_master_address(), MIN_PRIMARY_CHECK_INTERVAL
+            except DRIVER_ERRORS:
+                self._address, self._interval = None, min(self._interval * 2, MAX_PRIMARY_CHECK_INTERVAL)
+            self._next_check_at = time.monotonic() + self._interval
         return self._address not in (None, (connection.host, connection.port))
 
 
