@@ -94,7 +94,10 @@ def test_navigation_lists_every_page() -> None:
 
 
 def test_reference_has_every_public_name() -> None:
-    pages = [(ROOT / "docs" / "reference" / page).read_text() for page in ("tasks.md", "stores.md", "errors.md")]
+    pages = [
+        (ROOT / "docs" / "reference" / f"{name}.md").read_text(encoding="utf-8")
+        for name in ("tasks", "stores", "queues", "records", "errors")
+    ]
     listed = {name for page in pages for name in re.findall(r"(?:^::: |`)(?:rota\.)?(\w+)", page, re.MULTILINE)}
 
     # Async classes are documented through their sync counterparts.
