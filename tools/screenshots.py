@@ -1,6 +1,6 @@
-"""Write the pictures of the web page in the docs, from ``rota demo --web``: ``python tools/screenshots.py``.
+"""Regenerate the dashboard screenshots in the docs from `rota demo --web`.
 
-It needs the extra ``browser`` and Debian's packages ``chromium`` and ``fonts-inter``.
+Run `python tools/screenshots.py`. It needs Playwright, and the Debian packages `chromium` and `fonts-inter`.
 """
 
 from __future__ import annotations
@@ -12,65 +12,59 @@ import sys
 import time
 from pathlib import Path
 
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Page, sync_playwright
 
 IMAGES = Path(__file__).parent.parent / "docs" / "images"
-DESK, PHONE = {"width": 1280, "height": 840}, {"width": 390, "height": 840}
-LARGEST = 150_000
-# By then, the workers have reported twice.
-WARM_UP = 25
+WARM_UP_SECONDS = 25  # Long enough for the workers to report twice.
 
 
-def show_now(page: Page) -> None:
-    """Open the first page."""
-    page.goto("/")
+def capture(page: Page, name: str, width: int = 1280, height: int = 800) -> None:
+    """Save the current page in both colour schemes."""
+    page.set_viewport_size({"width": width, "height": height})
+    page.mouse.move(0, 0)
+    for scheme in ("light", "dark"):
+        page.emulate_media(color_scheme=scheme)
+        page.screenshot(path=IMAGES / f"{name}-{scheme}.png")
 
 
-def show_redrive(page: Page) -> None:
-    """Try ten jobs of the most frequent cause."""
-    page.goto("/failures")
-    page.get_by_role("link", name="Redrive…").first.click()
-    page.get_by_role("button", name="Try 10 jobs").click()
-    page.get_by_text("Tried 10: all done").wait_for()
+def capture_all(page: Page) -> None:
+    """Walk through the dashboard, starting on the overview."""
+    capture(page, "overview", height=1000)
+    capture(page, "phone", width=390, height=844)
 
+    page.goto("/tasks")
+    capture(page, "tasks", height=560)
 
-def show_job(page: Page) -> None:
-    """Open a job that waits behind a dead one."""
+    page.goto("/jobs?queue=mails&state=dead")
+    page.locator("tbody input").nth(1).check()
+    capture(page, "jobs")
+
     page.goto("/jobs?queue=orders&group=customer-31")
-    page.locator("main tbody a").last.click()
+    page.locator("tbody a").first.click()
+    page.wait_for_url("**/jobs/*")
+    capture(page, "job", height=520)
 
-
-SHOTS = {"now": (show_now, DESK), "redrive": (show_redrive, DESK), "job": (show_job, DESK), "phone": (show_now, PHONE)}
-
-
-def shoot(browser: Browser, address: str) -> None:
-    """Write all pictures, light and dark."""
-    for name, (show, size) in SHOTS.items():
-        page = browser.new_page(base_url=address.partition("?")[0], viewport=size)
-        page.goto(address)
-        show(page)
-        for scheme in ("light", "dark"):
-            page.emulate_media(color_scheme=scheme)
-            file = IMAGES / f"{name}-{scheme}.png"
-            page.screenshot(path=file)
-            if file.stat().st_size > LARGEST:
-                raise SystemExit(f"{file} has {file.stat().st_size:,} bytes, and at most {LARGEST:,} are allowed")
-        page.close()
+    page.goto("/failures")
+    page.get_by_role("link", name="Retry", exact=True).first.click()
+    page.get_by_role("button", name="Retry 10 jobs").click()
+    page.get_by_text("10 done").wait_for()
+    page.reload()  # Dismiss the flash message.
+    capture(page, "redrive")
 
 
 def main() -> None:
-    IMAGES.mkdir(exist_ok=True)
-    demo = subprocess.Popen([sys.executable, "-m", "rota", "demo", "--web"], stdout=subprocess.PIPE, text=True)
-    try:
-        address = next(line.strip() for line in demo.stdout or () if line.startswith("http"))
-        time.sleep(WARM_UP)
-        with sync_playwright() as playwright:
-            browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
-            shoot(browser, address)
-            browser.close()
-    finally:
-        demo.send_signal(signal.SIGINT)
-        demo.wait()
+    """Start the demo and take the screenshots."""
+    with subprocess.Popen([sys.executable, "-m", "rota", "demo", "--web"], stdout=subprocess.PIPE, text=True) as demo:
+        try:
+            url = next(word for line in demo.stdout or () for word in line.split() if word.startswith("http"))
+            time.sleep(WARM_UP_SECONDS)
+            with sync_playwright() as playwright:
+                browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+                page = browser.new_page(base_url=url.partition("?")[0])
+                page.goto(url)
+                capture_all(page)
+        finally:
+            demo.send_signal(signal.SIGINT)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A real browser, and the web page of a store that a test fills.
+"""A real browser, and a live dashboard.
 
 The browser is the ``chromium`` on ``PATH``. axe-core, which checks accessibility, comes from npm into pytest's cache.
 """
@@ -15,25 +15,25 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, BrowserContext, Page, sync_playwright
+from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
 import rota
 import rota.web
 from rota.testing import ManualClock
 
-from .site import serve
+from .server import serve
 
 AXE = "axe-core@4.14.1"
-# Each violation of the content policy calls back, also when the page is left at once.
-_REPORT = """addEventListener("securitypolicyviolation", (event) =>
+# Report CSP violations immediately, so that navigating away does not lose them.
+_REPORT_CSP_VIOLATIONS = """addEventListener("securitypolicyviolation", (event) =>
     reportViolation(`${event.violatedDirective} forbids ${event.blockedURI} on ${location}: ${event.sample}`))"""
 
 
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Browser]:
-    """The browser."""
     program = shutil.which("chromium")
     assert program, "no chromium on PATH: install it (Debian: apt install chromium)"
+    expect.set_options(timeout=30_000)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program)
         yield browser
@@ -42,7 +42,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def new_context(browser: Browser, site: str) -> Iterator[Callable[..., BrowserContext]]:
-    """Open contexts, which share no cookies. The test fails if a page violates its content policy or has an error."""
+    """Create isolated browser contexts. A CSP violation or a JavaScript error fails the test."""
     problems: list[str] = []
     with ExitStack() as stack:
 
@@ -50,7 +50,7 @@ def new_context(browser: Browser, site: str) -> Iterator[Callable[..., BrowserCo
             context = browser.new_context(**{"base_url": site, "viewport": {"width": 1280, "height": 900}, **options})
             stack.callback(context.close)
             context.expose_function("reportViolation", problems.append)
-            context.add_init_script(_REPORT)
+            context.add_init_script(_REPORT_CSP_VIOLATIONS)
             context.on("weberror", lambda error: problems.append(str(error.error)))
             return context
 
@@ -60,32 +60,31 @@ def new_context(browser: Browser, site: str) -> Iterator[Callable[..., BrowserCo
 
 @pytest.fixture
 def page(new_context: Callable[..., BrowserContext]) -> Page:
-    """A tab of 1280 pixels."""
+    """A desktop-sized tab."""
     return new_context().new_page()
 
 
 @pytest.fixture
 def clock() -> ManualClock:
-    """The store's clock. It stands still, so that pages can be compared."""
+    """A frozen clock, so that pages can be compared."""
     return ManualClock(time.time())
 
 
 @pytest.fixture
 def store(url: str, clock: ManualClock) -> Iterator[rota.Store]:
-    """The store that the web page shows."""
     with rota.open(url, clock=clock) as store:
         yield store
 
 
 @pytest.fixture
 def engine() -> str:
-    """Most of these tests are about the page, so one engine is enough."""
+    """These tests cover the UI, so one engine is enough."""
     return "sqlite"
 
 
 @pytest.fixture
 def site(store: rota.Store) -> Iterator[str]:
-    """The web page of the store. Everything is allowed."""
+    """The URL of a dashboard that allows every action."""
     with serve(rota.web.app(store, authorize=lambda request, action: True)) as site:
         yield site
 
@@ -97,8 +96,10 @@ def axe(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
     folder = Path(cache.mkdir("axe")) if cache is not None else tmp_path_factory.mktemp("axe")
     source = folder / "axe.min.js"
     if not source.exists():
-        # Other processes of the same run may install it, too.
-        with TemporaryDirectory(dir=folder) as own:
-            subprocess.run(["npm", "install", "--no-audit", "--no-fund", "--prefix", own, AXE], check=True, timeout=300)
-            Path(own, "node_modules", "axe-core", "axe.min.js").replace(source)
+        # Other xdist workers may be installing it concurrently.
+        with TemporaryDirectory(dir=folder) as staging:
+            subprocess.run(
+                ["npm", "install", "--no-audit", "--no-fund", "--prefix", staging, AXE], check=True, timeout=300
+            )
+            Path(staging, "node_modules", "axe-core", "axe.min.js").replace(source)
     return source.read_text()

@@ -62,16 +62,16 @@ def visit() -> None:
     refused = stranger.get("/ops/rota/jobs")
     assert (refused.status_code, refused.headers["Location"]) == (302, "/accounts/login/?next=/ops/rota/jobs")
     assert eve.get("/staff/jobs").status_code == 403
-    assert "Pause…" not in bob.get("/staff/jobs?queue=mails").content.decode()
+    assert "Pause queue" not in bob.get("/staff/jobs?queue=mails").content.decode()
 
     page = ada.get(f"/ops/rota/jobs/{job}")
     assert page.headers["Content-Security-Policy"].startswith("default-src 'self'")
-    assert 'action="/ops/rota/find"' in page.content.decode()
-    assert "Cancel the job…" in page.content.decode()
+    assert 'action="/ops/rota/search"' in page.content.decode()
+    assert "/actions/cancel" in page.content.decode()
 
     def cancel(client: Client, site: str) -> Any:
         form, kind = f"queue=mails&id={job}", "application/x-www-form-urlencoded"
-        return client.post("/ops/rota/do/cancel", form, kind, headers={"Sec-Fetch-Site": site})
+        return client.post("/ops/rota/actions/cancel", form, kind, headers={"Sec-Fetch-Site": site})
 
     assert cancel(bob, "same-origin").status_code == 403
     assert cancel(ada, "cross-site").status_code == 403
@@ -80,7 +80,7 @@ def visit() -> None:
     assert (done.status_code, done.headers["Location"]) == (303, "/ops/rota/jobs?queue=mails")
     assert store.queue("mails").get_job(job) is None
     assert store.audit_log()[0].who == "ada"
-    assert "is cancelled" in ada.get(done.headers["Location"]).content.decode()
+    assert "Cancelled job" in ada.get(done.headers["Location"]).content.decode()
 
 
 async def visit_async() -> None:

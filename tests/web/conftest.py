@@ -1,8 +1,9 @@
-"""A browser without a screen: requests to the web page of a store in memory."""
+"""An HTTP client for the dashboard of an in-memory store."""
 
 from __future__ import annotations
 
-import json
+import html
+import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -11,35 +12,48 @@ from starlette.testclient import TestClient
 
 import rota
 import rota.web
-from rota.core.models import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
-HOME = "http://127.0.0.1"
+BASE_URL = "http://127.0.0.1"
 
 
-def report(store: rota.Store, queue: str, done: int = 0, **more: object) -> None:
-    """Let a worker tell what became of its jobs."""
-    about = {"host": "blue", "version": "1", "process": 7, "queues": [queue], "concurrency": 5, "busy": 0}
-    tally = NewMetric(queue, None, done, 0, 0, 1_000)
-    store.session.engine.monitoring.report(
-        WorkerReport(f"worker-{queue}", json.dumps(about | {"running": []} | more), [queue], [tally])
-    )
+def visible_text(page: str) -> str:
+    """Strip the tags from a page's body."""
+    return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", page.partition("</header>")[2])).split())
 
 
-class Browser(TestClient):
-    """Requests from the same machine. ``post`` sends the headers of a browser."""
+class Client(TestClient):
+    """Sends requests from localhost."""
 
-    def __init__(self, app: Any, *, base_url: str = HOME, client: str = "127.0.0.1") -> None:
-        super().__init__(app, base_url=base_url, client=(client, 50_000), raise_server_exceptions=True)
+    def __init__(self, app: Any, *, base_url: str = BASE_URL, client: str = "127.0.0.1") -> None:
+        super().__init__(app, base_url=base_url, client=(client, 50_000))
 
-    def send_form(self, path: str, site: str = "same-origin", **fields: object) -> Any:
-        """Send a form as a page of this ``site`` does, and return the response without following it."""
-        return self.post(path, data=fields, headers={"Sec-Fetch-Site": site}, follow_redirects=False)
+    def text(self, url: str) -> str:
+        """Return a page's visible text."""
+        return visible_text(self.get(url).raise_for_status().text)
+
+    def link(self, url: str, label: str) -> str | None:
+        """Return the target of a page's first link with this label."""
+        match = re.search(rf'href="([^"]*)">{label}<', self.get(url).text)
+        return match and html.unescape(match[1])
+
+    def job_ids(self, url: str) -> list[int]:
+        """Return the IDs in a job list."""
+        return [int(id) for id in re.findall(r'<tr id="job-(\d+)"', self.get(url).raise_for_status().text)]
+
+    def submit(self, path: str, **fields: object) -> Any:
+        """Post a same-origin form, without following the redirect."""
+        return self.post(path, data=fields, headers={"Sec-Fetch-Site": "same-origin"}, follow_redirects=False)
+
+    def perform(self, action: str, **fields: Any) -> str:
+        """Confirm an action, and return the text of the next page."""
+        self.get(f"/actions/{action}", params=fields).raise_for_status()
+        return self.text(self.submit(f"/actions/{action}", **fields).headers["Location"])
 
 
 @pytest.fixture
 def clock() -> ManualClock:
-    return ManualClock(1_700_000_000)
+    return ManualClock(1_700_000_040)  # 22:14:00 UTC
 
 
 @pytest.fixture
@@ -49,16 +63,18 @@ def store(clock: ManualClock) -> Iterator[rota.Store]:
 
 
 @pytest.fixture
-def visit(store: rota.Store) -> Callable[..., Browser]:
-    """Return a function that opens a browser on the web page with these options."""
-
-    def open_page(**options: Any) -> Browser:
-        return Browser(rota.web.app(store, **options))
-
-    return open_page
+def make_client(store: rota.Store) -> Callable[..., Client]:
+    """Create a client for a new dashboard, with the given options of `rota.web.app`."""
+    return lambda **options: Client(rota.web.app(store, **options))
 
 
 @pytest.fixture
-def browser(visit: Callable[..., Browser]) -> Browser:
-    """A browser whose user may do everything."""
-    return visit(authorize=lambda request, action: True)
+def client(make_client: Callable[..., Client]) -> Client:
+    """A client with every permission."""
+    return make_client(authorize=lambda request, action: True)
+
+
+@pytest.fixture
+def read(make_client: Callable[..., Client]) -> Callable[[str], str]:
+    """Read a page's text from a new dashboard, so that it is never cached."""
+    return lambda url: make_client().text(url)

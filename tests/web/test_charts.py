@@ -1,25 +1,18 @@
-"""Charts of the last hour."""
+"""Chart geometry."""
 
-from rota.web.charts import chart
-
-
-def test_dead_jobs_stand_below_the_others() -> None:
-    drawn = chart([0, 9, 18], [0, 9, 0], "18 at most")
-
-    assert drawn.dead == "M3 27v-14h2v14z"
-    assert drawn.done == "M3 13v-13h2v13zM6 27v-27h2v27z"
+from rota.web.charts import bar_chart
 
 
-def test_a_single_dead_job_is_seen_among_thousands() -> None:
-    drawn = chart([100_000], [1], "")
+def test_layers_are_stacked() -> None:
+    chart = bar_chart({"dead": [0, 5, None], "succeeded": [0, 10, 18]})
 
-    assert drawn.dead == "M0 27v-2h2v2z"
-    assert drawn.done == "M0 25v-25h2v25z"
-
-
-def test_charts_can_share_a_scale() -> None:
-    assert chart([0], [50], "", highest=100).dead == "M0 27v-14h2v14z"
+    assert chart.maximum == 20
+    assert chart.paths == {"dead": "M1.5 100v-25", "succeeded": "M1.5 75v-50M2.5 100v-90"}
 
 
-def test_a_chart_without_jobs_is_empty() -> None:
-    assert chart([0] * 60, [0] * 60, "nothing") == ("", "", "nothing")
+def test_single_failure_stays_visible() -> None:
+    assert bar_chart({"dead": [1], "succeeded": [199_999]}).paths == {"dead": "M0.5 100v-2", "succeeded": "M0.5 98v-98"}
+
+
+def test_chart_without_data_has_no_bars() -> None:
+    assert bar_chart({"ready": [0, None]}).paths == {"ready": ""}

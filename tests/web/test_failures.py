@@ -1,180 +1,111 @@
-"""Dead jobs by cause, and the three steps in which they run again."""
+"""Error groups: listing, retrying and deleting them."""
 
 from __future__ import annotations
 
-import re
-from html import unescape
-from typing import Any
+from unittest.mock import patch
+from urllib.parse import parse_qsl
 
 import pytest
 
 import rota
+from rota import JobSpec
 from rota.testing import ManualClock
 
-from .conftest import report
+from .conftest import Client
+
+CAUSE = "Timeout: no response within … s"
+REDRIVE = f"/failures/redrive?queue=mails&cause={CAUSE}"
 
 
 @pytest.fixture
 def mails(store: rota.Store, clock: ManualClock) -> rota.Queue:
-    """A queue in which 25 jobs have died of one cause and 1 of another."""
-    mails = store.queue("mails", max_attempts=1, unique_for=30)
-    mails.enqueue_many([rota.JobSpec(number, unique_key=f"mail-{number}") for number in range(26)])
-    for job in mails.claim_batch("blue-1", 25):
-        job.fail(f"Timeout: no answer within {job.id} s")
-    clock.advance(60)
-    mails.claim_one().fail("<script>alert(1)</script>")
-    clock.advance(60)
-    return mails
-
-
-def redrive_page(browser: Any) -> Any:
-    """Open the steps for the most frequent cause."""
-    address = re.search(r'href="(/failures/redrive[^"]*)"', browser.get("/failures").text)
-    assert address
-    return browser.get(unescape(address[1]))
-
-
-def fields(page: Any) -> dict[str, str]:
-    """Return what the last form of a page sends."""
-    form = page.text.rpartition("<form")[2]
-    inputs = re.findall(r'<input [^>]*name="(\w+)" value="([^"]*)"', form)
-    return {name: unescape(value) for name, value in inputs}
-
-
-def test_queues_without_dead_jobs_cost_nothing(
-    browser: Any, mails: rota.Queue, store: rota.Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A site may have a queue for each customer."""
-    asked, failures = [], rota.AsyncQueue.failures
-
-    def count(queue: Any, *args: Any, **kwargs: Any) -> Any:
-        asked.append(queue.name)
-        return failures(queue, *args, **kwargs)
-
-    monkeypatch.setattr(rota.AsyncQueue, "failures", count)
-    for number in range(20):
-        store.queue(f"customer-{number}").enqueue(1)
-    assert "26 failures" in browser.get("/failures").text
-    assert asked == ["mails"]
-
-
-def test_failures_are_grouped_by_cause(browser: Any, mails: rota.Queue) -> None:
-    page = browser.get("/failures").text
-
-    assert "<title>26 failures, 2 causes" in page
-    assert page.index("Timeout") < page.index("&lt;script&gt;")
-    assert "no answer within 25 s" in page
-
-
-def test_without_failures_it_says_so(browser: Any) -> None:
-    assert "No job is dead" in browser.get("/failures").text
+    """A queue with 25 jobs that timed out two hours ago, and one that has just died of another error."""
+    queue = store.queue("mails")
+    queue.enqueue_many(JobSpec(number, unique_key=f"mail-{number}") for number in range(26))
+    for job in queue.claim_batch("blue-1", 25):
+        job.fail(f"Timeout: no response within {job.id} s")
+    clock.advance(7_200)
+    queue.claim_one().fail("KeyError: 'vat_id'")
+    return queue
 
 
 @pytest.mark.parametrize(
-    ("query", "count"),
-    [("queue=mails", 26), ("queue=orders", 0), ("error=Timeout", 25), ("since=1h", 26), ("error=nothing", 0)],
+    ("query", "text"),
+    [
+        ("", "26 jobs in 2 error groups"),
+        ("queue=orders", "No matching failures"),
+        ("error=Timeout", "25 jobs in 1 error group"),
+        ("since=1h", "1 job in 1 error group"),
+    ],
 )
-def test_filters_are_in_the_address(browser: Any, mails: rota.Queue, query: str, count: int) -> None:
-    page = browser.get(f"/failures?{query}").text
-
-    assert (f"<title>{count} failures" in page) if count else "No dead jobs match this filter" in page
+def test_filters(client: Client, mails: rota.Queue, query: str, text: str) -> None:
+    assert text in client.text(f"/failures?{query}")
 
 
-def test_old_failures_are_left_out(browser: Any, mails: rota.Queue, clock: ManualClock) -> None:
-    clock.advance(3_500)
+def test_healthy_queues_are_not_queried(client: Client, store: rota.Store, mails: rota.Queue) -> None:
+    store.queue("healthy").enqueue(1)
+    with patch.object(rota.AsyncQueue, "failures", autospec=True, side_effect=rota.AsyncQueue.failures) as failures:
+        client.get("/failures")
 
-    assert "<title>1 failure, 1 cause" in browser.get("/failures?since=1h").text
-
-
-def test_redrive_in_three_steps(browser: Any, store: rota.Store, mails: rota.Queue, clock: ManualClock) -> None:
-    mails.enqueue("newer", unique_key="mail-3")
-
-    page = redrive_page(browser)
-
-    assert "All 25 can run again" in page.text
-    assert "1 job loses its key" in page.text
-    command = re.sub(r"</?span>", "", page.text)
-    assert "rota redrive mails --cause &#39;Timeout: no answer within … s&#39; --limit 10" in command
-    assert len(mails.dead_letters()) == 26
-
-    page = browser.get(browser.send_form("/do/redrive", **fields(page)).headers["location"])
-
-    assert "10 jobs wait to run" in page.text
-    assert len(mails.dead_letters()) == 16
-    mails.claim_one("blue-1").fail("Timeout: again")
-    for job in mails.claim_batch("blue-1", 6):
-        job.ack()
-    page = redrive_page(browser)
-    assert "Tried 10: 6 done, 3 pending, 1 dead again" in page.text
-
-    sent = fields(page)
-    assert sent["rate"] == "50"
-    page = browser.get(browser.send_form("/do/redrive", **sent | {"rate": "5"}).headers["location"])
-
-    assert "15 jobs will run again, 5 a second" in page.text
-    assert [action.command.partition("--cause")[0] for action in store.audit_log()] == ["rota redrive mails "] * 2
-    times = [job.run_at - clock.now() for job in mails.jobs("pending")]
-    assert max(times) == pytest.approx(14 / 5)
+    assert [call.args[0].name for call in failures.call_args_list] == ["mails"]
 
 
-def test_a_single_job_has_no_others(browser: Any, store: rota.Store) -> None:
-    queue = store.queue("receipts", max_attempts=1)
-    queue.enqueue(43)
-    queue.claim_one("blue-1").fail("KeyError")
-    page = redrive_page(browser)
-    assert "What it did before it failed" in page.text
+def test_dry_run_warns_about_paused_groups_and_taken_keys(
+    client: Client, store: rota.Store, clock: ManualClock
+) -> None:
+    queue = store.queue("mails", on_dead="pause", unique_for=30)
+    queue.enqueue(1, group="acme", unique_key="invoice")
+    queue.claim_one().fail("Timeout: no response within 5 s")
+    clock.advance(60)
+    queue.enqueue(2, unique_key="invoice")
 
-    page = browser.get(browser.send_form("/do/redrive", **fields(page)).headers["location"])
+    page = client.text(REDRIVE)
 
-    assert "1 job waits to run" in page.text
-    assert "the other" not in page.text
-    assert "<title>No dead job has this cause" in page.text
-    assert "No worker takes jobs from receipts" in page.text
-    assert "The same by command" not in page.text
-    report(store, "receipts")
-    assert "A free worker takes the next job" in browser.get(str(page.url)).text
-    queue.claim_one("blue-1").fail("KeyError")
-    page = redrive_page(browser)
-    assert "Tried 1: 1 dead again" in page.text
-    assert "the other" not in page.text
+    assert "1 job will lose a unique key" in page
+    assert "Resume these paused groups afterwards: acme" in page
+    assert "Retry the rest" not in page
+    assert queue.stats().dead == 1
 
 
-def test_a_form_that_is_sent_twice_redrives_once(browser: Any, store: rota.Store, mails: rota.Queue) -> None:
-    trial = fields(redrive_page(browser))
-    for _ in range(2):
-        browser.send_form("/do/redrive", **trial)
-    assert len(mails.dead_letters()) == 16
+def test_sample_is_tracked(client: Client, mails: rota.Queue) -> None:
+    ids = [job.id for job in mails.dead_letters(limit=10)]
+    url = client.submit("/actions/redrive", queue="mails", cause=CAUSE, id=ids).headers["Location"]
+    mails.claim_one().fail("again")
+    mails.claim_one().ack()
 
-    rest = fields(redrive_page(browser))
-    browser.send_form("/do/redrive", **rest)
-    while job := mails.claim_one("blue-1"):
-        job.fail("Timeout: again")
-    dead = len(mails.dead_letters())
-    browser.send_form("/do/redrive", **rest)
-
-    assert len(mails.dead_letters()) == dead
+    assert f"1 dead 1 done 8 pending Job #{ids[0]} failed again." in client.text(url)
 
 
-def test_paused_groups_are_named(browser: Any, store: rota.Store) -> None:
-    orders = store.queue("orders", ordered=True, on_dead="pause", max_attempts=1)
-    orders.enqueue(1, group="ada")
-    orders.claim_one().fail("no money")
+def test_redrive_is_rate_limited_and_safe_to_resubmit(client: Client, mails: rota.Queue, clock: ManualClock) -> None:
+    form = {"queue": "mails", "cause": CAUSE, "rate": 5, "as_of": clock.now()}
 
-    assert "Paused groups have to be resumed afterwards: ada." in redrive_page(browser).text
-
-
-def test_readers_see_the_command_but_no_form(visit: Any, mails: rota.Queue) -> None:
-    page = redrive_page(visit()).text
-
-    assert "rota redrive mails" in page
-    assert "<form method" not in page
+    assert "Requeued 25 jobs at 5/s." in client.perform("redrive", **form)
+    assert max(job.run_at for job in mails.jobs("pending")) - clock.now() == pytest.approx(24 / 5)
+    clock.advance(1)
+    mails.claim_one().fail("Timeout: no response within 5 s")
+    assert "Requeued 0 jobs" in client.perform("redrive", **form)
 
 
-@pytest.mark.parametrize("change", [{"rate": "0"}, {"rate": "many"}, {"ids": "1,x"}, {"until": "soon"}])
-def test_wrong_values_change_nothing(browser: Any, mails: rota.Queue, change: dict[str, str]) -> None:
-    usual = {"queue": "mails", "cause": "Timeout: no answer within … s", "rate": "50", "until": "1800000000"}
+@pytest.mark.parametrize(
+    ("url", "label", "deleted"), [("/failures", "Delete", 25), ("/jobs?state=dead", "Delete all", 26)]
+)
+def test_delete_keeps_jobs_that_died_later(
+    client: Client, mails: rota.Queue, clock: ManualClock, url: str, label: str, deleted: int
+) -> None:
+    form = dict(parse_qsl(client.link(url, label).partition("?")[2]))
+    clock.advance(1)
+    mails.enqueue(1)
+    mails.claim_one().fail("Timeout: no response within 5 s")
 
-    response = browser.send_form("/do/redrive", **usual | change)
+    assert f"Deleted {deleted} jobs." in client.perform("purge", **form)
+    assert mails.stats().dead == 27 - deleted
 
-    assert response.status_code == 400
-    assert len(mails.dead_letters()) == 26
+
+@pytest.mark.parametrize("change", [{"rate": "0"}, {"rate": "many"}, {"id": "x"}, {"as_of": "nan"}, {"cause": ""}])
+def test_invalid_redrive_changes_nothing(
+    client: Client, mails: rota.Queue, clock: ManualClock, change: dict[str, str]
+) -> None:
+    form = {"queue": "mails", "cause": CAUSE, "rate": 50, "as_of": clock.now()}
+
+    assert client.submit("/actions/redrive", **form | change).status_code == 400
+    assert mails.stats().dead == 26

@@ -1,4 +1,4 @@
-"""Who may read and change something."""
+"""Authentication, authorization, CSRF protection and security headers."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from starlette.responses import RedirectResponse
 
 import rota
 import rota.web
-from rota.web.security import SignIn
+from rota.web.routes import GET_ROUTES
+from rota.web.security import TokenAuth
 
-from .conftest import HOME, Browser
+from .conftest import BASE_URL, Client
 
 FORM = {"queue": "mails"}
 
@@ -22,15 +23,13 @@ def is_paused(store: rota.Store) -> bool:
     return store.queue("mails").stats().paused
 
 
-def test_without_authorize_the_same_machine_can_read_and_change_nothing(
-    visit: Callable[..., Browser], store: rota.Store
-) -> None:
-    browser = visit()
-    assert browser.get("/jobs").status_code == 200
-    assert "Pause…" not in browser.get("/jobs?queue=mails").text
-    refused = browser.send_form("/do/pause", **FORM)
-    assert refused.status_code == 403
-    assert "nothing was changed" in refused.text
+def test_default_is_read_only_on_localhost(make_client: Callable[..., Client], store: rota.Store) -> None:
+    client = make_client()
+    assert client.get("/jobs").status_code == 200
+    assert "Pause queue" not in client.get("/jobs?queue=mails").text
+    response = client.submit("/actions/pause", **FORM)
+    assert response.status_code == 403
+    assert "Nothing was changed" in response.text
     assert not is_paused(store)
 
 
@@ -38,60 +37,60 @@ def test_without_authorize_the_same_machine_can_read_and_change_nothing(
     ("host", "client", "headers"),
     [
         ("http://shop.example", "127.0.0.1", {}),
-        (HOME, "10.1.2.3", {}),
-        (HOME, "127.0.0.1", {"X-Forwarded-For": "10.1.2.3"}),
+        (BASE_URL, "10.1.2.3", {}),
+        (BASE_URL, "127.0.0.1", {"X-Forwarded-For": "10.1.2.3"}),
     ],
 )
-def test_without_authorize_other_machines_see_nothing(
+def test_default_rejects_remote_and_proxied_requests(
     store: rota.Store, host: str, client: str, headers: dict[str, str]
 ) -> None:
     store.queue("secret").enqueue(1)
-    browser = Browser(rota.web.app(store), base_url=host, client=client)
-    for path in ("/jobs", "/schedules", "/find?q=secret"):
-        refused = browser.get(path, headers=headers)
-        assert refused.status_code == 403
-        assert "authorize" in refused.text
-        assert "secret</b>" not in refused.text
+    client = Client(rota.web.app(store), base_url=host, client=client)
+    for path in ("/jobs", "/schedules", "/search?q=secret"):
+        response = client.get(path, headers=headers)
+        assert response.status_code == 403
+        assert "authorize" in response.text
+        assert "secret" not in response.text
+        assert store.url not in response.text
 
 
 @pytest.mark.parametrize("answer", [RedirectResponse("/login"), UnauthenticatedUser()])
-def test_an_answer_that_is_no_yes_allows_nothing(
-    visit: Callable[..., Browser], store: rota.Store, answer: object
+def test_truthy_objects_do_not_grant_access(
+    make_client: Callable[..., Client], store: rota.Store, answer: object
 ) -> None:
-    """Both are true in Python."""
     store.queue("secret").enqueue(1)
-    browser = visit(authorize=lambda request, action: answer)
+    client = make_client(authorize=lambda request, action: answer)
     with pytest.raises(TypeError, match="authorize must return True or False"):
-        browser.get("/jobs")
+        client.get("/jobs")
     with pytest.raises(TypeError, match="authorize must return True or False"):
-        browser.send_form("/do/pause", **FORM)
+        client.submit("/actions/pause", **FORM)
     assert not is_paused(store)
 
 
-def test_authorize_is_asked_for_each_action(visit: Callable[..., Browser], store: rota.Store) -> None:
+def test_authorize_is_called_for_each_action(make_client: Callable[..., Client], store: rota.Store) -> None:
     asked = []
 
     async def authorize(request: Request, action: str) -> bool:
         asked.append(action)
         return action in ("read", "pause")
 
-    browser = visit(authorize=authorize)
-    page = browser.get("/jobs?queue=mails").text
-    assert "Pause…" in page
-    assert "Delete jobs…" not in page
+    client = make_client(authorize=authorize)
     store.queue("mails").enqueue(1)
-    assert browser.send_form("/do/purge", **FORM).status_code == 403
+    page = client.get("/jobs?queue=mails").text
+    assert "Pause queue" in page
+    assert "Delete" not in page
+    assert client.submit("/actions/purge", **FORM).status_code == 403
     assert store.queue("mails").stats().pending == 1
-    assert browser.send_form("/do/pause", **FORM).status_code == 303
+    assert client.submit("/actions/pause", **FORM).status_code == 303
     assert is_paused(store)
     assert {"read", "purge", "pause"} <= set(asked)
 
 
-def test_who_may_not_read_sees_nothing(visit: Callable[..., Browser]) -> None:
-    browser = visit(authorize=lambda request, action: action != "read")
-    for path in ("/jobs", "/jobs/1", "/groups", "/schedules", "/find?q=1", "/do/pause?queue=mails"):
-        assert browser.get(path).status_code == 403
-    assert browser.send_form("/do/pause", **FORM).status_code == 403
+def test_read_permission_guards_every_page(make_client: Callable[..., Client]) -> None:
+    client = make_client(authorize=lambda request, action: action != "read")
+    for path in GET_ROUTES:
+        assert client.get(path.replace("{id:int}", "1")).status_code == 403
+    assert client.submit("/actions/pause", **FORM).status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -99,30 +98,30 @@ def test_who_may_not_read_sees_nothing(visit: Callable[..., Browser]) -> None:
     [
         {"Sec-Fetch-Site": "cross-site"},
         {"Sec-Fetch-Site": "same-site"},
-        {"Sec-Fetch-Site": "cross-site", "Origin": HOME},
+        {"Sec-Fetch-Site": "cross-site", "Origin": BASE_URL},
         {"Origin": "http://127.0.0.1:8000"},
         {"Origin": "null"},
         {"Origin": "http://["},
         {},
     ],
 )
-def test_forged_forms_are_refused(browser: Browser, store: rota.Store, headers: dict[str, str]) -> None:
-    refused = browser.post("/do/pause", data=FORM, headers=headers)
-    assert refused.status_code == 403
+def test_cross_origin_forms_are_rejected(client: Client, store: rota.Store, headers: dict[str, str]) -> None:
+    response = client.post("/actions/pause", data=FORM, headers=headers)
+    assert response.status_code == 403
     assert not is_paused(store)
 
 
-def test_browsers_that_send_only_the_origin_can_change_something(browser: Browser, store: rota.Store) -> None:
-    browser.post("/do/pause", data=FORM, headers={"Origin": HOME})
+def test_origin_header_is_the_csrf_fallback(client: Client, store: rota.Store) -> None:
+    client.post("/actions/pause", data=FORM, headers={"Origin": BASE_URL})
     assert is_paused(store)
 
 
-def test_all_responses_have_the_policy(browser: Browser, store: rota.Store) -> None:
+def test_every_response_has_security_headers(client: Client, store: rota.Store) -> None:
     responses = [
-        browser.get(path) for path in ("/jobs", "/static/rota.css", "/nothing", "/jobs/1", "/jobs?queue=a&state=x")
+        client.get(path) for path in ("/jobs", "/static/rota.css", "/nothing", "/jobs/1", "/jobs?queue=a&state=x")
     ]
     store.close()
-    responses.append(browser.get("/jobs"))
+    responses.append(client.get("/jobs"))
     assert [response.status_code for response in responses] == [200, 200, 404, 404, 400, 503]
     for response in responses:
         policy = response.headers["Content-Security-Policy"]
@@ -132,39 +131,39 @@ def test_all_responses_have_the_policy(browser: Browser, store: rota.Store) -> N
     assert responses[0].headers["Cache-Control"] == "no-store"
 
 
-# -- The token of `rota web` -------------------------------------------------------------------------------------------
+# Token authentication
 
 
-def signed(store: rota.Store, **options: bool) -> Browser:
-    sign_in = SignIn(port=8300, changes=options.get("changes", True), token="right")
-    return Browser(sign_in.protect(rota.web.app(store, authorize=sign_in.authorize)))
+def token_client(store: rota.Store, read_only: bool = False) -> Client:
+    auth = TokenAuth(port=8300, read_only=read_only, token="right")
+    return Client(auth.protect(rota.web.app(store, authorize=auth.authorize)))
 
 
-def test_the_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
-    browser = signed(store)
-    assert browser.get("/jobs").status_code == 403
-    assert browser.get("/jobs?token=wrong").status_code == 403
-    assert browser.get("/jobs", headers={"Cookie": "rota-8300=wrong"}).status_code == 403
-    exchanged = browser.get("/jobs?queue=a%2Fb&token=right", follow_redirects=False)
+def test_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
+    client = token_client(store)
+    assert client.get("/jobs").status_code == 403
+    assert client.get("/jobs?token=wrong").status_code == 403
+    assert client.get("/jobs", headers={"Cookie": "rota-8300=wrong"}).status_code == 403
+    exchanged = client.get("/jobs?queue=a%2Fb&token=right", follow_redirects=False)
     assert exchanged.headers["Location"] == "/jobs?queue=a%2Fb"
     cookie = exchanged.headers["Set-Cookie"]
     assert "HttpOnly" in cookie
     assert "SameSite=lax" in cookie
-    assert browser.get("/jobs").status_code == 200
-    assert browser.send_form("/do/pause", **FORM).status_code == 303
+    assert client.get("/jobs").status_code == 200
+    assert client.submit("/actions/pause", **FORM).status_code == 303
 
 
-def test_the_redirect_stays_on_this_host(store: rota.Store) -> None:
-    answer = signed(store).get(f"{HOME}//evil.example/?token=right", follow_redirects=False)
+def test_sign_in_is_not_an_open_redirect(store: rota.Store) -> None:
+    answer = token_client(store).get(f"{BASE_URL}//evil.example/?token=right", follow_redirects=False)
     assert answer.headers["Location"] == "/evil.example/"
 
 
-def test_the_owner_of_the_token_may_be_a_reader_only(store: rota.Store) -> None:
-    browser = signed(store, changes=False)
-    browser.get("/jobs?token=right")
-    assert browser.get("/jobs").status_code == 200
-    assert browser.send_form("/do/pause", **FORM).status_code == 403
+def test_token_can_be_read_only(store: rota.Store) -> None:
+    client = token_client(store, read_only=True)
+    client.get("/jobs?token=right")
+    assert client.get("/jobs").status_code == 200
+    assert client.submit("/actions/pause", **FORM).status_code == 403
 
 
-def test_the_page_works_without_a_token_in_static_files(store: rota.Store) -> None:
-    assert signed(store).get("/static/rota.css").status_code == 200
+def test_static_files_need_no_token(store: rota.Store) -> None:
+    assert token_client(store).get("/static/rota.css").status_code == 200

@@ -1,46 +1,41 @@
-"""Charts of the last hour: one bar for each minute, drawn by the server as paths of an SVG."""
+"""The geometry of stacked bar charts, which `templates/charts.html` renders as SVG."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-# Each bar has two units, and a gap of one. The base line is below the bars. ``charts.html`` has the same numbers.
-_STEP, _HEIGHT = 3, 27
-_SHORTEST = 2
+_HEIGHT = 100
+_MIN_BAR_HEIGHT = 2  # Keeps a single failure visible among thousands of successes.
 
 
-class Chart(NamedTuple):
-    """The paths of a chart, and what it says in words."""
+class BarChart(NamedTuple):
+    """An SVG path for each layer, in a view box with one unit of width per bar."""
 
-    done: str
-    dead: str
-    label: str
-
-
-def chart(done: Sequence[int], dead: Sequence[int], label: str, highest: int | None = None) -> Chart:
-    """Draw the numbers of each minute, oldest first: the dead jobs at the bottom, the others above them.
-
-    ``highest`` is the number that fills the height. Charts that are compared have the same one. Default: the highest
-    of this chart.
-    """
-    top = max(highest or max(map(sum, zip(done, dead, strict=True)), default=0), 1)
-    feet = [_height(count, top) for count in dead]
-    return Chart(
-        done=_bars([min(_height(count, top), _HEIGHT - foot) for count, foot in zip(done, feet, strict=True)], feet),
-        dead=_bars(feet, [0] * len(feet)),
-        label=label,
-    )
+    paths: dict[str, str]
+    width: int
+    height: int
+    maximum: float
+    """The value at the top of the y-axis."""
 
 
-def _height(count: int, top: int) -> int:
-    return min(max(round(_HEIGHT * count / top), _SHORTEST), _HEIGHT) if count else 0
+def bar_chart(layers: Mapping[str, Sequence[float | None]]) -> BarChart:
+    """Stack layers of equal length, with the first at the bottom. `None` leaves a gap."""
+    columns = list(zip(*layers.values(), strict=True))
+    maximum = _axis_maximum(max(sum(filter(None, column)) for column in columns))
+    paths = dict.fromkeys(layers, "")
+    for x, column in enumerate(columns):
+        y = _HEIGHT
+        for name, value in zip(layers, column, strict=True):
+            if value:
+                height = min(max(round(_HEIGHT * value / maximum), _MIN_BAR_HEIGHT), y)
+                paths[name] += f"M{x}.5 {y}v-{height}"
+                y -= height
+    return BarChart(paths, len(columns), _HEIGHT, maximum)
 
 
-def _bars(heights: Sequence[int], feet: Sequence[int]) -> str:
-    """Return a path with a bar for each height that is not 0, above its foot."""
-    return "".join(
-        f"M{_STEP * index} {_HEIGHT - foot}v-{height}h2v{height}z"
-        for index, (height, foot) in enumerate(zip(heights, feet, strict=True))
-        if height
-    )
+def _axis_maximum(peak: float) -> float:
+    """Round up to a number whose half also makes a tidy axis label."""
+    magnitude = 10.0 ** math.floor(math.log10(peak)) if peak else 1
+    return next((step * magnitude for step in (2, 4, 6, 8) if step * magnitude >= peak), 10 * magnitude)

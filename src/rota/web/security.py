@@ -1,27 +1,26 @@
-"""Who may read and change something, and what browsers may do with a page."""
+"""Authentication, CSRF protection and security headers."""
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, MutableMapping
+from collections.abc import Awaitable, Callable
 from ipaddress import ip_address
-from typing import Any
-from urllib.parse import parse_qsl, urlencode
+from urllib.parse import urlencode
 
 from starlette.authentication import SimpleUser
 from starlette.datastructures import MutableHeaders
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import RedirectResponse
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.responses import RedirectResponse, Response
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 Authorize = Callable[[Request, str], bool | Awaitable[bool]]
 
-_HEADERS = {
+_SECURITY_HEADERS = {
     "Content-Security-Policy": (
         "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'; object-src 'none'"
     ),
-    # With "no-referrer", browsers would send "Origin: null" with forms.
+    # With "no-referrer", browsers would submit forms with "Origin: null".
     "Referrer-Policy": "same-origin",
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
@@ -29,110 +28,105 @@ _HEADERS = {
 _PROXY_HEADERS = ("forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "via")
 
 
-def with_headers(app: ASGIApp) -> ASGIApp:
-    """Return the app with headers that protect all its responses."""
+def with_security_headers(app: ASGIApp) -> ASGIApp:
+    """Add the security and cache headers to every response."""
 
-    async def protected(scope: Scope, receive: Receive, send: Send) -> None:
-        async def send_protected(message: MutableMapping[str, Any]) -> None:
+    async def middleware(scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
-                headers.update(_HEADERS)
-                # Browsers keep the static files, and ask whether they have changed.
+                headers.update(_SECURITY_HEADERS)
+                # Only static files have an ETag, and may be cached.
                 headers["Cache-Control"] = "no-cache" if "etag" in headers else "no-store"
             await send(message)
 
-        await app(scope, receive, send_protected)
+        await app(scope, receive, send_with_headers)
 
-    return protected
+    return middleware
 
 
-# -- Who it is ---------------------------------------------------------------------------------------------------------
+def check_csrf(request: Request) -> None:
+    """Reject a form that was submitted from another origin."""
+    site, origin = request.headers.get("sec-fetch-site"), request.headers.get("origin", "")
+    # Browsers send Sec-Fetch-Site only over HTTPS and to localhost.
+    is_same_origin = site == "same-origin" if site else origin.partition("://")[2] == request.headers.get("host")
+    if not is_same_origin:
+        raise HTTPException(
+            403,
+            f"CSRF check failed: the form came from {origin or 'an unknown origin'}. Nothing was changed. "
+            "If you use a reverse proxy, make sure that it forwards the Host header.",
+        )
 
 
 def is_loopback(host: str | None) -> bool:
-    """Return whether a host is this machine."""
+    """Return whether a host is `localhost` or a loopback address."""
     try:
         return host == "localhost" or ip_address(host or "").is_loopback
     except ValueError:
         return False
 
 
-def only_read_here(request: Request, action: str) -> bool:
-    """Allow a browser on the same machine to read."""
+def local_read_only(request: Request, action: str) -> bool:
+    """Grant read-only access to direct requests from localhost. This is the default `authorize` callback."""
     client = request.client.host if request.client else None
-    is_here = is_loopback(client) and is_loopback(request.url.hostname)
-    if not is_here or any(name in request.headers for name in _PROXY_HEADERS):
+    # Checking the host name too prevents DNS rebinding.
+    is_local = is_loopback(client) and is_loopback(request.url.hostname)
+    if not is_local or any(name in request.headers for name in _PROXY_HEADERS):
         raise HTTPException(
             403,
-            "This page is open to browsers on the server's own machine only. To open it to others, give "
-            "rota.web.app(store, authorize=…) a function that says who may see it.",
+            "This dashboard only accepts requests from localhost. "
+            "To allow other users, pass a callback to rota.web.app(store, authorize=…).",
         )
     return action == "read"
 
 
-class SignIn:
-    """Lets in browsers that open the address of ``rota web`` with the token.
+class TokenAuth:
+    """The authentication used by `rota web`: a token in the URL is exchanged for a cookie.
 
-    The token is exchanged for a cookie at the first request, so that it does not stay in the address.
+    Args:
+        port: The server's port. It is part of the cookie name, because all ports of a host share their cookies.
+        read_only: Deny every action except reading.
+        token: The secret. Defaults to a random one.
+        user: The name for the audit log. Defaults to the client's address.
     """
 
-    def __init__(self, *, port: int, changes: bool, token: str | None = None, user: str | None = None) -> None:
+    def __init__(self, *, port: int, read_only: bool, token: str | None = None, user: str | None = None) -> None:
         self.token = token or secrets.token_urlsafe(24)
-        # Cookies are shared by all ports of a host.
         self._cookie = f"rota-{port}"
-        self._changes = changes
-        # Who owns the token, for the log.
+        self._read_only = read_only
         self._user = None if user is None else SimpleUser(user)
 
     def authorize(self, request: Request, action: str) -> bool:
-        """Allow what the owner of the token may do."""
-        if not self._matches(request.cookies.get(self._cookie, "")):
-            raise HTTPException(
-                403, "Open the address that `rota web` has printed when it started, with the token at its end."
-            )
-        return action == "read" or self._changes
-
-    def _matches(self, token: str) -> bool:
-        return secrets.compare_digest(token.encode(), self.token.encode())
+        """Check the cookie. Pass this method to `rota.web.app`."""
+        if not self._is_valid(request.cookies.get(self._cookie, "")):
+            raise HTTPException(403, "To sign in, open the URL that `rota web` printed, including its token.")
+        return action == "read" or not self._read_only
 
     def protect(self, app: ASGIApp) -> ASGIApp:
-        """Return the app, which now also takes the token."""
+        """Wrap an app in the middleware that exchanges the token for the cookie."""
 
-        async def exchanging(scope: Scope, receive: Receive, send: Send) -> None:
-            query = parse_qsl(scope.get("query_string", b"").decode("latin-1"))
-            token = dict(query).get("token")
-            if scope["type"] != "http" or token is None or not self._matches(token):
+        async def middleware(scope: Scope, receive: Receive, send: Send) -> None:
+            if scope["type"] == "http" and self._is_valid(Request(scope).query_params.get("token", "")):
+                await self._sign_in(Request(scope))(scope, receive, send)
+            else:
                 await app({**scope, "user": self._user}, receive, send)
-                return
-            request = Request(scope)
-            rest = urlencode([(name, value) for name, value in query if name != "token"])
-            # Two slashes at the beginning would lead to another host.
-            response = RedirectResponse(f"/{scope['path'].lstrip('/')}{rest and '?'}{rest}", 303)
-            # A strict cookie would be missing when the page is opened from a link in a chat.
-            response.set_cookie(
-                self._cookie,
-                self.token,
-                path=scope.get("root_path") or "/",
-                httponly=True,
-                samesite="lax",
-                secure=request.url.scheme == "https",
-            )
-            await response(scope, receive, send)
 
-        return exchanging
+        return middleware
 
+    def _is_valid(self, token: str) -> bool:
+        return secrets.compare_digest(token.encode(), self.token.encode())
 
-# -- Forged requests ---------------------------------------------------------------------------------------------------
-
-
-def refuse_forged(request: Request) -> None:
-    """Raise an error for a form that another site has sent with the user's cookies."""
-    site, origin = request.headers.get("sec-fetch-site"), request.headers.get("origin", "")
-    # Browsers leave out the first header on plain http, except for the loopback address.
-    is_own = site == "same-origin" if site else origin.partition("://")[2] == request.headers.get("host")
-    if not is_own:
-        raise HTTPException(
-            403,
-            f"This form came from {origin or 'an unknown site'}, not from this page, so nothing was changed. If you "
-            "did send it here, the proxy in front of this server has to pass on the header Host.",
+    def _sign_in(self, request: Request) -> Response:
+        query = urlencode([(name, value) for name, value in request.query_params.multi_items() if name != "token"])
+        # Two leading slashes would redirect to another host.
+        path = "/" + request.scope["path"].lstrip("/")
+        response = RedirectResponse(f"{path}?{query}" if query else path, 303)
+        response.set_cookie(
+            self._cookie,
+            self.token,
+            path=request.scope.get("root_path") or "/",
+            httponly=True,
+            samesite="lax",  # With "strict", links from other sites would appear signed out.
+            secure=request.url.scheme == "https",
         )
+        return response

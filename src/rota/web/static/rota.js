@@ -1,31 +1,24 @@
-// Without this file, all pages work, but they do not refresh themselves.
+// Progressive enhancement. Without JavaScript, everything works except auto-refresh and "Select all".
 
-// The numbers stay when the server is away. The head of the page says since when.
-const lost = (yes) => document.body.classList.toggle("lost", yes);
+const rowCheckboxes = () => [...document.querySelectorAll("#selection [name=id]")];
+const hasSelection = () => rowCheckboxes().some((checkbox) => checkbox.checked);
+const setOffline = (offline) => document.body.classList.toggle("offline", offline);
 
+// Skip refreshes in background tabs, and while rows are selected so that they do not move.
 document.addEventListener("htmx:before:request", (event) => {
-  if (document.hidden) event.preventDefault();
+  if (document.hidden || hasSelection()) event.preventDefault();
 });
-document.addEventListener("htmx:after:request", (event) => lost(event.detail.ctx.response.status >= 500));
-document.addEventListener("htmx:error", () => lost(true));
 
-// A link with data-dialog opens its page in a dialog, which stays on top while the page below refreshes. The forms in it
-// are sent without leaving the page. Without this, they are usual links and forms.
-const dialog = document.querySelector("dialog");
-const show = (method, address, values) =>
-  htmx.ajax(method, address, { target: dialog, swap: "innerMorph", values });
+// During an outage the last data stays on screen, marked as stale.
+document.addEventListener("htmx:after:request", (event) => setOffline(event.detail.ctx.response.status >= 500));
+document.addEventListener("htmx:error", () => setOffline(true));
 
-document.addEventListener("click", async (event) => {
-  const link = event.target.closest("[data-dialog], dialog [data-close]");
-  if (!link || !dialog.showModal || event.ctrlKey || event.metaKey || event.shiftKey) return;
-  event.preventDefault();
-  if (dialog.open) return dialog.close();
-  dialog.dataset.address = link.href;
-  await show("GET", link.href);
-  if (dialog.firstElementChild) dialog.showModal();
+document.addEventListener("change", ({ target }) => {
+  if (target.matches("#select-all")) {
+    for (const checkbox of rowCheckboxes()) checkbox.checked = target.checked;
+  } else if (target.matches("#selection [name=id]")) {
+    document.querySelector("#select-all").checked = rowCheckboxes().every((checkbox) => checkbox.checked);
+  } else if (target.matches(".filters select")) {
+    target.form.requestSubmit();
+  }
 });
-dialog.addEventListener("submit", (event) => {
-  event.preventDefault();
-  show("POST", event.target.action, Object.fromEntries(new FormData(event.target)));
-});
-setInterval(() => dialog.open && show("GET", dialog.dataset.address), 2000);

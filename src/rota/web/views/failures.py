@@ -1,113 +1,65 @@
-"""Dead jobs by cause, and how to run them again."""
+"""Failed jobs grouped by error, and the guided redrive of a group."""
 
 from __future__ import annotations
 
-import asyncio
-from typing import NamedTuple
+from collections import Counter
 
 from starlette.exceptions import HTTPException
 
-from rota.client.options import DeadLetterFilter
-from rota.client.records import ErrorGroup
-from rota.web.charts import Chart, chart
-from rota.web.frame import Context, Page
-from rota.web.redriving import PERIODS, check, find_last, has_others, next_options, redriven, rest, trial
-from rota.web.texts import counted, period
-from rota.web.views.actions import redrive_command
-from rota.web.views.workers import find_missing_worker
+from rota import DeadLetterFilter
+from rota.web.actions import command_line
+from rota.web.context import PAGE_SIZE, Context, Page
+from rota.web.error_groups import load_errors
+from rota.web.health import has_worker
+from rota.web.status import Status, job_status
 
-_PERIODS = {"": "Any time", "1h": "Last hour", "1d": "Last day", "7d": "Last week"}
-_MOST_CAUSES = 100
-# How many jobs the page checks before they are redriven, and how far back it looks for a trial.
-_CHECKED, _ACTIONS = 2_000, 200
+_DRY_RUN_LIMIT = 500
+_SAMPLE_SIZE = 10
+_DEFAULT_RATE = 50
 
 
-class Row(NamedTuple):
-    """One cause in one queue."""
-
-    queue: str
-    cause: ErrorGroup
-    message: str
-    when: str
-    chart: Chart
-    jobs: str
-    """The address of the list of its jobs."""
-    redrive: str
-    """The address of the page that runs them again."""
-
-
-async def failures(context: Context) -> Page:
-    """List the causes, the most frequent first."""
-    queue, since, error = context.get("queue"), _since(context), context.get("error")
-    where = DeadLetterFilter(error=error, since=None if since is None else context.now - PERIODS[since])
-    names = await context.store.queues()
-    # A site may have a queue for each of its thousands of customers, and this page refreshes itself.
-    have_dead = {one.name for one in await context.store.overview() if one.has_dead}
-    chosen = [name for name in names if queue in (None, name) and name in have_dead]
-    found = await asyncio.gather(*(context.store.queue(name).failures(where, limit=_MOST_CAUSES) for name in chosen))
-    causes = [(name, cause) for name, causes in zip(chosen, found, strict=True) for cause in causes]
-    causes.sort(key=lambda row: (-row[1].count, row[1].cause, row[0]))
-    # The bars of all causes can be compared.
-    highest = max((max(cause.minutes) for _, cause in causes), default=0)
-    rows = []
-    for name, cause in causes[:_MOST_CAUSES]:
-        label = f"{counted(sum(cause.minutes), 'job')} died in the last hour"
-        row = Row(
-            queue=name,
-            cause=cause,
-            # Without an exception, the cause is the message without its values.
-            message="" if " " in cause.error or cause.message == cause.error else cause.message,
-            when=period(cause.first_at, cause.last_at, context.now),
-            chart=chart([0] * 60, cause.minutes, label, highest),
-            jobs=context.link("/jobs", queue=name, state="dead", cause=cause.cause, since=since),
-            redrive=context.link("/failures/redrive", queue=name, cause=cause.cause, since=since),
-        )
-        rows.append(row)
-    jobs = counted(sum(cause.count for _, cause in causes), "failure", any(cause.capped for _, cause in causes))
+async def failure_list(context: Context) -> Page:
+    """List the errors of retrying and dead jobs, most frequent first."""
+    store, selected = context.store, context.name("queue")
+    where = DeadLetterFilter(error=context.text("error"), since=context.failed_since)
+    overview = await store.overview()
+    queues = [queue for queue in overview if selected in (None, queue.name)]
+    with_retries = [queue.name for queue in queues if queue.retrying]
+    with_dead = [queue.name for queue in queues if queue.has_dead]
     values = {
-        "causes": rows,
-        "queues": {"": "All queues"} | {name: name for name in names},
-        "periods": _PERIODS,
-        "is_filtered": any((queue, since, error)),
+        "retrying": await load_errors(store, with_retries, where, retrying=True, limit=PAGE_SIZE),
+        "dead": await load_errors(store, with_dead, where, limit=PAGE_SIZE),
+        "queues": [queue.name for queue in overview],
+        "is_filtered": selected is not None or where != DeadLetterFilter(),
+        "allowed": await context.allowed("redrive", "purge"),
     }
-    return Page("failures.html", f"{jobs}, {counted(len(causes), 'cause')}" if causes else "No failures", values)
-
-
-def _since(context: Context) -> str | None:
-    since = context.get("since")
-    return since if since in PERIODS else None
+    return Page("failures.html", "Failures", values)
 
 
 async def redrive(context: Context) -> Page:
-    """Run the jobs of one cause again, in three steps."""
-    queue, text = context.get("queue"), context.text("cause")
-    if queue is None or text is None:
-        raise HTTPException(404, "This address needs a queue and a cause.")
-    since, at, handle = _since(context), context.now, context.store.queue(queue)
-    where = DeadLetterFilter(cause=text, since=None if since is None else at - PERIODS[since])
-    causes, checked, actions, missing_worker = await asyncio.gather(
-        handle.failures(where),
-        handle.redrive(where=where, limit=_CHECKED, dry_run=True),
-        context.store.audit_log(limit=_ACTIONS),
-        find_missing_worker(context.store, queue),
-    )
-    count, capped = (causes[0].count, causes[0].capped) if causes else (0, False)
-    tried, done = find_last(actions, queue, redrive_command(queue, text, since))
-    jobs = {id: await handle.get_job(id) for id in tried.ids} if tried else {}
-    # If jobs have died since they were all redriven, everything begins again.
-    last = None if count else done or tried
-    steps = [redriven(done, at)] if last and done else [*trial(checked, tried, jobs, missing_worker)]
-    if last is None:
-        steps = [check(count, capped, checked), *steps]
-    if has_others(checked, tried):
-        steps += rest(queue, count, capped, tried, at)
+    """Retry an error group in three steps: a dry run, a sample, and then the rest at a limited rate."""
+    queue, cause = context.store.queue(context.required_name("queue")), context.text("cause")
+    if cause is None:
+        raise HTTPException(400, "Invalid URL: cause is required.")
+    where = DeadLetterFilter(cause=cause, since=context.failed_since)
+    groups = await queue.failures(where)
+    dry_run = await queue.redrive(where=where, limit=_DRY_RUN_LIMIT, dry_run=True)
+    sample = [await queue.get_job(id) for id in context.integers("sample")[:_SAMPLE_SIZE]]
+    # Successful jobs are normally deleted.
+    statuses = [job_status(job, context.now) if job else Status("Done", "success") for job in sample]
     values = {
-        "steps": steps,
-        "queue": queue,
-        "hidden": {"queue": queue, "cause": text, "since": since or ""},
-        "about": f"{text} in {queue}",
-        "is_allowed": await context.may("redrive"),
-        "command": redrive_command(queue, text, since, **next_options(steps)) if count else None,
+        "queue": queue.name,
+        "cause": cause,
+        "group": groups[0] if groups else None,
+        "dry_run": dry_run,
+        "next_sample": dry_run.ids[:_SAMPLE_SIZE],
+        "outcomes": Counter(Status(status.label, status.tone) for status in statuses),
+        "failed_again": [job for job in sample if job and job.attempts and job.state in ("pending", "dead")],
+        "has_worker": await has_worker(context.store, queue.name),
+        "rate": _DEFAULT_RATE,
+        "command": command_line(
+            "redrive", queue.name, cause=cause, since=context.text("since"), rate=f"{_DEFAULT_RATE}/s"
+        ),
+        "is_allowed": await context.is_allowed("redrive"),
     }
-    title = f"Redrive {counted(count, 'job', capped)}" if count else "No dead job has this cause"
-    return Page("redrive.html", title, values)
+    return Page("redrive.html", "Retry dead jobs", values)

@@ -1,165 +1,133 @@
-"""The queues, the jobs of a queue, and its groups."""
+"""The job list, with its tabs, filters and argument search."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
-from typing import Any, NamedTuple, get_args
+from typing import Any, NamedTuple
 
 from starlette.exceptions import HTTPException
 
-from rota.client._async.queue import AsyncQueue
-from rota.client.options import DeadLetterFilter
-from rota.client.records import Explanation, JobRecord, QueueOverview, QueueStats
-from rota.core import rules, tracebacks
-from rota.core.models import State
-from rota.web.frame import Context, Page
-from rota.web.redriving import PERIODS
-from rota.web.texts import relative, span
-from rota.web.views.actions import Offer, offer
+from rota import AsyncQueue, DeadLetterFilter, Explanation, JobRecord
+from rota.core import rules
+from rota.web.context import PAGE_SIZE, Context, Page
+from rota.web.payloads import Redactor, format_inline
 
-PAGE = 50
-# The page of a job has the whole error or reason, which can be 64 KiB long.
-_LONGEST_TEXT = 300
+_TABS = {
+    "pending": "Pending",
+    "scheduled": "Scheduled",
+    "retrying": "Retrying",
+    "processing": "Running",
+    "done": "Done",
+    "dead": "Dead",
+}
+# The actions that each tab offers for selected rows, and their button labels.
+_BULK_ACTIONS = {
+    None: {"redrive": "Retry dead", "run-now": "Run now", "purge": "Delete"},
+    "pending": {"run-now": "Run now", "cancel": "Delete"},
+    "scheduled": {"run-now": "Run now", "cancel": "Delete"},
+    "retrying": {"run-now": "Retry now", "cancel": "Delete"},
+    "processing": {"cancel": "Delete"},
+    "done": {"purge": "Delete"},
+    "dead": {"redrive": "Retry", "purge": "Delete"},
+}
+_DEAD_LETTER_FILTERS = ("error", "cause", "since")
+_SEARCH_PAGE_SIZE = 100
+_MAX_SEARCH_PAGES = 10
+_MAX_SEARCH_CHARACTERS = 2_000_000
 
 
-async def jobs(context: Context) -> Page:
-    """List the jobs of a queue or of one of its groups, or all queues."""
-    name = context.get("queue")
-    if name is None:
-        return await _queues(context)
-    queue, group, state = context.store.queue(name), context.get("group"), context.get("state")
-    if state is not None and state not in get_args(State):
-        raise HTTPException(400, f"There is no state {state}, only {', '.join(get_args(State))}.")
-    selected: dict[str, Any] = {"group": group, "name": context.get("name")}
-    page: dict[str, Any] = {"limit": PAGE, "after": context.number("after")}
-    since, error, cause = context.get("since"), context.get("error"), context.text("cause")
-    if since or error or cause or state == "dead":
-        state = "dead"
-        died = context.now - PERIODS[since] if since in PERIODS else None
-        found = await queue.page(where=DeadLetterFilter(error=error, cause=cause, since=died, **selected), **page)
+class Row(NamedTuple):
+    """A job and its redacted arguments."""
+
+    job: JobRecord
+    arguments: str
+
+
+async def job_list(context: Context) -> Page:
+    """List the jobs of one queue."""
+    names = await context.store.queues()
+    default = names[0] if names and "default" not in names else "default"
+    queue = context.store.queue(context.name("queue") or default)
+    state, filters = _parse_filters(context)
+    group, search, after = context.name("group"), context.text("search"), context.integer("after")
+    redactor = Redactor(context.dashboard.redact)
+    if search:
+        rows, cursor = await _search(queue, filters, after, redactor, search)
     else:
-        found = await queue.page(state, **selected, **page)  # type: ignore[arg-type]
-    stats = await queue.stats()
-    held_back = await queue.explain(group=group) if group else None
-    reason = _sentence(stats, held_back)
-    # If nothing starts, the page says why above the list.
-    paused = {} if reason else await _find_paused(queue, found.jobs)
-    actions = [
-        await offer_resume(context, reason, name, group)
-        or await offer(context, "pause", "Pause…", queue=name, group=group)
-    ]
-    if group is None:
-        actions.append(await offer(context, "configure", "Change limits…", queue=name))
-    # Deleting takes no other filters, so it must not look as if it did.
-    if not any((since, error, cause, selected["name"])):
-        # This page does not show the jobs that die later, so they are kept. ``until`` itself is excluded.
-        until = context.now + 0.000_001 if state == "dead" else None
-        actions.append(await offer(context, "purge", "Delete jobs…", queue=name, group=group, state=state, until=until))
+        rows, cursor = await _read_rows(queue, filters, after, redactor, PAGE_SIZE)
+
+    allowed = await context.allowed(*{"pause", "resume", "purge", *_BULK_ACTIONS[state]})
+    # `purge` cannot apply these filters, so "Delete all" would delete more than the list shows.
+    is_filtered = any(context.text(name) for name in ("name", "batch", "search", *_DEAD_LETTER_FILTERS))
     values = {
-        "queue": name,
+        "queue": queue.name,
+        "queues": sorted({*names, queue.name}),
         "group": group,
         "state": state,
-        "stats": stats,
-        "states": [(key, getattr(stats, key), key in stats.capped) for key in get_args(State)],
-        "held_back": reason,
-        "first_jobs": held_back.jobs if held_back else (),
-        "jobs": [(job, describe(job, context.now, paused.get(job.group))) for job in found.jobs],
-        # All jobs of a group have the same one.
-        "has_groups": group is None and any(job.group for job in found.jobs),
-        "next": found.next,
-        "actions": actions,
+        "tabs": _TABS,
+        "stats": await queue.stats(),
+        "blocker": await _group_blocker(queue, group) if group else None,
+        "paused_groups": await _paused_groups(queue, rows),
+        "rows": rows,
+        "cursor": cursor,
+        "is_filtered": is_filtered,
+        "allowed": allowed,
+        "can_delete_all": "purge" in allowed and not is_filtered and state not in ("scheduled", "retrying"),
+        "bulk_actions": {name: label for name, label in _BULK_ACTIONS[state].items() if name in allowed},
     }
-    return Page("jobs.html", group or name, values)
+    return Page("jobs.html", f"Jobs in {queue.name}", values, auto_refresh=not search)
 
 
-def _sentence(stats: QueueStats, group: Explanation | None) -> str | None:
-    """Return why nothing of the queue or group starts, or ``None`` if nothing holds it back."""
-    if group is not None:
-        is_free = group.claimable or group.reason == rules.NO_SUCH_JOB
-        return None if is_free else group.reason.replace("its group", "the group", 1)
-    if stats.paused:
-        return "the queue is paused" + (f": {stats.reason}" if stats.reason else "")
-    return stats.reason
+def _parse_filters(context: Context) -> tuple[str | None, dict[str, Any]]:
+    """Return the active tab and the keyword arguments for `queue.page`."""
+    state, batch = context.choice("state", _TABS), context.integer("batch")
+    group, name = context.name("group"), context.name("name")
+    newest_first = context.choice("order", ("newest", "oldest")) != "oldest"
+    if not any(context.text(parameter) for parameter in _DEAD_LETTER_FILTERS):
+        return state, {"state": state, "group": group, "name": name, "batch": batch, "newest_first": newest_first}
+    if batch is not None:
+        raise HTTPException(400, "Invalid URL: batch cannot be combined with error, cause or since.")
+    where = DeadLetterFilter(
+        error=context.text("error"), cause=context.text("cause"), since=context.failed_since, group=group, name=name
+    )
+    return "dead", {"where": where, "newest_first": newest_first}
 
 
-async def _find_paused(queue: AsyncQueue, jobs: Sequence[JobRecord]) -> dict[str | None, str]:
-    """Return why groups are paused, by name, if one of these jobs may wait for it.
+async def _read_rows(
+    queue: AsyncQueue, filters: dict[str, Any], after: int | None, redactor: Redactor, limit: int
+) -> tuple[list[Row], int | None]:
+    page = await queue.page(**filters, limit=limit, after=after)
+    return [Row(job, format_inline(redactor.arguments(job))) for job in page.jobs], page.next
 
-    Only the first groups are looked at, because to explain each job would take hundreds of queries.
+
+async def _search(
+    queue: AsyncQueue, filters: dict[str, Any], after: int | None, redactor: Redactor, text: str
+) -> tuple[list[Row], int | None]:
+    """Search a bounded number of jobs, and return the matches and a cursor to continue from.
+
+    This matches the displayed text. `queue.page(search=…)` matches the stored payload, which would let a user guess
+    redacted values character by character.
     """
-    if not any(job.group and job.state == "pending" for job in jobs):
-        return {}
-    groups = await queue.groups(paused=True, limit=PAGE)
-    return {group.name: "paused" + (f": {group.reason}" if group.reason else "") for group in groups}
+    matches: list[Row] = []
+    characters = 0
+    for _ in range(_MAX_SEARCH_PAGES):
+        rows, after = await _read_rows(queue, filters, after, redactor, _SEARCH_PAGE_SIZE)
+        matches += [row for row in rows if text.casefold() in row.arguments.casefold()]
+        if len(matches) > PAGE_SIZE:
+            return matches[:PAGE_SIZE], matches[PAGE_SIZE - 1].job.id
+        characters += sum(len(row.arguments) for row in rows)
+        # A short page means that the engine has reached its own scan limit.
+        if after is None or len(rows) < _SEARCH_PAGE_SIZE or characters > _MAX_SEARCH_CHARACTERS:
+            break
+    return matches, after
 
 
-async def offer_resume(context: Context, reason: str | None, queue: str, group: str | None) -> Offer | None:
-    """Return the change that ends the suspension that an explanation names, if it names one."""
-    found = re.match("(the queue|(?:its|the) group) is paused", reason or "")
-    if found is None:
-        return None
-    return await offer(context, "resume", "Resume…", queue=queue, group=None if found[1] == "the queue" else group)
+async def _group_blocker(queue: AsyncQueue, group: str) -> Explanation | None:
+    explanation = await queue.explain(group=group)
+    return None if explanation.claimable or explanation.reason == rules.NO_SUCH_JOB else explanation
 
 
-class ExplainInput(NamedTuple):
-    """What happens to a job, and since or until when."""
-
-    text: str
-    time: str
-
-
-def describe(job: JobRecord, now: float, suspension: str | None = None) -> ExplainInput:
-    """Return what a list says about a job. ``suspension`` is that of its group."""
-    if job.state == "dead":
-        _, error = tracebacks.split_error(job.last_error or job.reason or "")
-        return ExplainInput(_shorten(error.partition("\n")[0]), relative(job.died_at, now))
-    if job.state == "done":
-        return ExplainInput("done", relative(job.done_at, now))
-    if job.state == "processing":
-        is_lost = (job.claim_expires_at or now) < now
-        text = f"{job.worker_id} has lost it" if is_lost else f"runs on {job.worker_id}"
-        return ExplainInput(text, f"for {span(now - (job.claimed_at or now))}")
-    if job.run_at > now:
-        return ExplainInput(
-            "waits for its next attempt" if job.attempts else "waits for its time", relative(job.run_at, now)
-        )
-    # It may be ready, or others of its group may come first.
-    return ExplainInput(_shorten(suspension or "waits"), f"for {span(now - max(job.run_at, job.enqueued_at))}")
-
-
-def _shorten(text: str) -> str:
-    return text if len(text) <= _LONGEST_TEXT else f"{text[:_LONGEST_TEXT]}…"
-
-
-async def _queues(context: Context) -> Page:
-    """List all queues by name."""
-
-    async def look() -> tuple[float, list[QueueOverview]]:
-        return context.now, await context.store.overview()
-
-    after = context.get("after") or ""
-    context.now, overview = await context.remember("queues", look)
-    queues = [queue for queue in overview if queue.name > after]
-    values = {
-        "queues": queues[:PAGE],
-        "limit": rules.COUNT_LIMIT,
-        "next": queues[PAGE - 1].name if len(queues) > PAGE else None,
-    }
-    return Page("queues.html", "Queues", values)
-
-
-async def groups(context: Context) -> Page:
-    """List the groups of a queue."""
-    name = context.get("queue") or "default"
-    paused = context.get("paused") is not None
-    page: dict[str, Any] = {"limit": PAGE + 1, "after": context.get("after")}
-    found = await context.store.queue(name).groups(paused=paused, **page)
-    values: dict[str, Any] = {
-        "queue": name,
-        "groups": found[:PAGE],
-        "limit": rules.GROUP_COUNT_LIMIT,
-        "paused": paused,
-        "next": found[PAGE - 1].name if len(found) > PAGE else None,
-    }
-    return Page("groups.html", f"Groups of {name}", values, section="/jobs")
+async def _paused_groups(queue: AsyncQueue, rows: list[Row]) -> set[str]:
+    """Return the first page of paused groups. Explaining every row would take too many queries."""
+    if not any(row.job.group and row.job.state == "pending" for row in rows):
+        return set()
+    return {group.name for group in await queue.groups(paused=True, limit=PAGE_SIZE)}

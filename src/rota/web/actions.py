@@ -1,0 +1,436 @@
+"""The changes that users can make. Each has a confirmation page and an equivalent CLI command.
+
+To add one, write a function that builds an `Action` from a form, and register it in `ACTIONS`. Its key there is both
+its URL, `/actions/<key>`, and the permission passed to `authorize`.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple, cast, get_args
+
+from rota import AsyncStore, DeadLetterFilter, RedriveResult
+from rota.core.formatting import format_count, pluralize
+from rota.core.models import State
+from rota.web.forms import Form
+from rota.web.series import TIME_RANGES
+
+_PAUSE_SECONDS = {"10m": 600, "1h": 3_600, "1d": 86_400}
+_PAUSE_LABELS = {"": "Until resumed", "10m": "For 10 minutes", "1h": "For 1 hour", "1d": "For 1 day"}
+_LIMIT_LABELS = {
+    "max_running": "Concurrency",
+    "max_running_per_group": "Concurrency per group",
+    "rate": "Rate limit",
+    "rate_per_group": "Rate limit per group",
+}
+_SCHEDULE_OPERATIONS = {
+    "run": "Enqueues a job immediately. The next scheduled run is unaffected.",
+    "pause": "Runs missed while paused are skipped.",
+    "resume": "The schedule continues with its next run.",
+    "delete": "Existing jobs are kept. If your app declares this schedule, the next worker to start recreates it.",
+}
+_REDRIVE_WARNING = "Dead jobs get a fresh set of attempts. Side effects of earlier attempts may be repeated."
+
+
+class Outcome(NamedTuple):
+    """The result of an action, for the flash message and the audit log."""
+
+    message: str
+    job_ids: Sequence[int] = ()
+
+
+class Input(NamedTuple):
+    """A text field on the confirmation page, or a drop-down list if it has choices."""
+
+    name: str
+    label: str
+    choices: Mapping[str, str] = {}
+
+
+class Link(NamedTuple):
+    """A page of the dashboard."""
+
+    path: str
+    query: Mapping[str, Any] = {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Action:
+    """A validated request for a change."""
+
+    verb: str
+    subject: str
+    description: str
+    command: str
+    queue: str | None = None
+    run: Callable[[AsyncStore], Awaitable[Outcome]]
+    next_page: Link
+    inputs: Sequence[Input] = ()
+    preview: Callable[[AsyncStore], Awaitable[str]] | None = None
+    """Describes the current state on the confirmation page."""
+
+
+def command_line(command: str, *arguments: object, **options: object) -> str:
+    """Build a shell-quoted `rota` command. Options that are `None` are omitted, and `True` makes a flag."""
+    flags = []
+    for name, value in options.items():
+        flag = "--" + name.replace("_", "-")
+        if value is True:
+            flags.append(flag)
+        elif value is not None:
+            flags += [f"{flag}={value}"] if str(value).startswith("-") else [flag, str(value)]
+    positional = [str(argument) for argument in arguments]
+    # A queue can be named "--all".
+    if any(word.startswith("-") for word in positional):
+        return shlex.join(["rota", *command.split(), *flags, "--", *positional])
+    return shlex.join(["rota", *command.split(), *positional, *flags])
+
+
+# Selected jobs
+
+
+def _cancel(form: Form) -> Action:
+    queue, ids = form.name("queue"), form.job_ids()
+
+    async def run(store: AsyncStore) -> Outcome:
+        cancelled = [id for id in ids if await store.queue(queue).cancel(id)]
+        return Outcome(_summarize("Cancelled", len(cancelled), ids, "already finished"), cancelled)
+
+    return Action(
+        verb="Delete",
+        subject=_describe_jobs(ids),
+        description="Cancels and deletes unfinished jobs. A running job may complete, but its result is discarded.",
+        command=command_line("cancel", queue, *ids),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+    )
+
+
+def _run_now(form: Form) -> Action:
+    queue, ids = form.name("queue"), form.job_ids()
+
+    async def run(store: AsyncStore) -> Outcome:
+        readied = [id for id in ids if await store.queue(queue).run_now(id)]
+        return Outcome(_summarize("Queued", len(readied), ids, "not delayed"), readied)
+
+    return Action(
+        verb="Run",
+        subject=f"{_describe_jobs(ids)} now",
+        description="Skips the remaining delay or retry backoff. Pauses and limits still apply.",
+        command=command_line("run-now", queue, *ids),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+    )
+
+
+def _redrive_jobs(form: Form) -> Action:
+    queue, ids = form.name("queue"), form.job_ids()
+
+    async def run(store: AsyncStore) -> Outcome:
+        result = await store.queue(queue).redrive(ids)
+        return _redrive_outcome(_summarize("Requeued", result.count, ids, "not dead"), result)
+
+    return Action(
+        verb="Retry",
+        subject=_describe_jobs(ids),
+        description=_REDRIVE_WARNING,
+        command=command_line("redrive", queue, *ids),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+    )
+
+
+def _purge_jobs(form: Form) -> Action:
+    queue, ids, state = form.name("queue"), form.job_ids(), _state(form)
+
+    async def run(store: AsyncStore) -> Outcome:
+        count = await store.queue(queue).purge(state, ids=ids)
+        message = _summarize("Deleted", count, ids, f"no longer {state or 'stored'}")
+        return Outcome(message, ids if count == len(ids) else ())
+
+    return Action(
+        verb="Delete",
+        subject=_describe_jobs(ids),
+        description="This cannot be undone.",
+        command=command_line("purge", queue, *ids, state=state, yes=True),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+    )
+
+
+def _state(form: Form) -> State | None:
+    return cast(State | None, form.choice("state", get_args(State)))
+
+
+def _job_list(form: Form) -> Link:
+    return Link("/jobs", {field: form.get(field) for field in ("queue", "group", "state")})
+
+
+def _describe_jobs(ids: Sequence[int]) -> str:
+    return f"job {ids[0]}" if len(ids) == 1 else pluralize(len(ids), "job")
+
+
+def _summarize(verb: str, changed: int, ids: Sequence[int], skip_reason: str) -> str:
+    if changed == len(ids):
+        return f"{verb} {_describe_jobs(ids)}."
+    return f"{verb} {pluralize(changed, 'job')} and skipped {len(ids) - changed} ({skip_reason})."
+
+
+def _redrive_outcome(message: str, result: RedriveResult) -> Outcome:
+    if groups := result.paused_groups:
+        message += f" {pluralize(len(groups), 'paused group')} must be resumed, starting with {groups[0]}."
+    return Outcome(message, result.ids)
+
+
+# Error groups
+
+
+def _redrive(form: Form) -> Action:
+    if not form.get("cause"):
+        return _redrive_jobs(form)
+    if not form.get("id"):
+        return _redrive_error_group(form)
+    # A sample of an error group: go back to the page that tracks its outcome.
+    query = {field: form.get(field) for field in ("queue", "cause", "since")}
+    return replace(_redrive_jobs(form), next_page=Link("/failures/redrive", {**query, "sample": form.job_ids()}))
+
+
+def _redrive_error_group(form: Form) -> Action:
+    queue, where, rate = form.name("queue"), _dead_letter_filter(form), f"{form.integer('rate')}/s"
+
+    async def run(store: AsyncStore) -> Outcome:
+        result = await store.queue(queue).redrive(where=where, rate=rate)
+        return _redrive_outcome(f"Requeued {pluralize(result.count, 'job')} at {rate}.", result)
+
+    return Action(
+        verb="Retry",
+        subject=f"the dead jobs in {queue} that failed with {where.cause}",
+        description=_REDRIVE_WARNING,
+        command=command_line("redrive", queue, cause=where.cause, since=form.get("since"), rate=rate, yes=True),
+        queue=queue,
+        run=run,
+        next_page=Link("/failures"),
+        inputs=[Input("rate", "Jobs per second")],
+    )
+
+
+def _purge_error_group(form: Form) -> Action:
+    queue, cause, where = form.name("queue"), form.require("cause"), _dead_letter_filter(form)
+
+    async def run(store: AsyncStore) -> Outcome:
+        return Outcome(f"Deleted {pluralize(await store.queue(queue).purge('dead', where=where), 'job')}.")
+
+    async def preview(store: AsyncStore) -> str:
+        groups = await store.queue(queue).failures(where)
+        jobs = pluralize(groups[0].count, "dead job", groups[0].capped) if groups else "No dead jobs"
+        return f"{jobs} failed with {cause}."
+
+    return Action(
+        verb="Delete",
+        subject=f"an error group in {queue}",
+        description="This cannot be undone. Jobs that died after you loaded the list are kept.",
+        command=command_line("purge", queue, state="dead", cause=cause, since=form.get("since"), yes=True),
+        queue=queue,
+        run=run,
+        next_page=Link("/failures"),
+        preview=preview,
+    )
+
+
+def _dead_letter_filter(form: Form) -> DeadLetterFilter:
+    """Select only the jobs that were dead when the user loaded the page. This also makes a resubmission harmless."""
+    as_of, since = float(form.require("as_of")), form.choice("since", TIME_RANGES)
+    return DeadLetterFilter(
+        cause=form.get("cause"),
+        group=form.get("group"),
+        since=None if since is None else as_of - TIME_RANGES[since].seconds,
+        until=as_of + 1e-6,  # The bound is exclusive.
+    )
+
+
+# Queues and groups
+
+
+def _purge(form: Form) -> Action:
+    # Deleting everything takes an explicit flag, so that an empty selection can never mean "all".
+    if form.get("all"):
+        return _purge_all(form)
+    return _purge_error_group(form) if form.get("cause") else _purge_jobs(form)
+
+
+def _purge_all(form: Form) -> Action:
+    queue, group, state = form.name("queue"), form.get("group"), _state(form)
+    where = _dead_letter_filter(form) if state == "dead" else None
+
+    async def run(store: AsyncStore) -> Outcome:
+        count = await store.queue(queue).purge(state, group=None if where else group, where=where)
+        return Outcome(f"Deleted {pluralize(count, 'job')}.")
+
+    async def preview(store: AsyncStore) -> str:
+        stats = await store.queue(queue).stats()
+        states = [state] if state else get_args(State)
+        counts = [f"{format_count(getattr(stats, name), name in stats.capped)} {name}" for name in states]
+        return f"Currently stored: {', '.join(counts)}."
+
+    return Action(
+        verb="Delete",
+        subject=f"all {state or 'stored'} jobs in {_describe_scope(queue, group)}",
+        description="This cannot be undone.",
+        command=command_line("purge", queue, state=state, group=group, yes=True),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+        preview=None if group else preview,
+    )
+
+
+def _pause(form: Form) -> Action:
+    queue, group, reason = form.name("queue"), form.get("group"), form.get("reason")
+    duration = form.choice("duration", _PAUSE_SECONDS)
+    scope = _describe_scope(queue, group)
+
+    async def run(store: AsyncStore) -> Outcome:
+        until = None if duration is None else store.now() + _PAUSE_SECONDS[duration]
+        if not await store.queue(queue).pause(group, reason=reason, until=until):
+            return Outcome(f"The {scope} was already paused.")
+        return Outcome(f"Paused {scope} {_PAUSE_LABELS[duration or ''].lower()}.")
+
+    return Action(
+        verb="Pause",
+        subject=scope,
+        description="Workers stop claiming its jobs. Running jobs finish, and enqueueing still works.",
+        command=command_line("pause", queue, group=group, reason=reason, until=duration),
+        queue=queue,
+        run=run,
+        next_page=_scope_page(queue, group),
+        inputs=[Input("reason", "Reason"), Input("duration", "Duration", _PAUSE_LABELS)],
+    )
+
+
+def _resume(form: Form) -> Action:
+    queue, group = form.name("queue"), form.get("group")
+    scope = _describe_scope(queue, group)
+
+    async def run(store: AsyncStore) -> Outcome:
+        resumed = await store.queue(queue).resume(group)
+        return Outcome(f"Resumed {scope}." if resumed else f"The {scope} was not paused.")
+
+    return Action(
+        verb="Resume",
+        subject=scope,
+        description="Workers start claiming its jobs again.",
+        command=command_line("resume", queue, group=group),
+        queue=queue,
+        run=run,
+        next_page=_scope_page(queue, group),
+    )
+
+
+def _configure(form: Form) -> Action:
+    queue = form.name("queue")
+    changes = {name: value for name, value in form.fields if name in _LIMIT_LABELS}
+
+    def parse(name: str) -> str | int | None:
+        if changes[name] == "default":
+            return None
+        return changes[name] if name.startswith("rate") else form.integer(name)
+
+    async def run(store: AsyncStore) -> Outcome:
+        if not changes:
+            raise ValueError("fill in at least one field")
+        await store.configure(queue, **{name: parse(name) for name in changes})
+        return Outcome(f"Updated the limits of queue {queue}.")
+
+    async def preview(store: AsyncStore) -> str:
+        options = await store.queue(queue).options()
+        limits = [f"{label.lower()} {options[name]}" for name, label in _LIMIT_LABELS.items() if options[name]]
+        return f"Current limits: {', '.join(limits) or 'none'}."
+
+    return Action(
+        verb="Update",
+        subject=f"the limits of queue {queue}",
+        description="Write rates like 60/m. Leave a field empty to keep its limit, or enter “default” to remove it.",
+        command=command_line("configure", queue, **changes),
+        queue=queue,
+        run=run,
+        next_page=_scope_page(queue, None),
+        inputs=[Input(name, label) for name, label in _LIMIT_LABELS.items()],
+        preview=preview,
+    )
+
+
+def _describe_scope(queue: str, group: str | None) -> str:
+    return f"group {group} of queue {queue}" if group else f"queue {queue}"
+
+
+def _scope_page(queue: str, group: str | None) -> Link:
+    return Link("/jobs" if group else "/queues/detail", {"queue": queue, "group": group})
+
+
+# Schedules and batches
+
+
+def _schedule(form: Form) -> Action:
+    name = form.name("name")
+    operation = form.choice("operation", _SCHEDULE_OPERATIONS) or form.require("operation")
+    reason = form.get("reason") if operation == "pause" else None
+
+    async def run(store: AsyncStore) -> Outcome:
+        schedules = store.schedules
+        if operation == "run" and (job_id := await schedules.run_now(name)):
+            return Outcome(f"Enqueued job {job_id}.", [job_id])
+        if operation == "pause" and await schedules.pause(name, reason=reason):
+            return Outcome(f"Paused schedule {name}.")
+        if operation == "resume" and await schedules.resume(name):
+            return Outcome(f"Resumed schedule {name}.")
+        if operation == "delete" and await schedules.delete(name):
+            return Outcome(f"Deleted schedule {name}.")
+        return Outcome(f"Nothing was changed: schedule {name} is already in that state or no longer exists.")
+
+    return Action(
+        verb=operation.capitalize(),
+        subject=f"schedule {name}",
+        description=_SCHEDULE_OPERATIONS[operation],
+        command=command_line(f"schedules {operation}", name, reason=reason),
+        run=run,
+        next_page=Link("/schedules"),
+        inputs=[Input("reason", "Reason")] if operation == "pause" else [],
+    )
+
+
+def _cancel_batch(form: Form) -> Action:
+    batch_id = form.integer("id")
+
+    async def run(store: AsyncStore) -> Outcome:
+        batch = await store.batch(batch_id)
+        if batch is None:
+            raise ValueError(f"batch {batch_id} does not exist")
+        return Outcome(f"Cancelled batch {batch_id} and deleted {pluralize(await batch.cancel(), 'job')}.")
+
+    return Action(
+        verb="Cancel batch",
+        subject=str(batch_id),
+        description="Deletes its pending jobs and its callback. Running jobs finish.",
+        command=command_line("batches cancel", batch_id, yes=True),
+        run=run,
+        next_page=Link("/batches"),
+    )
+
+
+ACTIONS: dict[str, Callable[[Form], Action]] = {
+    "cancel": _cancel,
+    "run-now": _run_now,
+    "redrive": _redrive,
+    "purge": _purge,
+    "pause": _pause,
+    "resume": _resume,
+    "configure": _configure,
+    "schedule": _schedule,
+    "batch": _cancel_batch,
+}

@@ -1,0 +1,162 @@
+"""The alerts at the top of the overview page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from rota import AsyncStore, DeadLetterFilter, Group, Schedule
+from rota.client.records import is_late
+from rota.core.formatting import format_duration, format_relative, pluralize
+from rota.core.rules import COUNT_LIMIT, GROUP_COUNT_LIMIT
+from rota.web.error_groups import QueueError, load_errors
+from rota.web.health import MAX_PAUSED_GROUPS, QueueHealth, StoreHealth
+from rota.web.series import LAST_HOUR
+from rota.web.status import Tone
+
+_MAX_ALERTS_PER_KIND = 3
+_MAX_SCHEDULES = 200
+_SHORT_PAUSE_SECONDS = 300
+
+
+class Alert(NamedTuple):
+    """A problem, and the page with its details."""
+
+    tone: Tone
+    title: str
+    detail: str
+    path: str
+    query: Mapping[str, Any] = {}
+
+
+async def load_alerts(store: AsyncStore, health: StoreHealth, now: float) -> list[Alert]:
+    """Find everything that needs attention, most urgent first."""
+    return [
+        *await _failing_jobs(store, health),
+        *await _dead_jobs(store, health, now),
+        *_missing_workers(health),
+        *_unknown_tasks(health),
+        *_collapse(list(_pauses(health, now)), "{} queues have paused jobs", "/queues"),
+        *_backlogs(health),
+        *_late_schedules(await store.schedules.list(limit=_MAX_SCHEDULES), health, now),
+    ]
+
+
+def _collapse(alerts: list[Alert], title: str, path: str) -> list[Alert]:
+    """Replace many alerts of the same kind with a summary."""
+    if len(alerts) <= _MAX_ALERTS_PER_KIND:
+        return alerts
+    first = alerts[0]
+    return [Alert(first.tone, title.format(len(alerts)), f"For example: {first.title}. {first.detail}", path)]
+
+
+async def _failing_jobs(store: AsyncStore, health: StoreHealth) -> list[Alert]:
+    queues = [queue.summary for queue in health.queues if queue.is_failing]
+    if not queues:
+        return []
+    worst = max(queues, key=lambda queue: queue.retrying)
+    report = await load_errors(store, [worst.name], retrying=True, limit=1)
+    if not worst.retrying or not report.errors:
+        title = f"Jobs in {worst.name} are failing"
+        return [Alert("danger", title, "See the job list for their errors.", "/jobs", {"queue": worst.name})]
+    jobs = pluralize(sum(queue.retrying for queue in queues), "job", worst.retrying >= COUNT_LIMIT)
+    return [Alert("danger", f"{jobs} failed and will be retried", _describe_error(report.errors[0]), "/failures")]
+
+
+async def _dead_jobs(store: AsyncStore, health: StoreHealth, now: float) -> list[Alert]:
+    queues = [queue.name for queue in health.queues if queue.summary.has_dead]
+    report = await load_errors(store, queues, DeadLetterFilter(since=now - LAST_HOUR.seconds), limit=1)
+    if not report.errors:
+        return []
+    title = f"{pluralize(report.jobs, 'job', report.capped)} dead-lettered in the last hour"
+    return [Alert("danger", title, _describe_error(report.errors[0]), "/failures", {"since": "1h"})]
+
+
+def _describe_error(error: QueueError) -> str:
+    text = f"{error.group.error}: {error.message}" if error.message else error.group.error
+    return f"Top error in {error.queue}: {text}" + (" (worker lost)" if error.worker_lost else "")
+
+
+def _missing_workers(health: StoreHealth) -> list[Alert]:
+    queues = [queue for queue in health.queues if queue.needs_worker]
+    if queues and not health.workers:
+        return [Alert("danger", "No workers are running", _describe_backlog(*queues), "/workers")]
+    alerts = [_queue_alert("danger", queue, "has no worker") for queue in queues]
+    return _collapse(alerts, "{} queues have no worker", "/queues")
+
+
+def _backlogs(health: StoreHealth) -> list[Alert]:
+    alerts = [_queue_alert("warning", queue, "is falling behind") for queue in health.queues if queue.is_falling_behind]
+    return _collapse(alerts, "{} queues are falling behind", "/queues")
+
+
+def _queue_alert(tone: Tone, queue: QueueHealth, problem: str, reason: str | None = None) -> Alert:
+    detail = _with_reason(_describe_backlog(queue), reason)
+    return Alert(tone, f"The {queue.name} queue {problem}", detail, "/queues/detail", {"queue": queue.name})
+
+
+def _describe_backlog(*queues: QueueHealth) -> str:
+    counts = [queue.summary.ready for queue in queues]
+    jobs = pluralize(sum(counts), "job", max(counts) >= COUNT_LIMIT)
+    latency = max(queue.latency for queue in queues)
+    return f"{jobs} waiting, the oldest for {format_duration(latency)}." if latency else f"{jobs} waiting."
+
+
+def _with_reason(detail: str, reason: str | None) -> str:
+    return f"{detail} Reason: {reason}" if reason else detail
+
+
+def _unknown_tasks(health: StoreHealth) -> list[Alert]:
+    tasks = {(queue, name or "") for worker in health.workers for queue, name in worker.unknown}
+    alerts = [
+        Alert(
+            "danger",
+            f"Unregistered task {name}" if name else f"No handler for unnamed jobs in {queue}",
+            "Restart the workers if the code is new, or list its module in App(modules=…).",
+            "/jobs",
+            {"queue": queue, "name": name or None},
+        )
+        for queue, name in sorted(tasks)
+    ]
+    return _collapse(alerts, "{} unregistered tasks", "/workers")
+
+
+def _pauses(health: StoreHealth, now: float) -> Iterator[Alert]:
+    def is_long(until: float | None) -> bool:
+        # Short pauses are routine: tasks request them when an API is throttling.
+        return until is None or until - now > _SHORT_PAUSE_SECONDS
+
+    for queue in health.queues:
+        summary = queue.summary
+        if summary.paused and summary.ready and is_long(summary.until):
+            yield _queue_alert("warning", queue, "is paused", summary.reason)
+        elif groups := [group for group in queue.paused_groups if is_long(group.until)]:
+            yield _paused_groups(queue.name, groups)
+
+
+def _paused_groups(queue: str, groups: Sequence[Group]) -> Alert:
+    first = min(groups, key=lambda group: group.since or 0)
+    if len(groups) > 1:
+        title = f"{pluralize(len(groups), 'group', len(groups) == MAX_PAUSED_GROUPS)} in {queue} are paused"
+        detail = _with_reason(f"The first was {first.name}.", first.reason)
+        return Alert("warning", title, detail, "/queues/groups", {"queue": queue, "paused": 1})
+    title = f"Group {first.name} in {queue} is paused"
+    detail = _with_reason(f"{pluralize(first.jobs, 'job', first.jobs >= GROUP_COUNT_LIMIT)} blocked.", first.reason)
+    return Alert("warning", title, detail, "/jobs", {"queue": queue, "group": first.name})
+
+
+def _late_schedules(schedules: Sequence[Schedule], health: StoreHealth, now: float) -> list[Alert]:
+    alerts = []
+    for schedule in schedules:
+        if not is_late(schedule, now):
+            continue
+        if not health.workers:
+            advice = "Schedules only fire while a worker is running."
+        elif schedule.declared:
+            advice = "No running worker declares it. If you removed it from the code, delete it here too."
+        else:
+            advice = "Check the worker logs."
+        title = f"Schedule {schedule.name} is overdue"
+        detail = f"It was due {format_relative(schedule.next_at, now)}. {advice}"
+        alerts.append(Alert("warning", title, detail, "/schedules/detail", {"name": schedule.name}))
+    return _collapse(alerts, "{} schedules are overdue", "/schedules")

@@ -1,0 +1,170 @@
+"""What a view receives and what it returns."""
+
+from __future__ import annotations
+
+import inspect
+import re
+import time
+from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, TypeVar
+from urllib.parse import quote, urlencode
+
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+
+from rota import App, AsyncStore
+from rota.core import validation
+from rota.tasks.binding import Binding
+from rota.web.cache import QueryCache
+from rota.web.payloads import Redact
+from rota.web.security import Authorize
+from rota.web.series import TIME_RANGES, TimeRange
+
+T = TypeVar("T")
+
+PAGE_SIZE = 50
+
+
+@dataclass(frozen=True)
+class Dashboard:
+    """The configuration and state that all requests share."""
+
+    app: App
+    authorize: Authorize
+    redact: Redact | None
+    cache: QueryCache = field(default_factory=QueryCache)
+
+    @property
+    def binding(self) -> Binding:
+        """The app's current store, which may not be open yet."""
+        return self.app._registry.binding  # noqa: SLF001 (error pages name the store without opening it)
+
+
+@dataclass(frozen=True)
+class Page:
+    """A template and the values to render it with."""
+
+    template: str
+    title: str
+    values: Mapping[str, Any] = field(default_factory=dict)
+    auto_refresh: bool = True
+    status: int = 200
+
+
+class Context:
+    """A request, with access to the store, the query parameters and the user's permissions."""
+
+    def __init__(self, dashboard: Dashboard, request: Request) -> None:
+        self.dashboard = dashboard
+        self.request = request
+        self._prefix: str = request.scope.get("root_path", "")
+        self.path: str = request.scope["path"].removeprefix(self._prefix) or "/"
+
+    @cached_property
+    def store(self) -> AsyncStore:
+        """The open store."""
+        return self.dashboard.binding.store.as_async()
+
+    @cached_property
+    def now(self) -> float:
+        """The store's time in POSIX seconds, fixed for the whole page."""
+        store = self.dashboard.binding.opened
+        return time.time() if store is None else store.now()
+
+    async def cached(self, key: Hashable, query: Callable[[], Awaitable[T]]) -> T:
+        """Run a query through the cache, and set `now` to the time of its result."""
+
+        async def timestamped() -> tuple[float, T]:
+            return self.now, await query()
+
+        self.now, result = await self.dashboard.cache.get(key, timestamped)
+        return result
+
+    # Query parameters. An empty parameter counts as missing, and an invalid one results in a 400 response.
+
+    def text(self, parameter: str) -> str | None:
+        """Read free text."""
+        value = self.request.query_params.get(parameter, "")
+        if "\0" in value:
+            raise HTTPException(400, f"Invalid URL: {parameter} must not contain control characters.")
+        return value or None
+
+    def name(self, parameter: str) -> str | None:
+        """Read the name of a queue, group, task or schedule."""
+        try:
+            return validation.optional_name(self.text(parameter), parameter)
+        except ValueError as error:
+            raise HTTPException(400, f"Invalid URL: {error}.") from None
+
+    def required_name(self, parameter: str) -> str:
+        """Read a name that must be present."""
+        if name := self.name(parameter):
+            return name
+        raise HTTPException(400, f"Invalid URL: {parameter} is required.")
+
+    def integers(self, parameter: str) -> list[int]:
+        """Read a repeatable, non-negative integer."""
+        values = [value for value in self.request.query_params.getlist(parameter) if value]
+        for value in values:
+            if not re.fullmatch(r"[0-9]{1,18}", value):
+                raise HTTPException(400, f"Invalid URL: {parameter} must be an integer, got {value!r}.")
+        return [int(value) for value in values]
+
+    def integer(self, parameter: str) -> int | None:
+        """Read a non-negative integer."""
+        return next(iter(self.integers(parameter)), None)
+
+    def choice(self, parameter: str, choices: Collection[str]) -> str | None:
+        """Read one of a fixed set of values."""
+        value = self.text(parameter)
+        if value is not None and value not in choices:
+            raise HTTPException(400, f"Invalid URL: {parameter} must be one of {', '.join(choices)}, got {value!r}.")
+        return value
+
+    @property
+    def time_range(self) -> TimeRange:
+        """The range selected for charts and metrics."""
+        return TIME_RANGES[self.choice("range", TIME_RANGES) or "1h"]
+
+    @property
+    def failed_since(self) -> float | None:
+        """The start of the range selected for failures, if any."""
+        since = self.choice("since", TIME_RANGES)
+        return None if since is None else self.now - TIME_RANGES[since].seconds
+
+    # URLs
+
+    def url(self, path: str, /, **query: Any) -> str:
+        """Build a URL under the mount prefix, omitting parameters that are `None`."""
+        parameters = {name: value for name, value in query.items() if value is not None}
+        url = self._prefix + quote(path)
+        return f"{url}?{urlencode(parameters, doseq=True, quote_via=quote)}" if parameters else url
+
+    def current_url(self, **changes: Any) -> str:
+        """Build this page's URL with some parameters replaced."""
+        query = self.request.query_params
+        return self.url(self.path, **{name: query.getlist(name) for name in query} | changes)
+
+    # The user
+
+    @property
+    def user(self) -> str:
+        """The name set by Starlette's authentication middleware, or else the client's address."""
+        user, client = self.request.scope.get("user"), self.request.client
+        return getattr(user, "display_name", "") or (client.host if client else "unknown")
+
+    async def is_allowed(self, action: str) -> bool:
+        """Ask the `authorize` callback whether the user may perform an action."""
+        allowed: Any = self.dashboard.authorize(self.request, action)
+        if inspect.isawaitable(allowed):
+            allowed = await allowed
+        # A login redirect or an anonymous user object is truthy, and must not grant access.
+        if allowed and allowed is not True:
+            raise TypeError(f"authorize must return True or False, got {allowed!r:.80}")
+        return bool(allowed)
+
+    async def allowed(self, *actions: str) -> set[str]:
+        """Return those of the actions that the user may perform."""
+        return {action for action in actions if await self.is_allowed(action)}

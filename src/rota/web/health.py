@@ -1,0 +1,141 @@
+"""Queue health: throughput, backlog trend and status."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import dropwhile
+
+from rota import AsyncStore, Group, MetricPoint, QueueOverview, WorkerRecord
+from rota.core.formatting import format_duration, pluralize
+from rota.core.rules import COUNT_LIMIT
+from rota.web.series import LAST_HOUR, Series
+from rota.web.status import Status
+
+MAX_PAUSED_GROUPS = 100
+
+_RECENT_MINUTES = 6  # Five full minutes and the current one.
+_WORKER_RESTART_SECONDS = 10
+_HIGH_LATENCY_SECONDS = 300
+_MAX_ROUTINE_RETRIES = 10
+
+
+@dataclass(frozen=True)
+class QueueHealth:
+    """A queue's current state and its last hour of metrics."""
+
+    summary: QueueOverview
+    series: Series
+    workers: int
+    paused_groups: Sequence[Group]
+    """Only groups that have jobs."""
+    now: float
+
+    @property
+    def name(self) -> str:
+        """The queue name."""
+        return self.summary.name
+
+    @property
+    def latency(self) -> float:
+        """How long the oldest ready job has been waiting, in seconds."""
+        return self.summary.oldest_ready_age or 0
+
+    @property
+    def jobs_per_minute(self) -> float:
+        """The recent success rate. Leading idle minutes are ignored, since the queue may have just started."""
+        counts = list(dropwhile(lambda count: count == 0, self.series.succeeded[-_RECENT_MINUTES:]))
+        return sum(counts) / max(len(counts) - 1 + self.now % 60 / 60, 1)
+
+    @property
+    def needs_worker(self) -> bool:
+        """Whether jobs are waiting because no worker serves the queue."""
+        is_served = self.workers or self.summary.running
+        return not is_served and not self.summary.paused and self.latency >= _WORKER_RESTART_SECONDS
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether there are more retries than the few that are routine in a working queue."""
+        succeeded = sum(self.series.succeeded[-_RECENT_MINUTES:])
+        if self.summary.retrying:
+            return self.summary.retrying >= min(succeeded, _MAX_ROUTINE_RETRIES)
+        # With a short backoff, failed jobs are ready again at once and only show up in the metrics.
+        has_jobs = bool(self.summary.ready or self.summary.running)
+        return has_jobs and not succeeded and any(self.series.retried[-_RECENT_MINUTES:])
+
+    @property
+    def is_falling_behind(self) -> bool:
+        """Whether latency is high and the backlog is growing, although workers are processing it."""
+        samples = self._backlog_samples()
+        is_growing = bool(samples) and self.summary.ready > samples[0][1]
+        return is_growing and self.latency > _HIGH_LATENCY_SECONDS and not (self.summary.paused or self.needs_worker)
+
+    @property
+    def empty_in(self) -> str | None:
+        """The estimated time to drain the backlog, or `None` unless it is shrinking.
+
+        Dividing the backlog by the throughput would be wrong: it ignores arrivals, and jobs that cannot start.
+        """
+        summary, samples = self.summary, self._backlog_samples()
+        is_blocked = summary.paused or self.paused_groups or not self.workers or summary.oldest_ready_age is None
+        if is_blocked or not samples or not any(self.series.succeeded[-2:]):
+            return None
+        if any(summary.ready >= earlier for _, earlier in samples):
+            return None
+        sampled_at, earlier = samples[0]
+        estimate = format_duration(max(summary.ready * (self.now - sampled_at) / (earlier - summary.ready), 1))
+        return f"<{estimate}" if earlier >= COUNT_LIMIT else estimate
+
+    @property
+    def problem(self) -> Status | None:
+        """The most important thing that is wrong with the queue, if any."""
+        if self.summary.paused:
+            return Status("Paused", "warning")
+        if self.needs_worker:
+            return Status("No worker", "danger")
+        if self.is_failing:
+            return Status("Failing", "danger")
+        if count := len(self.paused_groups):
+            return Status(pluralize(count, "paused group", count == MAX_PAUSED_GROUPS), "warning")
+        return Status("Falling behind", "warning") if self.is_falling_behind else None
+
+    def _backlog_samples(self) -> list[tuple[float, int]]:
+        """Return `(time, ready jobs)` for the recent full minutes, oldest first."""
+        recent = slice(-_RECENT_MINUTES, -1)
+        samples = zip(self.series.times[recent], self.series.ready[recent], strict=True)
+        return [(at, ready) for at, ready in samples if ready is not None]
+
+
+@dataclass(frozen=True)
+class StoreHealth:
+    """Every queue's health, the live workers, and the last hour of metrics across all queues."""
+
+    queues: Sequence[QueueHealth]
+    workers: Sequence[WorkerRecord]
+    series: Series
+
+
+async def load_health(store: AsyncStore, now: float) -> StoreHealth:
+    """Read the health of all queues, sorted by name."""
+    workers = [worker for worker in await store.workers() if not worker.lost]
+    worker_counts = Counter(name for worker in workers for name in worker.queues)
+    points = await store.metrics()
+    points_by_queue = defaultdict[str, list[MetricPoint]](list)
+    for point in points:
+        points_by_queue[point.queue].append(point)
+
+    queues = []
+    for summary in await store.overview():
+        groups = []
+        if summary.has_paused_groups:
+            groups = await store.queue(summary.name).groups(paused=True, limit=MAX_PAUSED_GROUPS)
+        series = Series(points_by_queue[summary.name], LAST_HOUR, now)
+        groups = [group for group in groups if group.jobs]
+        queues.append(QueueHealth(summary, series, worker_counts[summary.name], groups, now))
+    return StoreHealth(queues, workers, Series(points, LAST_HOUR, now))
+
+
+async def has_worker(store: AsyncStore, queue: str) -> bool:
+    """Return whether a live worker serves a queue."""
+    return any(queue in worker.queues and not worker.lost for worker in await store.workers())

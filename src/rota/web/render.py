@@ -1,0 +1,77 @@
+"""The Jinja environment, and the values that every template receives."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from jinja2 import Environment, PackageLoader, StrictUndefined
+from starlette.responses import HTMLResponse, Response
+
+from rota.client.records import is_late
+from rota.client.session import DEFAULT_URL
+from rota.core import formatting, rules
+from rota.core.redaction import place_of
+from rota.web import charts
+from rota.web.context import Context, Page
+from rota.web.flash import clear_flash, get_flash
+from rota.web.series import TIME_RANGES
+from rota.web.status import blocking_dead_job, job_status
+
+
+def _format_rate(rate: float) -> str:
+    if 0 < rate < 0.1:
+        return "<0.1"
+    return f"{round(rate, 1):g}" if rate < 10 else formatting.format_count(rate)
+
+
+def _format_capped(count: int) -> str:
+    return formatting.format_count(count, capped=count >= rules.COUNT_LIMIT)
+
+
+_environment = Environment(
+    loader=PackageLoader("rota.web"), autoescape=True, undefined=StrictUndefined, trim_blocks=True, lstrip_blocks=True
+)
+_environment.filters.update(
+    number=formatting.format_count,
+    capped=_format_capped,
+    pluralize=formatting.pluralize,
+    duration=formatting.format_duration,
+    percent=formatting.format_percent,
+    rate=_format_rate,
+)
+_environment.globals.update(
+    DEFAULT_URL=DEFAULT_URL,
+    GROUP_COUNT_LIMIT=rules.GROUP_COUNT_LIMIT,
+    TIME_RANGES=TIME_RANGES,
+    bar_chart=charts.bar_chart,
+    blocking_dead_job=blocking_dead_job,
+    is_late=is_late,
+    job_status=job_status,
+)
+
+
+def render(context: Context, page: Page) -> Response:
+    """Render a full page, or only its main content for an auto-refresh."""
+    is_refresh = "hx-request" in context.request.headers
+    flash = None if is_refresh else get_flash(context)
+    store_url = str(context.dashboard.binding)
+    html = _environment.get_template(page.template).render(
+        page.values,
+        layout="fragment.html" if is_refresh else "base.html",
+        page=page,
+        path=context.path,
+        query=context.request.query_params,
+        flash=flash,
+        url=context.url,
+        current_url=context.current_url,
+        now=context.now,
+        time=partial(formatting.format_time, now=context.now),
+        relative=partial(formatting.format_relative, now=context.now),
+        store_url=store_url,
+        store_location=place_of(store_url),
+    )
+    # Payloads can contain lone surrogates, which UTF-8 cannot encode.
+    response = HTMLResponse(html.encode(errors="backslashreplace"), page.status)
+    if flash:
+        clear_flash(context, response)
+    return response

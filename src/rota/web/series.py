@@ -1,0 +1,64 @@
+"""Time ranges, and metrics arranged as gap-free time series."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from rota import MetricPoint
+
+
+class TimeRange(NamedTuple):
+    """An option of the range selector. `step` is the length of one interval in seconds."""
+
+    label: str
+    seconds: int
+    step: int
+
+    @property
+    def minutes(self) -> int:
+        """The length of the range, for `store.metrics`."""
+        return self.seconds // 60
+
+
+LAST_HOUR = TimeRange("1 hour", 3_600, step=60)
+TIME_RANGES = {
+    "1h": LAST_HOUR,
+    "1d": TimeRange("24 hours", 86_400, step=3_600),
+    "7d": TimeRange("7 days", 604_800, step=3_600),
+}
+
+
+class Series:
+    """Metric points combined by interval. Every list is ordered oldest first, and ends with the current interval."""
+
+    def __init__(self, points: Iterable[MetricPoint], time_range: TimeRange, now: float) -> None:
+        self.step = time_range.step
+        length = time_range.seconds // self.step
+        start = (now // self.step - length + 1) * self.step
+        self.times = [start + index * self.step for index in range(length)]
+        self.succeeded = [0] * length
+        self.retried = [0] * length
+        self.dead = [0] * length
+        self.ready: list[int | None] = [None] * length
+        self.p95: list[float | None] = [None] * length
+        for point in points:
+            index = int((point.at - start) // self.step)
+            if 0 <= index < length:
+                self.succeeded[index] += point.done
+                self.retried[index] += point.retried
+                self.dead[index] += point.failed
+                # These two are only meaningful in the series of a single queue or task.
+                self.ready[index] = point.ready
+                self.p95[index] = point.p95
+
+    @property
+    def outcomes(self) -> dict[str, list[int]]:
+        """The layers of a throughput chart, from the bottom up."""
+        return {"dead": self.dead, "retried": self.retried, "succeeded": self.succeeded}
+
+    @property
+    def failure_rate(self) -> float:
+        """The fraction of attempts that failed."""
+        failed = sum(self.retried) + sum(self.dead)
+        return failed / (failed + sum(self.succeeded)) if failed else 0

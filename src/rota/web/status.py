@@ -1,0 +1,49 @@
+"""Short descriptions of a job's state."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from rota import Explanation, JobRecord
+from rota.core import rules, tracebacks
+
+Tone = Literal["neutral", "info", "success", "warning", "danger"]
+
+
+class Status(NamedTuple):
+    """A status badge, with an optional explanation and the time that it refers to."""
+
+    label: str
+    tone: Tone
+    detail: str | None = None
+    at: float | None = None
+
+
+def job_status(job: JobRecord, now: float) -> Status:
+    """Summarize a job without further queries."""
+    if job.state == "done":
+        return Status("Done", "success", at=job.done_at)
+    if job.state == "dead":
+        detail = _error_line(job.last_error or job.reason)
+        return Status("Dead", "danger", f"Worker lost: {job.reason}" if job.worker_lost else detail, job.died_at)
+    if job.state == "processing":
+        if job.claim_expires_at is not None and job.claim_expires_at < now:
+            return Status("Lease expired", "warning", job.worker_id, job.claim_expires_at)
+        return Status("Running", "info", job.worker_id, job.claimed_at)
+    if job.attempts:
+        return Status("Retrying", "warning", _error_line(job.last_error), job.run_at)
+    if job.run_at > now:
+        return Status("Scheduled", "neutral", at=job.run_at)
+    # Not "Ready", because its group or a limit may be blocking it.
+    return Status("Pending", "neutral", at=max(job.run_at, job.enqueued_at))
+
+
+def blocking_dead_job(explanation: Explanation) -> int | None:
+    """Return the ID of the job whose death paused a group, if it is still in the dead-letter queue."""
+    match = rules.DIED.search(explanation.reason)
+    return int(match[1]) if match and int(match[1]) in explanation.jobs else None
+
+
+def _error_line(error: str | None) -> str:
+    _, exception = tracebacks.split_error(error or "")
+    return exception.partition("\n")[0]

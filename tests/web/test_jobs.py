@@ -1,0 +1,169 @@
+"""The job list, the job page and redaction."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+import pytest
+
+import rota
+from rota import JobSpec
+from rota.testing import ManualClock
+
+from .conftest import Client
+
+MAILS = "/jobs?queue=mails"
+
+
+@pytest.mark.parametrize(("query", "label"), [("", "Next page"), ("&search=order", "Continue search")])
+@pytest.mark.parametrize("order", ["newest", "oldest"])
+def test_pagination(client: Client, store: rota.Store, order: str, query: str, label: str) -> None:
+    ids = store.queue("mails").enqueue_many({"order": number} for number in range(120))
+    url, pages = f"{MAILS}&order={order}{query}", []
+    while url:
+        pages.append(client.job_ids(url))
+        url = client.link(url, label)
+
+    ids = sorted(ids, reverse=order == "newest")
+    assert pages == [ids[:50], ids[50:100], ids[100:]]
+
+
+def test_tabs_and_filters(client: Client, store: rota.Store, clock: ManualClock) -> None:
+    queue = store.queue("mails")
+    dead = queue.enqueue(1, group="acme")
+    queue.claim_one().fail("KeyError: 'vat_id'")
+    clock.advance(7_200)
+    retrying = queue.enqueue({"city": "Köln", "floor": 3})
+    queue.claim_one().retry("timeout", delay=60)
+    scheduled = queue.enqueue(3, name="greet", delay=60)
+
+    for query, ids in {
+        "state=pending": [scheduled, retrying],
+        "state=scheduled": [scheduled],
+        "state=retrying": [retrying],
+        "state=dead": [dead],
+        "group=acme": [dead],
+        "name=greet": [scheduled],
+        "error=KeyError&since=1d": [dead],
+        "error=OSError": [],
+        "since=1h": [],
+        f"cause={queue.failures()[0].cause}": [dead],
+        "search=KÖLN": [retrying],
+        "search=floor%3D3": [retrying],
+    }.items():
+        assert client.job_ids(f"{MAILS}&{query}") == ids, query
+    assert 'city="Köln", floor=3 Retrying timeout 1 / 3 in 60s' in client.text(MAILS)
+
+
+def test_search_is_bounded_and_can_be_continued(client: Client, store: rota.Store) -> None:
+    needle, *_ = store.queue("mails").enqueue_many(["needle", *range(1_000)])
+    url = f"{MAILS}&search=needle"
+
+    assert "No matches so far" in client.text(url)
+    assert client.job_ids(client.link(url, "Continue search")) == [needle]
+
+
+@pytest.mark.parametrize("query", ["name=greet", "search=1", "state=scheduled"])
+def test_filtered_list_does_not_offer_to_delete_all(client: Client, store: rota.Store, query: str) -> None:
+    store.queue("mails").enqueue(1, name="greet", delay=60)
+
+    assert "Delete all" in client.text(MAILS)
+    assert "Delete all" not in client.text(f"{MAILS}&{query}")
+
+
+def test_list_truncates_long_text(client: Client, store: rota.Store) -> None:
+    job_id = store.queue("mails").enqueue("y" * 60_000)
+    store.queue("mails").claim_one().fail("x" * 60_000)
+
+    assert len(client.text(MAILS)) < 1_000
+    assert "x" * 60_000 in client.text(f"/jobs/{job_id}")
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_dead_job_says_whether_its_worker_was_lost(
+    client: Client, store: rota.Store, clock: ManualClock, is_lost: bool
+) -> None:
+    queue = store.queue("mails", max_attempts=2, visibility=10)
+    job_id = queue.enqueue(1)
+    queue.claim_one().retry("timeout", delay=0)
+    job = queue.claim_one()
+    if not is_lost:
+        job.retry("timeout")
+    clock.advance(11)
+    assert queue.claim_one() is None
+
+    for url in ("/", "/failures", MAILS, f"/jobs/{job_id}"):
+        assert bool(re.search("worker (was )?lost", client.text(url).lower())) == is_lost, url
+
+
+def test_job_page_explains_why_it_is_not_running(client: Client, store: rota.Store) -> None:
+    queue = store.queue("images", max_running_per_group=1)
+    first, second = queue.enqueue_many([JobSpec(1, group="acme", name="resize")] * 2)
+    job = queue.claim_one("blue-3")
+
+    assert "This job is running on blue-3." in client.text(f"/jobs/{first}")
+    assert f"already runs 1 of 1 jobs. Blocked by resize #{first} on blue-3" in client.text(f"/jobs/{second}")
+
+    job.retry('Traceback (most recent call last):\n  File "/srv/shop/images.py", line 58, in resize\nOSError: cut', 60)
+    assert "waiting for its next attempt. It can run in 60s" in client.text(f"/jobs/{first}")
+    assert "OSError: cut 22:14:00 · 0s on blue-3 · resize, shop/images.py:58" in client.text(f"/jobs/{first}")
+
+
+def test_paused_group_points_to_its_dead_job(client: Client, store: rota.Store) -> None:
+    queue = store.queue("mails", on_dead="pause")
+    first, second = queue.enqueue_many([JobSpec(1, group="acme")] * 2)
+    queue.claim_one().fail()
+    urls = (f"{MAILS}&group=acme", f"/jobs/{second}")
+
+    assert "Pending Group paused" in client.text(MAILS)
+    assert all(f"Retry job {first}" in client.text(url) and client.link(url, "Resume group") for url in urls)
+    queue.purge("dead")
+    assert not any("Retry job" in client.text(url) for url in urls)
+
+
+def test_redriven_job_keeps_its_earlier_failures(client: Client, store: rota.Store) -> None:
+    queue = store.queue("mails")
+    job_id = queue.enqueue(1)
+    queue.claim_one().fail("KeyError: 43")
+    queue.redrive([job_id])
+
+    page = client.text(f"/jobs/{job_id}")
+    assert "The mails queue has no worker" in page
+    assert "before the redrive KeyError: 43" in page
+
+
+def test_redact_governs_every_page_and_the_search(make_client: Callable[..., Client], store: rota.Store) -> None:
+    queue = store.queue("mails", keep_done=60)
+    job_id = queue.enqueue({"token": "hunter2", "order": 42})
+    queue.claim_one().ack("used hunter2")
+    store.schedules.put("daily", "@daily", JobSpec("hunter2"))
+    plain, redacted = make_client(), make_client(redact=lambda job: {"order": job.payload["order"]})
+
+    for url in (MAILS, f"/jobs/{job_id}", "/schedules/detail?name=daily"):
+        assert "hunter2" in plain.get(url).text
+        assert "hunter2" not in redacted.get(url).text
+    assert plain.job_ids(f"{MAILS}&search=hunter") == redacted.job_ids(f"{MAILS}&search=42") == [job_id]
+    assert redacted.job_ids(f"{MAILS}&search=hunter") == []
+
+
+def test_failing_redact_hides_arguments_and_logs_once(
+    make_client: Callable[..., Client], store: rota.Store, caplog: pytest.LogCaptureFixture
+) -> None:
+    store.queue("mails").enqueue_many(["hunter2"] * 3)
+
+    page = make_client(redact=lambda job: job.payload["order"]).text(MAILS)
+
+    assert "redact failed" in page
+    assert "hunter2" not in page
+    assert len([record for record in caplog.records if record.exc_info]) == 1
+
+
+@pytest.mark.parametrize(("value", "text"), [({(1, 2): 3}, "(1, 2)"), ("\ud800", "\\ud800")], ids=["key", "surrogate"])
+def test_unusual_values_are_displayed(
+    make_client: Callable[..., Client], store: rota.Store, value: object, text: str
+) -> None:
+    job_id = store.queue("mails").enqueue(1)
+
+    for url in (MAILS, f"/jobs/{job_id}"):
+        assert text in make_client(redact=lambda job: value).text(url)

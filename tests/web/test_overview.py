@@ -1,0 +1,193 @@
+"""Alerts and queue health."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+import pytest
+
+import rota
+from rota import JobSpec
+from rota.testing import ManualClock
+from support.dashboard import Shop, report
+
+from .conftest import Client
+
+
+def test_empty_store_shows_how_to_start(read: Callable[[str], str]) -> None:
+    assert 'rota.App("memory://")' in read("/")
+
+
+def test_busy_queue_is_listed_while_empty(read: Callable[[str], str], store: rota.Store) -> None:
+    report(store, "mails", 6_325)
+
+    assert "No alerts Succeeded 6,325" in read("/")
+    for url in ("/", "/queues", "/jobs", "/failures"):
+        assert "mails" in read(url)
+
+
+@pytest.mark.parametrize("earlier_successes", [0, 100_000])
+def test_outage_is_reported_while_jobs_are_retrying(
+    read: Callable[[str], str], store: rota.Store, earlier_successes: int
+) -> None:
+    queue = store.queue("mails", max_attempts=20, backoff=600)
+    queue.enqueue_many(range(500))
+    for job in queue.claim_batch("blue-1", 500):
+        job.retry(ConnectionError("SMTP is down"))
+    report(store, "mails", earlier_successes)
+
+    assert "500 jobs failed and will be retried Top error in mails: ConnectionError: SMTP is down" in read("/")
+    assert "Retrying 500 jobs in 1 error group" in read("/failures")
+    assert "ConnectionError SMTP is down" in read("/failures")
+
+
+def test_outage_without_backoff_is_reported(read: Callable[[str], str], store: rota.Store) -> None:
+    store.queue("mails").enqueue(1)
+    report(store, "mails", retried=40)
+
+    assert "Jobs in mails are failing" in read("/")
+
+
+def test_occasional_retry_raises_no_alert(read: Callable[[str], str], store: rota.Store) -> None:
+    store.queue("mails").enqueue(1)
+    store.queue("mails").claim_one().retry("timeout", delay=60)
+    assert "1 job failed" in read("/")
+
+    report(store, "mails", 100)
+    assert "No alerts" in read("/")
+
+
+def test_dead_job_alert_ends_after_an_hour_or_a_redrive(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
+    queue = store.queue("mails")
+    for _ in range(2):
+        clock.advance(3_000)
+        job_id = queue.enqueue(1)
+        queue.claim_one().fail("timeout")
+
+    assert "2 jobs dead-lettered in the last hour Top error in mails: timeout" in read("/")
+    clock.advance(601)
+    assert "1 job dead-lettered" in read("/")
+    queue.redrive([job_id])
+    assert "dead-lettered" not in read("/")
+
+
+def test_missing_workers(read: Callable[[str], str], store: rota.Store, clock: ManualClock) -> None:
+    for name in "abcd":
+        store.queue(name).enqueue(1)
+    assert "No alerts" in read("/")
+    clock.advance(10)
+    assert "No workers are running 4 jobs waiting, the oldest for 10s." in read("/")
+    report(store, "other")
+    assert "4 queues have no worker" in read("/")
+    report(store, "a")
+    assert re.findall(r"The (\w) queue has no worker", read("/")) == ["b", "c", "d"]
+
+
+def test_unregistered_tasks(read: Callable[[str], str], store: rota.Store) -> None:
+    report(store, "mails", unknown=[("mails", "shop.refund"), ("mails", None)])
+
+    assert "Unregistered task shop.refund" in read("/")
+    assert "No handler for unnamed jobs in mails" in read("/")
+
+
+def test_only_long_pauses_that_block_jobs_raise_alerts(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
+    queue = store.queue("mails")
+    queue.enqueue_many(JobSpec(1, group=group) for group in "abc")
+    queue.pause("c", until=clock.now() + 300)
+    store.queue("empty").pause()
+    assert "No alerts" in read("/")
+    queue.pause("a", reason="unpaid")
+    assert "Group a in mails is paused 1 job blocked. Reason: unpaid" in read("/")
+    queue.pause("b")
+    assert "2 groups in mails are paused" in read("/")
+    queue.pause()
+    assert "The mails queue is paused 3 jobs waiting" in read("/")
+
+
+def test_overdue_schedule(read: Callable[[str], str], store: rota.Store, clock: ManualClock) -> None:
+    store.schedules.put("poll", 60, JobSpec(1), declared=True)
+    clock.advance(600)
+    assert "Schedules only fire while a worker is running" in read("/")
+    report(store, "default")
+    assert "Schedule poll is overdue It was due 9m ago. No running worker declares it" in read("/")
+    store.schedules.pause("poll")
+    assert "No alerts" in read("/")
+
+
+def test_alerts_are_ordered_by_urgency_and_counted_in_the_title(
+    client: Client, store: rota.Store, clock: ManualClock
+) -> None:
+    Shop(store)
+    clock.advance(20)
+    page = client.get("/").text
+
+    assert "<title>Overview (4 alerts)" in page
+    assert page.index("dead-lettered") < page.index("has no worker") < page.index("is paused")
+
+
+def test_queues_with_problems_or_old_jobs_come_first(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
+    store.queue("q-old").enqueue(1)
+    clock.advance(100)
+    report(store, "q-old")
+    for number in range(30):
+        store.queue(f"q-{number:02}").enqueue(1)
+    store.queue("q-paused").pause()
+
+    assert re.findall(r"q-(\w+)", read("/")) == ["paused", "old", *(f"{number:02}" for number in range(18))]
+    assert "View all 32 queues" in read("/")
+
+
+def work(store: rota.Store, clock: ManualClock, *, minutes: int, arrivals: int) -> None:
+    """Process ten jobs per minute."""
+    queue = store.queue("mails")
+    for _ in range(minutes):
+        clock.advance(60)
+        queue.enqueue_many(range(arrivals))
+        report(store, "mails", queue.ack_batch(queue.claim_batch("blue-1", 10), "blue-1"))
+
+
+def empty_in(make_client: Callable[..., Client]) -> str:
+    return re.findall(r'data-label="Empty in">([^<]*)', make_client().get("/queues").text)[0]
+
+
+@pytest.mark.parametrize(("arrivals", "estimate"), [(0, "4m"), (5, "14m"), (10, "–"), (15, "–")])
+def test_estimate_follows_the_backlog_trend(
+    make_client: Callable[..., Client],
+    read: Callable[[str], str],
+    store: rota.Store,
+    clock: ManualClock,
+    arrivals: int,
+    estimate: str,
+) -> None:
+    store.queue("mails").enqueue_many(range(100))
+    work(store, clock, minutes=6, arrivals=arrivals)
+
+    assert empty_in(make_client) == estimate
+    assert ("The mails queue is falling behind" in read("/")) == (arrivals > 10)
+
+
+@pytest.mark.parametrize("blocker", ["paused queue", "paused group", "no worker", "stalled worker"])
+def test_blocked_queue_has_no_estimate(
+    make_client: Callable[..., Client], store: rota.Store, clock: ManualClock, blocker: str
+) -> None:
+    queue = store.queue("mails")
+    queue.enqueue_many(JobSpec(number, group=f"tenant-{number % 2}") for number in range(34))
+    work(store, clock, minutes=3, arrivals=0)
+    assert empty_in(make_client) == "24s"
+
+    if blocker.startswith("paused"):
+        queue.pause("tenant-0" if blocker == "paused group" else None)
+    elif blocker == "no worker":
+        clock.advance(31)
+    else:
+        clock.advance(60)
+        report(store, "mails")
+
+    assert empty_in(make_client) == "–"
