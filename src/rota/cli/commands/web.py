@@ -39,8 +39,8 @@ def web(ctx: CliContext, host: str, port: int, changes: bool | None, root_path: 
     import uvicorn
 
     from rota.web import app as create_dashboard
-    from rota.web.proxies import behind
-    from rota.web.security import SignIn, is_loopback
+    from rota.web.proxy import with_prefix
+    from rota.web.security import TokenAuth, is_loopback
 
     token, is_local = os.environ.get("ROTA_WEB_TOKEN"), is_loopback(host)
     if not (token or is_local or sys.stdout.isatty()):
@@ -50,15 +50,15 @@ def web(ctx: CliContext, host: str, port: int, changes: bool | None, root_path: 
         )
     with closing(_create_app(ctx)) as app, _listen(host, port) as listener:
         port = listener.getsockname()[1]
-        auth = SignIn(
+        auth = TokenAuth(
             port=port,
-            changes=is_local if changes is None else changes,
+            read_only=not (is_local if changes is None else changes),
             token=token,
             # Remote users share the token, so the audit log identifies them by address instead.
             user=current_user() if is_local else None,
         )
         prefix = f"/{(root_path or '').strip('/')}".rstrip("/")
-        dashboard = behind(prefix, auth.protect(create_dashboard(app, authorize=auth.authorize)))
+        dashboard = with_prefix(prefix, auth.protect(create_dashboard(app, authorize=auth.authorize)))
         address = f"[{host}]" if ":" in host else host
         output.echo(f"http://{address}:{port}{prefix}/?token={'$ROTA_WEB_TOKEN' if token else auth.token}", fg="cyan")
         # The access log would record the token.
