@@ -134,19 +134,21 @@ def _run_with_reloader(args: list[str], grace: float) -> int:
         directory, watch_filter=watchfiles.PythonFilter(), rust_timeout=_WATCH_TIMEOUT_MS, yield_on_timeout=True
     )
     next(watcher)  # Start watching before the worker reads any file.
+    has_reloaded = False
     with Supervisor(stop_timeout=grace + _CLEANUP_SECONDS) as supervisor:
         supervisor.start("worker", *args)
         for changes in watcher:
             child = supervisor.children.get("worker")
             status = None if child is None else child.poll()
             if changes:
+                has_reloaded = True
                 _, path = min(changes)
                 output.info(f"{os.path.relpath(path)} changed, reloading.")
             if changes or status is not None:
                 supervisor.stop_all()
             if supervisor.received_signal:
                 break
-            if status == ExitCode.USAGE:
+            if status == ExitCode.USAGE and not has_reloaded:  # The command line is wrong, rather than an edit.
                 return status
             if changes or status == ExitCode.OK:  # A clean exit means that the worker was recycled.
                 supervisor.start("worker", *args)

@@ -1,11 +1,13 @@
-"""`rota copy`, `rota export` and `rota import`."""
+"""`rota copy`, `export` and `import`."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import rota
-from cli.conftest import Cli, Shell
+from rota.cli.errors import ExitCode
+from support.cli import Cli, Shell, Terminal
 
 
 def test_copy_warns_against_restarting_the_source(cli: Cli, store: rota.Store, tmp_path: Path) -> None:
@@ -14,7 +16,7 @@ def test_copy_warns_against_restarting_the_source(cli: Cli, store: rota.Store, t
 
     result = cli.ok("copy", "--to", target)
 
-    assert result.out == f"copied 3 jobs to {target}\n"
+    assert result.out == f"Copied 3 jobs to {target}.\n"
     assert "Do not restart workers" in result.err
     assert store.audit_log() == []
     with rota.open(target) as copied:
@@ -30,7 +32,7 @@ def test_export_can_be_piped_into_import(cli: Cli, store: rota.Store, shell: She
     result = shell.run("--url", "sqlite:///new.db", "import", "--json", stdin=cli.ok("export").out)
 
     assert result.json["imported"]["job"] == 1
-    with rota.open(f"sqlite:///{shell.place}/new.db") as copied:
+    with rota.open(f"sqlite:///{shell.directory}/new.db") as copied:
         assert copied.queue("mail").jobs()[0].payload == "naïve 😀"
 
 
@@ -44,3 +46,32 @@ def test_failed_import_can_be_repeated(cli: Cli, store: rota.Store, tmp_path: Pa
     assert "incomplete" in cli("stats", "--url", target).err
     assert cli("import", "--url", target, stdin=exported).code == 0
     assert "mail" in cli.ok("stats", "--url", target).out
+
+
+def test_failed_export_keeps_the_previous_file(cli: Cli, store: rota.Store, tmp_path: Path) -> None:
+    store.queue("q").enqueue(1)
+    path = tmp_path / "backup.jsonl"
+    cli.ok("export", str(path))
+    backup = path.read_text()
+    store.queue("q").claim_one()
+
+    assert cli("export", str(path)).code == ExitCode.USAGE
+    assert path.read_text() == backup
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert list(tmp_path.glob("*backup*")) == [path]
+
+
+def test_export_does_not_overwrite_the_store(shell: Shell) -> None:
+    shell.enqueue(1)
+
+    assert shell.run("export", "rota.db").code == ExitCode.USAGE
+    assert shell.job_states() == [("pending", 0)]
+
+
+def test_progress_bars_on_a_terminal(shell: Shell, terminal: Callable[..., Terminal]) -> None:
+    shell.enqueue(1, 2, 3)
+
+    for command in ("copy --to sqlite:///a.db", "export dump", "import dump --url sqlite:///b.db"):
+        result = terminal(*command.split()).finish()
+        assert result.code == ExitCode.OK
+        assert "100%" in result.out

@@ -1,0 +1,65 @@
+"""`rota demo`."""
+
+from __future__ import annotations
+
+import re
+import signal
+from contextlib import suppress
+from pathlib import Path
+from urllib.error import URLError
+from urllib.request import HTTPCookieProcessor, build_opener
+
+import pytest
+
+from rota.cli.errors import ExitCode
+from support.cli import Shell, is_alive
+from support.wait import PATIENCE, until
+
+
+@pytest.mark.long
+def test_no_job_is_lost_and_the_suggested_command_works(shell: Shell) -> None:
+    shell.env["ROTA_URL"] = "sqlite:///production.db"
+
+    result = shell.run("demo")
+
+    assert result.code == ExitCode.OK, result
+    assert "SIGKILL" in result.out
+    assert " 0 jobs were lost" in result.out
+    assert " 0 jobs ran out of order" in result.out
+    assert not (shell.directory / "production.db").exists()
+    (command,) = re.findall(r"^  (rota --url .*)$", result.out, re.MULTILINE)
+    assert {job["state"] for job in shell.line(f"{command} --json").json} == {"done"}
+
+
+def test_interrupted_demo_stops_its_workers(shell: Shell) -> None:
+    demo = shell.start("demo")
+    children = Path(f"/proc/{demo.pid}/task/{demo.pid}/children")
+    until(lambda: len(children.read_text().split()) == 4)
+    workers = [int(child) for child in children.read_text().split()]
+
+    demo.terminate()
+    demo.communicate(timeout=PATIENCE)
+
+    assert demo.returncode == 128 + signal.SIGTERM
+    assert not any(map(is_alive, workers))
+
+
+@pytest.mark.long
+def test_dashboard_demo_runs_until_ctrl_c(shell: Shell) -> None:
+    demo = shell.start("demo", "--web")
+    children = Path(f"/proc/{demo.pid}/task/{demo.pid}/children")
+    address = next(line.strip() for line in demo.stdout if line.startswith("http"))
+    programs = [int(child) for child in children.read_text().split()]
+    assert len(programs) == 3
+    browser = build_opener(HTTPCookieProcessor())
+
+    def loads() -> bool:
+        with suppress(ConnectionError, URLError):
+            return browser.open(address, timeout=PATIENCE).status == 200
+
+    until(loads)
+    demo.send_signal(signal.SIGINT)
+    demo.communicate(timeout=PATIENCE)
+
+    assert demo.returncode == ExitCode.OK
+    assert not any(map(is_alive, programs))

@@ -1,0 +1,191 @@
+"""`rota enqueue`."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from pathlib import Path
+
+import pytest
+
+import rota
+from rota.cli.errors import ExitCode
+from support.cli import Cli
+
+LARGE_INTEGER = 2**53 + 1
+
+
+def payloads(store: rota.Store, queue: str = "q") -> list[object]:
+    return [job.payload for job in store.queue(queue).jobs(limit=100_000)]
+
+
+def test_stores_the_payload_exactly_and_prints_the_id(cli: Cli, store: rota.Store) -> None:
+    assert cli.ok("enqueue", "q", f'{{"id": {LARGE_INTEGER}, "t": "a\\u0000b"}}').out == "1\n"
+    assert cli.ok("enqueue", "q", "--json", "--", "-5").json == [2]
+
+    assert payloads(store) == [{"id": LARGE_INTEGER, "t": "a\0b"}, -5]
+
+
+def test_payload_can_be_text_or_come_from_stdin(cli: Cli, store: rota.Store) -> None:
+    cli.ok("enqueue", "q", "--text", "plain text")
+    cli.ok("enqueue", "q", "-", stdin='\ufeff{"from": "stdin"}')
+    cli.ok("enqueue", "q", "--text", "-", stdin="two\nlines\n")
+
+    assert payloads(store) == ["plain text", {"from": "stdin"}, "two\nlines\n"]
+
+
+def test_job_options(cli: Cli, store: rota.Store) -> None:
+    before = time.time()
+    args = [
+        "--priority",
+        "7",
+        "1",
+        "--delay",
+        "2m",
+        "--expires",
+        "1h",
+        "--name",
+        "n",
+        "--header",
+        "a=b=c",
+        "--unique-key",
+        "k",
+    ]
+    retry_options = [
+        "--max-attempts",
+        "9",
+        "--backoff",
+        "250ms",
+        "--keep-done",
+        "1d",
+        "--keep-dead",
+        "5",
+        "--group",
+        "ada",
+    ]
+
+    cli.ok("enqueue", "q", *args, *retry_options)
+
+    (job,) = store.queue("q").jobs()
+    assert (job.payload, job.priority, job.name, job.headers) == (1, 7, "n", {"a": "b=c"})
+    assert (job.group, job.unique_key) == ("ada", "k")
+    assert (job.max_attempts, job.backoff, job.keep_done, job.keep_dead) == (9, 0.25, 86_400, 5)
+    assert job.run_at == pytest.approx(before + 120, abs=60)
+    assert job.expires_at == pytest.approx(before + 3600, abs=60)
+
+
+def test_duplicate_prints_the_existing_id_and_warns(cli: Cli, store: rota.Store) -> None:
+    first, again = [cli.ok("enqueue", "q", "1", "--unique-key", "daily") for _ in range(2)]
+
+    assert (first.out, first.err) == (again.out, "")
+    assert "'daily', so nothing was stored" in again.err
+
+
+def test_run_at_takes_an_aware_timestamp_or_a_duration(cli: Cli, store: rota.Store) -> None:
+    before = time.time()
+    cli.ok("enqueue", "q", "1", "--run-at", "2030-01-31T08:00:00+01:00")
+    cli.ok("enqueue", "q", "1", "--run-at", "2h")
+
+    first, second = store.queue("q").jobs()
+    assert first.run_at == 1_896_073_200
+    assert second.run_at == pytest.approx(before + 7_200, abs=60)
+    result = cli("enqueue", "q", "1", "--run-at", "2030-01-31T08:00")
+    assert result.code == ExitCode.USAGE
+    assert re.search(r"has no time zone: write 2030-01-31T08:00:00[+-]\d\d:\d\d", result.err)
+
+
+@pytest.mark.parametrize("payload", ["nope", "NaN", "[1,", "1e999", '"\\ud800"', "", "[" * 100_000])
+def test_invalid_json(cli: Cli, store: rota.Store, payload: str) -> None:
+    result = cli("enqueue", "q", payload)
+
+    assert result.code == ExitCode.USAGE
+    assert result.err.startswith("Error: ")
+    assert "nothing was stored" in result.err
+    assert payloads(store) == []
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        (),
+        ("1", "--jsonl", "-"),
+        ("1", "--priority", "4294967296"),
+        ("1", "--max-attempts", "0"),
+        ("1", "--delay", "soon"),
+        ("1", "--header", "novalue"),
+        ("1", "--group", ""),
+        ("1", "--group-by", "customer"),
+    ],
+)
+def test_invalid_arguments_store_nothing(cli: Cli, store: rota.Store, args: tuple[str, ...]) -> None:
+    assert cli("enqueue", "q", *args, stdin="1\n").code == ExitCode.USAGE
+    assert store.queues() == []
+
+
+def test_unique_key_is_rejected_for_files(cli: Cli, store: rota.Store) -> None:
+    result = cli("enqueue", "q", "--jsonl", "-", "--unique-key", "daily", stdin="1\n2\n")
+    assert result.code == ExitCode.USAGE
+    assert "--unique-key" in result.err
+    assert store.queues() == []
+    assert cli.ok("enqueue", "q", "--jsonl", "-", stdin="1\n").out == "Enqueued 1 job.\n"
+
+
+def test_file_order_is_preserved(cli: Cli, store: rota.Store, tmp_path: Path) -> None:
+    path = tmp_path / "in.jsonl"
+    path.write_bytes(b'\xef\xbb\xbf{"n": 1}\r\n\n   \n{"n": 2}\n"three"\nnull\n[5]')
+
+    assert cli.ok("enqueue", "q", "--jsonl", str(path)).out == "Enqueued 5 jobs.\n"
+    assert payloads(store) == [{"n": 1}, {"n": 2}, "three", None, [5]]
+
+
+def test_lines_can_be_text(cli: Cli, store: rota.Store) -> None:
+    cli.ok("enqueue", "q", "--text", "--jsonl", "-", stdin="./a b\r\n./c\n")
+
+    assert payloads(store) == ["./a b", "./c"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        b"not json",
+        b"NaN",
+        b'"\xff"',
+        b'{"g": true}',
+        b"5",
+        b'{"g": ""}',
+        pytest.param(json.dumps({"g": "a", "text": "x" * 2**20}).encode(), id="too large"),
+    ],
+)
+def test_invalid_line_is_reported_and_nothing_is_stored(cli: Cli, store: rota.Store, line: bytes) -> None:
+    result = cli("enqueue", "q", "--group-by", "g", "--jsonl", "-", stdin=b'{"g": "a"}\n\n' + line + b'\n{"g": "b"}')
+
+    assert result.code == ExitCode.USAGE
+    assert result.err.startswith("Error: line 3: ")
+    assert "nothing was stored" in result.err
+    assert payloads(store) == []
+
+
+def test_group_by(cli: Cli, store: rota.Store) -> None:
+    cli.ok("enqueue", "q", "--group-by", "who", "--jsonl", "-", stdin='{"who": "ada"}\n{"who": 7}\n')
+    cli.ok("enqueue", "q", "--group-by", "who", '{"who": "ada"}')
+
+    assert [job.group for job in store.queue("q").jobs()] == ["ada", "7", "ada"]
+
+
+def test_missing_file(cli: Cli) -> None:
+    missing = cli("enqueue", "q", "--jsonl", "/no/such/file")
+
+    assert missing.code == ExitCode.NOT_FOUND
+    assert "'/no/such/file'" in missing.err
+
+
+def test_transport_requires_a_group(cli: Cli, store: rota.Store) -> None:
+    store.transport("orders").publish("ada", "created")
+
+    cli.ok("enqueue", "orders", "--group", "ada", '"paid"')
+
+    assert payloads(store, "orders") == ["created", "paid"]
+    result = cli("enqueue", "orders", '"paid"')
+    assert result.code == ExitCode.USAGE
+    assert "group" in result.err

@@ -1,0 +1,67 @@
+"""`rota schedules`."""
+
+from __future__ import annotations
+
+import pytest
+
+import rota
+from rota.cli.errors import ExitCode
+from support.cli import Cli
+
+
+@pytest.fixture
+def schedules(store: rota.Store) -> rota.Schedules:
+    store.schedules.put("digest", "0 7 * * *", rota.JobSpec("x", queue="mail"), tz="Asia/Tokyo")
+    store.schedules.put("poll", 3600, rota.JobSpec("y", max_attempts=1))
+    return store.schedules
+
+
+def test_list_shows_upcoming_runs_in_the_schedules_time_zone(cli: Cli, schedules: rota.Schedules) -> None:
+    head, digest, *others = cli.ok("schedules", "list", "--next", "3").out.splitlines()
+    assert head.split("  ")[0] == "NAME"
+    assert "07:00 JST" in digest
+    assert "0 7 * * *" in digest
+    assert len(others) == 5
+
+    listed = cli.ok("schedules", "list", "digest", "--next", "2", "--json").json
+    assert [schedule["name"] for schedule in listed] == ["digest"]
+    assert listed[0]["next"] == schedules.next("digest", 2)
+
+
+def test_list_shows_the_last_job_and_pause_reason(cli: Cli, store: rota.Store, schedules: rota.Schedules) -> None:
+    job = schedules.run_now("poll")
+    assert f"{job}: pending" in cli.ok("schedules", "list").out
+    running = store.queue("default").claim_one()
+    assert running is not None
+    running.fail("no answer")
+    cli.ok("schedules", "pause", "poll", "--reason", "holidays")
+
+    out = cli.ok("schedules", "list").out
+    assert f"{job}: dead, no answer" in out
+    assert "paused: holidays" in out
+
+
+def test_run_pause_resume_and_delete(cli: Cli, store: rota.Store, schedules: rota.Schedules) -> None:
+    job = cli.ok("schedules", "run", "digest", "--json").json
+    assert store.queue("mail").get_job(job) is not None
+    assert cli.ok("schedules", "pause", "digest").out == "Paused schedule 'digest'.\n"
+    assert cli.ok("schedules", "pause", "digest").out == "Schedule 'digest' is already paused.\n"
+    assert cli.ok("schedules", "resume", "digest").out == "Resumed schedule 'digest'.\n"
+    assert cli.ok("schedules", "delete", "digest").out == "Deleted schedule 'digest'.\n"
+    assert schedules.get("digest") is None
+
+
+def test_invalid_arguments(cli: Cli, schedules: rota.Schedules) -> None:
+    for args in (("schedules", "pause", "digets"), ("schedules", "list", "digets")):
+        result = cli(*args)
+        assert result.code == ExitCode.NOT_FOUND
+        assert "'digets'" in result.err
+    assert cli("schedules", "resume", "digest", "--reason", "x").code == ExitCode.USAGE
+
+
+def test_pagination(cli: Cli, schedules: rota.Schedules) -> None:
+    assert "--after digest" in cli.ok("schedules", "list", "--limit", "1").err
+    assert "digest" not in cli.ok("schedules", "list", "--after", "digest").out
+    schedules.delete("poll")
+    schedules.delete("digest")
+    assert cli.ok("schedules", "list").out.startswith("No schedules.")

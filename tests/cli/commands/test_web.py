@@ -1,0 +1,55 @@
+"""`rota web`."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import uvicorn
+
+import rota
+from rota.cli import main
+from rota.cli.errors import ExitCode
+from support.cli import Cli
+
+
+def test_missing_database_is_not_created(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(uvicorn.Server, "worker", lambda server, sockets: None)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("ROTA_URL", raising=False)
+    args = "web", "--port", "0"
+
+    assert main(args) == ExitCode.OK
+    assert f"{tmp_path}/rota.db does not exist" in capsys.readouterr().err
+    assert not list(tmp_path.iterdir())
+
+    rota.open().close()
+    assert main(args) == ExitCode.OK
+    assert capsys.readouterr().err == f"Dashboard for {tmp_path}/rota.db\n"
+
+
+def test_token_stays_out_of_logs(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(uvicorn.Server, "worker", lambda server, sockets: None)
+    monkeypatch.delenv("ROTA_WEB_TOKEN", raising=False)
+    open_to_all = "web", "--port", "0", "--host", "0.0.0.0"
+
+    assert re.search(r"/\?token=[\w-]{32}\n", cli.ok("web", "--port", "0").out)
+    result = cli(*open_to_all)
+    assert (result.code, result.out) == (ExitCode.USAGE, "")
+    assert "set ROTA_WEB_TOKEN" in result.err
+    monkeypatch.setenv("ROTA_WEB_TOKEN", "secret")
+    assert cli.ok(*open_to_all).out.endswith("/?token=$ROTA_WEB_TOKEN\n")
+
+
+@pytest.mark.parametrize("missing", ["uvicorn", "jinja2"])
+def test_missing_dependency_names_the_extra(missing: str, tmp_path: Path) -> None:
+    code = f"import sys; sys.modules[{missing!r}] = None; from rota.cli import main; sys.exit(main(['web']))"
+    ended = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    assert (ended.returncode, ended.stderr.count("\n")) == (ExitCode.USAGE, 1)
+    assert f"needs the package {missing}: pip install 'rota[web]'" in ended.stderr

@@ -1,0 +1,284 @@
+"""`rota worker`."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import psutil
+import pytest
+
+import rota
+from rota.cli.errors import ExitCode
+from support.cli import Result, Shell, Terminal, is_alive
+from support.wait import PATIENCE, until
+
+TASKS = """
+import time
+import rota
+
+app = rota.App({arguments})
+app.queue("q", concurrency=2)
+
+@app.handler("q")
+def handle(job):
+    with open("started", "a") as file:
+        print(job.payload, file=file)
+    time.sleep({seconds})
+
+class Nested:
+    inner = app
+"""
+
+
+def write_tasks(shell: Shell, arguments: str = "", seconds: float = 0) -> None:
+    (shell.directory / "myapp").mkdir(exist_ok=True)
+    (shell.directory / "myapp" / "tasks.py").write_text(TASKS.format(arguments=arguments, seconds=seconds))
+
+
+def run_until_stopped(shell: Shell, *args: str, signals: int = 1) -> Result:
+    shell.enqueue(1, 2, 3)
+    process = shell.start("worker", *args)
+    started = shell.directory / "started"
+    until(lambda: started.exists() and len(started.read_text().split()) >= 2)
+    process.send_signal(signal.SIGINT)
+    if signals == 2:
+        until(lambda: process.stderr is not None and "worker_stopping" in process.stderr.readline())
+        time.sleep(0.1)  # Workers merge simultaneous signals.
+        process.send_signal(signal.SIGINT)
+    out, err = process.communicate(timeout=PATIENCE)
+    assert "Traceback" not in err
+    return Result(process.returncode, out, err)
+
+
+SHOP = """
+import threading
+import rota
+
+app = rota.App()
+app.queue("other")
+
+@app.task(name="greet", queue="q")
+def greet(leak_thread: bool = False):
+    print("hello", flush=True)
+    if leak_thread:
+        threading.Thread(target=threading.Event().wait, daemon=False).start()
+
+app.schedule("@yearly", greet.item(), name="new-year")
+"""
+GREET = rota.JobSpec({}, name="greet")
+
+
+@pytest.fixture
+def shop(shell: Shell) -> Path:
+    path = shell.directory / "shop.py"
+    path.write_text(SHOP)
+    return path
+
+
+def test_logs_its_configuration_and_each_job(shell: Shell, shop: Path) -> None:
+    shell.enqueue(GREET, GREET)
+
+    result = shell.run("worker", "shop", "--burst", "--concurrency", "3")
+
+    assert result.code == ExitCode.OK
+    assert "queue=q concurrency=3 tasks=[greet]" in result.err
+    assert "schedule=new-year" in result.err
+    assert len(re.findall("job_succeeded .* duration=", result.err)) == 2
+
+
+def test_queue_and_quiet(shell: Shell, shop: Path) -> None:
+    shell.enqueue(GREET)
+    args = "--app", "shop", "worker", "--burst", "--quiet", "--queue", "other"
+
+    assert shell.run(*args) == (ExitCode.OK, "", "")
+    assert shell.run(*args, "--queue", "q") == (ExitCode.OK, "hello\n", "")
+
+
+@pytest.mark.parametrize("limit", ["--max-jobs=1", "--max-memory=1MB"])
+def test_recycling_consumes_no_attempts(shell: Shell, shop: Path, limit: str) -> None:
+    shell.enqueue(GREET, GREET, GREET)
+
+    assert shell.run("worker", "shop", "--concurrency", "1", limit).code == ExitCode.OK
+    assert shell.job_states() == [("pending", 0)] * 2
+
+
+@pytest.mark.long
+def test_leaked_thread_does_not_prevent_exit(shell: Shell, shop: Path) -> None:
+    shell.enqueue(rota.JobSpec({"leak_thread": True}, name="greet"))
+
+    assert shell.run("worker", "shop", "--burst").code == ExitCode.OK
+
+
+def test_reload_runs_new_code_and_survives_errors(shell: Shell, shop: Path, terminal: Callable[..., Terminal]) -> None:
+    shell.enqueue(GREET)
+    shown = terminal("worker", "shop", "--reload")
+    until(lambda: shown.shows(b"hello"))
+
+    shop.write_text("def broken(")
+    until(lambda: shown.shows(b"SyntaxError") and shown.shows(b"Waiting for changes"))
+    shop.write_text("")
+    until(lambda: shown.shows(b"has no rota.App") and shown.output.count(b"Waiting for changes") >= 2)
+    shop.write_text(SHOP.replace("hello", "goodbye"))
+    shell.enqueue(GREET)
+    until(lambda: shown.shows(b"goodbye"))
+    (child,) = psutil.Process(shown.process.pid).children()
+    os.write(shown.master, b"\x03")
+
+    assert shown.finish().code == ExitCode.OK
+    assert not is_alive(child.pid)
+    assert shell.job_states() == []
+
+
+def test_full_log_disk_does_not_stop_the_worker(shell: Shell) -> None:
+    write_tasks(shell)
+    shell.enqueue(1)
+
+    result = shell.line(
+        "rota worker myapp.tasks 2> /dev/full & while [ ! -e started ] && kill -0 $!; do sleep 0.1; done; kill $! && wait $!"
+    )
+
+    assert (result.code, result.err) == (ExitCode.OK, "")
+
+
+@pytest.mark.parametrize("name", ["", ":app", ":Nested.inner"])
+def test_graceful_shutdown(shell: Shell, name: str) -> None:
+    write_tasks(shell, seconds=1)
+
+    result = run_until_stopped(shell, f"myapp.tasks{name}", "--worker", "me")
+
+    assert result.code == ExitCode.OK
+    assert result.out == ""
+    assert result.err.startswith(f"Rota {rota.__version__} worker on sqlite:///rota.db\n")
+    assert "worker_started worker_id=me" in result.err
+    assert shell.job_states() == [("pending", 0)]
+
+
+def test_jobs_are_released_after_the_grace_period(shell: Shell) -> None:
+    write_tasks(shell, seconds=60)
+
+    assert run_until_stopped(shell, "myapp.tasks:app", "--grace", "200ms", "--quiet").err.count("\n") <= 2
+    assert shell.job_states() == [("pending", 0)] * 3
+
+
+def test_second_signal_skips_the_grace_period(shell: Shell) -> None:
+    write_tasks(shell, seconds=600)
+
+    assert run_until_stopped(shell, "myapp.tasks:app", "--grace", "600", signals=2).code == ExitCode.INTERRUPTED
+    assert shell.job_states() == [("pending", 0)] * 3
+
+
+def test_url_overrides_the_apps_store_but_keeps_its_codec(shell: Shell) -> None:
+    write_tasks(shell, arguments='"sqlite:///other.db", codec=rota.TypedCodec(set[int])')
+    shell.enqueue([1])
+
+    assert shell.run("worker", "myapp.tasks", "--burst", "--url", shell.url).code == ExitCode.OK
+    assert (shell.directory / "started").read_text() == "{1}\n"
+    assert not (shell.directory / "other.db").exists()
+
+
+def test_environment_does_not_override_the_apps_store(shell: Shell) -> None:
+    write_tasks(shell, arguments='"sqlite:///rota.db"')
+    shell.enqueue(1)
+    shell.env["ROTA_URL"] = "sqlite:///environment.db"
+    process = shell.start("worker", "myapp.tasks:app")
+    until((shell.directory / "started").exists)
+    process.terminate()
+    _, err = process.communicate(timeout=PATIENCE)
+
+    assert err.count("environment.db") == 1
+    assert "ignoring ROTA_URL" in err
+    assert not (shell.directory / "environment.db").exists()
+
+
+@pytest.mark.parametrize(
+    ("url", "named", "warns"),
+    [
+        ("sqlite:///{place}/rota.db", "sqlite:///rota.db?busy_timeout=9", False),
+        ("postgresql://ada:hunter2@[::1]:1/db", "postgresql://ada:hunter3@[::1]:1/db?sslmode=disable", False),
+        ("postgresql://ada:hunter2@[::1]:1/db", "postgresql://ada:hunter3@[::1]:1/other", True),
+    ],
+)
+def test_conflicting_stores_are_reported_without_passwords(shell: Shell, url: str, named: str, warns: bool) -> None:
+    write_tasks(shell, arguments=repr(named))
+    shell.env["ROTA_URL"] = url.format(place=shell.directory)
+    process = shell.start("worker", "myapp.tasks")
+    assert process.stderr is not None
+    line = process.stderr.readline()
+    process.kill()
+    process.communicate()
+
+    assert line.startswith("Warning: ignoring ROTA_URL") == warns
+    assert "hunter" not in line
+
+
+@pytest.mark.parametrize(("url", "hint"), [("memory://", "in memory"), ("sqlite:///new.db", "the same file")])
+def test_banner_explains_why_no_jobs_may_arrive(shell: Shell, url: str, hint: str) -> None:
+    write_tasks(shell, arguments=repr(url))
+
+    assert hint in shell.run("worker", "myapp.tasks", "--burst").err
+
+
+@pytest.mark.parametrize(
+    ("args", "message"),
+    [
+        ("", "missing the app's module"),
+        ("myapp", "has no rota.App"),
+        ("./myapp/tasks.py:app", "write myapp.tasks"),
+        ("../my-app/tasks.py", "shop.tasks:app"),
+        ("myapp.nosuch", "no module named 'myapp.nosuch'"),
+        ("myapp.tasks:nosuch", "myapp.tasks:app"),
+        ("myapp.tasks:handle", "is not a rota.App"),
+        ("myapp.tasks --grace soon", "'soon'"),
+        ("myapp.tasks --health 70000", "70000"),
+        ("myapp.tasks --queue typo", "unknown queue 'typo'"),
+        ("myapp.tasks --queue typo --reload", "unknown queue 'typo'"),
+        ("myapp.tasks --max-memory lots", "'lots'"),
+        ("myapp.tasks --burst --reload", "cannot be combined"),
+        ("myapp.tasks --url nonsense://x", "nonsense"),
+    ],
+)
+def test_invalid_arguments(shell: Shell, args: str, message: str) -> None:
+    write_tasks(shell)
+
+    result = shell.run("worker", *args.split())
+
+    assert result.code == ExitCode.USAGE
+    assert message in result.err.splitlines()[-1]
+    assert "Traceback" not in result.err
+
+
+def test_module_with_several_apps(shell: Shell) -> None:
+    (shell.directory / "two.py").write_text("import rota\none = rota.App()\nother = rota.App()\n")
+
+    result = shell.run("worker", "two")
+    assert result.code == ExitCode.USAGE
+    assert "choose from two:one, two:other" in result.err
+
+    result = shell.run("worker", "two:one")
+    assert result.code == ExitCode.FAILED
+    assert "this app has no tasks" in result.err.splitlines()[-1]
+
+
+@pytest.mark.parametrize("line", ["import nosuchthing", "1 / 0", "raise SystemExit(0)"])
+def test_import_error_shows_the_apps_traceback(shell: Shell, line: str) -> None:
+    (shell.directory / "tasks.py").write_text(f"\n\n{line}\n")
+
+    result = shell.run("worker", "tasks")
+
+    assert result.code == ExitCode.FAILED
+    assert f"    {line}" in result.err
+    assert "rota/cli" not in result.err
+    assert result.err.splitlines()[-1].startswith("Error: importing tasks failed: ")
+
+
+def test_worker_started_at_import_is_not_run_again(shell: Shell) -> None:
+    write_tasks(shell, arguments='"sqlite:///rota.db"')
+    with Path(shell.directory / "myapp" / "tasks.py").open("a") as file:
+        file.write("\napp.run()\n")
+
+    assert run_until_stopped(shell, "myapp.tasks:app").code == ExitCode.OK

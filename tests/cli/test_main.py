@@ -1,0 +1,133 @@
+"""Help, completion, usage errors and process behaviour."""
+
+from __future__ import annotations
+
+import shlex
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from rota.cli import main
+from rota.cli.errors import ExitCode
+from rota.cli.main import cli as root_command
+from rota.cli.options import duration
+from support.cli import Cli, Shell
+from support.wait import PATIENCE, until
+
+
+def test_help_groups_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([]) == ExitCode.OK
+
+    text = capsys.readouterr().out
+    assert "\nFailures:\n  failures " in text
+    assert all(f"\n  {name} " in text for name in [*root_command.commands, *ExitCode])
+
+
+@pytest.mark.parametrize("command", root_command.commands)
+def test_help_fits_80_columns(
+    command: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    assert main([command, "--help"]) == ExitCode.OK
+    text = capsys.readouterr().out
+    assert text.startswith(f"Usage: rota {command}")
+    assert max(map(len, text.splitlines())) <= 80
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"), [("job", "jobs"), ("run", "worker"), ("retry", "redrive"), ("log", "audit")]
+)
+def test_unknown_command_gets_a_suggestion(cli: Cli, typed: str, meant: str) -> None:
+    result = cli(typed)
+
+    assert result.code == ExitCode.USAGE
+    assert f"`rota {meant}`" in result.err
+
+
+def test_usage_errors_mask_passwords(cli: Cli) -> None:
+    result = cli("doctor", "postgresql://ada:hunter2@localhost/shop")
+
+    assert result.code == ExitCode.USAGE
+    assert "Usage: rota doctor" in result.err
+    assert "hunter2" not in result.err
+
+
+@pytest.mark.parametrize(
+    ("typed", "completed"), [("redr", "redrive"), ("schedules pa", "pause"), ("jobs q --state retr", "retrying")]
+)
+def test_bash_completion(shell: Shell, typed: str, completed: str) -> None:
+    script = f"""
+        eval "$(rota completion bash)"
+        COMP_WORDS=(rota {typed}) COMP_CWORD={len(typed.split())}
+        _rota_completion rota
+        echo "${{COMPREPLY[@]}}"
+    """
+    assert shell.line(shlex.join(["bash", "-c", script])).out == f"{completed}\n"
+
+
+def test_duration_units() -> None:
+    texts = {"5": 5, "0.25": 0.25, "250ms": 0.25, "90s": 90, "5m": 300, "2h": 7_200, "1d": 86_400}
+
+    assert {text: duration(text) for text in texts} == texts
+    for text in ("", "5x", "nan", "inf", "-5", "1 s"):
+        with pytest.raises(ValueError, match="is not a duration"):
+            duration(text)
+
+
+def test_heavy_dependencies_are_imported_on_use(shell: Shell) -> None:
+    probe = "import sys; from rota.cli import main; main(['-h']); main(['enqueue', 'q', '1']); print(*sys.modules)"
+    modules = shell.line(shlex.join([sys.executable, "-c", probe])).out.splitlines()[-1].split()
+
+    assert "click" in modules
+    assert {"rich", "pydantic", "asyncio", "watchfiles", "rota.worker"}.isdisjoint(modules)
+
+
+def test_closed_pipe_exits_silently(shell: Shell) -> None:
+    shell.enqueue(*(f"{'x' * 200}{n}" for n in range(1_000)))
+
+    result = shell.line("{ rota jobs q --limit 5000; echo $? >&2; } | head -1")
+
+    assert result.out.split()[0] == "ID"
+    assert result.err == f"{ExitCode.BROKEN_PIPE}\n"
+
+
+def test_full_disk_is_reported_once(shell: Shell) -> None:
+    shell.enqueue(1)
+
+    result = shell.line("rota stats > /dev/full")
+
+    assert (result.code, result.err) == (ExitCode.FAILED, "Error: [Errno 28] No space left on device\n")
+
+
+def test_closed_standard_streams_act_as_empty(shell: Shell) -> None:
+    assert shell.line("rota enqueue q 1 <&- >&- 2>&-").code == ExitCode.OK
+    assert shell.line("rota enqueue q - <&-").code == ExitCode.USAGE
+    assert shell.line("rota purge q <&-").code == ExitCode.USAGE
+    assert shell.run("jobs", "q", "--json").json[0]["payload"] == 1
+
+
+def test_python_m_is_equivalent(shell: Shell) -> None:
+    assert shell.line("rota --version").out == shell.run("--version").out != ""
+
+
+def test_ctrl_c_prints_no_traceback(shell: Shell) -> None:
+    process = shell.start("enqueue", "q", "--jsonl", "-")
+    until((shell.directory / "rota.db").exists)
+
+    process.send_signal(signal.SIGINT)
+    _, err = process.communicate(timeout=PATIENCE)
+
+    assert (process.returncode, err) == (ExitCode.INTERRUPTED, "")
+
+
+def test_pid_1_handles_sigterm_while_importing_the_app(shell: Shell) -> None:
+    (shell.directory / "slow.py").write_text(f"import time; open('started', 'w').close(); time.sleep({PATIENCE})")
+    program = "import os; os.getpid = lambda: 1; from rota.cli import main; main()"
+    with subprocess.Popen(
+        [sys.executable, "-c", program, "worker", "slow"], cwd=shell.directory, env=shell.env
+    ) as process:
+        until((shell.directory / "started").exists)
+        process.terminate()
+        assert process.wait(PATIENCE) == 128 + signal.SIGTERM
