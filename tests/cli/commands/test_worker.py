@@ -139,7 +139,8 @@ def test_full_log_disk_does_not_stop_the_worker(shell: Shell) -> None:
     shell.enqueue(1)
 
     result = shell.line(
-        "rota worker myapp.tasks 2> /dev/full & while [ ! -e started ] && kill -0 $!; do sleep 0.1; done; kill $! && wait $!"
+        "rota worker myapp.tasks 2> /dev/full & "
+        "while [ ! -e started ] && kill -0 $!; do sleep 0.1; done; kill $! && wait $!"
     )
 
     assert (result.code, result.err) == (ExitCode.OK, "")
