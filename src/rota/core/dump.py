@@ -7,7 +7,7 @@ from typing import Any, Literal, NamedTuple
 
 from rota.core.models import AuditRow, JobRow, ScheduleRow, When
 
-DumpKind = Literal["job", "key", "rate", "batch", "audit", "pause"]
+DumpKind = Literal["job", "checkpoint", "key", "rate", "batch", "audit", "pause"]
 """The kinds of record that engines dump and load. The client transfers the others through ordinary operations."""
 
 
@@ -46,6 +46,16 @@ class DumpedJob(NamedTuple):
         """When the job's retention ends, or `None` if it is unfinished or kept forever."""
         keep = self.row.keep_done if self.row.state == "done" else self.row.keep_dead
         return None if keep is None or self.row.finished_at is None else self.row.finished_at + keep
+
+
+class DumpedCheckpoint(NamedTuple):
+    """A checkpoint. Its job may be gone, if no sweep has cleaned up after it yet."""
+
+    queue: str
+    job_id: int
+    name: str
+    at: int
+    value: str
 
 
 class DumpedKey(NamedTuple):
@@ -97,6 +107,7 @@ RECORD_TYPES: dict[str, type[Any]] = {
     "limit": DumpedLimit,
     "queue": DumpedQueue,
     "job": DumpedJob,
+    "checkpoint": DumpedCheckpoint,
     "key": DumpedKey,
     "rate": DumpedRate,
     "batch": DumpedBatch,

@@ -137,6 +137,20 @@ class Settlement(NamedTuple):
     result: str | None = None
     pause: PauseScope | None = None
     """On a retry or release, also pause the group or queue for `delay`."""
+    wake_on: str | None = None
+    """On a release, the name of a checkpoint that ends the delay, whether it already exists or is signalled later.
+
+    The engine stores the name as the value of the job's `rules.WAITING_CHECKPOINT`.
+    """
+
+
+class CheckpointRow(NamedTuple):
+    """A named value stored with a job. `rota.core.checkpoints` interprets it."""
+
+    job_id: int
+    name: str
+    at: int
+    value: str
 
 
 class JobRow(NamedTuple):

@@ -39,6 +39,7 @@ DIED = re.compile(r"job (\d+) died: ")
 PAUSED = "job {} asked for it"
 """The reason of a pause requested by a retry or release."""
 NO_SUCH_JOB = "the queue has no such job: it has finished, or it was never enqueued"
+WAITING_CHECKPOINT = "waiting"
 BATCH_HEADER = "rota-batch"
 
 DEFAULT_JOB_OPTIONS = JobOptions(

@@ -17,6 +17,7 @@ from rota.core.dump import DumpKind
 from rota.core.models import (
     AuditRow,
     BatchRow,
+    CheckpointRow,
     Claim,
     ClaimResult,
     EnqueueResult,
@@ -162,6 +163,28 @@ class QueueEngine(Protocol):
 
         A job locked by an open transaction keeps its deadline. `progress` is either empty or has an entry for each
         claim, where `None` keeps the stored value.
+        """
+
+    def save_checkpoint(self, claim: Claim, name: str, value: str) -> bool:
+        """Insert or replace a checkpoint and set the job's `attempts` to 1. Return False if the lease is lost.
+
+        Also renew the lease if a third of it has passed: heartbeats skip locked jobs, and a job that saves in quick
+        succession is locked most of the time.
+        """
+
+    def signal(self, job_id: int, name: str, value: str) -> bool:
+        """Insert a checkpoint, and make the job ready if it was released with `wake_on=name`.
+
+        Return False and change nothing if the checkpoint exists, or if the job is done or gone.
+        """
+
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
+        """Return the checkpoints of these jobs whose names start with `prefix`, in any order."""
+
+    def forget(self, job_ids: Sequence[int]) -> list[int]:
+        """Delete the checkpoints of these orphans, and return up to `rules.CLEANUP_LIMIT` other orphans.
+
+        An orphan is a job that is gone but still has checkpoints. Engines record them on deletion instead of scanning.
         """
 
     def cancel(self, job_id: int) -> bool:
@@ -346,7 +369,11 @@ class EngineTransaction(Protocol):
         """The driver's connection, or `None` if the engine has none to offer."""
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
-        """Bind a queue's `enqueue`, `enqueue_batch`, `settle`, `heartbeat`, `get` and `options` to this transaction."""
+        """Bind a queue to this transaction.
+
+        Only `enqueue`, `enqueue_batch`, `settle`, `heartbeat`, `save_checkpoint`, `signal`, `get` and `options` are
+        called on the result.
+        """
 
     @property
     def schedules(self) -> ScheduleEngine:

@@ -8,8 +8,8 @@ from dataclasses import asdict, fields
 from typing import Any
 
 from rota.core import deferred, rules
-from rota.core.dump import DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
-from rota.core.models import JobOptions
+from rota.core.dump import DumpedBatch, DumpedCheckpoint, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
+from rota.core.models import CheckpointRow, JobOptions
 from rota.engines.memory import batches
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.models import Batch, Job, KeyHolder, LastClaim
@@ -94,6 +94,16 @@ def _load_job(store: StoreState, dumped: DumpedJob) -> None:
         queue.update_head(group)
 
 
+def _dump_checkpoints(store: StoreState) -> Iterator[DumpedCheckpoint]:
+    for queue in store.queues.values():
+        for checkpoints in queue.checkpoints.values():
+            yield from (DumpedCheckpoint(queue.name, *row) for row in checkpoints.values())
+
+
+def _load_checkpoint(store: StoreState, dumped: DumpedCheckpoint) -> None:
+    store.queue(dumped.queue, create=True).put_checkpoint(CheckpointRow(*dumped[1:]))
+
+
 def _dump_keys(store: StoreState) -> Iterator[DumpedKey]:
     for queue in store.queues.values():
         for key, holder in queue.unique_keys.items():
@@ -159,6 +169,7 @@ def _load_pause(store: StoreState, dumped: DumpedPause) -> None:
 
 _DUMPERS: dict[DumpKind, Callable[[StoreState], Iterable[Any]]] = {
     "job": _dump_jobs,
+    "checkpoint": _dump_checkpoints,
     "key": _dump_keys,
     "rate": _dump_rates,
     "batch": _dump_batches,
@@ -167,6 +178,7 @@ _DUMPERS: dict[DumpKind, Callable[[StoreState], Iterable[Any]]] = {
 }
 _LOADERS: dict[DumpKind, Callable[[StoreState, Any], None]] = {
     "job": _load_job,
+    "checkpoint": _load_checkpoint,
     "key": _load_key,
     "rate": _load_rate,
     "batch": _load_batch,

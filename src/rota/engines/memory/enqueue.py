@@ -69,7 +69,8 @@ def _deduplicate(writes: WriteSet, queue: QueueState, new: NewJob, key: str) -> 
         # Lock the pending job, so that it runs after the commit and sees the transaction's other writes.
         writes.write_job(queue, job, version)
         # Replacing a batch member would let its batch succeed without the member's work being done.
-        if new.on_conflict == "replace" and job.name == new.name and job.batch is None:
+        is_replaceable = job.name == new.name and job.batch is None and job.id not in queue.checkpoints
+        if new.on_conflict == "replace" and is_replaceable:
             writes.defer(_replace, queue, job, new, queue.now)
             return job.id
 

@@ -11,7 +11,7 @@ from rota.core.rates import Rate
 from rota.engines.memory.indexes import Heap, K
 
 SortKey = tuple[int, ...]
-Resource = tuple[Literal["job", "unique key", "schedule"], str, int | str]
+Resource = tuple[Literal["job", "unique key", "schedule", "signal"], str, int | str]
 """Something that a transaction can lock: its kind, its queue (empty for a schedule), and its ID or name."""
 Category = Literal["due", "scheduled", "retrying", "processing", "done", "dead"]
 """A job's state, with "pending" subdivided for listing and counting."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, TypeVarTuple
 
 from rota.core.models import (
+    CheckpointRow,
     Claim,
     ClaimResult,
     EnqueueResult,
@@ -23,7 +24,7 @@ from rota.core.models import (
     Settlement,
     StatsRow,
 )
-from rota.engines.memory import admin, batches, claim, enqueue, options, queries, settle
+from rota.engines.memory import admin, batches, checkpoints, claim, enqueue, options, queries, settle
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet
@@ -64,6 +65,18 @@ class MemoryQueue:
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> list[int | None]:
         return self._stage(settle.heartbeat, claims, extend, progress)
+
+    def save_checkpoint(self, claim: Claim, name: str, value: str) -> bool:
+        return self._stage(checkpoints.save, claim, name, value)
+
+    def signal(self, job_id: int, name: str, value: str) -> bool:
+        return self._stage(checkpoints.signal, job_id, name, value)
+
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
+        return self._read(checkpoints.load, job_ids, prefix)
+
+    def forget(self, job_ids: Sequence[int]) -> list[int]:
+        return self._write(checkpoints.forget, job_ids)
 
     def cancel(self, job_id: int) -> bool:
         return self._write(admin.cancel, job_id)

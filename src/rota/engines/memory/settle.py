@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 
 from rota.core import rules, tracebacks
-from rota.core.models import Claim, Reason, Settlement
+from rota.core.models import CheckpointRow, Claim, Reason, Settlement
 from rota.engines.memory import batches
 from rota.engines.memory.models import Job
 from rota.engines.memory.state import QueueState, StoreState
@@ -67,9 +67,7 @@ def _apply(store: StoreState, queue: QueueState, job: Job, settlement: Settlemen
         case "retry":
             _requeue(queue, job, settlement.delay, at)
         case "release":
-            job.attempts -= 1
-            job.releases += 1
-            _requeue(queue, job, settlement.delay, at)
+            _release(queue, job, settlement, at)
 
     if requested := rules.requested_pause(settlement, at):
         group, until = requested
@@ -84,6 +82,15 @@ def _record_failure(job: Job, settlement: Settlement, at: int) -> None:
     job.failures = rules.add_failure(
         job.failures, now=at, worker_id=claim.worker_id, claimed_at=claim.claimed_at, error=error
     )
+
+
+def _release(queue: QueueState, job: Job, settlement: Settlement, at: int) -> None:
+    job.attempts -= 1
+    job.releases += 1
+    if settlement.wake_on is not None:
+        queue.put_checkpoint(CheckpointRow(job.id, rules.WAITING_CHECKPOINT, at, settlement.wake_on))
+    is_signalled = settlement.wake_on in queue.checkpoints.get(job.id, ())
+    _requeue(queue, job, 0 if is_signalled else settlement.delay, at)
 
 
 def _requeue(queue: QueueState, job: Job, delay: int | None, at: int) -> None:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import AuditRow, NewMetric, Pause, QueueOptions, Resolution, ScheduleRow, State, WorkerRow
+from rota.core.models import AuditRow, CheckpointRow, NewMetric, Pause, QueueOptions, Resolution, ScheduleRow, State, WorkerRow
 from rota.core.rates import Rate
 from rota.engines.memory.indexes import Heap, IdSet
 from rota.engines.memory.models import Batch, Category, Group, Job, KeyHolder, LastClaim, Limit, Resource, SortKey
@@ -35,6 +35,9 @@ class QueueState:
     unique_keys: dict[str, KeyHolder] = field(default_factory=dict)
     locked: set[int] = field(default_factory=set)
     """The IDs of jobs locked by open transactions."""
+    checkpoints: dict[int, dict[str, CheckpointRow]] = field(default_factory=dict)
+    orphans: set[int] = field(default_factory=set)
+    """The IDs of jobs that are gone but still have checkpoints."""
 
     own_limit: Limit = field(default_factory=Limit)
     limits: list[Limit] = field(default_factory=list)
@@ -75,6 +78,7 @@ class QueueState:
     def insert(self, job: Job) -> None:
         """Store a job. If it is live, it joins its group."""
         self.jobs[job.id] = job
+        self.orphans.discard(job.id)
         if job.group is not None and job.finished_at is None:
             group = self.groups.get(job.group) or Group(job.group, job.priority)
             self.groups[group.name] = group
@@ -88,6 +92,8 @@ class QueueState:
     def remove(self, job: Job) -> None:
         """Reverse `insert`. A group is deleted along with its last job."""
         del self.jobs[job.id]
+        if job.id in self.checkpoints:
+            self.orphans.add(job.id)
         group = self.group_of(job)
         self._unindex(job, group)
         if group:
@@ -109,6 +115,12 @@ class QueueState:
         job.claim = job.parked_until = None
         if state == "dead" or job.options.keep_done:
             self.insert(job)
+
+    def put_checkpoint(self, checkpoint: CheckpointRow) -> None:
+        """Insert or replace a checkpoint."""
+        self.checkpoints.setdefault(checkpoint.job_id, {})[checkpoint.name] = checkpoint
+        if checkpoint.job_id not in self.jobs:
+            self.orphans.add(checkpoint.job_id)
 
     def group_of(self, job: Job) -> Group | None:
         """Return a live job's group."""

@@ -60,6 +60,14 @@ class WriteSet:
         """Like `read`, for a job."""
         return self.read(("job", queue.name, job.id), JobVersion(job.claim, job.finished_at is not None))
 
+    def find_new_job(self, queue: QueueState, job_id: int) -> Job | None:
+        """Return a job that this transaction has enqueued."""
+        for step, args in reversed(self.steps):
+            if step == queue.insert and args[0].id == job_id:
+                job: Job = args[0]
+                return job
+        return self.parent.find_new_job(queue, job_id) if self.parent else None
+
     def write_job(self, queue: QueueState, job: Job, version: JobVersion) -> None:
         """Stage a new version of a job."""
         self.versions["job", queue.name, job.id] = version

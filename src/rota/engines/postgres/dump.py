@@ -21,6 +21,11 @@ _PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
         f"""SELECT queue, id, queue, key_until, parked_until, last_claims, {queries.JOB_COLUMNS}
         FROM {{schema}}.dump_jobs(%s, %s, %s), LATERAL (SELECT (job).*) fields""",
     ),
+    "checkpoint": (
+        (0, "", ""),
+        """SELECT job_id, queue, name, queue, job_id, name, at, value FROM {schema}.checkpoints
+        WHERE (job_id, queue, name) > (%s, %s, %s) ORDER BY 1, 2, 3 LIMIT %s""",
+    ),
     "key": (
         ("", ""),
         """SELECT k.queue, k.unique_key, k.queue, k.unique_key, job_id,
@@ -48,6 +53,7 @@ _PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
 }
 _LOADS: dict[DumpKind, str] = {
     "job": f"SELECT {{schema}}.load_jobs(now, {JSON}) FROM clock",
+    "checkpoint": f"SELECT {{schema}}.load_checkpoints({JSON})",
     "key": f"""INSERT INTO {{schema}}.unique_keys
         SELECT queue, unique_key, job, coalesce(until, 0)
         FROM json_to_recordset({JSON}) AS k (queue text, unique_key text, job bigint, until bigint)

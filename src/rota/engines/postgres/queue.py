@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from rota.core.models import (
+    CheckpointRow,
     Claim,
     ClaimResult,
     EnqueueResult,
@@ -25,7 +26,7 @@ from rota.core.models import (
 )
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Steps
-from rota.engines.postgres import admin, claim, enqueue, queries, settle
+from rota.engines.postgres import admin, checkpoints, claim, enqueue, queries, settle
 from rota.engines.postgres.parameters import InjectedClock
 
 T = TypeVar("T")
@@ -101,6 +102,22 @@ class PostgresQueue:
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
         return settle.heartbeat(self._now(), self.name, claims, extend, progress, self._in_transaction)
+
+    @operation
+    def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
+        return checkpoints.save(self._now(), self.name, claim, name, value)
+
+    @operation
+    def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:
+        return checkpoints.signal(self._now(), self.name, job_id, name, value)
+
+    @read_operation
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
+        return checkpoints.load(self.name, job_ids, prefix)
+
+    @operation
+    def forget(self, job_ids: Sequence[int]) -> Steps[list[int]]:
+        return checkpoints.forget(self.name, job_ids)
 
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:

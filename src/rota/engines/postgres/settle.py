@@ -59,6 +59,7 @@ def _encode(settlement: Settlement) -> dict[str, Any]:
         "error": settlement.error,
         "cause": settlement.error and tracebacks.error_cause(settlement.error),
         "result": settlement.result,
+        "wake_on": settlement.wake_on,
     }
     if settlement.pause is not None:
         fields["pause_group"] = WHOLE_QUEUE if settlement.pause == "queue" else claim.group

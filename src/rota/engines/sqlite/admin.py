@@ -5,7 +5,7 @@ from itertools import zip_longest
 
 from rota.core import rules
 from rota.core.models import JobFilter, JobRow, Position, RedriveRow
-from rota.engines.sqlite import batches, enqueue, finish, pauses, placement, search, unique_keys
+from rota.engines.sqlite import batches, checkpoints, enqueue, finish, pauses, placement, search, unique_keys
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.options import read_queue
 from rota.engines.sqlite.rows import IDS, StoredQueue, get_job, get_live_job
@@ -68,6 +68,8 @@ def redrive(
         job = get_job(db, queue, job_id)
         if job is not None and job.state == "dead":
             redriven.append(_redrive_job(db, queue, job, db.allocate_ids() if position == "tail" else job.id, run_at))
+    if position == "tail":
+        checkpoints.record_orphans(db, queue, to_json([row.old_id for row in redriven]))
     return redriven
 
 
@@ -112,4 +114,5 @@ def prune(db: Database, queue: StoredQueue) -> int:
     )
     batches.retain_dead_members(db, job_ids)
     db.execute(f"DELETE FROM rota_finished_jobs WHERE id IN {IDS} AND kept_until <= :now", ids=to_json(job_ids))
+    checkpoints.record_orphans(db, queue, to_json(job_ids))
     return len(job_ids)

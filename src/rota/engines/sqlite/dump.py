@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
-from rota.core.models import AuditRow, JobRow, Pause
-from rota.engines.sqlite import batches, enqueue, groups, limits, pauses, placement, unique_keys
-from rota.engines.sqlite.database import Database, Executor, select_list
+from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedCheckpoint, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
+from rota.core.models import AuditRow, CheckpointRow, JobRow, Pause
+from rota.engines.sqlite import batches, checkpoints, enqueue, groups, limits, pauses, placement, unique_keys
+from rota.engines.sqlite.database import Database, Executor, select_list, to_json
 from rota.engines.sqlite.options import QueueHandle, read_queue
 from rota.engines.sqlite.rows import FINISHED_ROW, LIVE_ROW, StoredQueue
 
@@ -28,6 +28,9 @@ PAGE_QUERIES: dict[DumpKind, str] = {
         UNION ALL
         SELECT id, '', {_QUEUE_NAME}, unique_until, NULL, NULL, {FINISHED_ROW} FROM rota_finished_jobs WHERE id > :id
         ORDER BY 1""",
+    "checkpoint": f"""
+        SELECT job_id, name, {_QUEUE_NAME}, job_id, name, at, value FROM rota_checkpoints
+        WHERE (job_id, name) > (:id, :name) ORDER BY 1, 2""",
     "key": f"""
         SELECT k.queue_id, k.unique_key, (SELECT name FROM rota_queues WHERE id = k.queue_id),
             k.unique_key, job_id, until
@@ -51,6 +54,8 @@ DATA_TABLES = (
     "rota_jobs",
     "rota_payloads",
     "rota_finished_jobs",
+    "rota_checkpoints",
+    "rota_orphans",
     "rota_groups",
     "rota_group_claims",
     "rota_pauses",
@@ -168,6 +173,12 @@ def _load_finished_job(db: Database, queue: StoredQueue, job: DumpedJob) -> None
     )
 
 
+def _load_checkpoint(db: Database, checkpoint: DumpedCheckpoint) -> None:
+    queue = QueueHandle(checkpoint.queue).open(db)
+    checkpoints.put(db, queue, CheckpointRow(*checkpoint[1:]))
+    checkpoints.record_orphans(db, queue, to_json([checkpoint.job_id]))
+
+
 def _load_key(db: Database, key: DumpedKey) -> None:
     unique_keys.acquire(db, QueueHandle(key.queue).open(db), key.unique_key, key.job, key.until)
 
@@ -207,6 +218,7 @@ def _clear(db: Database) -> None:
 
 LOADERS: dict[DumpKind, Callable[[Database, Any], None]] = {
     "job": _load_job,
+    "checkpoint": _load_checkpoint,
     "key": _load_key,
     "rate": _load_rate,
     "batch": _load_batch,

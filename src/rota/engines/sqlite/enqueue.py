@@ -99,9 +99,10 @@ def _enqueue_unique(
 
 
 def _replace(db: Database, queue: StoredQueue, job_id: int, new: NewJob) -> bool:
-    """Give a pending job a new payload and ready time. Returns False if it belongs to another task or to a batch."""
+    """Replace a pending job's payload and run_at. Returns False if it has another task, a batch or checkpoints."""
     row = db.first(
         f"""UPDATE rota_jobs SET run_at = :run_at WHERE id = :id AND name IS :name AND batch_id IS NULL
+            AND NOT EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id = :id)
         RETURNING {LIVE_JOB_COLUMNS}""",
         id=job_id,
         name=new.name,

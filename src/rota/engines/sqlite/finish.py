@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from rota.core import rules, tracebacks
 from rota.core.models import Reason
-from rota.engines.sqlite import batches, groups, pauses, unique_keys
+from rota.engines.sqlite import batches, checkpoints, groups, pauses, unique_keys
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.rows import GROUP_NAME, HELD_KEY, IDS, PAYLOAD, StoredQueue
 
@@ -51,6 +51,7 @@ def _delete(db: Database, queue: StoredQueue, ids: str) -> list[int]:
     owners = db.all(f"SELECT DISTINCT group_id, batch_id FROM rota_jobs WHERE id IN {IDS}", ids=ids)
     db.execute(f"DELETE FROM rota_jobs WHERE id IN {IDS}", ids=ids)
     db.execute(f"DELETE FROM rota_payloads WHERE job_id IN {IDS}", ids=ids)
+    checkpoints.record_orphans(db, queue, ids)
     if group_ids := {group_id for group_id, _ in owners if group_id is not None}:
         groups.after_delete(db, queue, group_ids)
     return sorted({batch_id for _, batch_id in owners if batch_id is not None})

@@ -6,6 +6,7 @@ from typing import Any, TypeVar, TypeVarTuple
 
 from rota.core.models import (
     BatchRow,
+    CheckpointRow,
     Claim,
     ClaimResult,
     EnqueueResult,
@@ -23,7 +24,7 @@ from rota.core.models import (
     Settlement,
     StatsRow,
 )
-from rota.engines.sqlite import admin, batches, claim, enqueue, pauses, queries, search, settle, unique_keys
+from rota.engines.sqlite import admin, batches, checkpoints, claim, enqueue, pauses, queries, search, settle, unique_keys
 from rota.engines.sqlite.database import Database, Executor, read_only, write_in_chunks
 from rota.engines.sqlite.options import QueueHandle, configure, read_queue
 from rota.engines.sqlite.rows import StoredQueue, get_job
@@ -76,6 +77,21 @@ class SqliteQueue:
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> list[int | None]:
         return self._write(settle.heartbeat, claims, extend, progress)
+
+    def save_checkpoint(self, claim: Claim, name: str, value: str) -> bool:
+        return self._write(checkpoints.save, claim, name, value)
+
+    def signal(self, job_id: int, name: str, value: str) -> bool:
+        return self._write(checkpoints.signal, job_id, name, value)
+
+    @read_only
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
+        return self._read(checkpoints.load, job_ids, prefix)
+
+    def forget(self, job_ids: Sequence[int]) -> list[int]:
+        if job_ids:
+            self._write(checkpoints.delete, job_ids)
+        return self._read(checkpoints.list_orphans)
 
     def cancel(self, job_id: int) -> bool:
         return self._write(admin.cancel, job_id)

@@ -9,7 +9,7 @@ from itertools import groupby, zip_longest
 
 from rota.core import rules
 from rota.core.models import Claim, Settlement
-from rota.engines.sqlite import finish, pauses, placement
+from rota.engines.sqlite import checkpoints, finish, pauses, placement
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.rows import HAS_VALID_LEASE, IDS, NOT_EXPIRED, LiveJob, StoredQueue, get_live_job
 from rota.errors import LeaseLost
@@ -25,7 +25,8 @@ SELECT_LEASES = f"""
 COUNT_PLAIN_LEASES = f"""
     SELECT count(*) FROM rota_jobs NOT INDEXED
     WHERE id BETWEEN :first_id AND :last_id AND token = id + :token_offset AND claimed_at = :claimed_at
-        AND {HAS_VALID_LEASE} AND queue_id = :queue_id AND keep_done = 0 AND batch_id IS NULL"""
+        AND {HAS_VALID_LEASE} AND queue_id = :queue_id AND keep_done = 0 AND batch_id IS NULL
+        AND NOT EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id BETWEEN :first_id AND :last_id)"""
 
 RENEW_LEASE = f"""
     UPDATE rota_jobs SET valid_until = :deadline, progress = coalesce(:progress, progress)
@@ -82,7 +83,7 @@ def heartbeat(
 
 
 def _try_plain_acks(db: Database, queue: StoredQueue, settlements: Sequence[Settlement]) -> bool:
-    """Apply the settlements if all are valid acks of jobs without a group, batch or `keep_done`.
+    """Apply the settlements if all are valid acks of jobs without a group, batch, checkpoint or `keep_done`.
 
     A busy worker sends little else, and deleting such jobs by ID range is much cheaper than the general path.
     """
@@ -118,7 +119,8 @@ def _settle_unsuccessful(db: Database, queue: StoredQueue, settlement: Settlemen
     assert job is not None
     if settlement.outcome == "release":
         db.execute("UPDATE rota_jobs SET attempts = attempts - 1, releases = releases + 1 WHERE id = :id", id=job.id)
-        _make_pending(db, queue, job, settlement.delay)
+        must_wait = settlement.wake_on is None or checkpoints.start_wait(db, queue, job.id, settlement.wake_on)
+        _make_pending(db, queue, job, settlement.delay if must_wait else 0)
     else:
         _record_failure(db, settlement.claim, settlement.error)
         if settlement.outcome == "fail":

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from rota.core import deferred, rules
-from rota.core.dump import DumpedBatch, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
+from rota.core.dump import DumpedBatch, DumpedCheckpoint, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
 from rota.core.models import JobOptions, NewJob
 from rota.core.tracebacks import error_cause
 from rota.engines.base.operations import Executor, operation, read_operation
@@ -193,6 +193,16 @@ def _partition_of(keyspace: Keyspace, job: DumpedJob) -> str:
     return prefix
 
 
+def _decode_checkpoint(queue: str, job_id: int, name: bytes, at: int, value: bytes) -> DumpedCheckpoint:
+    return DumpedCheckpoint(queue, job_id, name.decode(), at, value.decode())
+
+
+def _encode_checkpoint(keyspace: Keyspace, checkpoint: DumpedCheckpoint) -> RoutedRecords:
+    queue, job_id, name, at, value = checkpoint
+    prefix = partitions.for_id(keyspace.cached_partitions(queue), job_id)
+    yield prefix, {"id": job_id, "name": name, "at": at, "value": value.encode()}
+
+
 def _decode_key(queue: str, key: bytes, job_id: int, until: int | None) -> DumpedKey:
     return DumpedKey(queue, key.decode(), job_id, until)
 
@@ -248,6 +258,7 @@ def _encode_batch(keyspace: Keyspace, batch: DumpedBatch) -> RoutedRecords:
 
 DECODERS: dict[DumpKind, Callable[..., Any]] = {
     "job": _decode_job,
+    "checkpoint": _decode_checkpoint,
     "key": _decode_key,
     "rate": _decode_rate,
     "pause": _decode_pause,
@@ -255,6 +266,7 @@ DECODERS: dict[DumpKind, Callable[..., Any]] = {
 }
 ENCODERS: dict[DumpKind, Callable[[Keyspace, Any], RoutedRecords]] = {
     "job": _encode_job,
+    "checkpoint": _encode_checkpoint,
     "key": _encode_key,
     "rate": _encode_rate,
     "pause": _encode_pause,

@@ -8,6 +8,7 @@ from itertools import count
 from typing import Any, TypeVar
 
 from rota.core.models import (
+    CheckpointRow,
     Claim,
     ClaimResult,
     EnqueueResult,
@@ -28,7 +29,7 @@ from rota.core.models import (
 from rota.core.rules import MAX_PARTITIONS
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Steps
-from rota.engines.valkey import admin, batches, claim, enqueue, partitions, queries, settle
+from rota.engines.valkey import admin, batches, checkpoints, claim, enqueue, partitions, queries, settle
 from rota.engines.valkey.keyspace import Keyspace
 from rota.engines.valkey.records import decode_options
 from rota.engines.valkey.replies import QueueMissing
@@ -103,6 +104,27 @@ class ValkeyQueue:
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
         return settle.heartbeat(self._keyspace, self.name, claims, extend, progress)
+
+    # -- Checkpoints ---------------------------------------------------------------------------------------------------
+
+    @operation
+    def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
+        prefix = yield from self._partition_of(claim.id)
+        request = checkpoints.encode_save(claim, name, value)
+        return bool((yield self._keyspace.call("save_checkpoint", prefix, **request)))
+
+    @operation
+    def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:
+        prefix = yield from self._partition_of(job_id)
+        return bool((yield self._keyspace.call("signal", prefix, id=job_id, name=name, value=value.encode())))
+
+    @read_operation
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
+        return checkpoints.load(self._keyspace, self.name, job_ids, prefix)
+
+    @operation
+    def forget(self, job_ids: Sequence[int]) -> Steps[list[int]]:
+        return checkpoints.forget(self._keyspace, self.name, job_ids)
 
     # -- Administration ------------------------------------------------------------------------------------------------
 

@@ -50,6 +50,7 @@ def encode_settlement(settlement: Settlement) -> dict[str, Any] | Literal[False]
         cause=settlement.error and error_cause(settlement.error),
         result=settlement.result,
         pause=settlement.pause,
+        wake_on=settlement.wake_on,
     )
 
 

@@ -24,7 +24,7 @@ from rota.engines.base.operations import operation
 from rota.engines.base.statements import Steps
 from rota.engines.base.threads import BackgroundThread
 from rota.engines.protocol import QueueEngine, ScheduleEngine
-from rota.engines.valkey import batches, partitions
+from rota.engines.valkey import batches, checkpoints, partitions
 from rota.engines.valkey.executor import ValkeyExecutor
 from rota.engines.valkey.keyspace import Call, Keyspace
 from rota.engines.valkey.queue import ValkeyQueue
@@ -284,6 +284,30 @@ class TransactionQueue:
             deadlines[claim.token] = changes.deadlines[prefix, claim.id] = now + renewal["visibility"]
         return [deadlines.get(claim.token) for claim in claims]
 
+    @operation
+    def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
+        locked = yield from self._lock_leases([claim], is_renewal=True)
+        for prefix, now in locked.values():
+            entry = _entry("checkpoint", prefix, now, **checkpoints.encode_save(claim, name, value))
+            self._transaction.changes.log.append(entry)
+        return bool(locked)
+
+    @operation
+    def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:
+        transaction, log = self._transaction, self._transaction.changes.log
+        prefix = partitions.for_id((yield from transaction.keyspace.partitions(self.name)), job_id)
+        transaction.touch(prefix)
+        earlier = [entry for entry in log if entry.get("id") == job_id and entry["prefix"] == prefix]
+        if any(entry.get("name") == name for entry in earlier):
+            return False
+        now, lock = yield transaction.call("prepare_signal", prefix, id=job_id, name=name)
+        if lock:
+            transaction.record_locks(prefix, [lock.decode()])
+        elif not any(entry["kind"] == "enqueue" for entry in earlier):
+            return False
+        log.append(_entry("signal", prefix, now, id=job_id, name=name, value=value.encode()))
+        return True
+
     def stage_jobs(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
         """Add new jobs to the transaction."""
 
@@ -353,7 +377,7 @@ class TransactionQueue:
         if is_finished and not state["outlives_job"]:
             return None
         is_waiting = state["is_waiting"] or is_finished is False
-        return KeyHolder(state["holder"], state["name"], is_replaceable=is_waiting and not state["is_in_batch"])
+        return KeyHolder(state["holder"], state["name"], is_replaceable=is_waiting and bool(state["allows_replace"]))
 
     def _lock_leases(
         self, claims: Sequence[Claim], *, strict: bool = False, is_renewal: bool = False

@@ -131,6 +131,22 @@ CREATE INDEX rota_dead_time ON rota_finished_jobs (queue_id, cause, finished_at,
 CREATE INDEX rota_dead_group ON rota_finished_jobs (queue_id, group_name, cause, finished_at, name)
     WHERE cause IS NOT NULL AND group_name IS NOT NULL;
 
+CREATE TABLE rota_checkpoints (
+    job_id INTEGER NOT NULL,
+    name TEXT NOT NULL,
+    queue_id INTEGER NOT NULL,
+    at INTEGER NOT NULL,
+    value TEXT NOT NULL,
+    PRIMARY KEY (job_id, name)
+);
+
+-- Jobs that are gone but still have checkpoints.
+CREATE TABLE rota_orphans (
+    queue_id INTEGER NOT NULL,
+    job_id INTEGER NOT NULL,
+    PRIMARY KEY (queue_id, job_id)
+) WITHOUT ROWID;
+
 -- A group exists while it has jobs in rota_jobs.
 CREATE TABLE rota_groups (
     id INTEGER PRIMARY KEY,

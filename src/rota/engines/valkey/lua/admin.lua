@@ -111,7 +111,7 @@ local RETENTION_HANDLERS = {}
 
 function RETENTION_HANDLERS.job(queue, ref)
     local job = jobs.load(queue, ref)
-    if not batches.retains(job) then
+    if not job.is_locked and not batches.retains(job) then
         lifecycle.delete(queue, job)
     end
 end
@@ -190,8 +190,11 @@ function api.redrive(queue, request)
     timers.run(queue)
     local selected, rows = jobs.load_many(queue, util.map(request.ids, util.to_ref)), {}
     for _, job in ipairs(selected) do
-        if job and jobs.is_dead(job) and job.unique_key then
-            locks.check_key(queue, job.unique_key)
+        if job and jobs.is_dead(job) then
+            locks.check_job(queue, job)
+            if job.unique_key then
+                locks.check_key(queue, job.unique_key)
+            end
         end
     end
     for i, job in ipairs(selected) do

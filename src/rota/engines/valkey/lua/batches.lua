@@ -157,6 +157,7 @@ function api.cancel_batch(_, request)
     end
     local callback = batch.callback_id and jobs.find(callback_queue, batch.callback_id)
     if callback and jobs.is_pending(callback) then
+        locks.check_job(callback_queue, callback)
         lifecycle.delete(callback_queue, callback)
     elseif not batch.finished_at then
         cancel_callback(batch)

@@ -24,6 +24,17 @@ function DUMP.job(queue, cursor, limit)
     end), next_cursor
 end
 
+function DUMP.checkpoint(queue, cursor, limit)
+    local rows = {}
+    for _, ref in ipairs(db.members_after(queue.keys.checkpointed, util.to_ref(cursor or 0), limit)) do
+        util.extend(rows, checkpoints.list(queue, util.to_id(ref), ''))
+        if #rows >= limit then
+            return rows, util.to_id(ref)
+        end
+    end
+    return rows, false
+end
+
 -- Maps one page of a hash's fields to rows, leaving out those for which "describe" returns nothing.
 local function dump_hash(key, cursor, describe)
     local next_cursor, fields = db.scan_fields(key, cursor or '0')
@@ -114,6 +125,10 @@ function LOAD.job(queue, record)
     end
 end
 
+function LOAD.checkpoint(queue, record)
+    checkpoints.put(queue, record.id, record.name, record.at, util.attachment(record.value))
+end
+
 function LOAD.key(queue, record)
     unique.acquire(queue, record.key, record.id, record.ends_at or unique.UNTIL_CLAIMED)
     timers.retain(queue, record.ends_at or now, 'key', record.key)
@@ -164,7 +179,7 @@ end
 local QUEUE_KEYS = {
     'abandoned', 'backlog', 'batch_members', 'causes', 'dead', 'delayed', 'details', 'done', 'exhausted', 'expired',
     'group_names', 'group_rates', 'groups', 'jobs', 'leases', 'live', 'locks', 'meta', 'paused_groups', 'pauses',
-    'payloads', 'ready', 'retention', 'retrying', 'throttled', 'timers', 'unique_keys',
+    'payloads', 'ready', 'retention', 'retrying', 'throttled', 'timers', 'unique_keys', 'checkpointed', 'orphans',
 }
 local STORE_KEYS = {
     'audit_log', 'batch_callbacks', 'batch_ids', 'batches', 'finished_batches', 'memory_samples', 'queue_names',
@@ -172,6 +187,9 @@ local STORE_KEYS = {
 }
 
 function api.clear_queue(queue)
+    for _, ref in ipairs(db.call('ZRANGE', queue.keys.checkpointed, 0, -1)) do
+        checkpoints.delete(queue, util.to_id(ref))
+    end
     for _, name in ipairs(QUEUE_KEYS) do
         db.call('UNLINK', queue.keys[name])
     end

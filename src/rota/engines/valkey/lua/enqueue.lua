@@ -49,6 +49,11 @@ function enqueue.is_waiting(job)
     return job and job.state == PENDING and not jobs.is_expired(job)
 end
 
+-- A batch or a checkpoint would carry over to a payload that it does not belong to.
+function enqueue.allows_replace(job)
+    return not job.options.batch and not job.has_checkpoints
+end
+
 -- Returns a rejection if a spec's unique key is taken and its on_conflict does not allow that. "earlier" has the jobs
 -- of the same request that will hold a key.
 local function check_unique_key(queue, spec, earlier)
@@ -63,7 +68,8 @@ local function check_unique_key(queue, spec, earlier)
         return nil
     end
     local holder = earlier[key] or jobs.find(queue, holder_id)
-    local is_replaceable = enqueue.is_waiting(holder) and not holder.options.batch and holder.options.name == spec.name
+    local is_replaceable = enqueue.is_waiting(holder) and enqueue.allows_replace(holder)
+        and holder.options.name == spec.name
     if spec.on_conflict == 'raise' or not is_replaceable then
         return {'duplicate', holder_id, key}
     end

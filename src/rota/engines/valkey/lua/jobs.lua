@@ -5,7 +5,7 @@
 
 local STATE = '<i8BBiIIi8i8i8i8i8i8i8sss'
 local OPTIONS = '<Ii8i8i8i8i8ss'
-local HOLDS_SLOT, IS_LOCKED, IS_WATCHED, HAS_DETAILS = 1, 2, 4, 8
+local HOLDS_SLOT, IS_LOCKED, IS_WATCHED, HAS_DETAILS, HAS_CHECKPOINTS = 1, 2, 4, 8, 16
 local DETAILS = {'error', 'cause', 'failures', 'progress', 'result'}
 
 local function decode_options(encoded)
@@ -34,6 +34,7 @@ end
 local function encode(job)
     local flags = (job.holds_slot and HOLDS_SLOT or 0) + (job.is_locked and IS_LOCKED or 0)
         + (job.is_watched and IS_WATCHED or 0) + (job.has_details and HAS_DETAILS or 0)
+        + (job.has_checkpoints and HAS_CHECKPOINTS or 0)
     return struct.pack(STATE, job.id, job.state, flags, job.priority, job.attempts, job.releases, job.enqueued_at,
         job.run_at, job.expires_at, job.token, job.claimed_at, job.deadline, job.unique_until or 0,
         job.group or '', job.unique_key or '', job.worker) .. job.options.encoded
@@ -68,6 +69,7 @@ local function decode(ref, record)
         job.is_locked = bit.band(flags, IS_LOCKED) > 0      -- by an open transaction
         job.is_watched = bit.band(flags, IS_WATCHED) > 0    -- a client waits for its next change
         job.has_details = bit.band(flags, HAS_DETAILS) > 0
+        job.has_checkpoints = bit.band(flags, HAS_CHECKPOINTS) > 0
     end
     return job
 end
@@ -132,6 +134,9 @@ function jobs.erase(queue, job)
     db.write('HDEL', queue.keys.payloads, job.ref)
     if job.options.batch then
         db.write('ZREM', queue.keys.batch_members, util.to_ref(job.options.batch) .. job.ref)
+    end
+    if job.has_checkpoints then
+        db.write('ZADD', queue.keys.orphans, '0', job.ref)
     end
     if job.has_details then
         for _, name in ipairs(DETAILS) do

@@ -24,9 +24,9 @@ function locks.hold(queue, name)
     return name
 end
 
--- A locked job counts as running, and its lease does not expire.
+-- A locked live job counts as running, and its lease does not expire.
 function locks.lock_job(queue, job)
-    if not job.holds_slot then
+    if jobs.is_live(job) and not job.holds_slot then
         lifecycle.detach(queue, job)
         lifecycle.acquire_slot(queue, job)
     end
@@ -49,6 +49,8 @@ local function unlock_job(queue, job)
     if job.state == PROCESSING then
         timers.track_lease(queue, job)
         jobs.save(queue, job)
+    elseif jobs.is_dead(job) then
+        lifecycle.archive(queue, job)  -- The sweep may have skipped it.
     else
         lifecycle.release_slot(queue, job)
         lifecycle.requeue(queue, job)

@@ -66,7 +66,7 @@ local function apply_requested_pause(queue, job, settlement)
     end
 end
 
--- A settlement is {outcome, delay?, error?, cause?, result?, pause?}, or false for an ack without a result.
+-- A settlement is {outcome, delay?, error?, cause?, result?, pause?, wake_on?}, or false for an ack without a result.
 function settle.apply(queue, job, settlement)
     if not settlement or settlement.outcome == 'ack' then
         lifecycle.complete(queue, job, settlement and settlement.result)
@@ -75,7 +75,8 @@ function settle.apply(queue, job, settlement)
     queues.wake_idle_workers(queue)
     if settlement.outcome == 'release' then
         job.attempts, job.releases = job.attempts - 1, job.releases + 1
-        return_to_queue(queue, job, settlement.delay)
+        local is_signalled = settlement.wake_on and not checkpoints.start_wait(queue, job, settlement.wake_on)
+        return_to_queue(queue, job, is_signalled and 0 or settlement.delay)
     else
         record_failure(queue, job, settlement)
         if settlement.outcome == 'fail' then

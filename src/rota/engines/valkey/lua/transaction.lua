@@ -19,6 +19,13 @@ function api.lock_leases(queue, request)
     return {now, util.map(leased, function(job) return job and locks.lock_job(queue, job) end)}
 end
 
+-- Locks the job that a signal is for. Returns the time, and the name of the lock or false if the job cannot accept it.
+-- Request: id, name
+function api.prepare_signal(queue, request)
+    local job = checkpoints.find_recipient(queue, request)
+    return {now, job and locks.lock_job(queue, job)}
+end
+
 local function find_holder(queue, key)
     local id = unique.holder(queue, key)
     return id, id and jobs.find(queue, id)
@@ -35,7 +42,7 @@ local function reserve_key(queue, key)
         holder = id,
         name = job and job.options.name or false,
         is_waiting = is_waiting,
-        is_in_batch = job and job.options.batch ~= false,
+        allows_replace = job and enqueue.allows_replace(job),
         outlives_job = not job or job.unique_until > now,
         lock = is_waiting and locks.lock_job(queue, job),
     })
@@ -111,6 +118,14 @@ end
 
 function APPLY.heartbeat(queue, entry)
     settle.renew(queue, jobs.find(queue, entry.renewal.id), entry.renewal)
+end
+
+function APPLY.checkpoint(queue, entry)
+    checkpoints.save(queue, entry)
+end
+
+function APPLY.signal(queue, entry)
+    checkpoints.signal(queue, entry)
 end
 
 function APPLY.schedule(_, entry)

@@ -68,7 +68,9 @@ BEGIN
         DELETE FROM finished_jobs WHERE ctid = ANY (ARRAY(
             SELECT (SELECT ctid FROM finished_jobs WHERE queue = p_queue AND id = job_id) FROM unnest(p_ids) AS job_id))
             AND (state = p_state) IS NOT FALSE
-        RETURNING state, batch
+        RETURNING id, state, batch, has_checkpoints
+    ), orphaned AS (
+        INSERT INTO orphans SELECT p_queue, id FROM deleted WHERE has_checkpoints
     )
     SELECT count(*), array_agg(DISTINCT batch) FILTER (WHERE state = 'dead') INTO v_count, v_batches FROM deleted;
     PERFORM _abandon_batches(clock(p_now), v_batches);
@@ -119,6 +121,9 @@ BEGIN
             UPDATE unique_keys SET job_id = o_id, until = coalesce(v_job.key_until, 0)
             WHERE queue = p_queue AND unique_key = o_key;
         END IF;
+        IF p_new_ids AND v_job.has_checkpoints THEN
+            INSERT INTO orphans VALUES (p_queue, o_old_id);
+        END IF;
         v_job.id := o_id;
         v_job.run_at := coalesce(p_times[i], v_now);
         PERFORM _insert_redriven(v_now, v_options, v_job);
@@ -137,12 +142,13 @@ DECLARE
 BEGIN
     INSERT INTO jobs (
         id, queue, "group", name, payload, headers, run_at, enqueued_at, max_attempts, releases, visibility, backoff,
-        keep_done, keep_dead, batch, unique_key, key_until, failures, last_error, cause,
+        keep_done, keep_dead, batch, unique_key, key_until, failures, last_error, cause, has_checkpoints,
         group_key, priority, is_sentinel, stage, sort_key)
     VALUES (
         f.id, f.queue, f."group", f.name, f.payload, f.headers, f.run_at, f.enqueued_at, f.max_attempts, f.releases,
         f.visibility, f.backoff, f.keep_done, f.keep_dead, f.batch, f.unique_key, f.key_until, f.failures, f.last_error,
-        f.cause, v_group_key, coalesce(v_group_priority, f.priority), f.batch IS NOT NULL, v_stage, v_key);
+        f.cause, f.has_checkpoints,
+        v_group_key, coalesce(v_group_priority, f.priority), f.batch IS NOT NULL, v_stage, v_key);
     IF v_stage = 'blocked' THEN
         INSERT INTO dirty_groups (queue, group_key, blocked_from, was_empty)
         VALUES (f.queue, v_group_key, v_key, p_options.transport AND v_group_priority IS NULL);

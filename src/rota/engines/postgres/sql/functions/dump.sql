@@ -44,10 +44,12 @@ BEGIN
         IF v_record ->> 'finished_at' IS NOT NULL THEN
             f := jsonb_populate_record(NULL::finished_jobs, v_record);
             f.sort_key := sort_key(0, (v_record ->> 'kept_until')::bigint, f.id);
+            f.has_checkpoints := false;
             v_finished := v_finished || f;
             CONTINUE;
         END IF;
         j := jsonb_populate_record(NULL::jobs, v_record);
+        j.has_checkpoints := false;
         j.is_sentinel := false;
         j.is_lease_revoked := false;
         j.group_key := _group_key(j.queue, j."group");
@@ -67,6 +69,24 @@ BEGIN
     SELECT DISTINCT queue, _group_key(queue, "group"), '-Infinity'::numeric, last_claims
     FROM json_to_recordset(p_jobs) AS job (queue text, "group" text, finished_at bigint, last_claims jsonb)
     WHERE "group" IS NOT NULL AND finished_at IS NULL;
+END $$;
+
+CREATE OR REPLACE FUNCTION load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    v_job record;
+BEGIN
+    FOR v_job IN
+        WITH inserted AS (
+            INSERT INTO checkpoints SELECT * FROM json_populate_recordset(NULL::checkpoints, p_checkpoints)
+            RETURNING queue, job_id
+        )
+        SELECT DISTINCT queue, job_id FROM inserted
+    LOOP
+        PERFORM _mark_checkpointed(v_job.queue, v_job.job_id);
+        IF NOT EXISTS (SELECT FROM all_jobs WHERE queue = v_job.queue AND id = v_job.job_id) THEN
+            INSERT INTO orphans VALUES (v_job.queue, v_job.job_id) ON CONFLICT DO NOTHING;
+        END IF;
+    END LOOP;
 END $$;
 
 -- No group has been refreshed yet, so the groups table is still empty.

@@ -101,7 +101,7 @@ BEGIN
     v_now := clock(p_now);
     UPDATE jobs j SET payload = p_job.payload, run_at = coalesce(v_now + p_job.delay, p_job.run_at, v_now)
     WHERE queue = p_queue AND id = p_id AND worker_id IS NULL AND name IS NOT DISTINCT FROM p_job.name
-        AND batch IS NULL AND NOT _is_expired(j, v_now)
+        AND batch IS NULL AND NOT has_checkpoints AND NOT _is_expired(j, v_now)
     RETURNING stage INTO v_stage;
     IF v_stage <> 'parked' THEN
         PERFORM _requeue(v_now, p_queue, ARRAY[p_id]);

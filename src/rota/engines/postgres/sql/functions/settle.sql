@@ -35,11 +35,19 @@ CREATE OR REPLACE FUNCTION _settle_unsuccessful(
 ) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     v_queue text := p_options.name;
+    v_settlement settlement;
     v_dead bigint[];
     v_reasons text[];
     v_parked bigint[];
     v_requeued bigint[];
 BEGIN
+    FOR i IN 1 .. cardinality(p_settlements) LOOP
+        v_settlement := p_settlements[i];
+        CONTINUE WHEN v_settlement.wake_on IS NULL;
+        v_settlement.delay := _start_wait(p_now, v_queue, v_settlement);
+        p_settlements[i] := v_settlement;
+    END LOOP;
+
     WITH decided AS (
         SELECT s.*, row_id, (p_options.transport AND delay > 0) IS TRUE AS parks,
             CASE WHEN outcome = 'fail' THEN {FAILED}
@@ -51,6 +59,7 @@ BEGIN
             attempts = attempts - (outcome = 'release')::integer,
             releases = releases + (outcome = 'release')::integer,
             run_at = CASE WHEN reason IS NULL AND delay IS NOT NULL THEN p_now + delay ELSE run_at END,
+            has_checkpoints = has_checkpoints OR wake_on IS NOT NULL,
             last_error = coalesce(s.error, j.last_error),
             cause = coalesce(s.cause, j.cause),
             failures = CASE WHEN outcome = 'release' THEN failures ELSE _add_failure(j, p_now, s.error) END
@@ -123,7 +132,7 @@ BEGIN
         USING (SELECT * FROM unnest(p_ids, p_tokens) AS lease (id, token) ORDER BY id) lease,
             _job_row(p_queue, lease.id)
         WHERE j.ctid = row_id AND j.token = lease.token AND _is_leased(j, clock(p_now))
-            AND keep_done = 0 AND progress IS NULL AND NOT is_sentinel
+            AND keep_done = 0 AND progress IS NULL AND NOT is_sentinel AND NOT has_checkpoints
         RETURNING j.token, group_key
     )
     SELECT array_agg(token), array_agg(DISTINCT group_key) FILTER (WHERE group_key IS NOT NULL)
@@ -136,7 +145,7 @@ BEGIN
         RETURN '{}';
     END IF;
     RETURN _settle(p_now, p_queue, ARRAY(
-        SELECT ROW(id, token, 'ack', NULL, NULL, NULL, NULL, NULL)::settlement
+        SELECT ROW(id, token, 'ack', NULL, NULL, NULL, NULL, NULL, NULL)::settlement
         FROM unnest(p_ids, p_tokens) AS lease (id, token) WHERE token NOT IN (SELECT unnest(v_acked))), false, false);
 END $$;
 

@@ -18,13 +18,18 @@ BEGIN
         PERFORM _finish_jobs(v_now, p_queue, v_ids, 'dead', array_fill({EXPIRED}::text, ARRAY[cardinality(v_ids)]));
     END IF;
 
-    DELETE FROM finished_jobs WHERE ctid = ANY (ARRAY(
-        SELECT stale.ctid FROM _ranges(p_queue, 'finished_jobs') r, LATERAL (
-            SELECT ctid FROM finished_jobs
-            WHERE queue = p_queue AND sort_key BETWEEN r.low AND least(r.high, _due_key(v_now))
-            ORDER BY sort_key FOR UPDATE SKIP LOCKED) stale
-        LIMIT {CLEANUP_LIMIT}));
-    GET DIAGNOSTICS v_deleted = ROW_COUNT;
+    WITH deleted AS (
+        DELETE FROM finished_jobs WHERE ctid = ANY (ARRAY(
+            SELECT stale.ctid FROM _ranges(p_queue, 'finished_jobs') r, LATERAL (
+                SELECT ctid FROM finished_jobs
+                WHERE queue = p_queue AND sort_key BETWEEN r.low AND least(r.high, _due_key(v_now))
+                ORDER BY sort_key FOR UPDATE SKIP LOCKED) stale
+            LIMIT {CLEANUP_LIMIT}))
+        RETURNING id, has_checkpoints
+    ), orphaned AS (
+        INSERT INTO orphans SELECT p_queue, id FROM deleted WHERE has_checkpoints
+    )
+    SELECT count(*) INTO v_deleted FROM deleted;
     o_has_more := {CLEANUP_LIMIT} IN (o_expired, v_deleted);
 
     IF NOT o_has_more THEN

@@ -70,15 +70,18 @@ BEGIN
         INSERT INTO finished_jobs (
             id, queue, "group", name, payload, headers, priority, run_at, enqueued_at, expires_at, attempts,
             max_attempts, releases, visibility, backoff, keep_done, keep_dead, batch, unique_key, key_until, failures,
-            progress, result, reason, state, finished_at, last_error, cause, sort_key)
+            has_checkpoints, progress, result, reason, state, finished_at, last_error, cause, sort_key)
         SELECT
             id, queue, "group", name, payload, headers, priority, run_at, enqueued_at, expires_at, attempts,
             max_attempts, releases, visibility, backoff, keep_done, keep_dead, batch, unique_key, key_until, failures,
-            progress, result, reason, p_state, p_now, coalesce(last_error, reason),
+            has_checkpoints, progress, result, reason, p_state, p_now, coalesce(last_error, reason),
             CASE p_state WHEN 'dead' THEN coalesce(cause, reason) END,
             sort_key(0, p_now + CASE WHEN p_state = 'done' THEN keep_done
                 WHEN _retains_dead_members(batch) IS NOT TRUE THEN keep_dead END, id)
         FROM deleted WHERE p_state = 'dead' OR p_state = 'done' AND keep_done > 0
+    ), orphaned AS (
+        INSERT INTO orphans SELECT queue, id FROM deleted
+        WHERE has_checkpoints AND (p_state = 'cancelled' OR p_state = 'done' AND keep_done = 0)
     ), marked AS (
         INSERT INTO dirty_groups (queue, group_key)
         SELECT DISTINCT queue, group_key FROM deleted WHERE group_key IS NOT NULL

@@ -71,6 +71,7 @@ CREATE TABLE jobs (
     priority integer NOT NULL,
     is_sentinel boolean NOT NULL DEFAULT false,  -- see batches.sql
     is_lease_revoked boolean NOT NULL DEFAULT false,  -- see limits.sql
+    has_checkpoints boolean NOT NULL DEFAULT false,  -- see checkpoints.sql
     queue text COLLATE "C" NOT NULL,
     stage text COLLATE "C" NOT NULL,
     sort_key numeric NOT NULL,
@@ -117,6 +118,7 @@ CREATE TABLE finished_jobs (
     backoff bigint NOT NULL,
     keep_done bigint NOT NULL,
     priority integer NOT NULL,
+    has_checkpoints boolean NOT NULL DEFAULT false,
     queue text COLLATE "C" NOT NULL,
     state text COLLATE "C" NOT NULL,
     sort_key numeric,  -- end of retention; NULL keeps the job
@@ -168,6 +170,22 @@ SELECT queue, id, state, "group", name,
 FROM finished_jobs;
 
 CREATE VIEW all_jobs AS SELECT * FROM live_job_rows UNION ALL SELECT * FROM finished_job_rows;
+
+CREATE TABLE checkpoints (
+    job_id bigint NOT NULL,
+    at bigint NOT NULL,
+    queue text COLLATE "C" NOT NULL,
+    name text COLLATE "C" NOT NULL,
+    value text NOT NULL,
+    PRIMARY KEY (job_id, queue, name)
+);
+
+-- Jobs that are gone but still have checkpoints.
+CREATE TABLE orphans (
+    queue text COLLATE "C" NOT NULL,
+    job_id bigint NOT NULL,
+    PRIMARY KEY (queue, job_id)
+);
 
 -- The parts of the indexes that may contain live rows. See scans.sql.
 CREATE TABLE scan_ranges (
@@ -349,7 +367,8 @@ CREATE TYPE new_job AS (
 );
 
 CREATE TYPE settlement AS (
-    id bigint, token bigint, outcome text, delay bigint, error text, cause text, result text, pause_group text
+    id bigint, token bigint, outcome text, delay bigint, error text, cause text, result text, pause_group text,
+    wake_on text
 );
 
 CREATE TYPE job_filter AS (

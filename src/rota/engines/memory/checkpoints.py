@@ -1,0 +1,71 @@
+"""Workflow checkpoints and signals."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+
+from rota.core import rules
+from rota.core.models import CheckpointRow, Claim
+from rota.engines.memory import admin, settle
+from rota.engines.memory.models import Job, Resource
+from rota.engines.memory.state import QueueState, StoreState
+from rota.engines.memory.writes import WriteSet
+
+
+def save(writes: WriteSet, queue: QueueState, claim: Claim, name: str, value: str) -> bool:
+    """Stage a checkpoint if the lease is valid."""
+    job = queue.jobs.get(claim.id)
+    if job is None:
+        return False
+    version = writes.read_job(queue, job)
+    lease = version.claim
+    if lease is None or lease.token != claim.token or rules.is_lease_expired(lease.claim_expires_at, queue.now):
+        return False
+    writes.write_job(queue, job, version)
+    if lease.claim_expires_at < queue.now + claim.visibility * 2 // 3:
+        settle.heartbeat(writes, queue, [claim], None, ())
+    writes.defer(_apply_save, queue, job, CheckpointRow(job.id, name, queue.now, value))
+    return True
+
+
+def _apply_save(queue: QueueState, job: Job, checkpoint: CheckpointRow) -> None:
+    queue.put_checkpoint(checkpoint)
+    job.attempts = 1
+    queue.reindex(job)
+
+
+def signal(writes: WriteSet, queue: QueueState, job_id: int, name: str, value: str) -> bool:
+    """Stage a checkpoint unless it exists, or its job is done or gone."""
+    job = queue.jobs.get(job_id) or writes.find_new_job(queue, job_id)
+    if job is None or job.state == "done":
+        return False
+    version = writes.read_job(queue, job)
+    resource: Resource = ("signal", queue.name, f"{job_id} {name}")
+    if writes.read(resource, name in queue.checkpoints.get(job_id, ())):
+        return False
+    writes.versions[resource] = True
+    writes.write_job(queue, job, version)
+    writes.defer(_apply_signal, writes.store, queue, CheckpointRow(job_id, name, queue.now, value))
+    return True
+
+
+def _apply_signal(store: StoreState, queue: QueueState, checkpoint: CheckpointRow) -> None:
+    queue.put_checkpoint(checkpoint)
+    waiting = queue.checkpoints[checkpoint.job_id].get(rules.WAITING_CHECKPOINT)
+    if waiting is not None and waiting.value == checkpoint.name:
+        admin.run_now(store, queue, checkpoint.job_id)
+
+
+def load(store: StoreState, queue: QueueState, job_ids: Sequence[int], prefix: str) -> list[CheckpointRow]:
+    """Return the checkpoints of these jobs whose names start with a prefix."""
+    rows = (row for job_id in job_ids for row in queue.checkpoints.get(job_id, {}).values())
+    return [row for row in rows if row.name.startswith(prefix)]
+
+
+def forget(store: StoreState, queue: QueueState, job_ids: Sequence[int]) -> list[int]:
+    """Delete the checkpoints of these orphans, and return the next ones."""
+    for job_id in job_ids:
+        queue.checkpoints.pop(job_id, None)
+        queue.orphans.discard(job_id)
+    return list(islice(queue.orphans, rules.CLEANUP_LIMIT))

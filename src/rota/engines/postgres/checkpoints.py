@@ -1,0 +1,38 @@
+"""Workflow checkpoints and signals."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from rota.core.models import CheckpointRow, Claim
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.postgres.parameters import BIGINTS, to_bigints
+
+SAVE = Statement("SELECT {schema}.save_checkpoint(%s, %s, %s, %s, %s, %s, %s)")
+SIGNAL = Statement("SELECT {schema}.signal(%s, %s, %s, %s, %s)")
+LOAD = Statement(f"SELECT job_id, name, at, value FROM {{schema}}.list_checkpoints(%s, {BIGINTS}, %s)")
+FORGET = Statement(f"SELECT {{schema}}.forget(%s, {BIGINTS})")
+
+
+def save(now: int | None, queue: str, claim: Claim, name: str, value: str) -> Steps[bool]:
+    """Store a checkpoint if the lease is valid."""
+    ((is_stored,),) = yield SAVE, (now, queue, claim.id, claim.token, claim.visibility, name, value)
+    return bool(is_stored)
+
+
+def signal(now: int | None, queue: str, job_id: int, name: str, value: str) -> Steps[bool]:
+    """Store a checkpoint unless it exists or its job is done or gone, and wake the job if it waits for it."""
+    ((is_stored,),) = yield SIGNAL, (now, queue, job_id, name, value)
+    return bool(is_stored)
+
+
+def load(queue: str, job_ids: Sequence[int], prefix: str) -> Steps[list[CheckpointRow]]:
+    """Return the checkpoints of these jobs whose names start with a prefix."""
+    rows = yield LOAD, (queue, to_bigints(job_ids), prefix)
+    return [CheckpointRow._make(row) for row in rows]
+
+
+def forget(queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
+    """Delete the checkpoints of these orphans, and return the next ones."""
+    ((orphans,),) = yield FORGET._replace(slow=bool(job_ids)), (queue, to_bigints(job_ids))
+    return list(orphans)

@@ -1,0 +1,100 @@
+-- Workflow checkpoints and signals.
+--
+-- Every writer locks the job's row first, and reads checkpoints in a later statement. So of a signal and the start of a
+-- wait, whichever comes second sees the other, and no wake-up is lost.
+--
+-- Deleting a job whose has_checkpoints is set must add it to the orphans table.
+
+CREATE OR REPLACE FUNCTION _put_checkpoint(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO checkpoints VALUES (p_id, p_now, p_queue, p_name, p_value)
+    ON CONFLICT (job_id, queue, name) DO UPDATE SET at = p_now, value = p_value;
+END $$;
+
+CREATE OR REPLACE FUNCTION _mark_checkpointed(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE jobs SET has_checkpoints = true WHERE queue = p_queue AND id = p_id AND NOT has_checkpoints;
+    UPDATE finished_jobs SET has_checkpoints = true WHERE queue = p_queue AND id = p_id AND NOT has_checkpoints;
+END $$;
+
+-- Returns false if the lease is lost.
+CREATE OR REPLACE FUNCTION save_checkpoint(
+    p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text
+) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+DECLARE
+    v_job jobs;
+    v_now bigint;
+    v_deadline bigint;
+BEGIN
+    SELECT * INTO v_job FROM jobs WHERE queue = p_queue AND id = p_id AND token = p_token FOR UPDATE;
+    v_now := clock(p_now);
+    IF NOT FOUND OR NOT _is_leased(v_job, v_now) THEN
+        RETURN false;
+    END IF;
+    PERFORM _put_checkpoint(v_now, p_queue, p_id, p_name, p_value);
+    v_deadline := CASE WHEN v_job.claim_expires_at < v_now + p_visibility * 2 / 3 THEN v_now + p_visibility
+        ELSE v_job.claim_expires_at END;
+    IF v_job.attempts > 1 OR NOT v_job.has_checkpoints OR v_deadline <> v_job.claim_expires_at THEN
+        UPDATE jobs
+        SET attempts = 1, has_checkpoints = true, claim_expires_at = v_deadline, sort_key = _lease_key(v_deadline, id)
+        WHERE queue = p_queue AND id = p_id;
+    END IF;
+    RETURN true;
+END $$;
+
+-- Records what a released job waits for. Returns the release's delay, or 0 if that checkpoint exists already.
+CREATE OR REPLACE FUNCTION _start_wait(p_now bigint, p_queue text, s settlement) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM _put_checkpoint(p_now, p_queue, s.id, {WAITING_CHECKPOINT}, s.wake_on);
+    PERFORM FROM checkpoints WHERE job_id = s.id AND queue = p_queue AND name = s.wake_on;
+    RETURN CASE WHEN FOUND THEN 0 ELSE s.delay END;
+END $$;
+
+-- Locks a live or dead job, and returns whether there is one.
+CREATE OR REPLACE FUNCTION _lock_resumable_job(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    LOOP
+        PERFORM FROM jobs WHERE queue = p_queue AND id = p_id FOR UPDATE;
+        EXIT WHEN FOUND;
+        PERFORM FROM finished_jobs WHERE queue = p_queue AND id = p_id AND state = 'dead' FOR UPDATE;
+        EXIT WHEN FOUND;
+        -- A job that dies or is redriven moves between the tables. Only a statement that reads both proves it gone.
+        PERFORM FROM all_jobs WHERE queue = p_queue AND id = p_id AND state <> 'done';
+        EXIT WHEN NOT FOUND;
+    END LOOP;
+    RETURN FOUND;
+END $$;
+
+-- Returns false if the checkpoint exists, or if the job is done or gone.
+CREATE OR REPLACE FUNCTION signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean
+LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+BEGIN
+    IF NOT _lock_resumable_job(p_queue, p_id) THEN
+        RETURN false;
+    END IF;
+    INSERT INTO checkpoints VALUES (p_id, clock(p_now), p_queue, p_name, p_value) ON CONFLICT DO NOTHING;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM _mark_checkpointed(p_queue, p_id);
+    PERFORM run_now(p_now, p_queue, p_id) FROM checkpoints
+    WHERE job_id = p_id AND queue = p_queue AND name = {WAITING_CHECKPOINT} AND value = p_name;
+    RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION list_checkpoints(p_queue text, p_ids bigint[], p_prefix text) RETURNS SETOF checkpoints
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY
+    SELECT * FROM checkpoints WHERE job_id = ANY (p_ids) AND queue = p_queue AND starts_with(name, p_prefix);
+END $$;
+
+-- Deletes the checkpoints of these orphans, and returns the next ones.
+CREATE OR REPLACE FUNCTION forget(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
+BEGIN
+    DELETE FROM checkpoints WHERE job_id = ANY (p_ids) AND queue = p_queue;
+    DELETE FROM orphans WHERE ctid = ANY (ARRAY(
+        SELECT (SELECT ctid FROM orphans WHERE queue = p_queue AND job_id = id) FROM unnest(p_ids) AS id));
+    RETURN ARRAY(SELECT job_id FROM orphans WHERE queue = p_queue ORDER BY job_id LIMIT {CLEANUP_LIMIT});
+END $$;

@@ -1,0 +1,105 @@
+"""Workflow checkpoints and signals."""
+
+from collections.abc import Sequence
+
+from rota.core import rules
+from rota.core.models import CheckpointRow, Claim
+from rota.engines.sqlite import placement
+from rota.engines.sqlite.database import Database, to_json
+from rota.engines.sqlite.rows import HAS_VALID_LEASE, IDS, StoredQueue, get_job, get_live_job
+
+
+def save(db: Database, queue: StoredQueue, claim: Claim, name: str, value: str) -> bool:
+    """Store a checkpoint if the lease is valid."""
+    row = db.first(
+        f"""SELECT attempts, valid_until FROM rota_jobs
+        WHERE id = :id AND queue_id = :queue_id AND token = :token AND claimed_at = :claimed_at
+            AND {HAS_VALID_LEASE}""",
+        id=claim.id,
+        queue_id=queue.id,
+        token=claim.token,
+        claimed_at=claim.claimed_at,
+    )
+    if row is None:
+        return False
+    attempts, deadline = row
+    if attempts > 1:
+        db.execute("UPDATE rota_jobs SET attempts = 1 WHERE id = :id", id=claim.id)
+    if deadline < db.now + claim.visibility * 2 // 3:
+        db.execute("UPDATE rota_jobs SET valid_until = :now + :lease WHERE id = :id", id=claim.id, lease=claim.visibility)
+    put(db, queue, CheckpointRow(claim.id, name, db.now, value))
+    return True
+
+
+def signal(db: Database, queue: StoredQueue, job_id: int, name: str, value: str) -> bool:
+    """Store a checkpoint unless it exists or its job is done or gone, and wake the job if it waits for it."""
+    row = get_job(db, queue, job_id)
+    if row is None or row.state == "done" or _get(db, job_id, name) is not None:
+        return False
+    put(db, queue, CheckpointRow(job_id, name, db.now, value))
+    is_delayed = row.state == "pending" and row.run_at > db.now
+    if is_delayed and _get(db, job_id, rules.WAITING_CHECKPOINT) == name and (job := get_live_job(db, queue, job_id)):
+        placement.requeue(db, queue, job, db.now)
+    return True
+
+
+def start_wait(db: Database, queue: StoredQueue, job_id: int, name: str) -> bool:
+    """Record the checkpoint that a job waits for, and return whether it is still missing."""
+    put(db, queue, CheckpointRow(job_id, rules.WAITING_CHECKPOINT, db.now, name))
+    return _get(db, job_id, name) is None
+
+
+def put(db: Database, queue: StoredQueue, checkpoint: CheckpointRow) -> None:
+    """Insert or replace a checkpoint."""
+    db.execute(
+        "INSERT OR REPLACE INTO rota_checkpoints VALUES (:job_id, :name, :queue_id, :at, :value)",
+        queue_id=queue.id,
+        **checkpoint._asdict(),
+    )
+
+
+def load(db: Database, queue: StoredQueue, job_ids: Sequence[int], prefix: str) -> list[CheckpointRow]:
+    """Return the checkpoints of these jobs whose names start with a prefix."""
+    rows = db.all(
+        f"""SELECT job_id, name, at, value FROM rota_checkpoints
+        WHERE job_id IN {IDS} AND substr(name, 1, length(:prefix)) = :prefix AND queue_id = :queue_id""",
+        ids=to_json(list(job_ids)),
+        prefix=prefix,
+        queue_id=queue.id,
+    )
+    return [CheckpointRow(*row) for row in rows]
+
+
+def record_orphans(db: Database, queue: StoredQueue, ids: str) -> None:
+    """Record which jobs in a JSON list of IDs are gone but have checkpoints."""
+    db.execute(
+        """INSERT OR IGNORE INTO rota_orphans SELECT :queue_id, job.value FROM json_each(:ids) AS job
+        WHERE EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id = job.value)
+            AND NOT EXISTS (SELECT 1 FROM rota_jobs WHERE id = job.value)
+            AND NOT EXISTS (SELECT 1 FROM rota_finished_jobs WHERE id = job.value)""",
+        ids=ids,
+        queue_id=queue.id,
+    )
+
+
+def delete(db: Database, queue: StoredQueue, job_ids: Sequence[int]) -> None:
+    """Delete the checkpoints of these orphans."""
+    ids = to_json(list(job_ids))
+    for table in ("rota_checkpoints", "rota_orphans"):
+        db.execute(f"DELETE FROM {table} WHERE queue_id = :queue_id AND job_id IN {IDS}", queue_id=queue.id, ids=ids)
+
+
+def list_orphans(db: Database, queue: StoredQueue) -> list[int]:
+    """Return one chunk of orphans."""
+    return db.column(
+        "SELECT job_id FROM rota_orphans WHERE queue_id = :queue_id LIMIT :limit",
+        queue_id=queue.id,
+        limit=rules.CLEANUP_LIMIT,
+    )
+
+
+def _get(db: Database, job_id: int, name: str) -> str | None:
+    value: str | None = db.scalar(
+        "SELECT value FROM rota_checkpoints WHERE job_id = :job_id AND name = :name", job_id=job_id, name=name
+    )
+    return value

@@ -1,0 +1,36 @@
+"""Workflow checkpoints."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from rota.core import rules
+from rota.core.models import CheckpointRow, Claim
+from rota.engines.base.statements import Steps
+from rota.engines.valkey import partitions
+from rota.engines.valkey.keyspace import Keyspace
+
+
+def encode_save(claim: Claim, name: str, value: str) -> dict[str, Any]:
+    """Return the request that saves a checkpoint, for lua/checkpoints.lua."""
+    return {"id": claim.id, "token": claim.token, "visibility": claim.visibility, "name": name, "value": value.encode()}
+
+
+def load(keyspace: Keyspace, queue: str, job_ids: Sequence[int], name_prefix: str) -> Steps[list[CheckpointRow]]:
+    """Return the checkpoints of these jobs whose names start with a prefix."""
+    rows = []
+    for prefix, indexes in partitions.split_ids((yield from keyspace.partitions(queue)), job_ids).items():
+        ids = [job_ids[index] for index in indexes]
+        rows += yield keyspace.call("list_checkpoints", prefix, ids=ids, name_prefix=name_prefix)
+    return [CheckpointRow(job_id, name.decode(), at, value.decode()) for job_id, name, at, value in rows]
+
+
+def forget(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
+    """Delete the checkpoints of these orphans, and return the next ones."""
+    prefixes = yield from keyspace.partitions(queue)
+    split = partitions.split_ids(prefixes, job_ids)
+    orphans: list[int] = []
+    for prefix in prefixes:
+        orphans += yield keyspace.call("forget", prefix, ids=[job_ids[index] for index in split.get(prefix, ())])
+    return orphans[: rules.CLEANUP_LIMIT]

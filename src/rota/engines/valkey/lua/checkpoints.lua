@@ -1,0 +1,119 @@
+-- Workflow checkpoints and signals. Each job that has any keeps them in a hash of its own, as {time, value} by name.
+
+local WAITING = 'waiting'
+
+local function key_of(queue, id)
+    return queue.keys.checkpoints .. ':' .. util.format_int(id)
+end
+
+local function get(queue, job, name)
+    local checkpoint = db.get_table(key_of(queue, job.id), name)
+    return checkpoint and checkpoint[2]
+end
+
+-- Inserts or replaces a checkpoint.
+function checkpoints.put(queue, id, name, at, value)
+    local job = jobs.find(queue, id)
+    db.set_table(key_of(queue, id), name, {at, value})
+    db.write('ZADD', queue.keys.checkpointed, '0', util.to_ref(id))
+    if not job then
+        db.write('ZADD', queue.keys.orphans, '0', util.to_ref(id))
+    elseif not job.has_checkpoints then
+        job.has_checkpoints = true
+        jobs.save(queue, job)
+    end
+end
+
+-- Returns {job ID, name, time, value} for each checkpoint of a job whose name starts with a prefix.
+function checkpoints.list(queue, id, prefix)
+    local pattern, rows, cursor = prefix:gsub('%p', '\\%0') .. '*', {}, '0'
+    repeat
+        local page = db.call('HSCAN', key_of(queue, id), cursor, 'MATCH', pattern, 'COUNT', SCAN_LIMIT)
+        local items = page[2]
+        for i = 1, #items, 2 do
+            rows[#rows + 1] = {id, items[i], unpack(cmsgpack.unpack(items[i + 1]))}
+        end
+        cursor = page[1]
+    until cursor == '0'
+    return rows
+end
+
+function checkpoints.delete(queue, id)
+    db.call('UNLINK', key_of(queue, id))
+    db.write('ZREM', queue.keys.checkpointed, util.to_ref(id))
+    db.write('ZREM', queue.keys.orphans, util.to_ref(id))
+end
+
+-- Records the checkpoint that a job waits for, and returns whether it is still missing.
+function checkpoints.start_wait(queue, job, name)
+    checkpoints.put(queue, job.id, WAITING, now, name)
+    return not get(queue, job, name)
+end
+
+-- Applies a request of save_checkpoint whose lease is valid.
+function checkpoints.save(queue, request)
+    local job = jobs.find(queue, request.id)
+    checkpoints.put(queue, job.id, request.name, now, util.attachment(request.value))
+    job.attempts = 1
+    if job.deadline < now + request.visibility * 2 / 3 then
+        settle.renew(queue, job, request)
+    else
+        jobs.save(queue, job)
+    end
+end
+
+-- Returns the job that a signal is for, or false if the job cannot accept it.
+function checkpoints.find_recipient(queue, request)
+    local job = jobs.find(queue, request.id)
+    if not job or job.state == DONE or get(queue, job, request.name) then
+        return false
+    end
+    locks.check_job(queue, job)
+    return job
+end
+
+-- Applies a request of signal that the job has accepted.
+function checkpoints.signal(queue, request)
+    local job = jobs.find(queue, request.id)
+    checkpoints.put(queue, request.id, request.name, now, util.attachment(request.value))
+    if job and get(queue, job, WAITING) == request.name then
+        api.run_now(queue, request)
+    end
+end
+
+-- Request: id, token, visibility, name, value (an attachment)
+function api.save_checkpoint(queue, request)
+    local job = settle.find_leased(queue, {request.id}, {request.token})[1]
+    if not job or job.deadline < now then
+        return false
+    end
+    checkpoints.save(queue, request)
+    return true
+end
+
+-- Request: id, name, value (an attachment)
+function api.signal(queue, request)
+    if not checkpoints.find_recipient(queue, request) then
+        return false
+    end
+    checkpoints.signal(queue, request)
+    return true
+end
+
+-- Request: ids, name_prefix
+function api.list_checkpoints(queue, request)
+    local rows = {}
+    for _, id in ipairs(request.ids) do
+        util.extend(rows, checkpoints.list(queue, id, request.name_prefix))
+    end
+    return rows
+end
+
+-- Deletes the checkpoints of these orphans, and returns the next ones.
+-- Request: ids
+function api.forget(queue, request)
+    for _, id in ipairs(request.ids) do
+        checkpoints.delete(queue, id)
+    end
+    return util.map(db.call('ZRANGE', queue.keys.orphans, 0, CLEANUP_LIMIT - 1), util.to_id)
+end
