@@ -1,4 +1,4 @@
-"""Generate `rota/client/_sync` from `rota/client/_async`. With `--check`, only verify that it is up to date."""
+"""Generate each `_sync` package from the `_async` beside it. With `--check`, only verify that it is up to date."""
 
 from __future__ import annotations
 
@@ -11,10 +11,14 @@ from pathlib import Path
 
 import unasync
 
-CLIENT = Path(__file__).resolve().parent.parent / "src" / "rota" / "client"
+PACKAGE = Path(__file__).resolve().parent.parent / "src" / "rota"
 HAND_WRITTEN = {"__init__.py", "runtime.py"}
 CLASSES = ["Batch", "Job", "Lease", "Listener", "Queue", "Schedules", "Store", "Transaction", "Transport"]
-REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {"_async": "_sync", "asynccontextmanager": "contextmanager"}
+REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {
+    "_async": "_sync",
+    "aprepare": "prepare",
+    "asynccontextmanager": "contextmanager",
+}
 
 
 def generate(source: Path, target: Path) -> str:
@@ -35,10 +39,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="fail instead of writing files")
     check = parser.parse_args().check
-    for source in sorted((CLIENT / "_async").glob("*.py")):
+    for source in sorted(PACKAGE.glob("**/_async/*.py")):
         if source.name in HAND_WRITTEN:
             continue
-        target = CLIENT / "_sync" / source.name
+        target = source.parents[1] / "_sync" / source.name
         code = generate(source, target)
         if not check:
             target.write_text(code, encoding="utf-8")

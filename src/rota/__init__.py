@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from rota.client.records import (
         AuditEntry,
         BatchStats,
+        ChildCounts,
         ErrorGroup,
         Explanation,
         Failure,
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
         RunningJob,
         Schedule,
         SearchResult,
+        Step,
         WorkerRecord,
     )
     from rota.core.clock import Clock
@@ -71,6 +73,7 @@ if TYPE_CHECKING:
     from rota.tasks.resources import Resource
     from rota.tasks.result import Result
     from rota.tasks.task import Task
+    from rota.tasks.workflows.definitions import ChildFailed, Signal, atomic
     from rota.worker.errors import WorkerLost
     from rota.worker.health import QueueHealth, WorkerHealth
 
@@ -90,6 +93,8 @@ _LAZY_IMPORTS = {
     "AuditEntry": "rota.client.records",
     "Batch": "rota.client._sync.batch",
     "BatchStats": "rota.client.records",
+    "ChildCounts": "rota.client.records",
+    "ChildFailed": "rota.tasks.workflows.definitions",
     "Clock": "rota.core.clock",
     "Codec": "rota.core.codecs",
     "CurrentJob": "rota.tasks.context",
@@ -120,7 +125,9 @@ _LAZY_IMPORTS = {
     "Schedule": "rota.client.records",
     "Schedules": "rota.client._sync.schedules",
     "SearchResult": "rota.client.records",
+    "Signal": "rota.tasks.workflows.definitions",
     "Snooze": "rota.tasks.outcomes",
+    "Step": "rota.client.records",
     "Store": "rota.client._sync.store",
     "Task": "rota.tasks.task",
     "Transaction": "rota.client._sync.transaction",
@@ -130,6 +137,7 @@ _LAZY_IMPORTS = {
     "WorkerLost": "rota.worker.errors",
     "WorkerRecord": "rota.client.records",
     "aopen": "rota.client.connect",
+    "atomic": "rota.tasks.workflows.definitions",
     "current_job": "rota.tasks.context",
     "open": "rota.client.connect",
 }
@@ -147,6 +155,8 @@ __all__ = [
     "AuditEntry",
     "Batch",
     "BatchStats",
+    "ChildCounts",
+    "ChildFailed",
     "Clock",
     "Codec",
     "CurrentJob",
@@ -188,7 +198,9 @@ __all__ = [
     "Schedules",
     "SchemaMismatch",
     "SearchResult",
+    "Signal",
     "Snooze",
+    "Step",
     "Store",
     "StoreClosed",
     "Task",
@@ -201,6 +213,7 @@ __all__ = [
     "WorkerLost",
     "WorkerRecord",
     "aopen",
+    "atomic",
     "current_job",
     "open",
 ]

@@ -9,10 +9,10 @@ import json
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from rota.client.options import JobSpec
-from rota.core import explain, metrics, rules, tracebacks
+from rota.core import checkpoints, explain, metrics, rules, tracebacks
 from rota.core.codecs import Codec, decode_payload
 from rota.core.models import (
     AuditRow,
@@ -101,6 +101,12 @@ class JobRecord:
     done_at: float | None
     worker_lost: bool = False
     """Whether the job was dead-lettered because its worker crashed or stalled during the last attempt."""
+
+    @property
+    def parent(self) -> tuple[str, int] | None:
+        """The queue and ID of the workflow that gathers this job."""
+        parent = checkpoints.parent_of(self.headers)
+        return None if parent is None else (parent.queue, parent.id)
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,6 +199,34 @@ class Explanation:
     jobs: tuple[int, ...]
     """IDs of the jobs that are blocking it."""
     advice: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class ChildCounts:
+    """The progress of the children that a workflow gathers."""
+
+    done: int
+    failed: int
+    """Children that are dead, or were cancelled or purged."""
+    unfinished: int
+    batches: tuple[tuple[str, int], ...]
+    """The queue and ID of each batch that they belong to."""
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A step, loop or wait in a workflow's timeline."""
+
+    kind: Literal["step", "loop", "sleep", "signal", "gather"]
+    name: str
+    state: Literal["done", "in progress", "waiting", "timed out", "failed"]
+    at: float
+    """When it finished. Otherwise when the wait began, or when the loop finished its latest round."""
+    value: Any = None
+    """The return value, cursor, signal or list of children's results, as plain JSON data."""
+    until: float | None = None
+    """The deadline of a wait that is not over."""
+    children: ChildCounts | None = None
 
 
 @dataclass(frozen=True, slots=True)

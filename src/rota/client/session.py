@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, NoReturn, Protocol
 
 from rota.core import units, validation
 from rota.core.clock import Clock, ControllableClock, microseconds_of
-from rota.core.codecs import Codec
+from rota.core.codecs import JSON, Codec
 from rota.core.notifier import Address
 from rota.engines import open_engine
 from rota.engines.protocol import Engine, EngineTransaction, QueueEngine
@@ -114,6 +114,12 @@ class Session:
             _, separator, query = url.partition("?")
             url = f"sqlite:///{path}{separator}{query}"
         return url, options
+
+    @property
+    def checkpoint_codec(self) -> Codec:
+        """The codec for step values and signals. It is the store's, so that senders and workers agree on it."""
+        codec = self.codec or JSON
+        return getattr(codec, "for_results", codec)
 
     def worker_id(self) -> str:
         """Return this process's default worker ID."""

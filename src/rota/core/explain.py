@@ -16,6 +16,7 @@ def explain(state: ExplainInput) -> ExplanationRow:
     return (
         _explain_state(job, state.now)
         or _explain_pause(state)
+        or _explain_workflow_wait(job, state)
         or _explain_delay(job, state.now)
         or _explain_group(state)
         or explain_limits(state.limits, state.now)
@@ -77,6 +78,23 @@ def _explain_delay(job: JobRow, now: int) -> ExplanationRow | None:
             advice = f"restart the workers if the task {job.name!r} is new, or list its module in App(modules=…)"
         return ExplanationRow(False, reason, since=job.enqueued_at, until=job.run_at, advice=advice)
     return None
+
+
+def _explain_workflow_wait(job: JobRow, state: ExplainInput) -> ExplanationRow | None:
+    wait = state.wait
+    if wait is None or job.state != "pending" or job.run_at <= state.now:
+        return None
+    kind, _, name = wait.value.partition(":")
+    if kind == "signal":
+        reason, advice = f"it is waiting for the signal {name!r}", f"send it with signal({job.id}, {name!r}, value)"
+    elif kind == "sleep":
+        reason, advice = f"it is sleeping at {name!r}", f"wake it with end_wait({job.id}, {name!r})"
+    elif kind == "pause":
+        reason, advice = f"it is pausing between two rounds of the loop {name!r}", None
+    else:
+        # `run_at` is only the next time that the job checks on its children.
+        return ExplanationRow(False, f"it is waiting for the children of {name.rpartition(':')[0]!r}", since=wait.at)
+    return ExplanationRow(False, reason, since=wait.at, until=job.run_at, advice=advice)
 
 
 def _explain_group(state: ExplainInput) -> ExplanationRow | None:

@@ -301,6 +301,8 @@ class ExplainInput(NamedTuple):
     """When the group's rate allows the next claim, if that is in the future."""
     culprit: JobRow | None = None
     """The job whose death paused the group. The client fills this in."""
+    wait: CheckpointRow | None = None
+    """The job's `rules.WAITING_CHECKPOINT`, if that wait is not over. The client fills this in."""
 
 
 class ExplanationRow(NamedTuple):

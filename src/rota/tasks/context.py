@@ -9,6 +9,7 @@ from typing import Any
 
 from rota.client._sync.batch import Batch
 from rota.core import rules
+from rota.tasks.workflows.api import WorkflowMethods
 
 running_job: ContextVar[Any] = ContextVar("rota_running_job", default=None)
 """The worker's handle for the job that runs in this context. `_DirectCall` shows its interface."""
@@ -28,6 +29,7 @@ class _DirectCall:
     max_attempts: int | None = None
     lost: threading.Event = field(default_factory=threading.Event)
     store: Any = None
+    owner: int | None = None
 
     def progress(self, done: float, text: str) -> None:
         rules.encode_progress(done, text)
@@ -39,10 +41,10 @@ class _DirectCall:
         return True
 
 
-class CurrentJob:
+class CurrentJob(WorkflowMethods):
     """A job as its task, middleware and hooks see it. Get one from `current_job`."""
 
-    __slots__ = ("_job",)
+    __slots__ = ()
 
     def __init__(self, job: Any) -> None:
         self._job: _DirectCall = _DirectCall() if job is None else job

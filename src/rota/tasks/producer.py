@@ -9,7 +9,6 @@ from rota.client._sync.batch import Batch
 from rota.client._sync.queue import Queue
 from rota.client.options import JobSpec
 from rota.core.models import EnqueueResult, NewJob, OnConflict, When
-from rota.tasks.hooks import arun_enqueue_hooks
 from rota.tasks.registry import Registry
 
 if TYPE_CHECKING:
@@ -33,7 +32,7 @@ async def aenqueue(
 ) -> Sequence[EnqueueResult]:
     """Async version of `enqueue`."""
     store = await registry.binding.open()
-    jobs = _Jobs(registry, [await _aprepare(registry, spec) for spec in specs], on_conflict)
+    jobs = _Jobs(registry, [await registry.aprepare(spec) for spec in specs], on_conflict)
     if tx is None and registry.transactions is not None:
         return await registry.transactions.asubmit(store, jobs.write)
     return await jobs.awrite(tx)
@@ -50,8 +49,8 @@ async def aenqueue_batch(
 ) -> AsyncBatch:
     """Async version of `enqueue_batch`."""
     store = await registry.binding.open()
-    members = [await _aprepare(registry, spec) for spec in specs]
-    batch = _Batch(registry, members, await _aprepare(registry, then), when, name)
+    members = [await registry.aprepare(spec) for spec in specs]
+    batch = _Batch(registry, members, await registry.aprepare(then), when, name)
     if tx is None and registry.transactions is not None:
         return await registry.transactions.asubmit(store, lambda ambient: batch.as_async(batch.write(ambient)))
     return await batch.awrite(tx)
@@ -112,10 +111,6 @@ def _submit(registry: Registry, write: Callable[[Any], T], tx: Any) -> T:
     if tx is None and registry.transactions is not None:
         return registry.transactions.submit(registry.binding.store, write)
     return write(tx)
-
-
-async def _aprepare(registry: Registry, spec: JobSpec[Any]) -> JobSpec[Any]:
-    return await arun_enqueue_hooks(registry.hooks("on_enqueue", registry.find(spec.name)), spec)
 
 
 def _as_async(queue: Queue) -> AsyncQueue:

@@ -15,7 +15,7 @@ from rota.client.options import JobSpec
 from rota.tasks.binding import Binding
 from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, is_same_function
 from rota.tasks.discovery import import_tree
-from rota.tasks.hooks import Hook, HookName, check_hook, run_enqueue_hooks
+from rota.tasks.hooks import Hook, HookName, arun_enqueue_hooks, check_hook, run_enqueue_hooks
 from rota.tasks.resources import Resource
 from rota.tasks.transactions import AmbientTransactions
 
@@ -244,6 +244,10 @@ class Registry:
     def prepare(self, spec: JobSpec[Any]) -> JobSpec[Any]:
         """Run the `on_enqueue` hooks for a job, and return the spec to store."""
         return run_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec)
+
+    async def aprepare(self, spec: JobSpec[Any]) -> JobSpec[Any]:
+        """Async version of `prepare`."""
+        return await arun_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec)
 
     # Queues
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from rota.client._sync.queue import Queue
@@ -13,11 +14,13 @@ from rota.core.units import Duration
 from rota.tasks import hints
 from rota.tasks.definitions import TaskReference
 from rota.tasks.registry import Registry
+from rota.tasks.workflows.definitions import Signal
 
 if TYPE_CHECKING:
     from rota.client._async.queue import AsyncQueue
 
 R = TypeVar("R", covariant=True)
+T = TypeVar("T")
 
 
 class Result(Awaited, Generic[R]):
@@ -127,6 +130,39 @@ class Result(Awaited, Generic[R]):
         queue = await self._async_queue()
         return await queue.cancel(self.id)
 
+    def send(self, signal: Signal[T], value: T, *, tx: object = None) -> bool:
+        """Send a signal to the job's workflow, before or during its wait. The first value of a signal wins.
+
+        Like an enqueue, this joins Django's open transaction if the app comes from `rota.contrib.django`.
+
+        Args:
+            signal: The signal that the task passes to `CurrentJob.receive`.
+            value: A value of the signal's type.
+            tx: An open transaction in the store's database. The job stays locked until it commits.
+
+        Returns:
+            True if `receive` returns this value. False for a duplicate, after the timeout, or if the job is done or
+            gone.
+
+        Raises:
+            TypeError: If the value does not match the signal's type.
+            PayloadTooLarge: If it exceeds the store's `max_payload_bytes`.
+        """
+        data = _dump_signal(signal, value)
+        if tx is None and (ambient := self._registry.transactions):
+            return ambient.submit(self._registry.binding.store, partial(self._signal, signal.name, data))
+        return self._signal(signal.name, data, tx)
+
+    async def asend(self, signal: Signal[T], value: T, *, tx: object = None) -> bool:
+        """Async version of `send`."""
+        data, queue = _dump_signal(signal, value), await self._async_queue()
+        if tx is None and (ambient := self._registry.transactions):
+            return await ambient.asubmit(self._registry.binding.store, partial(self._signal, signal.name, data))
+        return await queue.signal(self.id, signal.name, data, tx=tx)
+
+    def _signal(self, name: str, data: Any, tx: object) -> bool:
+        return self._queue().signal(self.id, name, data, tx=tx)
+
     def _queue(self) -> Queue:
         return self._registry.binding.queue(self._queue_name)
 
@@ -160,3 +196,9 @@ class Results(list[Result[R]], Awaited):
 
     __slots__ = ()
     _advice = "the jobs are already stored: in async code, use app.aenqueue_many()"
+
+
+def _dump_signal(signal: Signal[T], value: T) -> Any:
+    from rota.tasks.workflows.values import dump_signal  # Imports pydantic.
+
+    return dump_signal(signal, value)

@@ -49,17 +49,17 @@ class TaskSignature:
     def __init__(self, task: str, function: Callable[..., Any], *, stores_result: bool) -> None:
         self._task = task
         self._function = function
-        self._wrapper = _read_signature(function, follow_wrapped=False) if hasattr(function, "__wrapped__") else None
+        self._wrapper = read_signature(function, follow_wrapped=False) if hasattr(function, "__wrapped__") else None
         self._unstorable: dict[str, str] = {}
         self._annotations: dict[str, Any] = {}
 
-        declared = _read_signature(function)
+        declared = read_signature(function)
         fields = {name: self._field_type(parameter) for name, parameter in declared.parameters.items()}
         never_passed = [name for name in self._unstorable if _is_required(declared.parameters[name])]
         # A decorator may supply such a parameter, for example a database session.
         problems = [] if self._wrapper else [self._unstorable[name] for name in never_passed]
         try:
-            returns = self._resolve(declared.return_annotation) if stores_result else Any
+            returns = resolve_annotation(self._function, declared.return_annotation) if stores_result else Any
             is_annotated = declared.return_annotation is not Parameter.empty
             self.returns_value = is_annotated and returns not in (type(None), NoReturn, Never)
             self._result = Serializer(returns if self.returns_value else Any)
@@ -155,7 +155,7 @@ class TaskSignature:
     def _field_type(self, parameter: Parameter) -> Any:
         """Return the type of a parameter's payload member, and record the parameter if it cannot be stored."""
         try:
-            annotation = _stored_type(parameter, self._resolve(parameter.annotation))
+            annotation = _stored_type(parameter, resolve_annotation(self._function, parameter.annotation))
             Serializer(annotation)
         except TypeError as error:
             self._unstorable[parameter.name] = f"{parameter.name}: {error}"
@@ -163,28 +163,30 @@ class TaskSignature:
         self._annotations[parameter.name] = annotation
         return annotation if _is_required(parameter) else NotRequired[annotation]
 
-    def _resolve(self, annotation: Any) -> Any:
-        """Evaluate a single annotation, so that an undefined name affects only its own parameter."""
-        if annotation is Parameter.empty:
-            return Any
-        function = inspect.unwrap(self._function)
-        type_parameters = {parameter.__name__: parameter for parameter in getattr(function, "__type_params__", ())}
-        holder = SimpleNamespace(__annotations__={"value": annotation})
-        try:
-            hints = get_type_hints(holder, getattr(function, "__globals__", {}), type_parameters, include_extras=True)
-        except Exception as error:
-            raise TypeError(
-                f"the annotation cannot be resolved ({error}): define the type at the top level of a module, and "
-                "import it outside `if TYPE_CHECKING:`"
-            ) from error
-        hint = hints["value"]
-        if (get_origin(hint) or hint) in (Iterable, Collection):
-            # pydantic would deliver a single-use iterator.
-            return list[get_args(hint) or Any]  # type: ignore[misc]
-        return hint
+
+def resolve_annotation(function: Callable[..., Any], annotation: Any) -> Any:
+    """Evaluate a single annotation, so that an undefined name affects only its own parameter."""
+    if annotation is Parameter.empty:
+        return Any
+    function = inspect.unwrap(function)
+    type_parameters = {parameter.__name__: parameter for parameter in getattr(function, "__type_params__", ())}
+    holder = SimpleNamespace(__annotations__={"value": annotation})
+    try:
+        hints = get_type_hints(holder, getattr(function, "__globals__", {}), type_parameters, include_extras=True)
+    except Exception as error:
+        raise TypeError(
+            f"the annotation cannot be resolved ({error}): define the type at the top level of a module, and "
+            "import it outside `if TYPE_CHECKING:`"
+        ) from error
+    hint = hints["value"]
+    if (get_origin(hint) or hint) in (Iterable, Collection):
+        # pydantic would deliver a single-use iterator.
+        return list[get_args(hint) or Any]  # type: ignore[misc]
+    return hint
 
 
-def _read_signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
+def read_signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return a function's signature without evaluating its annotations."""
     if sys.version_info >= (3, 14):
         from annotationlib import Format
 

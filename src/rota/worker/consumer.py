@@ -8,6 +8,7 @@ from contextvars import Context
 from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.core import rules, tracebacks, units
+from rota.core.checkpoints import PARENT_HEADER, WAKE_TASK
 from rota.core.clock import monotonic
 from rota.core.models import Claim, JobRow, QueueOptions, Settlement
 from rota.core.notifier import Address, queue_address
@@ -16,10 +17,10 @@ from rota.worker.config import QueueConfig
 from rota.worker.errors import WorkerLost
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.handlers import Handler, UnknownTaskHandler
+from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
 from rota.worker.logs import ERROR, WARNING, log, log_dropped_result
-from rota.worker.policy import Decision
+from rota.worker.policy import Decision, decide_unstorable_result
 
 WORKER_LOST = "the job's worker was lost: it crashed or froze, and the lease on the last attempt expired"
 
@@ -40,6 +41,7 @@ class Consumer:
         self._events = events
         self._worker_id = worker_id
         self._fallback = UnknownTaskHandler(registry)
+        self._wake = WakeHandler(registry)
         self._queue_contexts: dict[Handler, QueueContext] = {}
         self._unreported_dead: list[int] = []
 
@@ -69,7 +71,7 @@ class Consumer:
         return executions
 
     def _new_execution(self, claim: Claim, context: Context, now: float) -> Execution:
-        handler = self.config.find_handler(claim.name) or self._fallback
+        handler = self._wake if claim.name == WAKE_TASK else self.config.find_handler(claim.name) or self._fallback
         if handler not in self._queue_contexts:
             self._queue_contexts[handler] = QueueContext(self._session, self.name, codec=handler.codec)
         job = (AsyncWorkerJob if handler.is_async else WorkerJob)(self._queue_contexts[handler], claim)
@@ -141,9 +143,13 @@ class Consumer:
     def _settlement(self, execution: Execution) -> Settlement:
         claim, decision = execution.claim, execution.decision
         if decision.result is not None:
-            return Settlement(claim, "ack", result=_encode_result(execution))
+            return _ack_with_result(execution)
         if decision.outcome == "ack":
             return Settlement(claim, "ack")
+        if decision.wait is not None and decision.wait.key is not None:
+            remaining = max(decision.wait.until - self._session.engine.now(), 0)
+            decision.delay = units.seconds(remaining)
+            return Settlement(claim, "release", remaining, wake_on=decision.wait.key)
         if decision.outcome == "retry" and decision.delay is None:
             decision.delay = units.seconds(rules.backoff(claim.backoff, claim.attempts, self._session.rng.random()))
         delay = None if decision.delay is None else round(decision.delay * units.MICROSECONDS)
@@ -161,14 +167,17 @@ def may_unblock_jobs(executions: Sequence[Execution]) -> bool:
     return any(execution.outcome != "ack" or execution.claim.group is not None for execution in executions)
 
 
-def _encode_result(execution: Execution) -> str | None:
+def _ack_with_result(execution: Execution) -> Settlement:
     job, result = execution.job, execution.decision.result
     try:
-        return job.context.encode_result(job.dump_result(result))
+        return Settlement(execution.claim, "ack", result=job.context.encode_result(job.dump_result(result)))
     except Exception as error:
+        if PARENT_HEADER in job.headers:
+            execution.decision = decide_unstorable_result(type(result).__qualname__)
+            return Settlement(execution.claim, "fail", error=f"{execution.decision.error} ({type(error).__name__})")
         # The work is done and must not be repeated, so the job succeeds without its result.
         log_dropped_result(execution, type(result).__qualname__, type(error).__name__)
-        return None
+        return Settlement(execution.claim, "ack")
 
 
 def _expired_claim(row: JobRow) -> Claim:

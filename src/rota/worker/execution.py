@@ -50,6 +50,7 @@ class Execution:
     def finish(self, decision: Decision) -> None:
         """Record the handler's decision, unless an interruption overrides it."""
         self.stop_timer()
+        self.claim = self.job.claim  # A checkpoint resets `attempts`.
         if self.interruption == "timeout":
             decision = policy.decide_timeout(self.handler.timeout, decision.exception)
         elif self.interruption == "shutdown" and decision.outcome != "ack":

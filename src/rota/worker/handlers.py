@@ -7,11 +7,15 @@ import functools
 import inspect
 import random
 import sys
+import threading
 import traceback
 from collections.abc import Callable
 from typing import Any, Literal
 
+from rota.client._sync import workflows
 from rota.client.awaited import Awaited
+from rota.core.checkpoints import NO_VALUE, WAKE_TASK
+from rota.core.clock import monotonic
 from rota.core.codecs import Codec
 from rota.errors import PayloadError
 from rota.tasks.context import running_job
@@ -21,7 +25,7 @@ from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources, open_resources
 from rota.worker import django
 from rota.worker.errors import UnknownTask, UnreadablePayload, unwrap_group
-from rota.worker.policy import ACK, Decision, decide_error, defer
+from rota.worker.policy import ACK, Decision, decide_error, decide_wait, defer
 
 ExecutorKind = Literal["thread", "asyncio", "process"]
 
@@ -51,39 +55,49 @@ class Handler:
 
     def run(self, job: Any) -> Decision:
         """Run a sync handler. The caller provides a fresh `contextvars.Context`."""
-        running_job.set(job)
+        self._begin(job, threading.get_ident())
         try:
             if self._middleware:
                 with open_resources(self._middleware):
-                    job.returned = self._check_result(self.call(job))
+                    job.returned = self._check_result(job, self.call(job))
             else:
-                job.returned = self._check_result(self.call(job))
+                job.returned = self._check_result(job, self.call(job))
         except BaseException as error:
-            return self._decide(error)
+            return self._decide(job, error)
         return ACK if job.returned is None else Decision("ack", result=job.returned)
 
     async def arun(self, job: Any) -> Decision:
         """Run an async handler. The caller provides a fresh asyncio task."""
-        running_job.set(job)
+        self._begin(job, id(asyncio.current_task()))
         try:
             if self._middleware:
                 async with aopen_resources(self._middleware):
-                    job.returned = self._check_result(await self.call(job))
+                    job.returned = self._check_result(job, await self.call(job))
             else:
-                job.returned = self._check_result(await self.call(job))
+                job.returned = self._check_result(job, await self.call(job))
         except BaseException as error:
-            return self._decide(error)
+            return self._decide(job, error)
         return ACK if job.returned is None else Decision("ack", result=job.returned)
 
-    def _decide(self, error: BaseException) -> Decision:
+    def _begin(self, job: Any, owner: int) -> None:
+        running_job.set(job)
+        job.owner = owner
+        if self.timeout is not None:
+            job.yield_at = monotonic() + self.timeout / 2
+
+    def _decide(self, job: Any, error: BaseException) -> Decision:
+        if job.workflow is not None and job.workflow.wait is not None:
+            return decide_wait(job.workflow.wait, error)
         if isinstance(error, MemoryError):
             # The handler's locals are probably what filled the memory.
             traceback.clear_frames(error.__traceback__)
         error = unwrap_group(error)
         return decide_error(error, is_final=self.task is not None and self.task.options.is_final(error))
 
-    def _check_result(self, value: Any) -> Any:
+    def _check_result(self, job: Any, value: Any) -> Any:
         """Reject values which show that the work was never done, since an ack would lose the job."""
+        if job.workflow is not None:
+            job.workflow.check_not_suspended()
         if value is None:
             return None
         kind = type(value).__name__
@@ -140,6 +154,20 @@ class QueueHandler(Handler):
         if isinstance(payload, PayloadError):
             raise UnreadablePayload(payload) from payload
         return self.function(payload if self._takes_payload else job)
+
+
+class WakeHandler(Handler):
+    """Runs the built-in job that wakes a workflow after its children. Middleware and hooks do not see it."""
+
+    def __init__(self, registry: Registry) -> None:
+        super().__init__(_wake_parent, registry, None)
+        self.task_name = WAKE_TASK
+        self.on_success = self.on_retry = self.on_dead = []
+        self._middleware = []
+
+
+def _wake_parent(job: Any) -> None:
+    workflows.signal(job.context, job.payload["id"], job.payload["key"], NO_VALUE)
 
 
 class UnknownTaskHandler(Handler):

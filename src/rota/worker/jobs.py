@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from typing import Any, cast
 
@@ -16,6 +17,7 @@ from rota.client.session import TransactionState
 from rota.core.codecs import Codec
 from rota.core.models import Outcome
 from rota.tasks.definitions import TaskDefinition
+from rota.tasks.workflows.run import Run
 
 _lost_event_lock = threading.Lock()
 
@@ -28,6 +30,10 @@ class TrackedJob(ClaimedJob):
     """The handler's return value, available while middleware unwinds."""
     settled_as: Outcome | None = None
     """Set from the moment the handler starts to settle the job itself."""
+    # See `WorkflowJob` for these three.
+    workflow: Run | None = None
+    owner: int | None = None
+    yield_at = math.inf
     _settled_in: object = None
     _lost: Any = None
     _event_type: type[threading.Event | asyncio.Event]
@@ -61,7 +67,13 @@ class TrackedJob(ClaimedJob):
 
     def on_settle(self, outcome: Outcome | None, tx: object) -> None:
         """Record that the handler is settling the job, or with `None` that its call failed."""
+        if outcome == "ack" and self.workflow is not None:
+            self.workflow.check_can_ack()
         self.settled_as, self._settled_in = outcome, tx
+
+    def reset_attempts(self) -> None:
+        """Mirror the store, where saving a checkpoint has restarted the count."""
+        self.claim = self.claim._replace(attempts=1)
 
     def dump_result(self, value: Any) -> Any:
         """Convert a return value according to the task's annotation."""

@@ -12,6 +12,7 @@ from rota.client.session import Session
 from rota.errors import RotaError
 from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.outcomes import Fail, Retry
+from rota.tasks.workflows.definitions import UnstorableValue
 from rota.worker.errors import UnknownTask, UnreadablePayload, WorkerLost, markers, user_traceback
 from rota.worker.events import Events
 from rota.worker.execution import Execution
@@ -104,6 +105,10 @@ class JobLogger:
             self._log_failure(WARNING, "error_after_settlement", execution, duration=duration)
         elif execution.outcome == "ack":
             log_job(INFO, "job_succeeded", execution, duration=duration)
+        elif decision.wait is not None:
+            log_job(INFO, "job_suspended", execution, duration=duration, waits_for=decision.wait.key, delay=delay)
+            if decision.exception is not None:
+                self._log_failure(WARNING, "error_during_suspension", execution)
         elif isinstance(decision.exception, UnknownTask):
             log_job(WARNING, "unknown_task", execution, delay=delay, hint=str(decision.exception))
         else:
@@ -131,7 +136,7 @@ def _describe_error(execution: Execution) -> tuple[str | None, BaseException | N
         # The reason is the cause's traceback, which would otherwise be logged three times.
         error = error.__cause__
     summary = type(error).__name__
-    if isinstance(error, UnreadablePayload | PayloadMismatch):
+    if isinstance(error, UnreadablePayload | PayloadMismatch | UnstorableValue):
         redacted = type(error)("details omitted because they may quote the payload: see the job's last error")
         vars(redacted).update(markers(error))
         return summary, redacted

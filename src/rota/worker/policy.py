@@ -10,7 +10,9 @@ from typing import Any
 from rota.core import rules
 from rota.core.models import Claim, JobRow, Outcome, PauseScope
 from rota.tasks.outcomes import Fail, Retry, Snooze
-from rota.worker.errors import format_error
+from rota.tasks.workflows.definitions import Suspended
+from rota.tasks.workflows.run import Wait
+from rota.worker.errors import format_error, unwrap_group
 
 # Payload sizes are unknown until jobs are claimed, so this also bounds how far one claim can exceed the byte budget.
 MAX_PREFETCH_PER_CLAIM = 300
@@ -33,6 +35,8 @@ class Decision:
     result: Any = None
     exception: BaseException | None = None
     """For logs and hooks. Only `error` is stored."""
+    wait: Wait | None = None
+    """What a released workflow waits for."""
 
 
 ACK = Decision("ack")
@@ -63,6 +67,22 @@ def _requested_decision(error: BaseException) -> Decision | None:
         cause = None if error.__cause__ is None else format_error(error.__cause__)
         return Decision("retry", retry.reason or cause, retry.delay, retry.pause)
     return None
+
+
+def decide_wait(wait: Wait, error: BaseException) -> Decision:
+    """Release a suspended workflow. Any other error came from a `finally` block or the like, and is only logged."""
+    _, other = BaseExceptionGroup("", [error]).split(Suspended)
+    return Decision("release", wait=wait, exception=None if other is None else unwrap_group(other))
+
+
+def decide_unstorable_result(returned: str) -> Decision:
+    """Dead-letter a workflow's child whose result cannot be stored, because its parent needs that result."""
+    return decide_error(
+        Fail(
+            f"the result, a {returned}, cannot be stored for the parent job: annotate the task's return type, and "
+            "return references to large data"
+        )
+    )
 
 
 def decide_timeout(timeout: float | None, cause: BaseException | None) -> Decision:

@@ -17,6 +17,7 @@ from rota.client._sync.store import Store
 from rota.core.clock import monotonic
 from rota.tasks.registry import Registry, running_app
 from rota.tasks.resources import run_on_loop
+from rota.tasks.workflows.run import is_worker_stopping
 from rota.worker import event_loop, signals
 from rota.worker.completer import Completer
 from rota.worker.config import QueueConfig, WorkerOptions
@@ -113,6 +114,7 @@ class Worker:
         session, names, turnstile = store.session, list(self._dispatchers), Turnstile()
         context = contextvars.copy_context()
         context.run(run_on_loop.set, event_loop.blocking_runner(self._loop))
+        context.run(is_worker_stopping.set, lambda: self.stop_reason is not None)
         context.run(running_app.set, self._registry.root)
         self._fetcher = Fetcher(
             self._dispatchers,

@@ -9,15 +9,17 @@ from typing import Any, ParamSpec, TypeVar, get_args
 
 from rota import telemetry
 from rota.client import claims, options, records
-from rota.client._async import leases, runtime
+from rota.client._async import leases, runtime, workflows
 from rota.client._async.batch import AsyncBatch
 from rota.client._async.job import AsyncJob
 from rota.client.context import QueueContext
 from rota.client.options import DeadLetterFilter, JobSpec
-from rota.client.records import ErrorGroup, Explanation, Group, JobPage, JobRecord, QueueStats, RedriveResult
+from rota.client.records import ErrorGroup, Explanation, Group, JobPage, JobRecord, QueueStats, RedriveResult, Step
 from rota.client.session import Tx
 from rota.core import rules, units, validation
+from rota.core.checkpoints import NO_VALUE
 from rota.core.clock import monotonic
+from rota.core.codecs import to_text
 from rota.core.models import (
     EnqueueResult,
     JobFilter,
@@ -466,10 +468,14 @@ class AsyncQueue:
     async def sweep_expired(self) -> int:
         """Dead-letter expired jobs and delete finished jobs past their retention. Workers do this periodically.
 
+        This also deletes the checkpoints and children of workflows that are gone.
+
         Returns:
             The number of jobs dead-lettered.
         """
-        return await self._write(self._engine.sweep)
+        expired = await self._write(self._engine.sweep)
+        await workflows.clean_up(self.context)
+        return expired
 
     async def purge(
         self,
@@ -571,6 +577,7 @@ class AsyncQueue:
 
         Raises:
             TypeError: Unless exactly one of `ids` and `where` is given.
+            ValueError: If `position` is `"tail"` and one of the jobs has workflow checkpoints.
         """
         if (ids is None) == (where is None):
             raise TypeError(
@@ -583,15 +590,28 @@ class AsyncQueue:
             # Select up front, because a requeued job may die again while this call is running.
             ids = [row.id async for row in self._scan(options.dead_filter(where), max_jobs)]
 
+        chunks = _chunks(options.job_ids(ids)[:max_jobs])
+        if position == "tail":
+            await self._check_no_checkpoints(chunks)
+
         start = self._session.engine.now()
         rows: list[RedriveRow] = []
-        for index, chunk in enumerate(_chunks(options.job_ids(ids)[:max_jobs])):
+        for index, chunk in enumerate(chunks):
             if dry_run:
                 rows += await self._preview_redrive(chunk)
             else:
                 times = rules.redrive_times(start, pace, index * rules.CLEANUP_LIMIT, len(chunk))
                 rows += await self._write(self._engine.redrive, chunk, position, times)
         return records.redrive_result(rows)
+
+    async def _check_no_checkpoints(self, chunks: list[list[int]]) -> None:
+        for chunk in chunks:
+            ids = {row.job_id for row in await self._read(self._engine.checkpoints, chunk)}
+            if dead := await self._lookup("dead", sorted(ids)):
+                raise ValueError(
+                    f'position="tail" assigns new IDs, but the checkpoints of job {dead[0].id} belong to its ID: omit '
+                    "position= to resume it, or enqueue a new job to start over"
+                )
 
     async def _preview_redrive(self, ids: list[int]) -> list[RedriveRow]:
         paused = {group.name for group in await self.groups(paused=True, limit=units.MAX_INT32)}
@@ -600,6 +620,55 @@ class AsyncQueue:
             key_taken = job.unique_key is not None and await self.find_key(job.unique_key) not in (None, job.id)
             rows.append(RedriveRow(job.id, job.id, job.group, job.group in paused, job.unique_key, key_taken))
         return rows
+
+    # Workflows
+
+    async def signal(self, id: int, name: str, value: Any, *, tx: Tx = None) -> bool:
+        """Send a signal to a workflow without checking its type. Applications normally use `Result.send`.
+
+        Args:
+            id: The job ID.
+            name: The name of the `rota.Signal`.
+            value: The signal's value as plain JSON data.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            False if the job already has this signal, has timed out waiting for it, or is done or gone.
+
+        Raises:
+            PayloadError: If the value cannot be encoded or is too large.
+        """
+        key = f"signal:{validation.name(name, 'name')}"
+        text = to_text(self._session.checkpoint_codec, value, self._session.max_payload_bytes)
+        return await workflows.signal(self.context, options.job_id(id), key, text, tx)
+
+    async def end_wait(self, id: int, name: str) -> bool:
+        """End a workflow's `sleep` early, or make its `receive` time out now.
+
+        Args:
+            id: The job ID.
+            name: The name of the sleep or signal.
+
+        Returns:
+            False if the job has not reached such a wait, or is past it.
+        """
+        job_id, name = options.job_id(id), validation.name(name, "name")
+        deadlines = await workflows.load(self.context, job_id, "deadline:")
+        for key in (f"sleep:{name}", f"signal:{name}"):
+            if f"deadline:{key}" in deadlines and await workflows.signal(self.context, job_id, key, NO_VALUE):
+                return True
+        return False
+
+    async def steps(self, id: int) -> list[Step]:
+        """List a workflow's stored steps and its waits.
+
+        Args:
+            id: The job ID.
+
+        Returns:
+            The timeline, oldest first. It is empty for a job without checkpoints.
+        """
+        return await workflows.timeline(self.context, options.job_id(id))
 
     # Results
 
@@ -833,6 +902,8 @@ class AsyncQueue:
             state = state._replace(job=await self._earliest_job(group, state.now))
         if (culprit := rules.find_culprit(state.group_pause)) is not None:
             state = state._replace(culprit=await self._read(self._engine.get, culprit))
+        if state.job is not None:
+            state = state._replace(wait=await workflows.current_wait(self.context, state.job))
         return records.explanation(state)
 
     async def _earliest_job(self, group: str, now: int) -> JobRow | None:

@@ -17,6 +17,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 IS_ASYNC = True
+sleep = asyncio.sleep
 
 
 def call(

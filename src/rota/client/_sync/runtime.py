@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import ParamSpec, TypeVar
 
@@ -15,6 +16,7 @@ T = TypeVar("T")
 
 IS_ASYNC = False
 Waiter = ThreadWaiter
+sleep = time.sleep
 
 
 def call(runner: Engine | EngineTransaction, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:

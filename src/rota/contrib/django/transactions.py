@@ -86,7 +86,7 @@ class _Postponed:
         return self._value
 
     def __bool__(self) -> bool:
-        return self._value is not None
+        return bool(self._value)
 
     def __getitem__(self, index: int) -> Any:
         return self._resolve()[index]

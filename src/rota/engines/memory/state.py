@@ -14,7 +14,17 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import AuditRow, CheckpointRow, NewMetric, Pause, QueueOptions, Resolution, ScheduleRow, State, WorkerRow
+from rota.core.models import (
+    AuditRow,
+    CheckpointRow,
+    NewMetric,
+    Pause,
+    QueueOptions,
+    Resolution,
+    ScheduleRow,
+    State,
+    WorkerRow,
+)
 from rota.core.rates import Rate
 from rota.engines.memory.indexes import Heap, IdSet
 from rota.engines.memory.models import Batch, Category, Group, Job, KeyHolder, LastClaim, Limit, Resource, SortKey

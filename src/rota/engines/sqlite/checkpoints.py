@@ -26,7 +26,9 @@ def save(db: Database, queue: StoredQueue, claim: Claim, name: str, value: str) 
     if attempts > 1:
         db.execute("UPDATE rota_jobs SET attempts = 1 WHERE id = :id", id=claim.id)
     if deadline < db.now + claim.visibility * 2 // 3:
-        db.execute("UPDATE rota_jobs SET valid_until = :now + :lease WHERE id = :id", id=claim.id, lease=claim.visibility)
+        db.execute(
+            "UPDATE rota_jobs SET valid_until = :now + :lease WHERE id = :id", id=claim.id, lease=claim.visibility
+        )
     put(db, queue, CheckpointRow(claim.id, name, db.now, value))
     return True
 

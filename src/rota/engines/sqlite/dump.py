@@ -4,7 +4,16 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedCheckpoint, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
+from rota.core.dump import (
+    RECORD_TYPES,
+    DumpedBatch,
+    DumpedCheckpoint,
+    DumpedJob,
+    DumpedKey,
+    DumpedPause,
+    DumpedRate,
+    DumpKind,
+)
 from rota.core.models import AuditRow, CheckpointRow, JobRow, Pause
 from rota.engines.sqlite import batches, checkpoints, enqueue, groups, limits, pauses, placement, unique_keys
 from rota.engines.sqlite.database import Database, Executor, select_list, to_json

@@ -24,7 +24,18 @@ from rota.core.models import (
     Settlement,
     StatsRow,
 )
-from rota.engines.sqlite import admin, batches, checkpoints, claim, enqueue, pauses, queries, search, settle, unique_keys
+from rota.engines.sqlite import (
+    admin,
+    batches,
+    checkpoints,
+    claim,
+    enqueue,
+    pauses,
+    queries,
+    search,
+    settle,
+    unique_keys,
+)
 from rota.engines.sqlite.database import Database, Executor, read_only, write_in_chunks
 from rota.engines.sqlite.options import QueueHandle, configure, read_queue
 from rota.engines.sqlite.rows import StoredQueue, get_job

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import json
+import math
 import multiprocessing
 import os
 import pickle
@@ -13,6 +14,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import cached_property
 from importlib import import_module
 from multiprocessing.connection import Connection
 from typing import Any
@@ -23,10 +25,22 @@ from rota.core import forks, rules
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.registry import Registry, registry_of, running_app
 from rota.tasks.resources import open_resources, run_on_loop
+from rota.tasks.workflows.run import Run, is_worker_stopping
 from rota.worker import django
 from rota.worker.errors import Interrupted, format_error, markers
 from rota.worker.executors import log_relay
-from rota.worker.executors.messages import ChildMessage, Finished, Interrupt, Progress, Ready, RunJob, Settling, Setup
+from rota.worker.executors.messages import (
+    AttemptsReset,
+    ChildMessage,
+    Finished,
+    Interrupt,
+    Progress,
+    Ready,
+    RunJob,
+    Settling,
+    Setup,
+    Stopping,
+)
 from rota.worker.handlers import TaskHandler
 from rota.worker.jobs import WorkerJob
 from rota.worker.policy import Decision, decide_error
@@ -70,6 +84,7 @@ class Child:
         self._is_running_job = False
         self._interrupt: Interrupt | None = None
         self._interrupted = threading.Event()
+        self._is_stopping = False
 
     def serve(self) -> None:
         """Load the app, open its resources and run jobs."""
@@ -85,6 +100,7 @@ class Child:
         log_relay.install(self._setup.loggers, self._send)
         loop = asyncio.Runner()
         run_on_loop.set(loop.run)
+        is_worker_stopping.set(lambda: self._is_stopping)
         with closing(registry.binding), closing(loop), open_resources(registry.all_resources()):
             # Resources may have added log handlers.
             log_relay.install(self._setup.loggers, self._send)
@@ -133,7 +149,10 @@ class Child:
     def _watch_control_pipe(self) -> None:
         with suppress(EOFError, OSError):
             while True:
-                self._interrupt_main_thread(self._control.recv())
+                if isinstance(message := self._control.recv(), Stopping):
+                    self._is_stopping = True
+                else:
+                    self._interrupt_main_thread(message)
         # The worker is gone, so the job's lease will expire and another worker will run it.
         if sys.platform != "win32":
             os.killpg(0, signal.SIGKILL)
@@ -182,6 +201,9 @@ class ChildJob:
 
     store_codec = None
     returned: Any = None
+    workflow: Run | None = None
+    owner: int | None = None
+    yield_at = math.inf
 
     def __init__(
         self,
@@ -218,6 +240,16 @@ class ChildJob:
         """This process's own connection to the worker's store."""
         return self._registry.binding.store
 
+    @cached_property
+    def context(self) -> QueueContext:
+        """The job's queue in that store."""
+        return QueueContext(self.store.session, self.queue)
+
+    def reset_attempts(self) -> None:
+        """Restart the count of attempts, here and in the worker."""
+        self.claim, self.attempts = self.claim._replace(attempts=1), 1
+        self._send(AttemptsReset())
+
     def progress(self, done: float, text: str = "") -> None:
         """Validate a progress report and pass it to the worker."""
         rules.encode_progress(done, text)
@@ -235,8 +267,8 @@ class ChildJob:
 
     @contextmanager
     def _settling(self) -> Iterator[WorkerJob]:
-        job = WorkerJob(QueueContext(self.store.session, self.queue), self.claim)
-        job.task, job.returned = self._task, self.returned
+        job = WorkerJob(self.context, self.claim)
+        job.task, job.returned, job.workflow = self._task, self.returned, self.workflow
         # Tell the worker first, or its heartbeat would mistake the ack for a lost lease.
         self._send(Settling("ack"))
         try:

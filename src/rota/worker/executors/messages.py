@@ -50,6 +50,11 @@ class Interrupt:
 
 
 @dataclass
+class Stopping:
+    """To the child, on the control pipe: the worker is shutting down, so a workflow should not start another step."""
+
+
+@dataclass
 class Ready:
     """From the child: imports and resources are set up."""
 
@@ -72,6 +77,11 @@ class Progress:
 
 
 @dataclass
+class AttemptsReset:
+    """From the child: a workflow saved a checkpoint, which restarts the count of attempts."""
+
+
+@dataclass
 class Settling:
     """From the child: the task is settling its own job, or with `None` failed to."""
 
@@ -91,4 +101,4 @@ class Finished:
     is_over_memory: bool
 
 
-ChildMessage = Ready | Log | Progress | Settling | Finished
+ChildMessage = Ready | Log | Progress | AttemptsReset | Settling | Finished

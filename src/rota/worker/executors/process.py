@@ -14,10 +14,12 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
+from rota.core.checkpoints import PARENT_HEADER
 from rota.core.clock import monotonic
 from rota.errors import PayloadError
 from rota.tasks.context import running_job
 from rota.tasks.registry import Registry
+from rota.tasks.workflows.run import is_worker_stopping
 from rota.worker import django
 from rota.worker.config import WorkerOptions
 from rota.worker.errors import ProcessStartError, RemoteError, UnreadablePayload, WorkerLost
@@ -26,6 +28,7 @@ from rota.worker.execution import Execution
 from rota.worker.executors import child, log_relay
 from rota.worker.executors.base import execute
 from rota.worker.executors.messages import (
+    AttemptsReset,
     ChildMessage,
     Finished,
     Interrupt,
@@ -35,10 +38,11 @@ from rota.worker.executors.messages import (
     RunJob,
     Settling,
     Setup,
+    Stopping,
 )
 from rota.worker.executors.thread import ThreadExecutor
 from rota.worker.logs import INFO, log, log_dropped_result
-from rota.worker.policy import Decision, decide_error
+from rota.worker.policy import Decision, decide_error, decide_unstorable_result
 from rota.worker.threads import ThreadPool
 
 POLL_INTERVAL = 0.1
@@ -106,6 +110,7 @@ class ChildProcess:
 
     def _wait_for_decision(self, execution: Execution) -> Decision:
         kill_at = math.inf
+        has_announced_stop = False
         while monotonic() < kill_at:
             match self._receive():
                 case Finished() as message:
@@ -113,9 +118,14 @@ class ChildProcess:
                     return _restore_decision(execution, message)
                 case Progress(done, text):
                     execution.job.progress(done, text)
+                case AttemptsReset():
+                    execution.job.reset_attempts()
                 case Settling(outcome):
                     # Like an external transaction, the child cannot promise that its settlement committed.
                     execution.job.on_settle(outcome, self)
+            if not has_announced_stop and is_worker_stopping.get()():
+                self._control.send(Stopping())
+                has_announced_stop = True
             if execution.interruption is not None and kill_at == math.inf:
                 self._control.send(Interrupt(execution.interruption))
                 kill_at = monotonic() + CLEANUP_TIMEOUT
@@ -178,6 +188,8 @@ def _restore_decision(execution: Execution, message: Finished) -> Decision:
     except Exception:
         value = None
         if message.traceback is None:
+            if PARENT_HEADER in execution.job.headers:
+                return decide_unstorable_result(message.value_type)
             log_dropped_result(execution, message.value_type, "PickleError")
     if message.traceback is None:
         decision.result = value

@@ -1,0 +1,99 @@
+"""How a workflow's state is laid out in its job's checkpoints.
+
+| Checkpoint         | Value                                                                            |
+|--------------------|----------------------------------------------------------------------------------|
+| `step:NAME`        | The encoded return value                                                         |
+| `loop:NAME`        | A `LoopState`                                                                    |
+| `signal:NAME`      | The encoded signal, or `NO_VALUE` after the timeout                              |
+| `sleep:NAME`       | `NO_VALUE`, once the sleep is over                                               |
+| `deadline:KEY`     | When the signal or sleep `KEY` times out                                         |
+| `children:NAME`    | The `Children` that a gather has enqueued                                        |
+| `settled:NAME:N`   | `NO_VALUE`, signalled by the callback of that gather's batch number `N`          |
+| `gather:NAME`      | A `ChildOutcome` for each child                                                  |
+| `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
+
+Application data is encoded with the store's codec. The structures around it are JSON arrays.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import NamedTuple
+
+NO_VALUE = ""
+WAKE_TASK = "rota.wake"
+"""The name of the batch callback that wakes a parent."""
+PARENT_HEADER = "rota-parent"
+ORDERED_HEADER = "rota-ordered"
+"""Marks the descendants of a job that blocks an ordered group."""
+
+
+class LoopState(NamedTuple):
+    """A loop's position."""
+
+    cursor: str | None
+    """The encoded cursor, or `None` after the last round."""
+    resume_at: int | None
+
+
+class ChildBatch(NamedTuple):
+    """The children of a gather that share a batch."""
+
+    queue: str
+    id: int
+    size: int
+
+
+class Children(NamedTuple):
+    """What a gather has enqueued."""
+
+    batches: list[ChildBatch]
+    parameters: list[str]
+    """The names of the arguments that `digest` covers."""
+    digest: str
+
+    @classmethod
+    def decode(cls, text: str) -> Children:
+        """Parse a checkpoint's value."""
+        batches, parameters, digest = json.loads(text)
+        return cls([ChildBatch(*batch) for batch in batches], parameters, digest)
+
+
+class ChildOutcome(NamedTuple):
+    """How a child ended. It succeeded if there is no `error`."""
+
+    result: str | None
+    error: str | None = None
+
+
+class Parent(NamedTuple):
+    """A child's link to the job that gathers it."""
+
+    queue: str
+    id: int
+    position: int
+    """The child's index in the gathered list."""
+
+    def to_header(self) -> str:
+        """Return the value for `PARENT_HEADER`."""
+        return f"{self.position} {self.id} {self.queue}"
+
+
+def parent_of(headers: Mapping[str, str]) -> Parent | None:
+    """Return the parent that a job's headers name."""
+    match headers.get(PARENT_HEADER, "").split(" ", 2):
+        case [position, job_id, queue] if position.isdecimal() and job_id.isdecimal():
+            return Parent(queue, int(job_id), int(position))
+    return None
+
+
+def decode_outcomes(text: str) -> list[ChildOutcome]:
+    """Parse the checkpoint of a finished gather."""
+    return [ChildOutcome(*outcome) for outcome in json.loads(text)]
+
+
+def label(key: str) -> str:
+    """Return a checkpoint's name for messages, such as `step 'charge'`."""
+    kind, _, name = key.partition(":")
+    return f"{kind} {name!r}"

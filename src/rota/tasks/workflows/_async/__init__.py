@@ -1,0 +1,1 @@
+"""Workflow operations for async tasks."""

@@ -1,0 +1,1 @@
+"""Workflow operations for sync tasks, generated from `_async` by `tools/make_sync.py`."""

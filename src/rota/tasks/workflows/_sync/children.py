@@ -1,0 +1,193 @@
+# Generated from _async/children.py by tools/make_sync.py. Do not edit.
+"""Gathering child jobs.
+
+The children are enqueued as batches, in the same commit as the checkpoint that names them. Each batch's callback
+signals the parent, which then reads the children's results itself.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections.abc import Iterable
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+from rota.client._sync import runtime, workflows
+from rota.client._sync.queue import Queue
+from rota.client._sync.transaction import Transaction
+from rota.client.context import QueueContext
+from rota.client.options import JobSpec
+from rota.core import checkpoints, tracebacks, units, validation
+from rota.core.checkpoints import ChildBatch, ChildOutcome, Children, Parent
+from rota.core.models import JobRow, NewJob, QueueOptions
+from rota.errors import PayloadError, TransactionError
+from rota.tasks.outcomes import Fail
+from rota.tasks.registry import Registry, running_app
+from rota.tasks.workflows._sync import storage
+from rota.tasks.workflows.definitions import ChildFailed
+from rota.tasks.workflows.run import Run
+
+# Results must last as long as the parent. The sweep deletes them once it is gone.
+KEEP_RESULTS = timedelta(days=50 * 365)
+# How often a parent checks on its children, in case the callback was deleted.
+CHECK_INTERVAL = units.HOUR
+# A batch's callback runs only once, so nothing announces the end of a redriven child.
+REDRIVE_CHECK_INTERVAL = units.MINUTE
+
+Items = list[JobSpec[Any]]
+
+
+def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> list[Any]:
+    """Return the results of child jobs, enqueueing them and suspending the run as necessary."""
+    validation.one_of(errors, "errors", ("raise", "return"))
+    specs = list(items)
+    registry = running_app.get()
+    assert registry is not None
+    with run.enter("gather", name, waits=True) as key:
+        _check_items(name, specs)
+        storage.load(run)
+        if f"children:{name}" not in run.stored:
+            _start(run, registry, name, specs)
+        children = Children.decode(run.stored[f"children:{name}"])
+        if children.digest != _digest(specs, children.parameters):
+            raise Fail(f"gather {name!r} has different items than in its first run: compute their arguments in a step")
+
+        if key not in run.stored:
+            outcomes = _collect(run, name, children.batches)
+            if errors == "raise":
+                _raise_first_failure(outcomes)  # Before saving, so that a redriven child still counts.
+            storage.save(run, key, json.dumps(outcomes, ensure_ascii=False))
+        outcomes = checkpoints.decode_outcomes(run.stored[key])
+        if errors == "raise":
+            _raise_first_failure(outcomes)
+        return [_load_result(run, registry, spec, outcome) for spec, outcome in zip(specs, outcomes, strict=True)]
+
+
+def _check_items(name: str, items: Iterable[object]) -> None:
+    for item in items:
+        if not isinstance(item, JobSpec):
+            raise Fail(f"gather {name!r} needs job specs, got {type(item).__name__}: write task.item(...)")
+        if item.unique_key is not None:
+            raise Fail(f"the children of gather {name!r} are enqueued exactly once: remove their unique_key")
+
+
+def _digest(items: Items, parameters: list[str]) -> str:
+    """Fingerprint the items' number and arguments, which must not change because results are matched by position."""
+    calls = [[_canonical(_arguments(item).get(parameter)) for parameter in parameters] for item in items]
+    return hashlib.blake2b(json.dumps(calls).encode(), digest_size=8).hexdigest()
+
+
+def _arguments(item: JobSpec[Any]) -> dict[str, Any]:
+    return item.payload if isinstance(item.payload, dict) else {"": item.payload}
+
+
+def _canonical(value: Any) -> str:
+    """Describe JSON data regardless of order, because a set becomes a different list in each process."""
+    if isinstance(value, dict):
+        return "{" + ",".join(sorted(f"{name!r}:{_canonical(member)}" for name, member in value.items())) + "}"
+    if isinstance(value, list):
+        return "[" + ",".join(sorted(map(_canonical, value))) + "]"
+    return repr(value)
+
+
+def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
+    """Enqueue the children, and suspend the run if there are any."""
+    key, session = f"children:{name}", run.job.context.session
+    # A single child cannot be mixed up with another, so its arguments may change.
+    parameters = sorted({parameter for item in items for parameter in _arguments(item)}) if len(items) > 1 else []
+    children = Children([], parameters, _digest(items, parameters))
+    parent_queue = QueueContext(session, run.job.context.name)
+    try:
+        planned = _plan_batches(run, registry, name, items)
+        with Transaction(session) as tx:
+            for index, (queue, jobs) in enumerate(planned):
+                callback = _wake_job(run.job.claim.id, f"settled:{name}:{index}")
+                batch = Queue(queue).submit_batch(jobs, parent_queue.new_batch(callback, "settled", name), tx=tx)
+                children.batches.append(ChildBatch(queue.name, batch.id, len(jobs)))
+            storage.stage(run, key, json.dumps(children), tx)
+    except (PayloadError, TransactionError) as error:
+        raise Fail(f"the children of gather {name!r} cannot be enqueued: {error}") from error
+    run.record_saved(key, json.dumps(children))
+    if items:
+        raise run.suspend(f"settled:{name}:0", run.now() + CHECK_INTERVAL)
+
+
+def _wake_job(parent_id: int, key: str) -> JobSpec[None]:
+    payload = {"id": parent_id, "key": key}
+    return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.PRIORITY_MAX, max_attempts=math.inf)
+
+
+def _plan_batches(run: Run, registry: Registry, name: str, items: Items) -> list[tuple[QueueContext, list[NewJob]]]:
+    """Validate the children, and split them by queue. A batch cannot span partitions, so there also by group."""
+    claim, parent_queue = run.job.claim, run.job.context
+    blocks_group = checkpoints.ORDERED_HEADER in json.loads(claim.headers or "{}") or (
+        claim.group is not None and (_options(parent_queue)).ordered
+    )
+    grouped_queues = {registry.queue_for(item).context for item in items if item.group is not None}
+    options = {queue: _options(queue) for queue in grouped_queues}
+    if blocks_group and any(queue_options.ordered for queue_options in options.values()):
+        raise Fail(
+            f"gather {name!r} could deadlock, because this workflow blocks an ordered group and would wait for a job "
+            "in one: give the children no group, or use an unordered queue"
+        )
+
+    batches: dict[tuple[QueueContext, str | None], list[NewJob]] = {}
+    for position, item in enumerate(items):
+        queue, spec = registry.queue_for(item).context, registry.prepare(item)
+        headers = {**spec.headers, checkpoints.PARENT_HEADER: Parent(parent_queue.name, claim.id, position).to_header()}
+        if blocks_group:
+            headers[checkpoints.ORDERED_HEADER] = "true"
+        group = item.group if queue in options and options[queue].partitions > 1 else None
+        job = queue.new_job(replace(spec, headers=headers, keep_done=KEEP_RESULTS))
+        batches.setdefault((queue, group), []).append(job)
+    return [(queue, jobs) for (queue, _), jobs in batches.items()]
+
+
+def _options(queue: QueueContext) -> QueueOptions:
+    """Return a queue's options, including those that its first job is going to store."""
+    stored = runtime.call(queue.session.engine, queue.engine.options)
+    return stored._replace(**queue.queue_options)
+
+
+def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[ChildOutcome]:
+    """Return how each child ended, or suspend the run if one of them has not."""
+    outcomes = [
+        ChildOutcome(None, f"item {position} of gather {name!r} was cancelled or purged")
+        for position in range(sum(batch.size for batch in batches))
+    ]
+    # Start with the batches that are probably unfinished, to avoid reading the others in vain.
+    for index in sorted(range(len(batches)), key=lambda index: f"settled:{name}:{index}" in run.stored):
+        children = workflows.list_children(run.job.context.session, batches[index])
+        if any(child.finished_at is None for child in children):
+            if f"settled:{name}:{index}" in run.stored:
+                raise run.suspend(f"redriven:{name}:{index}", run.now() + REDRIVE_CHECK_INTERVAL)
+            raise run.suspend(f"settled:{name}:{index}", run.now() + CHECK_INTERVAL)
+        for child in children:
+            if parent := checkpoints.parent_of(json.loads(child.headers or "{}")):
+                outcomes[parent.position] = _outcome(name, batches[index].queue, child)
+    return outcomes
+
+
+def _outcome(name: str, queue: str, child: JobRow) -> ChildOutcome:
+    if child.state == "done":
+        return ChildOutcome(child.result)
+    _, message = tracebacks.split_error(child.last_error or "")
+    return ChildOutcome(None, f"a child of gather {name!r} is dead, job {child.id} of queue {queue!r}: {message:.200}")
+
+
+def _raise_first_failure(outcomes: list[ChildOutcome]) -> None:
+    for outcome in outcomes:
+        if outcome.error is not None:
+            raise ChildFailed(outcome.error)
+
+
+def _load_result(run: Run, registry: Registry, item: JobSpec[Any], outcome: ChildOutcome) -> Any:
+    if outcome.error is not None:
+        return ChildFailed(outcome.error)
+    if outcome.result is None:
+        return None
+    data, task = run.job.context.session.checkpoint_codec.decode(outcome.result), registry.find(item.name)
+    return data if task is None else task.signature.load_result(data)

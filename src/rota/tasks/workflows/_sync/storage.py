@@ -1,0 +1,55 @@
+# Generated from _async/storage.py by tools/make_sync.py. Do not edit.
+"""Reading and writing the checkpoints of the running job."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar, TypeVarTuple
+
+from rota.client._sync import runtime
+from rota.client.session import Tx
+from rota.core.clock import monotonic
+from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
+from rota.tasks.workflows.run import Run
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+RETRY_SECONDS = 30.0
+RETRY_INTERVAL = 0.1
+
+
+def call_with_retries(run: Run, operation: Callable[[*Ts], T], *args: *Ts) -> T:
+    """Call an idempotent engine operation, riding out a short outage so that a finished step need not run again."""
+    scope = run.job.context.session.scope(None, runtime.IS_ASYNC)
+    give_up_at = monotonic() + RETRY_SECONDS
+    while True:
+        try:
+            return runtime.call(scope.runner, operation, *args)
+        except (EngineBusy, EngineUnavailable, OutcomeUnknown):
+            if run.job.lost.is_set() or monotonic() > give_up_at:
+                raise
+        runtime.sleep(RETRY_INTERVAL)
+
+
+def load(run: Run, *, refresh: bool = False) -> None:
+    """Read the job's checkpoints, once per run unless `refresh` is set."""
+    if refresh or not run.is_loaded:
+        run.record_loaded(call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id]))
+
+
+def save(run: Run, key: str, value: str) -> None:
+    """Commit a checkpoint, or end the run if its lease is lost."""
+    run.check_size(key, value)
+    if not call_with_retries(run, run.job.context.engine.save_checkpoint, run.job.claim, key, value):
+        raise run.suspend()
+    run.record_saved(key, value)
+
+
+def stage(run: Run, key: str, value: str, tx: Tx) -> None:
+    """Like `save`, in a transaction. Call `run.record_saved` once that has committed."""
+    run.check_size(key, value)
+    context = run.job.context
+    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    if not runtime.call(scope.runner, scope.bind(context.engine).save_checkpoint, run.job.claim, key, value):
+        raise run.suspend()

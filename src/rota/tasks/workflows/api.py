@@ -1,0 +1,170 @@
+"""The workflow methods of `CurrentJob`. They import their implementation on use, since it loads pydantic."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Literal, ParamSpec, TypeVar, overload
+
+from rota.client.options import JobSpec
+from rota.core.units import Duration
+from rota.tasks.outcomes import Fail
+from rota.tasks.workflows.definitions import ChildFailed, Signal
+from rota.tasks.workflows.run import Run, running_task
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class WorkflowMethods:
+    """Steps and waits. After a crash, a retry or a wait, the task runs again from the top and skips finished ones."""
+
+    __slots__ = ("_job",)
+    _job: Any
+
+    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call a function and store its return value. Later runs of the job get that value without the call.
+
+        A crash between the call and the commit repeats the call, unless the function is `rota.atomic`.
+
+        Args:
+            name: Identifies the step within the job, also across deployments.
+            function: The work to do. Its return annotation determines how the value is stored.
+            *args: The function's positional arguments. They are not stored.
+            **kwargs: The function's keyword arguments.
+
+        Returns:
+            The stored value.
+
+        Raises:
+            Fail: If the name was already used in this run, the step is inside another, or its value cannot be stored.
+            TypeError: If the stored value no longer matches the annotation.
+            RuntimeError: If no job is running.
+
+        Example:
+            ```python
+            @app.task
+            def checkout(order: int) -> None:
+                job = rota.current_job()
+                payment = job.step("charge", charge, order)
+                job.step("receipt", send_receipt, order, payment)
+            ```
+        """
+        from rota.tasks.workflows._sync import steps
+
+        value: T = steps.step(self._sync_run(), name, function, *args, **kwargs)
+        return value
+
+    async def astep(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Async version of `step`."""
+        from rota.tasks.workflows._async import steps
+
+        value: T = await steps.step(Run.of(self._job), name, function, *args, **kwargs)
+        return value
+
+    def loop(self, name: str, function: Callable[[T], T | None], start: T, *, pause: Duration = 0) -> None:
+        """Call a function repeatedly with a stored cursor. Any number of rounds use a single checkpoint.
+
+        Args:
+            name: Identifies the loop within the job.
+            function: Takes the cursor and returns the next one, or None to end the loop. Each call is like a `step`.
+            start: The first cursor.
+            pause: Seconds to wait between rounds, without occupying a worker slot.
+        """
+        from rota.tasks.workflows._sync import steps
+
+        steps.loop(self._sync_run(), name, function, start, pause)
+
+    async def aloop(
+        self, name: str, function: Callable[[T], Awaitable[T | None]], start: T, *, pause: Duration = 0
+    ) -> None:
+        """Async version of `loop`."""
+        from rota.tasks.workflows._async import steps
+
+        await steps.loop(Run.of(self._job), name, function, start, pause)
+
+    def sleep(self, name: str, duration: Duration) -> None:
+        """Suspend the job for a while, without occupying a worker slot or consuming an attempt.
+
+        Args:
+            name: Identifies the sleep within the job.
+            duration: Seconds to sleep, counted from when the job first gets here.
+        """
+        from rota.tasks.workflows._sync import steps
+
+        steps.sleep(self._sync_run(), name, duration)
+
+    async def asleep(self, name: str, duration: Duration) -> None:
+        """Async version of `sleep`."""
+        from rota.tasks.workflows._async import steps
+
+        await steps.sleep(Run.of(self._job), name, duration)
+
+    def receive(self, signal: Signal[T], *, timeout: Duration) -> T | None:
+        """Suspend the job until `Result.send` delivers a signal. A signal that was sent earlier is returned at once.
+
+        Args:
+            signal: The signal to wait for.
+            timeout: Maximum number of seconds to wait, counted from when the job first gets here.
+
+        Returns:
+            The signal's value, or None after the timeout.
+        """
+        from rota.tasks.workflows._sync import steps
+
+        value: T | None = steps.receive(self._sync_run(), signal, timeout)
+        return value
+
+    async def areceive(self, signal: Signal[T], *, timeout: Duration) -> T | None:
+        """Async version of `receive`."""
+        from rota.tasks.workflows._async import steps
+
+        value: T | None = await steps.receive(Run.of(self._job), signal, timeout)
+        return value
+
+    @overload
+    def gather(self, name: str, items: Iterable[JobSpec[T]], *, errors: Literal["raise"] = "raise") -> list[T]: ...
+    @overload
+    def gather(self, name: str, items: Iterable[JobSpec[T]], *, errors: Literal["return"]) -> list[T | ChildFailed]: ...
+    def gather(self, name: str, items: Iterable[JobSpec[Any]], *, errors: str = "raise") -> list[Any]:
+        """Enqueue child jobs exactly once, and suspend this job until all of them have finished.
+
+        Args:
+            name: Identifies the gather within the job.
+            items: The children, from `Task.item`. They may be in any queues, and must be the same in every run.
+            errors: With ``"return"``, a child that did not succeed has a `ChildFailed` in place of its result.
+
+        Returns:
+            The children's results, in the order of `items`.
+
+        Raises:
+            ChildFailed: If a child was dead-lettered, cancelled or purged, and `errors` is ``"raise"``.
+            Fail: If the items differ from those of the first run, or one of them has a unique key.
+
+        Example:
+            ```python
+            urls = job.gather("encode", [encode.item(video, size) for size in sizes])
+            ```
+        """
+        from rota.tasks.workflows._sync import children
+
+        return children.gather(self._sync_run(), name, items, errors)
+
+    @overload
+    async def agather(
+        self, name: str, items: Iterable[JobSpec[T]], *, errors: Literal["raise"] = "raise"
+    ) -> list[T]: ...
+    @overload
+    async def agather(
+        self, name: str, items: Iterable[JobSpec[T]], *, errors: Literal["return"]
+    ) -> list[T | ChildFailed]: ...
+    async def agather(self, name: str, items: Iterable[JobSpec[Any]], *, errors: str = "raise") -> list[Any]:
+        """Async version of `gather`."""
+        from rota.tasks.workflows._async import children
+
+        return await children.gather(Run.of(self._job), name, items, errors)
+
+    def _sync_run(self) -> Run:
+        run = Run.of(self._job)
+        if running_task() is not None:
+            raise Fail("this call would block the event loop: use astep(), aloop(), asleep(), areceive() or agather()")
+        return run

@@ -1,0 +1,109 @@
+"""Signals, atomic functions and the exceptions of workflows."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
+
+from rota.core import validation
+from rota.tasks.outcomes import Fail
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Tx_co = TypeVar("Tx_co", covariant=True)
+
+
+class Suspended(BaseException):
+    """Ends a run without ending its job. Like `CancelledError`, it bypasses `except Exception`."""
+
+
+class UnstorableValue(Fail):
+    """A step's value cannot be stored. The message may quote it, and so stays out of the logs."""
+
+
+class ChildFailed(Fail):
+    """A gathered child was dead-lettered, cancelled or purged.
+
+    Like any `Fail`, it dead-letters the parent. Redrive the child and the parent, and only the missing work runs.
+    """
+
+
+class Signal(Generic[T]):
+    """The name and type of a value that a workflow can wait for.
+
+    A job receives each name at most once. For a series of signals, number the names.
+
+    Args:
+        name: Identifies the signal within a job.
+        type: The value's type: any annotation that a task's parameter may have.
+
+    Example:
+        ```python
+        approved = rota.Signal("approved", bool)
+
+        rota.current_job().receive(approved, timeout=timedelta(days=3))  # In the task.
+        publish.get_result(job_id).send(approved, True)  # Anywhere else.
+        ```
+    """
+
+    def __init__(self, name: str, type: type[T]) -> None:
+        self.name = validation.name(name, "name")
+        self.type = type
+
+    def __repr__(self) -> str:
+        return f"Signal({self.name!r}, {self.type!r})"
+
+
+class AtomicFunction:
+    """A function that `atomic` has decorated."""
+
+    def __init__(self, begin: Callable[[], Any], function: Callable[..., Any]) -> None:
+        self.begin = begin
+        self.function = function
+        functools.update_wrapper(self, function, updated=())
+
+    def __get__(self, instance: object, owner: type | None = None) -> AtomicFunction:
+        return AtomicFunction(self.begin, self.function.__get__(instance, owner))
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        name = getattr(self.function, "__name__", self.function)
+        raise Fail(
+            f"{name} is atomic and cannot be called directly: pass it to step() or loop() as it is, without a lambda "
+            "or another decorator around it"
+        )
+
+
+class AtomicDecorator(Protocol[Tx_co]):
+    """The decorator that `atomic` returns. It supplies the function's first argument."""
+
+    def __call__(self, function: Callable[Concatenate[Tx_co, P], T], /) -> Callable[P, T]: ...
+
+
+def atomic(begin: Callable[[], AbstractContextManager[T] | AbstractAsyncContextManager[T]]) -> AtomicDecorator[T]:
+    """Commit a step's database writes together with its checkpoint, so that they happen exactly once.
+
+    Args:
+        begin: Returns a context manager that opens a transaction in the store's database, yields something that
+            `tx=` accepts, and commits on exit. The function receives that value as its first argument.
+
+    Returns:
+        A decorator for a function that is passed to `CurrentJob.step` or `CurrentJob.loop`.
+
+    Raises:
+        TypeError: If `begin` is not callable.
+
+    Example:
+        ```python
+        @rota.atomic(Session.begin)
+        def credit(session, account: int, cents: int) -> None:
+            session.add(Entry(account=account, cents=cents))
+
+
+        rota.current_job().step("credit", credit, 7, 500)
+        ```
+    """
+    if not callable(begin) or isinstance(begin, AbstractContextManager | AbstractAsyncContextManager):
+        raise TypeError(f"begin must be a function such as Session.begin, got {begin!r}: pass it without calling it")
+    return functools.partial(AtomicFunction, begin)

@@ -1,0 +1,214 @@
+"""The state of one run of a workflow, and the rules that keep its replay sound. Nothing here does I/O."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, NamedTuple, Protocol
+
+from rota.client.context import QueueContext
+from rota.core import validation
+from rota.core.checkpoints import label
+from rota.core.clock import monotonic
+from rota.core.models import CheckpointRow, Claim
+from rota.tasks.outcomes import Fail
+from rota.tasks.workflows.definitions import Suspended
+
+MAX_NAMES = 10_000
+MAX_BYTES = 16 * 1024 * 1024
+
+is_worker_stopping: ContextVar[Callable[[], bool]] = ContextVar("rota_is_worker_stopping", default=lambda: False)
+_current_step: ContextVar[tuple[Run, str] | None] = ContextVar("rota_current_step", default=None)
+_creation_lock = threading.Lock()
+
+
+class WorkflowJob(Protocol):
+    """What a workflow needs from the worker's job handle."""
+
+    claim: Claim
+    workflow: Run | None
+    """Created by the first step or wait, so other jobs never have one."""
+    owner: int | None
+    """The `caller_id` of the handler. `None` outside a run."""
+    yield_at: float
+    """The monotonic time at which half of the handler's timeout has passed."""
+
+    @property
+    def context(self) -> QueueContext: ...
+
+    @property
+    def lost(self) -> Any: ...
+
+    def reset_attempts(self) -> None: ...
+
+
+class Wait(NamedTuple):
+    """Why a run ended early. Without a checkpoint to wait for, the job is ready again at once."""
+
+    key: str | None = None
+    until: int = 0
+
+
+def running_task() -> object | None:
+    """Return the calling asyncio task, if there is one, without importing asyncio."""
+    try:
+        task: object = sys.modules["asyncio"].current_task()
+    except (KeyError, RuntimeError):
+        return None
+    return task
+
+
+def caller_id() -> int:
+    """Identify the calling asyncio task, or else the thread."""
+    task = running_task()
+    return threading.get_ident() if task is None else id(task)
+
+
+class Run:
+    """One run of a workflow, from the claim until it finishes, fails or waits.
+
+    Attributes:
+        stored: The job's checkpoints by name, once `is_loaded`.
+        wait: Set once the run is suspended. The worker then releases the job, whatever the task goes on to do.
+    """
+
+    def __init__(self, job: WorkflowJob) -> None:
+        self.job = job
+        self.stored: dict[str, str] = {}
+        self.is_loaded = False
+        self.wait: Wait | None = None
+        self._lock = threading.Lock()
+        self._size = 0
+        self._has_saved = False
+        self._used: set[str] = set()
+        self._active: set[str] = set()
+        self._failed: dict[int | None, str] = {}
+
+    @classmethod
+    def of(cls, job: WorkflowJob) -> Run:
+        """Return a job's run, creating it on first use."""
+        if job.owner is None:
+            raise RuntimeError(
+                "steps and waits need a running job: enqueue the task instead of calling it, and in a test, use "
+                "app.testing() and app.drain()"
+            )
+        with _creation_lock:
+            job.workflow = job.workflow or cls(job)
+        return job.workflow
+
+    def now(self) -> int:
+        """Read the store's clock."""
+        return self.job.context.session.engine.now()
+
+    # Checkpoints
+
+    def record_loaded(self, rows: Iterable[CheckpointRow]) -> None:
+        """Add checkpoints that were read from the store. A parallel loop may have saved a newer one meanwhile."""
+        with self._lock:
+            for row in rows:
+                self.stored.setdefault(row.name, row.value)
+            self._size = sum(len(value.encode()) for value in self.stored.values())
+            self.is_loaded = True
+
+    def check_size(self, key: str, value: str) -> None:
+        """Refuse a checkpoint that would make the job too expensive to resume."""
+        if self._size_with(key, value) > MAX_BYTES:
+            raise Fail(
+                f"{label(key)} takes the job's checkpoints over {MAX_BYTES >> 20} MiB: return references to large data"
+            )
+
+    def record_saved(self, key: str, value: str) -> None:
+        """Add a checkpoint that has been committed."""
+        with self._lock:
+            self._size = self._size_with(key, value)
+            self.stored[key] = value
+        self._has_saved = True
+        if self.job.claim.attempts > 1:
+            self.job.reset_attempts()
+
+    def _size_with(self, key: str, value: str) -> int:
+        return self._size + len(value.encode()) - len(self.stored.get(key, "").encode())
+
+    # Suspension
+
+    def suspend(self, key: str | None = None, until: int = 0) -> Suspended:
+        """End the run until a checkpoint exists or a time has come. Returns the exception to raise."""
+        self.wait = Wait(key, until)
+        return Suspended()
+
+    def check_not_suspended(self) -> None:
+        """Suspend the run again if the task has swallowed the exception."""
+        if self.wait is not None:
+            raise Suspended
+
+    def yield_if_due(self) -> None:
+        """Give the job back between two steps, rather than be interrupted in the middle of one."""
+        is_due = is_worker_stopping.get()() or monotonic() > self.job.yield_at
+        if self.job.lost.is_set() or (is_due and self._has_saved and self._is_alone()):
+            raise self.suspend()
+
+    # Rules
+
+    @contextmanager
+    def enter(self, kind: str, name: str, *, waits: bool) -> Iterator[str]:
+        """Enclose a step, loop or wait, and yield the name of its checkpoint."""
+        self.check_not_suspended()
+        key = f"{kind}:{validation.name(name, 'name')}"
+        self._active.add(key)
+        try:
+            with self._lock:
+                self._check_rules(key, waits)
+                self._used.add(key)
+            yield key
+        except BaseException:
+            # Parallel branches cannot have seen the error, so they may go on.
+            self._failed.setdefault(caller_id(), key)
+            self._failed.setdefault(self.job.owner, key)
+            raise
+        finally:
+            self._active.discard(key)
+
+    @contextmanager
+    def calling(self, key: str) -> Iterator[None]:
+        """Enclose the call of a step's function."""
+        token = _current_step.set((self, key))
+        try:
+            yield
+        finally:
+            _current_step.reset(token)
+
+    def check_can_ack(self) -> None:
+        """Refuse an ack that would finish the job before the workflow has."""
+        self.check_not_suspended()
+        self._check_outside_step("ack()")
+
+    def _check_rules(self, key: str, waits: bool) -> None:
+        subject = label(key)
+        self._check_outside_step(subject)
+        if self._failed and (failed := self._failed.get(caller_id())):
+            fix = (
+                'pass errors="return"'
+                if failed.startswith("gather:")
+                else "catch it inside the step and return a value"
+            )
+            raise Fail(f"{subject} follows an error of {label(failed)}, which the next run may not repeat: {fix}")
+        if key in self._used:
+            raise Fail(f"{subject} is used twice in one run: put the item's ID in the name, or use loop()")
+        if len(self._used) >= MAX_NAMES:
+            raise Fail(f"{subject} exceeds the limit of {MAX_NAMES:,} steps per job: use loop()")
+        if waits and not self._is_alone():
+            raise Fail(
+                f"{subject} suspends the whole job, so it cannot run beside other steps or in another thread or "
+                "asyncio task: make each branch a task, and use gather()"
+            )
+
+    def _check_outside_step(self, subject: str) -> None:
+        match _current_step.get():
+            case (run, key) if run is self:
+                raise Fail(f"{subject} is inside {label(key)}, which later runs skip: call it from the task itself")
+
+    def _is_alone(self) -> bool:
+        return len(self._active) == 1 and caller_id() == self.job.owner

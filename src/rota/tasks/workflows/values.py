@@ -1,0 +1,99 @@
+"""Conversion of step values and signals, driven by their annotations. Importing this module imports pydantic."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Never, NoReturn, get_args, get_origin
+
+from rota.client.session import Session
+from rota.core.checkpoints import label
+from rota.core.codecs import to_text
+from rota.core.serialization import Serializer, ValidationError
+from rota.errors import PayloadError
+from rota.tasks.arguments import PayloadMismatch
+from rota.tasks.signature import read_signature, resolve_annotation
+from rota.tasks.workflows.definitions import AtomicFunction, Signal, UnstorableValue
+
+_cached_serializer = functools.lru_cache(maxsize=1024)(Serializer)
+
+
+class ValueCodec:
+    """Converts the value of one checkpoint to its stored text and back.
+
+    Args:
+        session: The store.
+        key: The checkpoint's name.
+        source: The signal, or the function whose return annotation gives the type.
+    """
+
+    def __init__(self, session: Session, key: str, source: Signal[Any] | Callable[..., Any]) -> None:
+        self._session = session
+        self._label = label(key)
+        try:
+            self._serializer = _serializer_for(source.type if isinstance(source, Signal) else _return_type(source))
+        except TypeError as error:
+            raise self._unstorable(error) from None
+
+    def encode(self, value: Any) -> str:
+        """Return the text to store. Raise `Fail` if there is none, since a retry would only repeat the step."""
+        try:
+            return to_text(
+                self._session.checkpoint_codec, self._serializer.dump(value), self._session.max_payload_bytes
+            )
+        except (ValidationError, PayloadError) as error:
+            raise self._unstorable(error) from None
+
+    def decode(self, text: str) -> Any:
+        """Return a stored value. Raise `TypeError` if the annotation has changed, since another worker's may fit."""
+        try:
+            return self._serializer.load(self._session.checkpoint_codec.decode(text))
+        except ValidationError as error:
+            raise PayloadMismatch(
+                f"the stored value of {self._label} does not match its annotation ({error}): accept the stored type "
+                "too, or use a new name"
+            ) from None
+
+    def _unstorable(self, error: Exception) -> UnstorableValue:
+        return UnstorableValue(f"the value of {self._label} cannot be stored: {error}")
+
+
+def dump_signal(signal: Signal[Any], value: Any) -> Any:
+    """Convert a signal's value to plain JSON data. Raise `TypeError` if it has the wrong type."""
+    try:
+        return _serializer_for(check_signal(signal).type).dump(value)
+    except ValidationError as error:
+        raise TypeError(f"signal {signal.name!r}: {error}") from None
+
+
+def check_signal(signal: object) -> Signal[Any]:
+    """Validate a `signal` argument."""
+    if not isinstance(signal, Signal):
+        raise TypeError(f"signal must be a rota.Signal, got {signal!r}: define one with rota.Signal(name, type)")
+    return signal
+
+
+def _serializer_for(annotation: Any) -> Serializer:
+    try:
+        hash(annotation)
+    except TypeError:
+        return Serializer(annotation)
+    return _cached_serializer(annotation)
+
+
+def _return_type(function: Callable[..., Any]) -> Any:
+    while isinstance(function, AtomicFunction | functools.partial):
+        function = function.function if isinstance(function, AtomicFunction) else function.func
+    if inspect.isclass(function):
+        return function
+    if not inspect.isroutine(inspect.unwrap(function)):
+        function = type(function).__call__
+    try:
+        annotation = read_signature(function).return_annotation
+    except ValueError:  # Some built-ins have no signature.
+        return Any
+    hint = resolve_annotation(function, annotation)
+    if get_origin(hint) in (Awaitable, Coroutine):
+        return get_args(hint)[-1]
+    return Any if hint in (Never, NoReturn) else hint

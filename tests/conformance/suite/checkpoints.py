@@ -1,0 +1,257 @@
+"""The primitives under workflows: checkpoints, signals, waits and orphans."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+import rota
+from rota.client import transfer
+from rota.core.models import Settlement
+from rota.core.units import HOUR
+from rota.testing.clock import ManualClock
+
+
+def start(queue: Any, **options: Any) -> Any:
+    queue.enqueue("x", **options)
+    return queue.claim_one(visibility=30)
+
+
+def save(job: Any, name: str = "step:a", value: str = "1") -> bool:
+    return job.context.engine.save_checkpoint(job.claim, name, value)
+
+
+def wait(job: Any, name: str = "signal:go") -> bool:
+    return job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on=name)])[0]
+
+
+def stored(queue: Any, job_id: int, prefix: str = "") -> dict[str, str]:
+    return {row.name: row.value for row in queue.context.engine.checkpoints([job_id], prefix)}
+
+
+@contextmanager
+def transaction(store: Any, commits: bool) -> Iterator[Any]:
+    with store.transaction() as tx:
+        yield tx
+        if not commits:
+            tx.rollback()
+
+
+def test_checkpoints_are_inserted_or_replaced(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: F1."""
+    job = start(queue)
+    assert save(job, "step:a", "old")
+    clock.advance(1)
+    assert save(job, "step:a", "ü")
+    assert save(job, "*_%", "")
+
+    assert stored(queue, job.id) == {"step:a": "ü", "*_%": ""}
+    assert queue.context.engine.checkpoints([job.id], "step:") == [(job.id, "step:a", 1_001_000_000, "ü")]
+    assert stored(queue, job.id, "*") == {"*_%": ""}
+    assert stored(store.queue("other"), job.id) == {}
+
+
+@pytest.mark.parametrize("loss", ["expired", "reclaimed", "released", "cancelled"])
+def test_saving_and_waiting_need_a_valid_lease(queue: Any, clock: ManualClock, loss: str) -> None:
+    """Contract: F1, Q6."""
+    job = start(queue)
+    if loss == "released":
+        job.release()
+    elif loss == "cancelled":
+        queue.cancel(job.id)
+    else:
+        clock.advance(30.000001)
+        assert loss == "expired" or queue.claim_one()
+
+    assert not save(job)
+    assert not wait(job)
+    assert stored(queue, job.id) == {}
+
+
+def test_saving_renews_a_lease_after_a_third_of_its_time(queue: Any, clock: ManualClock) -> None:
+    """Contract: F1."""
+    job = start(queue)
+    for now, deadline in [(1009, 1030), (1011, 1041), (1040, 1070)]:
+        clock.set(now)
+        assert queue.claim_one() is None
+        assert save(job)
+        assert queue.get_job(job.id).claim_expires_at == deadline
+
+
+def test_saving_restarts_the_count_of_attempts(queue: Any) -> None:
+    """Contract: F5."""
+    start(queue, max_attempts=2).retry(delay=0)
+    job = queue.claim_one()
+
+    save(job)
+    job.retry(delay=0)
+
+    assert queue.claim_one().attempts == 2
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_checkpoint_commits_with_its_transaction(rota_url: str, commits: bool) -> None:
+    """Contract: F2."""
+    with rota.open(rota_url) as store:
+        queue = store.queue("mail")
+        job = start(queue)
+        with transaction(store, commits) as tx:
+            assert tx.scope().bind(queue.context.engine).save_checkpoint(job.claim, "step:a", "1")
+
+        assert bool(stored(queue, job.id)) is commits
+        assert job.ack()
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+@pytest.mark.parametrize("group", [None, "a"])
+def test_only_the_awaited_signal_wakes_a_job(store: Any, ordered: bool, group: str | None) -> None:
+    """Contract: F6, F7."""
+    queue = store.queue("mail", ordered=ordered)
+    job = start(queue, group=group)
+    assert wait(job)
+
+    assert queue.signal(job.id, "other", 1)
+    assert queue.claim_one() is None
+    assert queue.signal(job.id, "go", 1)
+    assert queue.claim_one().attempts == 1
+
+
+def test_a_wait_ends_at_once_if_its_signal_came_first(queue: Any) -> None:
+    """Contract: F7."""
+    job = start(queue)
+    assert queue.signal(job.id, "go", 1)
+    assert not queue.signal(job.id, "go", 2)
+
+    assert wait(job)
+
+    assert queue.claim_one().id == job.id
+    assert stored(queue, job.id, "signal:") == {"signal:go": "1"}
+
+
+def test_only_live_and_dead_jobs_accept_signals(store: Any, queue: Any) -> None:
+    """Contract: F7."""
+    done, dead = start(queue, keep_done=60), start(queue)
+    done.ack()
+    dead.fail()
+    delayed_id = queue.enqueue("x", delay=60)
+
+    assert not store.queue("other").signal(dead.id, "go", 1)
+    assert [queue.signal(job_id, "go", 1) for job_id in (done.id, 0, dead.id, delayed_id)] == [False, False, True, True]
+    assert queue.claim_one() is None
+
+
+@pytest.mark.parametrize("commits", [True, False])
+@pytest.mark.parametrize("state", ["running", "waiting", "dead"])
+def test_a_signal_commits_with_its_transaction(store: Any, queue: Any, state: str, commits: bool) -> None:
+    """Contract: F7, X2."""
+    job = start(queue, group="a")
+    assert state == "running" or (wait(job) if state == "waiting" else job.fail())
+
+    with transaction(store, commits) as tx:
+        assert queue.signal(job.id, "go", 1, tx=tx)
+        assert not queue.signal(job.id, "go", 2, tx=tx)
+
+    if state == "dead":
+        queue.redrive([job.id])
+        job = queue.claim_one()
+    assert state == "waiting" or wait(job)
+    assert (queue.claim_one() is not None) is commits
+
+
+def test_a_transaction_can_signal_the_job_that_it_enqueued(store: Any, queue: Any) -> None:
+    """Contract: F7."""
+    with store.transaction() as tx:
+        job_id = queue.enqueue("x", tx=tx)
+        assert queue.signal(job_id, "go", 1, tx=tx)
+
+    assert stored(queue, job_id) == {"signal:go": "1"}
+
+
+def test_a_job_with_checkpoints_cannot_be_replaced(store: Any, queue: Any) -> None:
+    """Contract: F11."""
+    job = start(queue, unique_key="k", unique_for=0)
+    wait(job)
+
+    assert queue.find_key("k") == job.id
+    with pytest.raises(rota.DuplicateJob):
+        queue.enqueue("y", unique_key="k", on_conflict="replace")
+    with store.transaction() as tx, pytest.raises(rota.DuplicateJob):
+        queue.enqueue("y", unique_key="k", on_conflict="replace", tx=tx)
+
+
+def test_checkpoints_survive_a_redrive(queue: Any) -> None:
+    """Contract: F12."""
+    job = start(queue)
+    job.fail()
+    queue.signal(job.id, "go", 1)
+
+    with pytest.raises(ValueError, match="omit position= to resume"):
+        queue.redrive([job.id], position="tail")
+    queue.redrive([job.id])
+    queue.sweep_expired()
+
+    assert stored(queue, job.id)
+    queue.claim_one().ack()
+    assert queue.context.engine.forget([]) == [job.id]
+
+
+@pytest.mark.parametrize("removal", ["ack", "cancel", "purge"])
+def test_only_deleted_jobs_with_checkpoints_become_orphans(queue: Any, removal: str) -> None:
+    """Contract: F12, F15."""
+    plain, saved, signalled, running = (start(queue) for _ in range(4))
+    save(saved)
+    save(running)
+    queue.signal(signalled.id, "go", 1)
+
+    for job in (plain, saved, signalled):
+        if removal == "ack":
+            job.ack()
+        else:
+            assert queue.cancel(job.id) if removal == "cancel" else queue.purge(ids=[job.id])
+
+    assert sorted(queue.context.engine.forget([])) == [saved.id, signalled.id]
+    assert queue.context.engine.forget([saved.id]) == [signalled.id]
+    assert [bool(stored(queue, job.id)) for job in (saved, signalled, running)] == [False, True, True]
+
+
+@pytest.mark.parametrize("removal", ["retention", "purge"])
+@pytest.mark.parametrize("outcome", ["ack", "fail"])
+def test_checkpoints_last_as_long_as_a_finished_job(queue: Any, clock: ManualClock, outcome: str, removal: str) -> None:
+    """Contract: F12."""
+    job = start(queue, keep_done=60, keep_dead=60)
+    save(job)
+    getattr(job, outcome)()
+    queue.sweep_expired()
+    assert stored(queue, job.id)
+
+    if removal == "purge":
+        queue.purge()
+    else:
+        clock.advance(60)
+    queue.sweep_expired()
+
+    assert stored(queue, job.id) == {}
+
+
+def test_checkpoints_in_partitions_survive_a_dump_and_load(rota_url: str, clock: ManualClock) -> None:
+    """Contract: F13."""
+    with rota.open(rota_url, clock=clock) as store, rota.open("memory://", clock=clock) as other:
+        queue, engine = store.queue("mail", partitions=4), store.session.engine
+        gone, *jobs = [start(queue, group=str(number)) for number in range(12)]
+        assert all(save(job) and wait(job) for job in (gone, *jobs))
+        queue.cancel(gone.id)
+
+        transfer.copy(engine, other.session.engine)
+        engine.transfer.clear()
+        transfer.copy(other.session.engine, engine)
+
+        assert queue.context.engine.forget([]) == [gone.id]
+        for job in jobs:
+            assert stored(queue, job.id, "step:") == {"step:a": "1"}
+            assert queue.signal(job.id, "go", 1)
+            assert queue.claim_one().ack()
+        queue.sweep_expired()
+        assert engine.transfer.dump("checkpoint", None, 10) == ([], None)

@@ -1,0 +1,66 @@
+"""The worker of the crash storm: `python storm_app.py URL LOG`.
+
+Each step appends a line to the log if it finds its own checkpoint already stored.
+"""
+
+import sys
+import time
+from pathlib import Path
+
+import rota
+
+ROUNDS = 5
+app = rota.App("memory://", task_defaults={"max_attempts": None, "backoff": 0.1})
+app.queue("default", concurrency=4, visibility=2)
+bonus = rota.Signal("bonus", int)
+
+
+def add_one(name: str, number: int) -> int:
+    job, queue = rota.current_job(), app.store.queue("default")
+    if any(step.name == name for step in queue.steps(job.id)) and holds_lease(queue, job.id):
+        with Path(sys.argv[2]).open("a") as log:
+            log.write(f"{job.id} repeated {name}\n")
+    time.sleep(0.005)
+    return number + 1
+
+
+def holds_lease(queue: rota.Queue, job_id: int) -> bool:
+    """On a loaded machine, a stalled worker may overlap with its successor."""
+    record = queue.get_job(job_id)
+    return record is not None and record.worker_id == app.health().worker_id
+
+
+@rota.atomic(lambda: app.store.transaction())
+def book(tx: rota.Transaction, turn: int) -> int | None:
+    entry = f"{rota.current_job().id}/{turn}"
+    if tx.connection is None:
+        tx.enqueue("ledger", entry)
+    else:
+        tx.connection.execute(f"INSERT INTO ledger VALUES ('{entry}')")
+    return turn + 1 if turn < ROUNDS else None
+
+
+@app.task
+async def double(number: int) -> int:
+    return number * 2
+
+
+@app.task
+def send_bonus(job_id: int) -> None:
+    flow.get_result(job_id).send(bonus, 100)
+
+
+@app.task
+def flow(number: int) -> int:
+    job = rota.current_job()
+    number = job.step("first", add_one, "first", number)
+    job.loop("ledger", book, 1)
+    job.sleep("rest", 0.05)
+    total = sum(job.gather("doubles", [double.item(number), double.item(1)]))
+    job.step("request", lambda: send_bonus.enqueue(job.id).id)
+    return job.step("last", add_one, "last", total + job.receive(bonus, timeout=3600))
+
+
+if __name__ == "__main__":
+    app.bind(sys.argv[1])
+    app.run()

@@ -1,0 +1,185 @@
+"""Gathering child jobs."""
+
+from collections.abc import Callable
+from datetime import date, timedelta
+from typing import Any
+
+import pytest
+
+import rota
+from rota import current_job
+
+
+@pytest.fixture
+def broken() -> set[int]:
+    """The arguments for which `child` fails."""
+    return set()
+
+
+@pytest.fixture
+def child(app: rota.App, broken: set[int]) -> Any:
+    app.queue("other")
+
+    @app.task(max_attempts=1)
+    def child(day: int) -> date:
+        if day in broken:
+            raise KeyError(day)
+        return date(2030, 1, day)
+
+    return child
+
+
+@pytest.fixture(params=["sync", "async"])
+def start(app: rota.App, jobs: Any, request: pytest.FixtureRequest) -> Callable[..., Any]:
+    """Enqueue and drain a parent, which returns the text of its children's results."""
+
+    def start(items: list[Any], **options: Any) -> Any:
+        def parent() -> list[str]:
+            return list(map(str, current_job().gather("days", items, **options)))
+
+        async def aparent() -> list[str]:
+            return list(map(str, await current_job().agather("days", items, **options)))
+
+        result = app.task(parent if request.param == "sync" else aparent).enqueue()
+        app.drain(raises=False)
+        return result
+
+    return start
+
+
+def test_results_come_in_order_from_any_queue_and_do_not_expire(
+    app: rota.App, jobs: Any, child: Any, start: Any
+) -> None:
+    """Contract: F8, F14."""
+    queue = jobs.store.queue("default")
+    result = start([child.item(1), child.using(queue="other", delay=timedelta(days=30)).item(2), child.item(3)])
+    (step,) = queue.steps(result.id)
+    assert (step.state, step.children.done, step.children.unfinished) == ("waiting", 2, 1)
+    assert queue.explain(result.id).reason == "it is waiting for the children of 'days'"
+
+    for _ in range(2):
+        jobs.clock.advance(timedelta(days=15))
+        app.drain()
+
+    assert result.get(0) == queue.steps(result.id)[0].value == ["2030-01-01", "2030-01-02", "2030-01-03"]
+    assert [job.parent for job in jobs.records() if job.name == "child"] == [("default", result.id)] * 3
+
+
+def test_gathering_nothing_does_not_wait(start: Any) -> None:
+    """Contract: F8."""
+    assert start([]).get(0) == []
+
+
+def test_a_redrive_runs_only_the_missing_work(
+    app: rota.App, jobs: Any, child: Any, start: Any, broken: set[int]
+) -> None:
+    """Contract: F8."""
+    broken.add(2)
+    result = start([child.item(1), child.using(priority=-1).item(2)])
+    assert "KeyError: 2" in result.record().last_error
+
+    broken ^= {1, 2}
+    jobs.store.queue("default").redrive(where=rota.DeadLetterFilter())
+    app.drain()
+    jobs.clock.advance(60)
+    app.drain()
+
+    assert result.get(0) == ["2030-01-01", "2030-01-02"]
+
+
+def test_failures_can_be_returned(app: rota.App, jobs: Any, child: Any, start: Any, broken: set[int]) -> None:
+    """Contract: F8."""
+    broken.add(1)
+    unstorable = app.task(name="unstorable")(lambda: object())
+    late = child.using(delay=600)
+    result = start([child.item(1), unstorable.item(), late.using(expires=5).item(2), late.item(3)], errors="return")
+
+    jobs.store.queue("default").cancel(jobs.records()[-1].id)
+    jobs.clock.advance(5)
+    app.drain()
+
+    for text, cause in zip(result.get(0), ["KeyError", "cannot be stored", "expired", "cancelled"], strict=True):
+        assert cause in text
+
+
+def test_a_parent_survives_the_loss_of_its_callback(app: rota.App, jobs: Any, child: Any, start: Any) -> None:
+    """Contract: F8."""
+    result = start([child.using(delay=60).item(1)], errors="return")
+    jobs.store.batch(jobs.records()[-1].batch).cancel()
+
+    jobs.clock.advance(3600)
+    app.drain()
+
+    assert result.record().state == "done"
+
+
+def test_application_code_never_sees_the_wake_job(app: rota.App, child: Any, start: Any) -> None:
+    """Contract: F8."""
+    names = []
+    app.handler("default")(lambda job: names.append(job.name))
+    app.on_enqueue(lambda spec: names.append(spec.name))
+    app.on_success(lambda job, result: names.append(job.name))
+
+    parent = start([child.item(1)]).record().name
+
+    assert names == [parent, "child", "child", parent]
+
+
+def test_children_may_span_partitions(app: rota.App, child: Any, start: Any) -> None:
+    """Contract: F13."""
+    app.queue("other", partitions=4)
+
+    result = start([child.using(queue="other", group=str(day)).item(day) for day in range(1, 10)])
+
+    assert result.get(0) == [f"2030-01-0{day}" for day in range(1, 10)]
+
+
+def test_children_may_gain_parameters(app: rota.App, jobs: Any) -> None:
+    """Contract: F9."""
+    versions = iter([{}, {"factor": 2}])
+    scale = app.task(name="scale")(lambda number, factor=1: number * factor)
+
+    @app.task
+    def parent() -> list[int]:
+        extra = next(versions)
+        return current_job().gather("scale", [scale.item(number, **extra) for number in (1, 2)])
+
+    result = parent.enqueue()
+    app.drain()
+
+    assert result.get(0) == [1, 2]
+
+
+@pytest.mark.parametrize("depth", [0, 1])
+def test_an_ordered_job_cannot_wait_for_another(app: rota.App, jobs: Any, depth: int) -> None:
+    """Contract: F10."""
+    app.queue("default", ordered=True)
+
+    @app.task
+    def flow(depth: int) -> None:
+        current_job().gather("next", [flow.using(group=None if depth else "a").item(depth - 1)])
+
+    flow.using(group="a").enqueue(depth)
+    with pytest.raises(rota.Fail, match="could deadlock"):
+        app.drain()
+
+
+@pytest.mark.parametrize("ending", ["cancelled", "finished"])
+def test_a_workflow_leaves_nothing_behind(app: rota.App, jobs: Any, child: Any, ending: str) -> None:
+    """Contract: F12."""
+
+    @app.task
+    def tree(depth: int) -> None:
+        slow = tree.item(depth - 1) if depth else child.using(queue="other", delay=60).item(2)
+        current_job().gather("branches", [child.item(1), slow])
+
+    result = tree.enqueue(2)
+    app.drain()
+    if ending == "cancelled":
+        result.cancel()
+    else:
+        jobs.clock.advance(60)
+    app.drain()
+
+    assert jobs.records() == []
+    assert jobs.store.session.engine.transfer.dump("checkpoint", None, 10) == ([], None)

@@ -1,0 +1,53 @@
+"""Workflows on a real worker."""
+
+from collections.abc import Iterator
+
+import pytest
+
+import rota
+from support.wait import PATIENCE, until
+from support.workers import SQLITE, WorkerThread, logged
+from tasks.workflows import executor_app
+
+pytestmark = SQLITE
+
+
+@pytest.fixture
+def worker(url: str) -> Iterator[WorkerThread]:
+    with rota.open(url) as store:
+        executor_app.app.bind(store)
+        worker = WorkerThread(executor_app.app, grace=None)
+        yield worker
+        worker.stop()
+
+
+def test_a_workflow_runs_in_a_child_process(worker: WorkerThread, caplog: pytest.LogCaptureFixture) -> None:
+    """Contract: F5, F11."""
+    result = executor_app.total.enqueue()
+    until(lambda: result.record().releases)
+
+    result.send(executor_app.go, 4)
+
+    assert result.get(PATIENCE) == 14
+    assert [record.attempts for record in logged(caplog, "job_failed")] == [1, 1]
+
+
+def test_a_stopping_worker_releases_workflows_between_rounds(worker: WorkerThread) -> None:
+    """Contract: F11."""
+    queue = worker.app.store.queue("default")
+    tasks = [executor_app.endless_without_timeout, executor_app.endless_asyncio, executor_app.endless_process]
+    results = [task.enqueue() for task in tasks]
+    until(lambda: all(queue.steps(result.id) for result in results))
+
+    worker.stop()
+
+    assert [(job.state, job.attempts) for job in queue.jobs()] == [("pending", 0)] * 3
+
+
+@pytest.mark.long
+def test_a_run_yields_after_half_of_its_timeout(worker: WorkerThread) -> None:
+    """Contract: F11."""
+    tasks = [executor_app.endless_thread, executor_app.endless_asyncio, executor_app.endless_process_with_timeout]
+    results = [task.enqueue() for task in tasks]
+
+    until(lambda: all(result.record().releases for result in results))

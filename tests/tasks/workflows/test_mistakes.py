@@ -1,0 +1,101 @@
+"""Mistakes dead-letter the job at once, with advice. Contract: F9."""
+
+import asyncio
+import random
+import threading
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from datetime import date
+from typing import Any
+
+import pytest
+
+import rota
+from rota import current_job
+
+app = rota.App("memory://")
+
+
+@app.task
+def child(value: float) -> None:
+    if value < 0:
+        raise rota.Fail
+
+
+@rota.atomic(lambda: app.store.transaction())
+def book(tx: rota.Transaction) -> None:
+    pytest.fail("the function must not run")
+
+
+def returns_a_thread() -> threading.Thread:
+    pytest.fail("the function must not run")
+
+
+def after_a_caught_error(job: rota.CurrentJob) -> None:
+    with suppress(IndexError):
+        job.step("a", [].pop)
+    job.sleep("b", 1)
+
+
+def after_a_failed_child(job: rota.CurrentJob) -> None:
+    with suppress(rota.ChildFailed):
+        job.gather("a", [child.item(-1)])
+    job.step("b", int)
+
+
+def growing_gather(job: rota.CurrentJob) -> None:
+    job.gather("a", [child.item(1)] * len(app.store.queue("default").jobs()))
+
+
+async def parallel_wait(job: rota.CurrentJob) -> None:
+    await asyncio.gather(job.asleep("a", 1), job.astep("b", asyncio.sleep, 0))
+
+
+async def blocking_step(job: rota.CurrentJob) -> None:
+    job.step("a", int)
+
+
+MISTAKES: dict[str, Callable[[Any], Any]] = {
+    "used twice.*put the item's ID in the name": lambda job: [job.step("a", int) for _ in range(2)],
+    "step 'b' is inside step 'a'.*call it from the task": lambda job: job.step("a", lambda: job.step("b", int)),
+    "sleep 'b' is inside loop 'a'": lambda job: job.loop("a", lambda _: job.sleep("b", 1), 0),
+    "ack.. is inside step 'a'": lambda job: job.step("a", job.ack),
+    "follows an error of step 'a'.*catch it inside": after_a_caught_error,
+    'pass errors="return"': after_a_failed_child,
+    "beside other steps.*make each branch a task": parallel_wait,
+    "would block the event loop: use astep": blocking_step,
+    "mixes sync and async": lambda job: job.step("a", asyncio.sleep, 0),
+    "pass it without calling it": lambda job: job.step("a", 5),
+    "book is atomic.*without a lambda": lambda job: job.step("a", lambda: book()),
+    "yields None: yield the connection": lambda job: job.step("a", rota.atomic(nullcontext)(pytest.fail)),
+    "cannot be atomic: ": lambda job: job.step("a", rota.atomic(lambda: nullcontext(object()))(pytest.fail)),
+    "remove their unique_key": lambda job: job.gather("a", [child.using(unique_key="k").item(1)]),
+    "write task.item": lambda job: job.gather("a", [child(1)]),
+    "step 'a' cannot be stored.*annotate it": lambda job: job.step("a", lambda: date.max),
+    "Thread cannot be stored: pass an ID": lambda job: job.step("a", returns_a_thread),
+    "different items": growing_gather,
+    "compute their arguments in a step": lambda job: job.gather("a", [child.item(1), child.item(random.random())]),
+    "max_payload_bytes.*pass a reference": lambda job: job.step("a", str, "x" * 2**21),
+    "10,000 steps per job: use loop": lambda job: [job.step(str(number), int) for number in range(10_001)],
+    "16 MiB: return references": lambda job: [job.step(str(number), str, "x" * 200_000) for number in range(100)],
+}
+
+
+@app.task
+def flow(advice: str) -> None:
+    MISTAKES[advice](current_job())
+
+
+@app.task
+async def aflow(advice: str) -> None:
+    await MISTAKES[advice](current_job())
+
+
+@pytest.mark.parametrize("advice", MISTAKES)
+def test_a_mistake_gets_its_advice(advice: str) -> None:
+    with app.testing():
+        result = (aflow if MISTAKES[advice] in (parallel_wait, blocking_step) else flow).enqueue(advice)
+        app.drain(raises=False)
+
+        with pytest.raises(rota.JobDead, match=advice):
+            result.get(0)

@@ -1,0 +1,279 @@
+"""Steps, atomic steps and loops."""
+
+import asyncio
+import base64
+import json
+import sqlite3
+from contextlib import closing
+from datetime import date, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from rota import current_job
+from support.faults import Faults
+from support.workers import SQLITE
+
+
+def test_a_retry_skips_stored_steps_and_gets_typed_values(app: rota.App, jobs: Any) -> None:
+    """Contract: F1."""
+    calls, seen = [], []
+
+    def due(day: int, *, name: str) -> tuple[date, bytes]:
+        calls.append(name)
+        return date(2030, 1, day), b"\xff"
+
+    @app.task
+    def flow() -> None:
+        seen.append(current_job().step("due", due, 2, name="ada"))
+        if len(seen) == 1:
+            raise rota.Retry(delay=0)
+
+    flow.enqueue()
+    app.drain()
+
+    assert calls == ["ada"]
+    assert seen == [(date(2030, 1, 2), b"\xff")] * 2
+
+
+def test_async_steps_run_in_parallel(app: rota.App, jobs: Any) -> None:
+    """Contract: F1."""
+    barrier = asyncio.Barrier(3)
+
+    async def double(number: int) -> int:
+        await barrier.wait()
+        return number * 2
+
+    @app.task
+    async def flow() -> list[int]:
+        values = await asyncio.gather(*(current_job().astep(f"double-{n}", double, n) for n in range(3)))
+        await current_job().asleep("rest", 0)
+        return values
+
+    result = flow.enqueue()
+    app.drain()
+
+    assert result.get(0) == [0, 2, 4]
+
+
+def test_a_lost_lease_ends_the_run(app: rota.App, jobs: Any) -> None:
+    """Contract: F1."""
+
+    @app.task
+    def flow() -> None:
+        current_job().step("cancel", result.cancel)
+        pytest.fail("the run went on")
+
+    result = flow.enqueue()
+    assert app.drain() == 1
+
+
+def test_steps_need_a_job() -> None:
+    """Contract: F1."""
+    with pytest.raises(RuntimeError, match="need a running job"):
+        current_job().step("a", int)
+
+
+@pytest.mark.parametrize("error", [rota.EngineBusy("busy"), rota.OutcomeUnknown("no reply")], ids=type)
+def test_a_failed_save_is_repeated_without_its_step(app: rota.App, jobs: Any, error: Exception) -> None:
+    """Contract: F1."""
+    calls = []
+    Faults(jobs.store).fail_times("save_checkpoint", 1, error)
+    app.task(name="flow")(lambda: current_job().step("a", calls.append, 1)).enqueue()
+
+    assert app.drain() == 1
+    assert calls == [1]
+
+
+def test_values_go_through_the_codec_of_the_store(url: str) -> None:
+    """Contract: F1."""
+
+    class Base64:
+        def encode(self, obj: Any) -> str:
+            return base64.b64encode(json.dumps(obj).encode()).decode()
+
+        def decode(self, text: str) -> Any:
+            return json.loads(base64.b64decode(text))
+
+    with rota.open(url, codec=Base64()) as store:
+        app, word = rota.App(store), rota.Signal("word", str)
+        echo = app.task(name="echo")(lambda text: text)
+
+        @app.task
+        def flow() -> list[str]:
+            job = current_job()
+            return job.gather("echo", [echo.item(job.step("copy", str, job.receive(word, timeout=60)))])
+
+        result = flow.enqueue()
+        result.send(word, "secret")
+        app.drain()
+
+        assert result.get(0) == ["secret"]
+        assert "secret" not in str(store.queue("default").context.engine.checkpoints([result.id]))
+
+
+@pytest.mark.parametrize("style", ["sync", "async"])
+def test_an_atomic_step_commits_with_its_checkpoint(app: rota.App, jobs: Any, style: str) -> None:
+    """Contract: F2."""
+
+    def fail_once() -> None:
+        if current_job().attempts == 1:
+            raise rota.Retry(delay=0)
+
+    @rota.atomic(jobs.store.transaction)
+    def book(tx: rota.Transaction, cents: int) -> None:
+        tx.enqueue("ledger", cents)
+        fail_once()
+
+    @rota.atomic(jobs.store.as_async().transaction)
+    async def abook(tx: rota.AsyncTransaction, cents: int) -> None:
+        await tx.enqueue("ledger", cents)
+        fail_once()
+
+    def flow() -> None:
+        current_job().step("book", book, 5)
+        fail_once()
+
+    async def aflow() -> None:
+        await current_job().astep("book", abook, 5)
+        fail_once()
+
+    app.task(flow if style == "sync" else aflow).enqueue()
+
+    assert app.drain() == 3
+    assert [job.payload for job in jobs.records()] == [5]
+
+
+@SQLITE
+def test_an_atomic_step_rolls_back_when_the_lease_is_lost(app: rota.App, jobs: Any, sqlite_file: Path) -> None:
+    """Contract: F2."""
+    with closing(sqlite3.connect(sqlite_file)) as database:
+        database.execute("CREATE TABLE ledger (attempt)")
+
+        class Ledger:
+            @rota.atomic(lambda: database)
+            def book(self, connection: sqlite3.Connection) -> None:
+                connection.execute("INSERT INTO ledger VALUES (?)", [current_job().attempts])
+                if current_job().attempts == 1:
+                    jobs.clock.advance(3600)
+
+        app.task(name="flow")(lambda: current_job().step("book", Ledger().book)).enqueue()
+        app.drain()
+
+        assert database.execute("SELECT * FROM ledger").fetchall() == [(2,)]
+
+
+def test_a_loop_resumes_at_its_cursor_and_progress_restores_attempts(app: rota.App, jobs: Any) -> None:
+    """Contract: F3, F5."""
+    cursors, dead = [], []
+    app.on_dead(lambda job, error: dead.append(job.id))
+
+    def page(cursor: int) -> int | None:
+        cursors.append(cursor)
+        if cursors.count(cursor) == 1:
+            raise ConnectionError
+        return cursor + 1 if cursor < 3 else None
+
+    @app.task(max_attempts=2, backoff=10, keep_done=3600)
+    def flow() -> None:
+        current_job().loop("pages", page, 0)
+
+    result = flow.enqueue()
+    while app.drain(raises=False):
+        jobs.clock.advance(12.5)
+
+    assert cursors == [0, 0, 1, 1, 2, 2, 3, 3]
+    assert dead == []
+    assert len(jobs.store.queue("default").context.engine.checkpoints([result.id])) == 1
+
+
+def test_a_loop_pauses_between_rounds(app: rota.App, jobs: Any) -> None:
+    """Contract: F3."""
+    months = []
+
+    async def bill(month: int) -> int | None:
+        months.append(month)
+        return month + 1 if month < 2 else None
+
+    @app.task
+    async def flow() -> None:
+        await current_job().aloop("billing", bill, 1, pause=timedelta(days=30))
+
+    result = flow.enqueue()
+    app.drain()
+    jobs.store.queue("default").run_now(result.id)
+    app.drain()
+    assert months == [1]
+    assert "pausing" in jobs.store.queue("default").explain(result.id).reason
+
+    jobs.clock.advance(timedelta(days=30))
+    app.drain()
+    assert months == [1, 2]
+    assert jobs.records() == []
+
+
+def test_steps_can_be_added_removed_and_reordered(app: rota.App, jobs: Any) -> None:
+    """Contract: F4."""
+    versions, calls = iter(["abc", "dca"]), []
+
+    @app.task
+    def flow() -> None:
+        for name in next(versions):
+            current_job().step(name, calls.append, name)
+        current_job().sleep("a", 60)
+
+    flow.enqueue()
+    app.drain()
+    jobs.clock.advance(60)
+    app.drain()
+
+    assert calls == list("abcd")
+
+
+def test_a_stored_value_must_fit_the_new_annotation(app: rota.App, jobs: Any) -> None:
+    """Contract: F4."""
+    versions = iter([str, int])
+
+    @app.task
+    def flow() -> None:
+        current_job().step("total", next(versions))
+        raise rota.Snooze(0)
+
+    flow.enqueue()
+    with pytest.raises(TypeError, match="stored value of step 'total'"):
+        app.drain()
+
+
+def test_a_dead_workflow_resumes_at_its_failed_step(app: rota.App, jobs: Any) -> None:
+    """Contract: F5, F12."""
+    calls, stock = [], []
+
+    @app.task(max_attempts=2, backoff=0)
+    def flow() -> str:
+        current_job().step("charge", calls.append, 1)
+        return current_job().step("pick", stock.pop)
+
+    result = flow.enqueue()
+    assert app.drain(raises=False) == 2
+    stock.append("book")
+    jobs.store.queue("default").redrive([result.id])
+    app.drain()
+
+    assert (result.get(0), calls) == ("book", [1])
+
+
+def test_checkpoints_are_read_once_per_run_and_never_for_plain_jobs(app: rota.App, jobs: Any) -> None:
+    """Contract: F15."""
+    calls = Faults(jobs.store).calls
+
+    @app.task(keep_done=60)
+    def flow(steps: int) -> None:
+        for number in range(steps):
+            current_job().step(str(number), int)
+
+    for steps, reads in [(0, 0), (5, 1)]:
+        flow.enqueue(steps)
+        app.drain()
+        assert (calls["checkpoints"], calls["save_checkpoint"]) == (reads, steps)

@@ -1,0 +1,137 @@
+"""Workflows under crashes, races and volume. `ROTA_TEST_SCALE=10` runs them at full size."""
+
+import os
+import random
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from rota import current_job
+from rota.core.models import Settlement
+from rota.core.units import HOUR
+from support.wait import PATIENCE, until
+from support.workers import is_empty
+from tasks.workflows import storm_app
+
+pytestmark = pytest.mark.long
+SCALE = int(os.environ.get("ROTA_TEST_SCALE", "1"))
+SERVERS = ["postgresql", "valkey"]
+
+
+@pytest.fixture
+def store(url: str) -> Iterator[rota.Store]:
+    with rota.open(url) as store:
+        yield store
+
+
+@pytest.fixture
+def ledger(store: rota.Store, engine: str) -> Iterator[Callable[[], list[str]]]:
+    """A function that reads what the storm's atomic steps have written."""
+
+    def execute(sql: str) -> list[str]:
+        with store.transaction() as tx:
+            cursor = tx.connection.execute(sql)
+            return [entry for (entry,) in cursor] if cursor.description else []
+
+    if engine == "valkey":
+        yield lambda: [job.payload for job in store.queue("ledger").jobs(limit=10**6)]
+        return
+    execute("CREATE TABLE ledger (entry text)")
+    yield partial(execute, "SELECT entry FROM ledger")
+    execute("DROP TABLE ledger")
+
+
+@pytest.mark.parametrize("engine", ["sqlite", *SERVERS], indirect=True)
+def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: Any, tmp_path: Path) -> None:
+    """Contract: F1, F2, F7, F8, F12."""
+    log, queue, results = tmp_path / "repeats.log", store.queue("default"), []
+    storm_app.app.bind(store)
+
+    @contextmanager
+    def worker() -> Iterator[None]:
+        with subprocess.Popen([sys.executable, storm_app.__file__, url, log]) as process:
+            try:
+                yield
+            finally:
+                process.kill()
+
+    # Each worker gets ten new workflows, beside older ones in every phase, and is killed once the first has started.
+    for _ in range(5 * SCALE):
+        results += [storm_app.flow.enqueue(len(results) + offset) for offset in range(10)]
+        with worker():
+            until(partial(queue.steps, results[-10].id))
+            time.sleep(random.uniform(0, 0.25))
+    with worker():
+        assert [result.get(PATIENCE) for result in results] == [2 * number + 105 for number in range(len(results))]
+        until(lambda: is_empty(queue))
+
+    assert not log.exists(), log.read_text()
+    assert sorted(ledger()) == sorted(
+        f"{result.id}/{turn + 1}" for result in results for turn in range(storm_app.ROUNDS)
+    )
+    assert len(queue.jobs(name="double", limit=10**6)) == 2 * len(results)
+    queue.purge(ids=[result.id for result in results])
+    queue.sweep_expired()
+    assert queue.jobs() == []
+    assert store.session.engine.transfer.dump("checkpoint", None, 10) == ([], None)
+
+
+@pytest.mark.parametrize("rival", ["wait", "timeout", "death", "redrive"])
+@pytest.mark.parametrize("engine", SERVERS, indirect=True)
+def test_a_racing_signal_is_never_lost(store: rota.Store, rival: str) -> None:
+    """Contract: F7."""
+    queues = [store.queue("plain"), store.queue("ordered", ordered=True)]
+
+    def wait(job: rota.Job) -> bool:
+        return job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on="signal:go")])[0]
+
+    def send(queue: rota.Queue, job_id: int) -> bool:
+        with store.transaction() if random.random() < 0.3 else nullcontext() as tx:
+            return queue.signal(job_id, "go", 1, tx=tx)
+
+    def race(*calls: Callable[[], Any]) -> list[Any]:
+        return list(pool.map(lambda call: time.sleep(random.random() / 1000) or call(), calls))
+
+    with ThreadPoolExecutor(2) as pool:
+        for _ in range((200 if rival == "wait" else 50) * SCALE):
+            queue = random.choice(queues)
+            queue.enqueue("x", group=random.choice([None, "a"]))
+            job = queue.claim_one()
+            signal, redrive = partial(send, queue, job.id), partial(queue.redrive, [job.id])
+            if rival == "wait":
+                assert all(race(signal, partial(wait, job)))
+            elif rival == "timeout":
+                wait(job)
+                assert sum(race(signal, partial(job.context.engine.signal, job.id, "signal:go", ""))) == 1
+            elif rival == "death":
+                assert all(race(signal, job.fail))
+                redrive()
+            else:
+                job.fail()
+                assert race(signal, redrive)[0]
+            assert queue.claim_one().ack()
+
+
+def test_a_parent_with_many_children_needs_only_one_slot(store: rota.Store) -> None:
+    """Contract: F6, F8."""
+    app, count = rota.App(store), 100 * SCALE + 1
+    app.queue("default", concurrency=1)
+    echo = app.task(name="echo")(lambda number: number)
+
+    @app.task
+    def parent() -> list[int]:
+        return current_job().gather("all", map(echo.item, range(count)))
+
+    result = parent.enqueue()
+    app.run(burst=True)
+
+    assert result.get(0) == list(range(count))

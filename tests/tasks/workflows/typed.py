@@ -1,0 +1,60 @@
+# pyright: reportUnnecessaryTypeIgnoreComment=error, reportUnusedExpression=false
+"""For the type checkers. Each ignored line is a mistake that both must find."""
+
+from typing import assert_type
+
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker
+from sqlalchemy.orm import Session, sessionmaker
+
+import rota
+
+app = rota.App()
+paid = rota.Signal("paid", int)
+sessions, async_sessions = sessionmaker(), async_sessionmaker()
+
+
+def charge(order: int, *, name: str = "") -> str:
+    return name
+
+
+@app.task
+async def resize(size: int) -> bytes:
+    return b""
+
+
+@rota.atomic(sessions.begin)
+def page(session: Session, after: int) -> int | None:
+    return None
+
+
+@rota.atomic(async_sessions.begin)
+async def apage(session: AsyncSession, after: int) -> int | None:
+    return None
+
+
+@rota.atomic(sessions.begin)  # type: ignore
+def wrong_session(session: AsyncSession) -> None: ...
+
+
+async def correct(job: rota.CurrentJob) -> None:
+    assert_type(job.step("a", charge, 1, name="x"), str)
+    assert_type(job.step("a", page, 1), int | None)
+    assert_type(await job.astep("a", apage, 1), int | None)
+    assert_type(job.receive(paid, timeout=1), int | None)
+    assert_type(await job.areceive(rota.Signal("tags", list[str]), timeout=1), list[str] | None)
+    assert_type(job.gather("a", [resize.item(1)]), list[bytes])
+    assert_type(await job.agather("a", [resize.item(1)], errors="return"), list[bytes | rota.ChildFailed])
+    job.loop("a", page, 0)
+    await job.aloop("a", apage, 0)
+
+
+async def mistakes(job: rota.CurrentJob) -> None:
+    job.step("a", charge, "1")  # type: ignore
+    job.step("a", page)  # type: ignore
+    job.step("a", apage, 1)  # type: ignore
+    await job.astep("a", charge, 1)  # type: ignore
+    job.loop("a", page, "0")  # type: ignore
+    job.asleep("a", 1)  # type: ignore
+    job.receive(paid)  # type: ignore
+    job.receive(paid, timeout=1) + 1  # type: ignore
+    resize.get_result(1).send(paid, "1")  # type: ignore
