@@ -16,7 +16,7 @@ repos:
         name: sync API is up to date
         entry: .venv/bin/python tools/make_sync.py --check
         language: system
-        files: ^src/rota/client/
+        files: /_a?sync/
         pass_filenames: false
       - id: mypy
         name: mypy
