@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 from collections.abc import Callable, Generator
 from typing import Any
@@ -27,7 +28,8 @@ class Request:
 
 
 @plain
-async def coroutine(payload: Any) -> None: ...
+def coroutine(payload: Any) -> Any:
+    return asyncio.sleep(0)
 
 
 @plain

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import pkgutil
+import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cached_property
@@ -61,8 +62,16 @@ class TaskDefinition(TaskReference):
         """The converter for arguments and results. It is built on first use, when all annotations can be resolved."""
         from rota.tasks.signature import TaskSignature
 
+        self._check_is_outermost()
         keep_done = self.options.keep_done
         return TaskSignature(self.name, self.function, stores_result=keep_done is None or bool(keep_done))
+
+    def _check_is_outermost(self) -> None:
+        """Refuse a decorator above `@app.task`, which would apply to direct calls but not to jobs."""
+        outermost: Any = getattr(sys.modules.get(self.function.__module__), self.function.__qualname__, None)
+        is_this_task = getattr(outermost, "_definition", None) is self
+        if is_this_task and outermost.__wrapped__ is not self.function:
+            raise TypeError(f"{self.name}: jobs would skip the decorator above @app.task: move it below")
 
     @property
     def location(self) -> str:

@@ -142,7 +142,11 @@ class _LoopBridge:
         self._error: BaseException | None = None
 
     def __enter__(self) -> Any:
-        return self._run(self._enter())
+        value = self._run(self._enter())
+        # The sync code must see the context variables that the manager has set, such as a tenant or request ID.
+        for variable, current in self._context.items():
+            variable.set(current)
+        return value
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         raised = self._run(self._exit(error))

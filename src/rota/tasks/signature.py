@@ -32,6 +32,7 @@ _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 # A decorator can tell `f(1)` from `f(order=1)`, so a decorated task's payload lists what was passed by keyword.
 _KEYWORDS = "__keywords__"
+_DECORATOR_HINT = "If a decorator adds or supplies arguments, give its wrapper explicit parameters or a __signature__"
 
 
 class TaskSignature:
@@ -53,7 +54,7 @@ class TaskSignature:
         self._unstorable: dict[str, str] = {}
         self._annotations: dict[str, Any] = {}
 
-        declared = read_signature(function)
+        declared = _call_signature(function)
         fields = {name: self._field_type(parameter) for name, parameter in declared.parameters.items()}
         never_passed = [name for name in self._unstorable if _is_required(declared.parameters[name])]
         # A decorator may supply such a parameter, for example a database session.
@@ -136,6 +137,8 @@ class TaskSignature:
         except TypeError as error:
             hints = [argument_hint(name) for name in kwargs if name not in self._signature.parameters]
             sentences = [f"{self._task}{self._signature}: {error}", *hints[:1], *self._unstorable.values()]
+            if self._wrapper:
+                sentences.append(_DECORATOR_HINT)
             raise TypeError(". ".join(sentences)) from None
 
     def _keywords_to_record(self, args: Args, kwargs: Kwargs) -> list[str]:
@@ -145,6 +148,11 @@ class TaskSignature:
             self._wrapper.bind(*args, **kwargs)
         except TypeError:
             # The wrapper has its own names for the parameters, so only a positional call reaches them.
+            positional = self._signature.bind(*args, **kwargs)
+            try:
+                self._wrapper.bind(*positional.args, **positional.kwargs)
+            except TypeError as error:
+                raise TypeError(f"{self._task}: its decorator does not accept this call: {error}") from None
             return []
         return [
             name
@@ -183,6 +191,24 @@ def resolve_annotation(function: Callable[..., Any], annotation: Any) -> Any:
         # pydantic would deliver a single-use iterator.
         return list[get_args(hint) or Any]  # type: ignore[misc]
     return hint
+
+
+def _call_signature(function: Callable[..., Any]) -> inspect.Signature:
+    """Return a function's signature, or that of a wrapper that explicitly adds or removes parameters."""
+
+    def lists_parameters(wrapper: Callable[..., Any]) -> bool:
+        if not inspect.isfunction(wrapper):
+            return False
+        parameters = read_signature(wrapper, follow_wrapped=False).parameters.values()
+        return all(parameter.kind not in _VARIADIC for parameter in parameters)
+
+    outermost = inspect.unwrap(function, stop=lists_parameters)
+    declared = read_signature(function)
+    if not hasattr(outermost, "__wrapped__") or inspect.ismethod(function):
+        return declared
+    own = read_signature(outermost, follow_wrapped=False)
+    # A wrapper that only renames the parameters would lose their annotations.
+    return declared if len(own.parameters) == len(declared.parameters) else own
 
 
 def read_signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:

@@ -22,7 +22,7 @@ from rota.tasks.context import running_job
 from rota.tasks.definitions import JobHandler, TaskDefinition
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.registry import Registry
-from rota.tasks.resources import aopen_resources, open_resources
+from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
 from rota.worker import django
 from rota.worker.errors import UnknownTask, UnreadablePayload, unwrap_group
 from rota.worker.policy import ACK, Decision, decide_error, decide_wait, defer
@@ -125,6 +125,7 @@ class TaskHandler(Handler):
     def __init__(self, task: TaskDefinition, registry: Registry) -> None:
         super().__init__(task.function, registry, task)
         self.timeout = task.options.timeout
+        self._wraps_async = not self.is_async and is_async_function(inspect.unwrap(task.function))
         if task.options.processes:
             self.executor = "process"
 
@@ -134,7 +135,9 @@ class TaskHandler(Handler):
             args, kwargs = self.task.signature.decode(job.claim.payload, job.store_codec)
         except PayloadError as error:
             raise UnreadablePayload(error) from error
-        return self.function(*args, **kwargs)
+        result = self.function(*args, **kwargs)
+        # Only the result tells whether a plain decorator runs the async function or passes its coroutine on.
+        return run_on_loop.get()(result) if self._wraps_async and inspect.iscoroutine(result) else result
 
 
 class QueueHandler(Handler):
