@@ -25,7 +25,7 @@ MAX_FIELD_LENGTH = 200
 
 def log(level: int, event: str, exception: BaseException | None = None, /, **fields: Any) -> None:
     """Log `event field=value ...`. The event name and the fields also become attributes of the record."""
-    if not logger.isEnabledFor(level):
+    if not _is_enabled(level):
         return
     try:
         if isinstance(error := fields.get("error"), BaseException):
@@ -37,6 +37,13 @@ def log(level: int, event: str, exception: BaseException | None = None, /, **fie
     except (Exception, SystemExit):
         # A broken log handler or filter must not affect any job.
         traceback.print_exc()
+
+
+def _is_enabled(level: int) -> bool:
+    # `dictConfig` and `fileConfig` disable existing loggers by default, which would hide every failed job. They can run
+    # at any time, for example when a task calls Alembic.
+    logger.disabled = False
+    return logger.isEnabledFor(level)
 
 
 def _format_value(value: Any) -> str:
@@ -78,7 +85,7 @@ class JobLogger:
         events.jobs_settled.subscribe(self._on_settled)
 
     def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
-        if not logger.isEnabledFor(INFO):
+        if not _is_enabled(INFO):
             executions = [
                 execution
                 for execution in executions

@@ -21,7 +21,7 @@ from rota.worker import event_loop, policy, signals
 from rota.worker.config import QueueConfig, WorkerOptions, configure_queues
 from rota.worker.executors.inline import InlineExecutor
 from rota.worker.health import StopReason, WorkerHealth
-from rota.worker.logs import ERROR, INFO, WARNING, log, logger
+from rota.worker.logs import ERROR, INFO, WARNING, log
 from rota.worker.metrics import TaskKey, TaskMetrics
 from rota.worker.threads import call_in_daemon_thread
 from rota.worker.worker import Worker
@@ -104,7 +104,6 @@ class Runner:
             queues = configure_queues(self._registry, options)
             if not queues:
                 raise RuntimeError("this app has no tasks: decorate functions with @app.task, or name their modules")
-            _enable_logger()
             if handles_signals:
                 stack.enter_context(signals.handle_stop_signals(self._on_signal))
             if options.health is not None:
@@ -124,7 +123,6 @@ class Runner:
             return
         store = await _open_store(self._registry.binding)
         async with aopen_resources(self._registry.all_resources()):
-            _enable_logger()
             worker = self._worker = Worker(self._registry, store, queues, options)
             if handles_signals:
                 worker.on_loop_blocked = signals.interrupt_main_thread
@@ -227,11 +225,6 @@ def _frozen_heap() -> Iterator[None]:
         yield
     finally:
         gc.unfreeze()
-
-
-def _enable_logger() -> None:
-    # `dictConfig` and `fileConfig` disable existing loggers by default, which would hide every failed job.
-    logger.disabled = False
 
 
 def _check_not_spawning() -> None:

@@ -129,3 +129,79 @@ def test_each_log_record_arrives_exactly_once(tmp_path: Path, style: str, when: 
         "hidden": 0,
     }
     assert {text: log.count(text) for text in expected} == expected
+
+
+SHOP = """
+import contextvars, logging, logging.config, logging.handlers, multiprocessing
+import rota
+
+app, request = rota.App("memory://"), contextvars.ContextVar("request", default="none")
+
+@app.task(processes=True)
+def work() -> None:
+    request.set("request-7")
+    try:
+        raise KeyError("missing")
+    except KeyError:
+        logging.exception("handled")
+"""
+RUN_SHOP = """
+if __name__ == "__main__":
+    import shop
+    shop.work.enqueue()
+    shop.app.run(burst=True)
+"""
+CUSTOM_HANDLER = """
+class Formatter(logging.Formatter):
+    def format(self, record):
+        return f"{record.request} {record.exc_info and self.formatException(record.exc_info)}"
+
+handler = logging.handlers.RotatingFileHandler("log")
+handler.setFormatter(Formatter())
+handler.addFilter(lambda record: setattr(record, "request", request.get()) or True)
+logging.root.addHandler(handler)
+"""
+RECONFIGURED = """
+logging.basicConfig(filename="log", level="INFO")
+app.on_success(lambda job, result: logging.config.dictConfig({"version": 1}))
+"""
+
+
+@pytest.mark.parametrize(
+    ("set_up", "expected"),
+    [
+        (CUSTOM_HANDLER, ["request-7", 'raise KeyError("missing")']),
+        ('logging.basicConfig(filename="log", filemode="w", level="INFO")', ["worker_started", "handled"]),
+        (RECONFIGURED, ["worker_stopped"]),
+        ('multiprocessing.set_start_method("fork"); logging.basicConfig(filename="log")', ["handled"]),
+    ],
+    ids=["filter-and-formatter", "truncated-file", "reconfigured", "start-method"],
+)
+def test_set_up_at_import_loses_no_log_output(tmp_path: Path, set_up: str, expected: list[str]) -> None:
+    (tmp_path / "shop.py").write_text(SHOP + set_up)
+    assert run_script(tmp_path, RUN_SHOP).stderr == ""
+    log = (tmp_path / "log").read_text()
+    assert [text for text in expected if log.count(text) != 1] == []
+
+
+ENVIRONMENT_APP = """
+import multiprocessing, sys
+import rota
+
+app = rota.App("memory://", modules=["plugin"])
+
+@app.task(processes=True)
+def describe() -> None:
+    print(multiprocessing.get_start_method(), "plugin" in sys.modules)
+
+if __name__ == "__main__":
+    multiprocessing.set_start_method("forkserver")
+    describe.enqueue()
+    app.run(burst=True)
+"""
+
+
+def test_child_has_the_workers_modules_and_start_method(tmp_path: Path) -> None:
+    (tmp_path / "plugin.py").touch()
+    result = run_script(tmp_path, ENVIRONMENT_APP)
+    assert result.stdout == "forkserver True\n", result.stderr

@@ -95,12 +95,13 @@ class Child:
         forks.in_child(_restore_signals)
         threading.Thread(target=self._watch_control_pipe, name="rota-control", daemon=True).start()
 
+        log_relay.protect_files(self._setup.loggers, self._send)
         registry, tasks = _load_app(self._setup)
         handlers = {task.name: TaskHandler(task, registry) for task in tasks}
         log_relay.install(self._setup.loggers, self._send)
         loop = asyncio.Runner()
-        run_on_loop.set(loop.run)
         is_worker_stopping.set(lambda: self._is_stopping)
+        run_on_loop.set(lambda coroutine: loop.run(coroutine, context=contextvars.copy_context()))
         with closing(registry.binding), closing(loop), open_resources(registry.all_resources()):
             # Resources may have added log handlers.
             log_relay.install(self._setup.loggers, self._send)
@@ -182,17 +183,21 @@ def _restore_signals() -> None:
 
 
 def _load_app(setup: Setup) -> tuple[Registry, list[TaskDefinition]]:
+    # Spawning has fixed the start method, so a module that sets it would fail to import.
+    multiprocessing.set_start_method(None, force=True)
     if setup.uses_django:
         django.set_up()
-    tasks: list[TaskDefinition] = pickle.loads(setup.tasks)
     for module in setup.modules:
         import_module(module)
+    tasks: list[TaskDefinition] = pickle.loads(setup.tasks)
     # Several apps may include the same library of tasks.
     apps = list(dict.fromkeys(root for task in tasks for root in registry_of(task).roots()))
     for app in apps:
         app.binding = app.binding.in_child(setup.store)
     registry = next((app for app in apps if app.setup_modules() == setup.modules), apps[0])
     running_app.set(registry)
+    registry.import_modules()
+    multiprocessing.set_start_method(setup.start_method, force=True)
     return registry, tasks
 
 

@@ -11,8 +11,10 @@ import logging.handlers
 import os
 import traceback
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any
 
+from rota.worker.errors import RemoteError
 from rota.worker.executors.messages import Log, LoggerConfig
 
 # A child's copy of these would lose records: nobody reads its queue or buffer, and file rotation races.
@@ -24,54 +26,92 @@ _SINGLE_PROCESS_HANDLERS = (
 
 
 def describe_loggers() -> list[LoggerConfig]:
-    """In the worker: describe every logger that has been configured."""
+    """In the worker: describe every logger."""
     return [
-        LoggerConfig(logger.name, logger.level, logger.propagate, [repr(handler) for handler in logger.handlers])
+        LoggerConfig(
+            name=logger.name,
+            level=logger.level,
+            propagate=logger.propagate,
+            disabled=logger.disabled,
+            handlers=[repr(handler) for handler in logger.handlers],
+            truncates_file=any(map(_truncates_file, logger.handlers)),
+        )
         for logger in (logging.root, *logging.root.manager.loggerDict.values())
-        if isinstance(logger, logging.Logger) and (logger.level or logger.handlers or not logger.propagate)
+        if isinstance(logger, logging.Logger)
     ]
 
 
 def deliver(message: Log) -> None:
     """In the worker: pass a relayed record to its handler."""
     record = logging.makeLogRecord(message.attributes)
+    if record.exc_text:
+        # Many formatters ignore `exc_text`.
+        record.exc_info = (RemoteError, RemoteError("\n" + record.exc_text), None)
+        if isinstance(record.msg, dict) and record.msg.get("exc_info"):
+            record.msg["exc_info"] = record.exc_info
     for handler in logging.getLogger(message.logger).handlers:
         if repr(handler) == message.handler and record.levelno >= handler.level:
             try:
-                handler.handle(record)
+                if message.is_filtered:
+                    with handler.lock or nullcontext():
+                        handler.emit(record)
+                else:
+                    handler.handle(record)
             except Exception:
                 handler.handleError(record)
+
+
+def protect_files(loggers: list[LoggerConfig], send: Callable[[Log], None]) -> None:
+    """In the child, before any import: make `basicConfig(filemode="w")` a no-op, or it would erase the worker's log."""
+    install([config for config in loggers if config.truncates_file], send)
 
 
 def install(loggers: list[LoggerConfig], send: Callable[[Log], None]) -> None:
     """In the child: mirror the worker's logging configuration. Safe to call again after more set-up."""
     for config in loggers:
         logger = logging.getLogger(config.name)
-        logger.setLevel(config.level)
-        logger.propagate = config.propagate
+        if logger.level != config.level:  # Setting a level clears the cache of every logger.
+            logger.setLevel(config.level)
+        logger.propagate, logger.disabled = config.propagate, config.disabled
+        filters = {repr(handler): handler.filters for handler in logger.handlers}
         for handler in list(logger.handlers):
-            if repr(handler) not in config.handlers or isinstance(handler, _SINGLE_PROCESS_HANDLERS):
+            if repr(handler) not in config.handlers or _needs_relay(handler):
                 logger.removeHandler(handler)
         for missing in set(config.handlers) - set(map(repr, logger.handlers)):
-            logger.addHandler(_RelayHandler(config.name, missing, send))
+            relay = _RelayHandler(config.name, missing, send)
+            # Filters run here if possible, because they often read the task's context variables.
+            relay.filters = filters.get(missing, [])
+            logger.addHandler(relay)
+
+
+def _truncates_file(handler: logging.Handler) -> bool:
+    return isinstance(handler, logging.FileHandler) and "w" in handler.mode
+
+
+def _needs_relay(handler: logging.Handler) -> bool:
+    return isinstance(handler, (_RelayHandler, *_SINGLE_PROCESS_HANDLERS)) or _truncates_file(handler)
 
 
 class _RelayHandler(logging.Handler):
     def __init__(self, logger: str, handler: str, send: Callable[[Log], None]) -> None:
         super().__init__()
-        self._target = logger, handler
+        self._logger = logger
+        self._handler = handler
         self._send = send
         self._pid = os.getpid()
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
             if os.getpid() == self._pid:
-                self._send(Log(*self._target, _attributes(record)))
+                self._send(Log(self._logger, self._handler, _attributes(record), is_filtered=bool(self.filters)))
             else:
                 # A process that the task forked must not write to the shared pipe.
                 logging.StreamHandler().emit(record)
         except Exception:
             self.handleError(record)
+
+    def __repr__(self) -> str:
+        return self._handler
 
 
 def _attributes(record: logging.LogRecord) -> dict[str, Any]:
@@ -80,6 +120,8 @@ def _attributes(record: logging.LogRecord) -> dict[str, Any]:
     attributes = vars(record) | {"msg": message, "args": (), "exc_info": None}
     if record.exc_info:
         attributes["exc_text"] = "".join(traceback.format_exception(*record.exc_info)).rstrip()
+    elif isinstance(message, dict) and message.get("exc_info"):
+        attributes["exc_text"] = traceback.format_exc().rstrip()
     return {name: _picklable(value) for name, value in attributes.items()}
 
 

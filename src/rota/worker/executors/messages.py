@@ -16,8 +16,11 @@ class LoggerConfig:
     name: str
     level: int
     propagate: bool
+    disabled: bool
     handlers: list[str]
     """The `repr` of each handler, which identifies it across processes."""
+    truncates_file: bool
+    """Whether a handler empties its file when it is created."""
 
 
 @dataclass
@@ -29,6 +32,8 @@ class Setup:
     modules: list[str]
     store: Any
     uses_django: bool
+    start_method: str | None
+    """The worker's `multiprocessing` start method, for tasks that start processes themselves."""
     loggers: list[LoggerConfig]
     max_memory: int | None
 
@@ -66,6 +71,8 @@ class Log:
     logger: str
     handler: str
     attributes: dict[str, Any]
+    is_filtered: bool
+    """Whether the child has applied the handler's filters."""
 
 
 @dataclass

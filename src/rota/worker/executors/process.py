@@ -231,6 +231,7 @@ class ProcessPool:
                 modules=self._registry.setup_modules(),
                 store=self._registry.binding.portable(),
                 uses_django=django.is_set_up(),
+                start_method=multiprocessing.get_start_method(allow_none=True),
                 loggers=log_relay.describe_loggers(),
                 max_memory=self._options.max_memory,
             )
