@@ -214,3 +214,22 @@ def test_task_that_holds_the_gil_is_named_and_dies_alone(store: rota.Store, url:
     assert any("tasks=[crunch, nap]" in line and "processes=True" in line for line in stalls), log
     assert "worker was lost" in log
     assert [job.name for job in store.queue().jobs()] == ["crunch"]
+
+
+def test_hung_suspect_does_not_pause_the_worker_forever(
+    manual_store: rota.Store, clock: ManualClock, running: Any, monkeypatch: Any
+) -> None:
+    """Contract: K2."""
+    monkeypatch.setattr(fetcher, "MAX_ISOLATION", 0.2)
+    app, proceed, seen = HandlerApp(manual_store), threading.Event(), list[Any]()
+    app.handles("q")(lambda payload: proceed.wait(FOREVER) if payload == "hangs" else seen.append(payload))
+    queue = manual_store.queue("q")
+    enqueue_suspects(queue, clock, ["hangs", "second suspect"])
+    queue.enqueue("next")
+    running(app)
+    until(lambda: seen == ["next"])
+
+    proceed.set()
+    until(lambda: queue.stats().processing == 0)
+    clock.advance(fetcher.ISOLATION_TIMEOUT)
+    until(lambda: seen == ["next", "second suspect"])

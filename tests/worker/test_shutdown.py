@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import nullcontext
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -25,6 +26,7 @@ from support.workers import (
     WorkerProcess,
     counts,
     record,
+    run_script,
     sleep_jobs,
     worker_threads,
 )
@@ -486,3 +488,27 @@ def test_unstoppable_handlers_do_not_block_shutdown(store: rota.Store, running: 
     run.stop()
     assert [job.attempts for job in queue.claim_batch("next", 9)] == [1, 1]
     go.set()
+
+
+GROUP_SIGNAL_APP = """
+import os, subprocess, sys
+import rota
+
+app = rota.App("memory://")
+
+@app.task(max_attempts=1)
+def convert() -> None:
+    subprocess.run(f"kill {sys.argv[1]}", shell=True, check=True)
+
+os.setsid()
+convert.enqueue()
+app.run(burst=True)
+print(app.store.queue("default").stats().dead)
+"""
+
+
+@pytest.mark.parametrize(("target", "dead"), [("0", 0), ("$$", 1)], ids=["process-group", "subprocess-only"])
+def test_subprocess_terminated_with_the_worker_costs_no_attempt(tmp_path: Path, target: str, dead: int) -> None:
+    """Contract: K6."""
+    result = run_script(tmp_path, GROUP_SIGNAL_APP, target)
+    assert result.stdout == f"{dead}\n", result.stderr

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from rota.worker import django
 from rota.worker.threads import ThreadPool, resolve
 
 CANCELLATION_TIMEOUT = 1.0
@@ -83,12 +84,30 @@ class _DaemonExecutor(ThreadPoolExecutor):
 
     def __init__(self) -> None:
         super().__init__()
-        self._pool = ThreadPool("asyncio", MAX_THREADS)
+        self._pool = ThreadPool("asyncio", MAX_THREADS, django.close_connections)
 
     def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        future: Future[Any] = Future()
+        future = _ThreadCall(self._pool)
         self._pool.submit(partial(resolve, future, partial(function, *args, **kwargs)))
         return future
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         self._pool.close()
+
+
+class _ThreadCall(Future[Any]):
+    """A call that stops counting against its pool's limit when its caller gives up on it.
+
+    Otherwise the hung calls of timed-out tasks would fill the pool, which asyncio also needs for DNS lookups.
+    """
+
+    def __init__(self, pool: ThreadPool) -> None:
+        super().__init__()
+        self._pool = pool
+
+    def cancel(self) -> bool:
+        is_cancelled = super().cancel()
+        if self.running():
+            self._pool.adjust_limit(+1)
+            self.add_done_callback(lambda _: self._pool.adjust_limit(-1))
+        return is_cancelled

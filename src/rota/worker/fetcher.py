@@ -32,6 +32,8 @@ RECHECK_INTERVAL = 0.05
 SUSPECT_RECHECK_INTERVAL = 0.25
 # A suspect does not wait for first attempts that have already run this long and could still be retried.
 ISOLATION_TIMEOUT = 60.0
+# Isolation pauses every queue, so a job that has run this long, and may never finish, no longer holds them up.
+MAX_ISOLATION = 600.0
 
 
 class Fetcher(Service):
@@ -129,7 +131,8 @@ class Fetcher(Service):
         return not any(dispatcher.consumer.leases for dispatcher in self._dispatchers.values())
 
     def _is_paused(self) -> bool:
-        if self._isolated and self._isolated not in self._dispatchers[self._isolated.queue].consumer.leases:
+        isolated = self._isolated
+        if isolated and (isolated not in self._dispatchers[isolated.queue].consumer.leases or _is_overlong(isolated)):
             self._isolated = None
         return not self.is_enabled or self._isolated is not None or len(self._hooks.pending) > MAX_PENDING_HOOKS
 
@@ -219,25 +222,36 @@ class Fetcher(Service):
         self._suspect_queue = dispatcher
 
     def _fetch_suspect(self, dispatcher: Dispatcher) -> float:
-        """Claim a suspect once the worker has drained, unless another worker takes it first."""
+        """Claim a suspect once the worker has drained, or defer it if that takes too long."""
         consumer = dispatcher.consumer
-        if dispatcher.free_slots and self._is_drained():
+        at_risk = self._jobs_at_risk()
+        if dispatcher.free_slots and not at_risk:
             self._accept(dispatcher, consumer.claim(self._context, 1), is_alone=True)
+        elif any(map(_is_overlong, at_risk)):
+            for execution in consumer.claim(self._context, 1):
+                dispatcher.release(execution, policy.Decision("release", delay=ISOLATION_TIMEOUT))
+            consumer.report_dead(self._context)
         elif dispatcher.unsettled or any(map(policy.needs_isolation, consumer.engine.peek(dispatcher.concurrency))):
             return SUSPECT_RECHECK_INTERVAL
         self._suspect_queue = None
         self._poller.unblock(consumer.name)
         return 0
 
-    def _is_drained(self) -> bool:
+    def _jobs_at_risk(self) -> list[Execution]:
+        """Return the jobs that a suspect has to wait for."""
         now = monotonic()
-        return all(
-            now - execution.claimed_at > ISOLATION_TIMEOUT
-            and execution.claim.attempts == 1
-            and not policy.is_last_attempt(execution.claim)
+        return [
+            execution
             for dispatcher in self._dispatchers.values()
             for execution in list(dispatcher.consumer.leases)
-        )
+            if now - execution.claimed_at <= ISOLATION_TIMEOUT
+            or execution.claim.attempts > 1
+            or policy.is_last_attempt(execution.claim)
+        ]
+
+
+def _is_overlong(execution: Execution) -> bool:
+    return monotonic() - execution.claimed_at > MAX_ISOLATION
 
 
 def _is_suspect(dispatcher: Dispatcher, last_attempt: Execution) -> bool:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import inspect
+import threading
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
+from rota.core.clock import monotonic
 from rota.tasks.context import CurrentJob, running_job
 from rota.tasks.outcomes import Fail, Retry
 from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
@@ -18,6 +21,7 @@ from rota.worker.logs import ERROR, log_job
 from rota.worker.threads import ThreadPool
 
 HOOK_THREADS = 10
+STUCK_TIMEOUT = 300.0
 
 Hooks = Sequence[Callable[..., Any]]
 
@@ -26,24 +30,43 @@ class HookRunner:
     """Runs hooks in background threads, so that a slow hook does not delay other jobs' settlements."""
 
     def __init__(self, events: Events) -> None:
-        # A job always uses the same thread, which keeps the hooks of its attempts in order.
-        self.pools = [ThreadPool("rota-hooks", max_threads=1) for _ in range(HOOK_THREADS)]
-        self.pending: set[Execution] = set()
-        """Jobs whose hooks have not finished."""
+        self.threads = ThreadPool("rota-hooks", HOOK_THREADS, django.close_connections)
+        self.pending: dict[int, deque[Callable[[], None]]] = {}
+        """Unfinished calls by job ID. One thread runs all calls of a job, which keeps its attempts in order."""
+        self._lock = threading.Lock()
+        self._last_started_at = monotonic()
         events.jobs_settled.subscribe(self._on_settled)
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether calls are waiting because every thread hangs in a hook."""
+        return len(self.pending) > HOOK_THREADS and monotonic() - self._last_started_at > STUCK_TIMEOUT
 
     def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
         for execution in executions:
             hooks, argument = select_hooks(execution)
             if hooks:
-                self.pending.add(execution)
-                # Hash the ID's text: consecutive IDs may be any fixed distance apart.
-                pool = self.pools[hash(str(execution.claim.id)) % HOOK_THREADS]
-                pool.submit(partial(self._run, execution, hooks, argument))
+                self._submit(execution.claim.id, partial(run_hooks, execution, hooks, argument))
 
-    def _run(self, execution: Execution, hooks: Hooks, argument: Any) -> None:
-        run_hooks(execution, hooks, argument)
-        self.pending.discard(execution)
+    def _submit(self, job_id: int, call: Callable[[], None]) -> None:
+        with self._lock:
+            if job_id not in self.pending:
+                if len(self.pending) < HOOK_THREADS:
+                    self._last_started_at = monotonic()
+                self.threads.submit(partial(self._run, job_id))
+            self.pending.setdefault(job_id, deque()).append(call)
+
+    def _run(self, job_id: int) -> None:
+        while call := self._next_call(job_id):
+            self._last_started_at = monotonic()
+            call()
+
+    def _next_call(self, job_id: int) -> Callable[[], None] | None:
+        with self._lock:
+            if calls := self.pending[job_id]:
+                return calls.popleft()
+            del self.pending[job_id]
+            return None
 
 
 def select_hooks(execution: Execution) -> tuple[Hooks, Any]:

@@ -21,11 +21,17 @@ class ThreadPool:
 
     `concurrent.futures.ThreadPoolExecutor` keeps its threads forever and joins them at interpreter exit, so one hung
     task would keep the process alive.
+
+    Args:
+        name: The name of each thread.
+        max_threads: Calls wait while this many threads are busy.
+        on_exit: Called by each thread before it exits, to release thread-local resources.
     """
 
-    def __init__(self, name: str, max_threads: float = math.inf) -> None:
+    def __init__(self, name: str, max_threads: float = math.inf, on_exit: Callable[[], None] = lambda: None) -> None:
         self._name = name
         self._max_threads = max_threads
+        self._on_exit = on_exit
         self._lock = threading.Lock()
         self._calls: deque[Callable[[], object]] = deque()
         self._threads: set[threading.Thread] = set()
@@ -41,11 +47,16 @@ class ThreadPool:
         """
         with self._lock:
             if len(self._calls) >= len(self._idle) and len(self._threads) < self._max_threads:
-                thread = threading.Thread(target=self._work, name=self._name, daemon=True)
-                thread.start()
-                self._threads.add(thread)
+                self._start_thread()
             self._calls.append(call)
             self._wake_one()
+
+    def adjust_limit(self, change: int) -> None:
+        """Raise or lower the maximum number of threads. Surplus threads exit once they are idle."""
+        with self._lock:
+            self._max_threads += change
+            if self._calls and len(self._threads) < self._max_threads:
+                self._start_thread()
 
     def close(self, deadline: float = 0) -> None:
         """Let threads exit as soon as they are idle, and wait for them until a monotonic deadline."""
@@ -57,11 +68,17 @@ class ThreadPool:
         for thread in threads:
             thread.join(max(deadline - monotonic(), 0))
 
+    def _start_thread(self) -> None:
+        thread = threading.Thread(target=self._work, name=self._name, daemon=True)
+        thread.start()
+        self._threads.add(thread)
+
     def _work(self) -> None:
         wakeup = threading.Condition(self._lock)
         while call := self._next_call(wakeup):
             call()
             del call  # Do not keep the last job alive while idle.
+        self._on_exit()
 
     def _next_call(self, wakeup: threading.Condition) -> Callable[[], object] | None:
         with self._lock:

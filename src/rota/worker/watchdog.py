@@ -10,6 +10,7 @@ from rota.core.clock import monotonic
 from rota.worker.dispatcher import Dispatcher
 from rota.worker.events import Events
 from rota.worker.execution import Execution
+from rota.worker.hooks import HookRunner
 from rota.worker.logs import INFO, WARNING, log, log_job
 from rota.worker.service import Service
 
@@ -18,6 +19,8 @@ MAX_BUFFER_WAIT = 0.25
 MAX_START_WAIT = 1.0
 # Seconds that a cancelled async handler has to unwind before it is abandoned.
 CANCELLATION_TIMEOUT = 1.0
+# Seconds for which a timed-out async handler may go on blocking the event loop.
+BLOCKED_LOOP_TIMEOUT = 30.0
 SLOW_CALL_THRESHOLD = 10.0
 # A queue tolerates this many hung handlers, or as many as its concurrency if that is higher.
 MAX_HUNG_HANDLERS = 10
@@ -37,6 +40,7 @@ class Watchdog(Service):
         self,
         dispatchers: Collection[Dispatcher],
         store_services: Collection[Service],
+        hooks: HookRunner,
         events: Events,
         on_fatal: Callable[[BaseException], None],
     ) -> None:
@@ -44,6 +48,7 @@ class Watchdog(Service):
         self.store_hung_since: float | None = None
         self._dispatchers = dispatchers
         self._store_services = store_services
+        self._hooks = hooks
         self._on_fatal = on_fatal
         self._next_check = math.inf
         self._stalled_after = math.inf
@@ -63,11 +68,14 @@ class Watchdog(Service):
             self._log_stall(now - self._next_check)
         else:
             self._check_store_calls(now)
+            self._check_hooks()
         self._next_check = now + self._interval
         self._stalled_after = self._next_check + self._stall_threshold
         for dispatcher in self._dispatchers:
             if dispatcher.running or dispatcher.buffer:
                 self._check_queue(dispatcher, now)
+            if dispatcher.abandoned:
+                self._check_event_loop(dispatcher, now)
         return max(self._next_check - monotonic(), 0)
 
     def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
@@ -89,6 +97,24 @@ class Watchdog(Service):
         elif waited < SLOW_CALL_THRESHOLD and self.store_hung_since is not None:
             self.store_hung_since = None
             log(INFO, "store_recovered", service=self.name)
+
+    def _check_hooks(self) -> None:
+        if self._hooks.is_stuck:
+            message = "hooks have stopped returning, so the worker must be restarted: add timeouts to their calls"
+            self._on_fatal(RuntimeError(message))
+
+    def _check_event_loop(self, dispatcher: Dispatcher, now: float) -> None:
+        """Unlike a hung thread, a blocked event loop cannot be replaced."""
+        for execution in list(dispatcher.abandoned):
+            # The loop sets `lost` as soon as it runs again.
+            if execution.handler.is_async and execution.interruption == "timeout" and not execution.job.lost.is_set():
+                abandoned_at = (execution.started_at or now) + (execution.duration or math.inf)
+                if now - abandoned_at > BLOCKED_LOOP_TIMEOUT:
+                    message = (
+                        f"the event loop is still blocked after {execution.handler.label} timed out, so the worker "
+                        "must be restarted: move blocking calls out of async tasks"
+                    )
+                    self._on_fatal(RuntimeError(message))
 
     def _check_queue(self, dispatcher: Dispatcher, now: float) -> None:
         # Give jobs that are stuck behind slow ones, or behind a blocked event loop, to other workers.

@@ -18,7 +18,7 @@ from rota.core.clock import monotonic
 from rota.tasks.registry import Registry, running_app
 from rota.tasks.resources import run_on_loop
 from rota.tasks.workflows.run import is_worker_stopping
-from rota.worker import event_loop, signals
+from rota.worker import django, event_loop, signals
 from rota.worker.completer import Completer
 from rota.worker.config import QueueConfig, WorkerOptions
 from rota.worker.consumer import Consumer
@@ -40,6 +40,7 @@ from rota.worker.maintenance.reporter import Reporter
 from rota.worker.maintenance.scheduler import Scheduler
 from rota.worker.maintenance.sweeper import Sweeper
 from rota.worker.metrics import Metrics
+from rota.worker.policy import Decision
 from rota.worker.poller import Poller
 from rota.worker.recycler import Recycler
 from rota.worker.service import Service, Turnstile
@@ -87,6 +88,7 @@ class Worker:
         self._hooks = HookRunner(self.events)
         self.metrics = Metrics(self.events)
         self._recycler = Recycler(options, self.events, self._retire)
+        self.events.job_returned.subscribe(self._release_if_terminated)
         self._create_pipeline(store, queues)
         self._create_services(store)
 
@@ -96,7 +98,7 @@ class Worker:
             for config in queues
         }
         self._completer = Completer(self._consumers)
-        self._threads = ThreadPool("rota-handler")
+        self._threads = ThreadPool("rota-handler", on_exit=django.close_connections)
         self._processes = ProcessPool(self._registry, self._options)
         shared: dict[ExecutorKind, Executor] = {
             "thread": ThreadExecutor(self._threads, self.events, self._fail),
@@ -128,7 +130,9 @@ class Worker:
         )
         self._heartbeat = Heartbeat(self._dispatchers.values())
         self._store_services = [self._fetcher, self._completer, self._heartbeat]
-        self._watchdog = Watchdog(self._dispatchers.values(), self._store_services, self.events, self._fail)
+        self._watchdog = Watchdog(
+            self._dispatchers.values(), self._store_services, self._hooks, self.events, self._fail
+        )
         self._reporter = Reporter(
             session.engine, self._options.worker_id, self._consumers, self.metrics, self.events, turnstile
         )
@@ -199,6 +203,14 @@ class Worker:
 
     def _admit(self, execution: Execution) -> bool:
         return self._is_accepting and self._recycler.admit(execution)
+
+    def _release_if_terminated(self, execution: Execution, decision: Decision) -> None:
+        """Do not charge a job for a subprocess that the worker's stop signal ended too, as Ctrl-C and systemd do."""
+        if decision.exception is not None and signals.is_terminated_subprocess(decision.exception):
+            if self.stop_reason != "signal":
+                time.sleep(signals.DELIVERY_WINDOW)
+            if self.stop_reason == "signal":
+                execution.interruption = execution.interruption or "shutdown"
 
     def _retire(self, reason: StopReason) -> None:
         # At `max_jobs` the recycler refuses further jobs itself, and exactly.
@@ -276,7 +288,7 @@ class Worker:
         _stop_services([self._completer, self._heartbeat, *self._maintenance])
         _stop_services([self._reporter])  # Last, so that its final report includes every outcome.
         deadline = monotonic() + URGENT_CLEANUP_TIMEOUT
-        for pool in (self._threads, *self._hooks.pools):
+        for pool in (self._threads, self._hooks.threads):
             pool.close(deadline)
 
     def _running(self) -> list[tuple[Dispatcher, Execution]]:

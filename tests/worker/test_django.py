@@ -1,0 +1,34 @@
+"""Django's database connections in worker threads."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from support.workers import run_script
+
+PERSISTENT_CONNECTIONS_APP = """
+import threading, django, rota
+from django.conf import settings
+from django.db import connections
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db", "CONN_MAX_AGE": None}})
+django.setup()
+app, used = rota.App("memory://"), {}
+
+@app.task
+def query() -> None:
+    connections["default"].ensure_connection()
+    used[threading.current_thread()] = connections["default"]
+
+app.on_success(lambda job, result: query())
+query.enqueue()
+app.run(burst=True)
+for thread, wrapper in used.items():
+    thread.join()
+    print(wrapper.connection)
+"""
+
+
+def test_exiting_threads_close_their_persistent_connections(tmp_path: Path) -> None:
+    result = run_script(tmp_path, PERSISTENT_CONNECTIONS_APP)
+    assert result.stdout == "None\nNone\n", result.stderr
