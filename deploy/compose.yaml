@@ -9,6 +9,8 @@ x-rota: &rota
     ROTA_URL: postgresql://shop@db/shop
     PGPASSWORD: ${POSTGRES_PASSWORD:?set a long random value in .env}
   restart: unless-stopped
+  # Reaps the orphaned subprocesses of killed tasks.
+  init: true
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import functools
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing
 from contextvars import ContextVar
 from datetime import date
 from typing import Any
@@ -13,6 +14,12 @@ from typing import Any
 import pytest
 
 import rota
+
+
+@pytest.fixture
+def app() -> Iterator[rota.App]:
+    with closing(rota.App("memory://")) as app:
+        yield app
 
 
 def passthrough(function: Any) -> Any:

@@ -64,8 +64,8 @@ class _TerminalFormatter(logging.Formatter):
         # Exception messages often quote payloads.
         record = copy.copy(record)
         record.msg, record.args = _escape_lines(record.getMessage()), ()
-        traceback = self.formatException(record.exc_info) if record.exc_info else record.exc_text
-        record.exc_text = _escape_lines(traceback or "")
+        traceback = record.exc_text or (self.formatException(record.exc_info) if record.exc_info else "")
+        record.exc_text = _escape_lines(traceback)
         return super().format(record)
 
 
