@@ -13,6 +13,8 @@ from rota.worker.execution import Execution
 from rota.worker.logs import ERROR, log
 from rota.worker.service import Service
 
+MAX_LINGER = 0.005
+
 
 @dataclass
 class _Batch:
@@ -23,7 +25,10 @@ class _Batch:
 
 
 class Completer(Service):
-    """Settles finished jobs. The next batch accumulates while one is in flight, so batching adds no delay.
+    """Settles finished jobs. The next batch accumulates while one is in flight.
+
+    While the worker has more jobs to get on with, a batch may also linger for `MAX_LINGER` seconds, because a store
+    call costs far more than a short job.
 
     A failed batch is retried for one lease duration. After that its leases are left to expire, and the jobs run again.
     """
@@ -36,11 +41,13 @@ class Completer(Service):
         self._consumers = consumers
         self._finished: deque[Execution] = deque()
         self._batches: deque[_Batch] = deque()
+        self._is_lingering = False
 
-    def put(self, execution: Execution) -> None:
+    def put(self, execution: Execution, can_linger: bool) -> None:
         """Queue a finished job for settlement. Thread-safe."""
         self._finished.append(execution)
-        self.wake()
+        if not (can_linger and self._is_lingering):
+            self.wake()
 
     def run(self) -> None:
         """Settle jobs until stopped, then report any that remain."""
@@ -49,9 +56,12 @@ class Completer(Service):
         while self._batches:
             _give_up(self._batches.popleft())
 
-    def step(self) -> None:
+    def step(self) -> float | None:
         """Settle new batches first, then those that failed before."""
+        # Cleared before collecting, so that a job which misses the last batch wakes the thread.
+        self._is_lingering = False
         self._collect()
+        self._is_lingering = bool(self._batches)
         while self._batches:
             batch = self._batches.popleft()
             try:
@@ -63,6 +73,7 @@ class Completer(Service):
                 self._retry_later(batch)
                 raise
             self.on_progress()
+        return MAX_LINGER if self._is_lingering else None
 
     def _collect(self) -> None:
         # Engines have a cheaper statement for batches that consist only of acks without results.

@@ -12,7 +12,7 @@ from rota.worker.consumer import Consumer
 from rota.worker.execution import Execution, Interruption
 from rota.worker.executors.base import Executor
 from rota.worker.handlers import ExecutorKind
-from rota.worker.policy import Decision, Prefetch
+from rota.worker.policy import Decision, Prefetch, is_last_attempt
 
 
 class Dispatcher:
@@ -26,7 +26,7 @@ class Dispatcher:
         consumer: The queue.
         executors: The executor for each kind of handler.
         admit: Decides whether a job may start. If not, it is released.
-        complete: Receives each job once its decision is made.
+        complete: Receives each job once its decision is made, and whether storing that can wait for more jobs.
     """
 
     def __init__(
@@ -34,7 +34,7 @@ class Dispatcher:
         consumer: Consumer,
         executors: Mapping[ExecutorKind, Executor],
         admit: Callable[[Execution], bool],
-        complete: Callable[[Execution], None],
+        complete: Callable[[Execution, bool], None],
     ) -> None:
         self.consumer = consumer
         self.concurrency = consumer.config.concurrency
@@ -67,7 +67,7 @@ class Dispatcher:
     def release(self, execution: Execution, decision: Decision | None = None) -> None:
         """Return a job to its queue without consuming an attempt."""
         execution.finish(decision or Decision("release"))
-        self._complete(execution)
+        self._complete(execution, False)
 
     def release_buffer(self) -> None:
         """Release all jobs that are waiting for a slot."""
@@ -105,7 +105,8 @@ class Dispatcher:
     def _on_done(self, execution: Execution, decision: Decision) -> Execution | None:
         if self.running.pop(execution, None):
             execution.finish(decision)
-            self._complete(execution)
+            # A crash in the meantime would dead-letter a last attempt.
+            self._complete(execution, bool(self.buffer) and not is_last_attempt(execution.claim))
         else:
             with self._lock:
                 if execution in self.abandoned:
