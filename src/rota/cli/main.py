@@ -48,6 +48,7 @@ SECTIONS: dict[str, list[click.Command]] = {
         jobs.explain,
         jobs.run_now,
         jobs.cancel,
+        jobs.signal,
         batches.batches,
         schedules.schedules,
     ],

@@ -25,8 +25,8 @@ def app(
     Args:
         store: An open store, or a URL or `rota.App` whose store is opened on the first request.
         authorize: A sync or async function `(request, action) -> bool`. The action is `"read"`, `"cancel"`,
-            `"run-now"`, `"redrive"`, `"purge"`, `"pause"`, `"resume"`, `"configure"`, `"schedule"` or `"batch"`. By
-            default, the dashboard is read-only and accepts only requests from localhost.
+            `"run-now"`, `"signal"`, `"redrive"`, `"purge"`, `"pause"`, `"resume"`, `"configure"`, `"schedule"` or
+            `"batch"`. By default, the dashboard is read-only and accepts only requests from localhost.
         redact: A function that takes a `JobRecord` and returns what to show and search in place of its arguments.
             Setting it also hides job results and the arguments of schedules.
 

@@ -6,6 +6,7 @@ its URL, `/actions/<key>`, and the permission passed to `authorize`.
 
 from __future__ import annotations
 
+import json
 import shlex
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -14,6 +15,7 @@ from typing import Any, NamedTuple, cast, get_args
 from rota import AsyncStore, DeadLetterFilter, RedriveResult
 from rota.core.formatting import format_count, pluralize
 from rota.core.models import State
+from rota.errors import PayloadError
 from rota.web.forms import Form
 from rota.web.series import TIME_RANGES
 
@@ -121,6 +123,51 @@ def _run_now(form: Form) -> Action:
         subject=f"{_describe_jobs(ids)} now",
         description="Skips the remaining delay or retry backoff. Pauses and limits still apply.",
         command=command_line("run-now", queue, *ids),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+    )
+
+
+def _signal(form: Form) -> Action:
+    if form.get("end"):
+        return _end_wait(form)
+    queue, job_id, name = form.name("queue"), form.integer("id"), form.name("name")
+
+    async def run(store: AsyncStore) -> Outcome:
+        try:
+            is_sent = await store.queue(queue).signal(job_id, name, json.loads(form.require("value")))
+        except (json.JSONDecodeError, PayloadError):
+            raise ValueError('the value must be JSON, such as true, 5 or "text"') from None
+        if not is_sent:
+            raise ValueError(f"job {job_id} is no longer waiting for “{name}”")
+        return Outcome(f"Sent “{name}” to job {job_id}.", [job_id])
+
+    return Action(
+        verb="Send",
+        subject=f"“{name}” to job {job_id}",
+        description="The value must match the signal's type. It cannot be changed afterwards.",
+        command=command_line("signal", job_id, name, form.get("value") or "JSON", queue=queue),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+        inputs=[Input("value", "Value (JSON)")],
+    )
+
+
+def _end_wait(form: Form) -> Action:
+    queue, job_id, name = form.name("queue"), form.integer("id"), form.name("name")
+
+    async def run(store: AsyncStore) -> Outcome:
+        if not await store.queue(queue).end_wait(job_id, name):
+            raise ValueError(f"job {job_id} is no longer waiting for “{name}”")
+        return Outcome(f"Ended the wait of job {job_id} for “{name}”.", [job_id])
+
+    return Action(
+        verb="End",
+        subject=f"the wait of job {job_id} for “{name}”",
+        description="The workflow continues now, as if its sleep were over or its signal had timed out.",
+        command=command_line("signal", job_id, name, queue=queue),
         queue=queue,
         run=run,
         next_page=_job_list(form),
@@ -426,6 +473,7 @@ def _cancel_batch(form: Form) -> Action:
 ACTIONS: dict[str, Callable[[Form], Action]] = {
     "cancel": _cancel,
     "run-now": _run_now,
+    "signal": _signal,
     "redrive": _redrive,
     "purge": _purge,
     "pause": _pause,

@@ -240,3 +240,20 @@ def test_store_follows_a_failover() -> None:
             assert until(read) == ids
     finally:
         cluster.close()
+
+
+def test_gather_refuses_partitioned_queues_before_any_effect(cluster: Cluster) -> None:
+    """Contract: F13."""
+    with rota.open(cluster.url()) as store:
+        app = rota.App(store)
+        app.queue("imports", partitions=4)
+        child = app.task(name="child")(lambda: None)
+
+        @app.task
+        def parent() -> None:
+            rota.current_job().gather("all", [child.item(), child.using(queue="imports").item()])
+
+        parent.enqueue()
+        with pytest.raises(rota.Fail, match="use queues without partitions"):
+            app.drain()
+        assert [job.name for name in store.queues() for job in store.queue(name).jobs()] == ["parent"]

@@ -1,10 +1,13 @@
 """The worker of the crash storm: `python storm_app.py URL LOG`.
 
-Each step appends a line to the log if it finds its own checkpoint already stored.
+Each step appends a line to the log if it finds its own checkpoint already stored. The worker prints the phases it
+reaches, at least 15 for each workflow, so that the test can kill it at any of them.
 """
 
+import os
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import rota
@@ -15,11 +18,24 @@ app.queue("default", concurrency=4, visibility=2)
 bonus = rota.Signal("bonus", int)
 
 
+def report(phase: str) -> None:
+    os.write(1, f"{phase}\n".encode())
+
+
+@app.around
+def report_end() -> Iterator[None]:
+    try:
+        yield
+    finally:
+        report(f"end of {rota.current_job().name}")
+
+
 def add_one(name: str, number: int) -> int:
     job, queue = rota.current_job(), app.store.queue("default")
     if any(step.name == name for step in queue.steps(job.id)) and holds_lease(queue, job.id):
         with Path(sys.argv[2]).open("a") as log:
             log.write(f"{job.id} repeated {name}\n")
+    report(name)
     time.sleep(0.005)
     return number + 1
 
@@ -37,16 +53,19 @@ def book(tx: rota.Transaction, turn: int) -> int | None:
         tx.enqueue("ledger", entry)
     else:
         tx.connection.execute(f"INSERT INTO ledger VALUES ('{entry}')")
+    report("ledger")
     return turn + 1 if turn < ROUNDS else None
 
 
 @app.task
 async def double(number: int) -> int:
+    report("child")
     return number * 2
 
 
 @app.task
 def send_bonus(job_id: int) -> None:
+    report("signal")
     flow.get_result(job_id).send(bonus, 100)
 
 

@@ -4,7 +4,9 @@ import os
 import random
 import subprocess
 import sys
+import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
@@ -57,20 +59,24 @@ def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: A
     storm_app.app.bind(store)
 
     @contextmanager
-    def worker() -> Iterator[None]:
-        with subprocess.Popen([sys.executable, storm_app.__file__, url, log]) as process:
+    def worker(stdout: int) -> Iterator[Any]:
+        with subprocess.Popen([sys.executable, storm_app.__file__, url, log], stdout=stdout, text=True) as process:
+            guard = threading.Timer(3 * PATIENCE, process.kill)
+            guard.start()
             try:
-                yield
+                yield process.stdout
             finally:
                 process.kill()
+                guard.cancel()
 
-    # Each worker gets ten new workflows, beside older ones in every phase, and is killed once the first has started.
+    killed_at: Counter[str] = Counter()
     for _ in range(5 * SCALE):
         results += [storm_app.flow.enqueue(len(results) + offset) for offset in range(10)]
-        with worker():
-            until(partial(queue.steps, results[-10].id))
-            time.sleep(random.uniform(0, 0.25))
-    with worker():
+        with worker(subprocess.PIPE) as output:
+            phases = [next(output).strip() for _ in range(random.randint(100, 150))]
+        killed_at[phases[-1]] += 1
+    print("killed at", killed_at)
+    with worker(subprocess.DEVNULL):
         assert [result.get(PATIENCE) for result in results] == [2 * number + 105 for number in range(len(results))]
         until(lambda: is_empty(queue))
 

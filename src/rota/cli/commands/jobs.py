@@ -1,7 +1,9 @@
-"""`rota jobs`, `show`, `explain`, `run-now` and `cancel`."""
+"""`rota jobs`, `show`, `explain`, `run-now`, `cancel` and `signal`."""
 
 from __future__ import annotations
 
+import ast
+import json
 import re
 from collections.abc import Callable
 from typing import Any, get_args
@@ -28,6 +30,7 @@ from rota.core.models import State, Waiting
 
 # A group name may contain parentheses, but `resume` is always the last call in a piece of advice.
 _API_CALL = re.compile(r"\b(?P<method>redrive|run_now)\(\[?(?P<id>\d+)\]?\)|\bresume\((?P<group>.*)\)")
+_SIGNAL_CALL = re.compile(r"(?P<lead>[a-z ]+ )(signal|end_wait)\((?P<id>\d+), (?P<name>.+?)(?P<value>, value)?\)")
 
 
 @options.command()
@@ -89,10 +92,11 @@ def _job_row(job: rota.JobRecord, now: float) -> Row:
 @options.selection("[QUEUE] ID")
 @options.common
 def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
-    """Show a job's details and recent errors."""
+    """Show a job's details, workflow steps and recent errors."""
     job = _get_job(ctx, *ctx.select(targets, queue))
+    steps = ctx.store.queue(job.queue).steps(job.id)
     if ctx.json:
-        output.print_json(job)
+        output.print_json(output.record_fields(job) | {"parent": job.parent, "steps": steps})
         return
     now = ctx.store.now()
     output.print_fields(
@@ -109,6 +113,7 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
             "headers": format_payload(job.headers) if job.headers else None,
             "unique key": job.unique_key,
             "batch": job.batch,
+            "parent": job.parent and f"job {job.parent[1]} in {job.parent[0]}",
             "priority": job.priority or None,
             "attempts": format_attempts(job) + (" since it was redriven" if count_old_failures(job) else ""),
             "releases": job.releases or None,
@@ -119,12 +124,28 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
             "worker": job.worker_id,
         }
     )
+    if steps:
+        output.echo()
+        output.print_table([_step_row(step, now) for step in steps])
     for failure in job.failures:
         when, duration = format_timestamp(failure.at, now), format_duration(failure.seconds)
         output.echo()
         output.echo(f"Failed {when} on {failure.worker_id} after {duration}", fg="red")
         for line in failure.error.rstrip().split("\n"):
             output.echo(f"  {line}")
+
+
+def _step_row(step: rota.Step, now: float) -> Row:
+    children = step.children
+    return {
+        "step": step.name,
+        "kind": step.kind,
+        "state": step.state,
+        "when": format_relative(step.at, now),
+        "until": step.until and format_relative(step.until, now),
+        "children": children and f"{children.done} done, {children.failed} failed, {children.unfinished} unfinished",
+        "value": None if step.value is None else format_payload(step.value),
+    }
 
 
 @options.command()
@@ -186,12 +207,17 @@ def _explanation_fields(explanation: rota.Explanation, queue: str, group: str | 
             return inline_command(call["method"].replace("_", "-"), queue, call["id"])
         return inline_command("resume", queue, *(["--group", group] if call["group"] else []))
 
+    if call := _SIGNAL_CALL.fullmatch(explanation.advice or ""):
+        value = ["JSON"] if call["value"] else []
+        advice = call["lead"] + inline_command("signal", call["id"], ast.literal_eval(call["name"]), *value)
+    else:
+        advice = _API_CALL.sub(to_command, explanation.advice or "")
     return {
         "why": explanation.reason,
         "behind": join_ids(explanation.jobs) if explanation.jobs else None,
         "since": format_timestamp(explanation.since, now),
         "until": format_timestamp(explanation.until, now),
-        "advice": Colored(_API_CALL.sub(to_command, explanation.advice or ""), "cyan"),
+        "advice": Colored(advice, "cyan"),
     }
 
 
@@ -214,6 +240,40 @@ def cancel(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None
     """
     queue, ids = ctx.select(targets, queue)
     _change_jobs(ctx, queue, ids, rota.Queue.cancel, message="Cancelled {}.", required="pending or running")
+
+
+@options.command()
+@click.argument("job_id", type=options.count, metavar="ID")
+@click.argument("name")
+@click.argument("value", required=False, metavar="[JSON]")
+@click.option("--queue", metavar="QUEUE", help="The job's queue. By default it is looked up.")
+@options.common
+def signal(ctx: CliContext, job_id: int, name: str, value: str | None, queue: str | None) -> None:
+    """Send a signal to a workflow, or end its wait.
+
+    The value must match the signal's type, and cannot be changed afterwards. Without a value, the sleep called NAME
+    ends, or the wait for the signal NAME times out.
+
+    \b
+      rota signal 42 approved true
+      rota signal 42 embargo
+    """
+    handle = ctx.store.queue(_get_job(ctx, queue, [job_id]).queue)
+    if value is None:
+        is_delivered, message = handle.end_wait(job_id, name), f"Ended the wait of job {job_id} for {name!r}."
+    else:
+        is_delivered, message = handle.signal(job_id, name, _parse_signal(value)), f"Sent {name!r} to job {job_id}."
+    if not is_delivered:
+        raise NotFound(f"job {job_id} is not waiting for {name!r} (see {inline_command('show', job_id)})")
+    ctx.audit(message, queue=handle.name, ids=[job_id])
+    ctx.print_result(True, message)
+
+
+def _parse_signal(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except ValueError:
+        raise ValueError(f"{text[:60]!r} is not JSON: write true, 5 or '\"text\"'") from None
 
 
 def _change_jobs(

@@ -90,7 +90,7 @@ def timeline(context: QueueContext, job_id: int) -> list[Step]:
             steps.append(_describe_gather(session, name, stored))
         elif step := _describe(session, row, stored):
             steps.append(step)
-    return sorted(steps, key=lambda step: (step.at, step.state == "waiting", step.name))
+    return sorted(steps, key=lambda step: (step.at, step.state == "waiting"))
 
 
 def _describe(session: Session, row: CheckpointRow, stored: Mapping[str, CheckpointRow]) -> Step | None:

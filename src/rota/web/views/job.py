@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from starlette.exceptions import HTTPException
 
-from rota import Explanation, Failure, JobRecord
+from rota import Explanation, Failure, JobRecord, Step
 from rota.client.records import count_old_failures
 from rota.core import tracebacks
 from rota.web.context import Context, Page
@@ -14,6 +14,7 @@ from rota.web.health import has_worker
 from rota.web.payloads import Redactor, format_json
 
 _MAX_BLOCKING_JOBS = 10
+_MAX_STEPS = 200
 _DEATH_REASONS = {
     "failed": "This job failed permanently.",
     "max attempts exceeded": "This job failed and has no attempts left.",
@@ -34,6 +35,7 @@ async def job_detail(context: Context) -> Page:
     job = await _get_job(context, context.request.path_params["id"])
     queue, redact = context.store.queue(job.queue), context.dashboard.redact
     explanation = await queue.explain(job.id)
+    steps = await queue.steps(job.id)
     values = {
         "job": job,
         "explanation": explanation,
@@ -44,7 +46,10 @@ async def job_detail(context: Context) -> Page:
         "failures_before_redrive": count_old_failures(job),
         "arguments": format_json(Redactor(redact).arguments(job)),
         "result": None if job.result is None or redact else format_json(job.result),
-        "allowed": await context.allowed("redrive", "run-now", "resume", "cancel", "purge"),
+        "steps": [(step, None if redact else _format_value(step)) for step in steps[-_MAX_STEPS:]],
+        "step_count": len(steps),
+        "is_suspended": job.state == "pending" and not job.attempts and any(map(_is_wait, steps)),
+        "allowed": await context.allowed("redrive", "run-now", "resume", "cancel", "purge", "signal"),
     }
     return Page("job.html", f"{job.name or 'Job'} #{job.id}", values)
 
@@ -72,6 +77,14 @@ def _summarize(job: JobRecord, explanation: Explanation) -> str:
     if job.state == "processing" and explanation.since == job.claimed_at:
         return f"This job is running on {job.worker_id}."
     return f"This job is not running because {explanation.reason}."
+
+
+def _is_wait(step: Step) -> bool:
+    return step.state == "waiting" or step.until is not None
+
+
+def _format_value(step: Step) -> str | None:
+    return None if step.value is None else format_json(step.value, indent=None)
 
 
 def _failed_attempt(failure: Failure) -> FailedAttempt:

@@ -1,0 +1,33 @@
+"""`rota show` and `rota signal` for workflows. Contract: F14."""
+
+import pytest
+
+import rota
+from rota.cli import main
+from support.cli import Cli
+from support.workflows import start_review
+
+
+def test_show_lists_steps_and_the_parent(cli: Cli, store: rota.Store) -> None:
+    _, result = start_review(store)
+    child, _ = store.queue("default").jobs(name="encode")
+
+    shown = cli.ok("show", str(result.id)).out
+
+    for text in ("probe", "1080p.mp4", "2 done, 0 failed", f"`rota signal {result.id} approved JSON`"):
+        assert text in shown
+    assert f"job {result.id} in default" in cli.ok("show", str(child.id)).out
+
+
+@pytest.mark.parametrize(("value", "received"), [(["false"], False), ([], None)])
+def test_signal(url: str, store: rota.Store, value: list[str], received: bool | None) -> None:
+    app, result = start_review(store)
+    command = ["signal", "--url", url, str(result.id), "approved"]
+
+    assert main([*command, "not JSON"]) != 0
+    assert main([*command, *value]) == 0
+    assert main([*command, *value]) != 0
+    app.drain()
+
+    assert result.get(0) is received
+    assert [entry.ids for entry in store.audit_log()] == [[result.id]]

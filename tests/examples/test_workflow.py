@@ -1,0 +1,20 @@
+"""The workflow example."""
+
+from collections.abc import Callable
+
+from .programs import Example, until
+
+
+def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example]) -> None:
+    videos = example("workflow")
+    videos.run("python videos.py")
+    first = videos.start("rota worker videos")
+    until(lambda: "waits_for=signal:approved" in first.output)
+    first.process.kill()
+
+    assert "waiting for the signal 'approved'" in videos.run("rota show 1")
+    videos.run("rota signal 1 approved true")
+    second = videos.start("rota worker videos")
+
+    until(lambda: "published intro-480p.mp4, intro-720p.mp4, intro-1080p.mp4" in second.output)
+    assert "probing" not in second.output

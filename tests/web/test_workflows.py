@@ -1,0 +1,45 @@
+"""Workflows on the job page. Contract: F14."""
+
+from collections.abc import Callable
+
+import pytest
+
+import rota
+from support.workflows import start_review
+
+from .conftest import Client
+
+
+def test_timeline_links_parent_and_children(client: Client, store: rota.Store) -> None:
+    _, result = start_review(store)
+    page = client.text(f"/jobs/{result.id}")
+
+    for text in ("probe Done", "[720, 1080]", "2 done, 0 failed", "approved Waiting", "Send signal"):
+        assert text in page
+    child, _ = client.job_ids(client.link(f"/jobs/{result.id}", "Children in default"))
+    assert f"Parent #{result.id}" in client.text(f"/jobs/{child}")
+
+
+def test_values_and_buttons_can_be_hidden(make_client: Callable[..., Client], store: rota.Store) -> None:
+    _, result = start_review(store)
+    client = make_client(redact=lambda job: None, authorize=lambda request, action: action != "signal")
+
+    page = client.text(f"/jobs/{result.id}")
+
+    assert "probe" in page
+    assert "1080" not in page
+    assert "Send signal" not in page
+
+
+@pytest.mark.parametrize(("fields", "received"), [({"value": "false"}, False), ({"end": "1"}, None)])
+def test_signal_action(client: Client, store: rota.Store, fields: dict[str, str], received: bool | None) -> None:
+    app, result = start_review(store)
+    target = {"queue": "default", "id": result.id, "name": "approved"}
+    for invalid in ("", "yes", "NaN"):
+        assert client.submit("/actions/signal", **target, value=invalid).status_code == 400
+
+    assert f"rota signal {result.id} approved" in client.perform("signal", **target, **fields)
+    assert "no longer waiting" in client.submit("/actions/signal", **target, **fields).text
+    app.drain()
+
+    assert result.get(0) is received
