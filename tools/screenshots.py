@@ -29,27 +29,27 @@ def capture(page: Page, name: str, width: int = 1280, height: int = 800) -> None
 
 def capture_all(page: Page) -> None:
     """Walk through the dashboard, starting on the overview."""
-    capture(page, "overview", height=1000)
+    capture(page, "overview", height=915)
     capture(page, "phone", width=390, height=844)
 
     page.goto("/tasks")
-    capture(page, "tasks", height=560)
+    capture(page, "tasks", height=540)
 
-    page.goto("/jobs?queue=mails&state=dead")
+    page.goto("/jobs?queue=mail&state=dead")
     page.locator("tbody input").nth(1).check()
     capture(page, "jobs")
 
-    page.goto("/jobs?queue=orders&group=customer-31")
+    page.goto("/jobs?queue=webhooks&state=retrying")
     page.locator("tbody a").first.click()
     page.wait_for_url("**/jobs/*")
-    capture(page, "job", height=520)
+    capture(page, "job", height=660)
 
     page.goto("/failures")
     page.get_by_role("link", name="Retry", exact=True).first.click()
     page.get_by_role("button", name="Retry 10 jobs").click()
     page.get_by_text("10 done").wait_for()
     page.reload()  # Dismiss the flash message.
-    capture(page, "redrive")
+    capture(page, "redrive", height=780)
 
 
 def main() -> None:

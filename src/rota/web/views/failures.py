@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 
 from starlette.exceptions import HTTPException
 
-from rota import DeadLetterFilter
+from rota import AsyncStore, DeadLetterFilter
 from rota.web.actions import command_line
 from rota.web.context import PAGE_SIZE, Context, Page
-from rota.web.error_groups import load_errors
+from rota.web.error_groups import ErrorReport, load_errors
 from rota.web.health import has_worker
 from rota.web.status import Status, job_status
 
@@ -20,20 +21,35 @@ _DEFAULT_RATE = 50
 
 async def failure_list(context: Context) -> Page:
     """List the errors of retrying and dead jobs, most frequent first."""
-    store, selected = context.store, context.name("queue")
+    store, queue = context.store, context.name("queue")
     where = DeadLetterFilter(error=context.text("error"), since=context.failed_since)
-    overview = await store.overview()
-    queues = [queue for queue in overview if selected in (None, queue.name)]
-    with_retries = [queue.name for queue in queues if queue.retrying]
-    with_dead = [queue.name for queue in queues if queue.has_dead]
+    load = partial(_load_reports, store, queue, where)
+    is_cacheable = queue is None and where.error is None
+    retrying, dead = await (context.cached(("failures", context.text("since")), load) if is_cacheable else load())
     values = {
-        "retrying": await load_errors(store, with_retries, where, retrying=True, limit=PAGE_SIZE),
-        "dead": await load_errors(store, with_dead, where, limit=PAGE_SIZE),
-        "queues": [queue.name for queue in overview],
-        "is_filtered": selected is not None or where != DeadLetterFilter(),
+        "retrying": retrying,
+        "dead": dead,
+        "queues": await store.queues(),
+        "is_filtered": queue is not None or where != DeadLetterFilter(),
         "allowed": await context.allowed("redrive", "purge"),
     }
-    return Page("failures.html", "Failures", values)
+    return Page("failures.html", "Failures", values, auto_refresh=where.error is None)
+
+
+async def _load_reports(
+    store: AsyncStore, queue: str | None, where: DeadLetterFilter
+) -> tuple[ErrorReport, ErrorReport]:
+    """Return the errors of retrying jobs, and those of dead jobs."""
+    if queue is None:
+        overview = await store.overview()
+        with_retries = [summary.name for summary in overview if summary.retrying]
+        with_dead = [summary.name for summary in overview if summary.has_dead]
+    else:
+        with_retries = with_dead = [queue]
+    return (
+        await load_errors(store, with_retries, where, retrying=True, limit=PAGE_SIZE),
+        await load_errors(store, with_dead, where, limit=PAGE_SIZE),
+    )
 
 
 async def redrive(context: Context) -> Page:
