@@ -1,5 +1,5 @@
-# Prometheus alerting rules for the metrics from `rota worker --health`. Every worker exports the same rota_queue_*
-# values, so the rules aggregate them with max.
+# Prometheus alerting rules for the metrics from `rota worker --health`. Every worker exports the same queue
+# gauges, so the rules aggregate them with max.
 groups:
   - name: rota
     rules:
