@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -211,3 +212,32 @@ def test_a_lost_connection_is_replaced_for_the_next_job(site: Project, monkeypat
     app.task(name="other")(lambda: None).enqueue()
     assert app.drain() == 1
     app.close()
+
+
+def test_signals_and_atomic_steps_join_the_transaction(site: Project) -> None:
+    """Contract: F2, F7."""
+    author = rota.Signal("author", str)
+
+    @contextmanager
+    def begin() -> Iterator[Any]:
+        with transaction.atomic(using=site.alias):
+            yield site.connection
+
+    @rota.atomic(begin)
+    def write(connection: Any, text: str) -> None:
+        site.execute("INSERT INTO notes (text) VALUES (%s)", text)
+
+    @site.app.task
+    def flow() -> None:
+        job = rota.current_job()
+        job.step("write", write, job.receive(author, timeout=60))
+        job.sleep("rest", 60)
+
+    result = flow.enqueue()
+    site.drain()
+    assert rolled_back(site, lambda: result.send(author, "bob"))
+    with transaction.atomic(using=site.alias):
+        assert result.send(author, "ada")
+
+    assert site.drain(advance=True) == 2
+    assert site.notes() == ["ada"]

@@ -47,6 +47,10 @@ def work(what):
     }
     if what in errors:
         raise errors[what]
+    if what == "waits":
+        if rota.current_job().attempts == 1:
+            raise ConnectionError
+        rota.current_job().sleep("rest", 3600)
     if what == "recovers" and rota.current_job().attempts == 1:
         raise ConnectionError
 
@@ -72,6 +76,7 @@ def main():
     kinds = ["ada", "anonymous", "recovers", "fail_on", "fail", "unpicklable"]
     app.enqueue_many(drained.item(what) for what in kinds)
     app.drain(raises=False)
+    app.enqueue_many([in_thread.item("waits"), in_process.item("waits")])
     app.enqueue_many(task.item(what) for task in (in_thread, on_loop, in_process) for what in kinds)
     app.enqueue_many([hangs.item(), crashes.using(priority=-1).item()])
     app.run(burst=True)

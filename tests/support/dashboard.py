@@ -116,6 +116,7 @@ def store_hostile_text(store: rota.Store, text: str) -> list[str]:
     queue.claim_one(text).fail(text)
     queue.claim_one(text).retry(text, delay=600)
     queue.claim_one(text)
+    queue.signal(job_id, text, text)
     queue.pause(text, reason=text)
     store.schedules.put(text, "@daily", spec)
     store.schedules.pause(text, reason=text)

@@ -60,12 +60,14 @@ class TaskSignature:
         # A decorator may supply such a parameter, for example a database session.
         problems = [] if self._wrapper else [self._unstorable[name] for name in never_passed]
         try:
-            returns = resolve_annotation(self._function, declared.return_annotation) if stores_result else Any
+            returns = resolve_annotation(self._function, declared.return_annotation)
             is_annotated = declared.return_annotation is not Parameter.empty
             self.returns_value = is_annotated and returns not in (type(None), NoReturn, Never)
             self._result = Serializer(returns if self.returns_value else Any)
         except TypeError as error:
-            problems.append(f"result: {error}. To discard the result, set keep_done=0")
+            self.returns_value, self._result = False, Serializer(Any)
+            if stores_result:
+                problems.append(f"result: {error}. To discard the result, set keep_done=0")
         if problems:
             raise TypeError("\n".join(f"{task}: {problem}" for problem in problems))
 

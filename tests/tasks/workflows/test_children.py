@@ -20,7 +20,7 @@ def broken() -> set[int]:
 def child(app: rota.App, broken: set[int]) -> Any:
     app.queue("other")
 
-    @app.task(max_attempts=1)
+    @app.task(max_attempts=1, keep_done=0)
     def child(day: int) -> date:
         if day in broken:
             raise KeyError(day)
