@@ -84,7 +84,7 @@ def test_lost_lease_interrupts_the_handler_and_discards_its_outcome(store: rota.
         assert store.queue(name).cancel(job_id)
     until(lambda: len(ends) == 3 and not any(queue.running for queue in worker.health().queues))
     assert ends == dict.fromkeys(ids, True)
-    assert counts(worker) == {"lost": 3}
+    until(lambda: counts(worker) == {"lost": 3})
 
 
 @MEMORY
