@@ -34,6 +34,7 @@ import rota, sentry_sdk
 
 app = rota.App("sqlite:///shop.db", task_defaults={"max_attempts": 2, "backoff": 0, "fail_on": PermissionError})
 app.queue("default", concurrency=1)
+app.on_success(lambda job, result: sentry_sdk.set_user({"id": "set by a hook"}))
 
 def work(what):
     sentry_sdk.add_breadcrumb(category="shop", message=what)

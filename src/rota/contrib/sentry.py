@@ -50,6 +50,7 @@ def install(app: App) -> None:
     if _MIDDLEWARE in registry.middleware(None):
         return
     registry.add_outermost_middleware(_MIDDLEWARE)
+    registry.hook_middleware.append(Resource(_hook_scope, is_per_job=True))
     registry.add_setup_module(sys._getframe(1).f_globals["__name__"])
     app.on_dead(_report_if_missed)
     sentry_sdk.get_global_scope().add_event_processor(_process_worker_log)
@@ -74,6 +75,11 @@ def _job_scope() -> Iterator[None]:
         except Exception as error:
             _report_if_fatal(job, error)
             raise
+
+
+def _hook_scope() -> Iterator[None]:
+    with _isolated(current_job()):
+        yield
 
 
 _MIDDLEWARE = Resource[None](_job_scope, is_per_job=True)
@@ -106,8 +112,7 @@ def _is_fatal(job: CurrentJob, error: BaseException) -> bool:
 def _report_if_missed(job: CurrentJob, error: BaseException) -> None:
     """Capture an error that the middleware did not see, such as a timeout or a crash."""
     if _claim_report(error, "hook"):
-        with _isolated(job):
-            sentry_sdk.capture_exception(error)
+        sentry_sdk.capture_exception(error)
 
 
 def _claim_report(error: BaseException, reporter: str) -> bool:

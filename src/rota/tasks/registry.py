@@ -8,6 +8,7 @@ import weakref
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from importlib import import_module
 from typing import Any
 
 from rota.client._sync.queue import Queue
@@ -32,6 +33,15 @@ def registry_of(task: TaskDefinition) -> Registry:
     return next(registry for registry in list(_registries) if registry.defines(task))
 
 
+def import_task(module: str, name: str) -> TaskDefinition:
+    """Find a task by its function's module and its name. Raise LookupError if importing does not register it."""
+    module = import_module(module).__name__  # A child process has another name for __main__.
+    for registry in list(_registries):
+        if (task := registry.find(name)) and task.function.__module__ == module:
+            return task
+    raise LookupError(f"importing {module} did not register the task {name!r}: define it at the top level of a module")
+
+
 def first_options(options: dict[str, Any]) -> dict[str, Any]:
     """Select the queue options that must be stored with the first job, because a non-empty queue cannot change them."""
     return {name: options[name] for name in ("ordered", "partitions") if name in options}
@@ -47,6 +57,7 @@ class Registry:
         own_binding: The store that this app was configured with. `binding` is the one that it uses.
         parents: The registries that include this one.
         transactions: A web framework's transactions, which enqueues join unless they are given `tx=`.
+        hook_middleware: Middleware that integrations wrap around each call of an outcome hook.
         version: A counter that changes with every definition.
     """
 
@@ -65,6 +76,7 @@ class Registry:
         self._schedules: dict[str, ScheduleDefinition] = {}
         self._resources: list[Resource[Any]] = []
         self._middleware: list[Resource[Any]] = []
+        self.hook_middleware: list[Resource[Any]] = []
         self._hooks: dict[HookName, list[Hook]] = {}
         self._test_lock = threading.RLock()
         self._is_under_test = False

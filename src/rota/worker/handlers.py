@@ -44,6 +44,7 @@ class Handler:
         self.label = describe_function(function)
         self.is_async = is_async_function(function)
         self.executor: ExecutorKind = "asyncio" if self.is_async else "thread"
+        self.hook_middleware = registry.hook_middleware
         self.on_success = registry.hooks("on_success", task)
         self.on_retry = registry.hooks("on_retry", task)
         self.on_dead = registry.hooks("on_dead", task)
