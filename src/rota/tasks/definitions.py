@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import pkgutil
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -45,7 +44,7 @@ class TaskReference:
 
 
 class TaskDefinition(TaskReference):
-    """A task together with the function that runs it. Like a function, it is pickled by reference."""
+    """A task together with the function that runs it."""
 
     def __init__(self, function: Any, name: str | None, aliases: Iterable[str], options: TaskOptions) -> None:
         _check_function(function, name, options)
@@ -88,9 +87,6 @@ class TaskDefinition(TaskReference):
             new is old or new.__code__ is not old.__code__
             for new, old in zip(self._functions, other._functions, strict=False)
         )
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return pkgutil.resolve_name, (f"{self.function.__module__}:{self.function.__qualname__}._definition",)
 
 
 class JobHandler(NamedTuple):

@@ -190,13 +190,15 @@ import rota
 
 app = rota.App("memory://", modules=["plugin"])
 
-@app.task(processes=True)
 def describe() -> None:
     print(multiprocessing.get_start_method(), "plugin" in sys.modules)
 
+# The task need not replace its function in the module.
+task = app.task(processes=True)(describe)
+
 if __name__ == "__main__":
     multiprocessing.set_start_method("forkserver")
-    describe.enqueue()
+    task.enqueue()
     app.run(burst=True)
 """
 

@@ -23,7 +23,7 @@ from rota.client._sync.store import Store
 from rota.client.context import QueueContext
 from rota.core import forks, rules
 from rota.tasks.definitions import TaskDefinition
-from rota.tasks.registry import Registry, registry_of, running_app
+from rota.tasks.registry import Registry, import_task, registry_of, running_app
 from rota.tasks.resources import open_resources, run_on_loop
 from rota.tasks.workflows.run import Run, is_worker_stopping
 from rota.worker import django
@@ -189,7 +189,7 @@ def _load_app(setup: Setup) -> tuple[Registry, list[TaskDefinition]]:
         django.set_up()
     for module in setup.modules:
         import_module(module)
-    tasks: list[TaskDefinition] = pickle.loads(setup.tasks)
+    tasks = [import_task(module, name) for module, name in setup.tasks]
     # Several apps may include the same library of tasks.
     apps = list(dict.fromkeys(root for task in tasks for root in registry_of(task).roots()))
     for app in apps:

@@ -27,8 +27,8 @@ class LoggerConfig:
 class Setup:
     """To the child: everything that it needs before its first job."""
 
-    tasks: bytes
-    """The pickled task definitions. Loading them imports their modules, which may need Django to be set up."""
+    tasks: list[tuple[str, str]]
+    """The module and name of each task."""
     modules: list[str]
     store: Any
     uses_django: bool

@@ -227,7 +227,9 @@ class ProcessPool:
     def _spawn(self) -> ChildProcess:
         try:
             setup = Setup(
-                tasks=pickle.dumps([task for task in self._registry.tasks() if task.options.processes]),
+                tasks=[
+                    (task.function.__module__, task.name) for task in self._registry.tasks() if task.options.processes
+                ],
                 modules=self._registry.setup_modules(),
                 store=self._registry.binding.portable(),
                 uses_django=django.is_set_up(),
