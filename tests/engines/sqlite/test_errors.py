@@ -81,3 +81,21 @@ def test_a_full_database_can_still_be_drained(store: rota.Store, queue: Any) -> 
 
     assert queue.claim_one().ack()
     assert queue.stats().pending == 0
+
+
+@pytest.mark.parametrize("operation", ["purge", "redrive"])
+def test_bulk_operation_that_fails_midway_says_so(sqlite_file: Path, operation: str) -> None:
+    with rota.open(f"sqlite:///{sqlite_file}") as store:
+        queue = store.queue("mail")
+        ids = queue.enqueue_many([rota.JobSpec("job", expires=0.000001)] * 1001)
+        queue.sweep_expired()
+        with store.transaction() as tx:
+            tx.connection.execute(
+                f"CREATE TRIGGER fail BEFORE DELETE ON rota_finished_jobs WHEN old.id = {ids[-1]} "
+                "BEGIN SELECT raise(ABORT, 'injected failure'); END"
+            )
+
+        with pytest.raises(rota.OutcomeUnknown, match=f"{operation} was only partly applied"):
+            getattr(queue, operation)("dead" if operation == "purge" else ids)
+
+        assert queue.stats().dead == 1

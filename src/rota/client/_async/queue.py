@@ -17,6 +17,7 @@ from rota.client.options import DeadLetterFilter, JobSpec
 from rota.client.records import ErrorGroup, Explanation, Group, JobPage, JobRecord, QueueStats, RedriveResult, Step
 from rota.client.session import Tx
 from rota.core import rules, units, validation
+from rota.core.bulk import next_step
 from rota.core.checkpoints import NO_VALUE
 from rota.core.clock import monotonic
 from rota.core.codecs import to_text
@@ -507,7 +508,8 @@ class AsyncQueue:
             return await self._write(self._engine.purge, selection)
         deleted = 0
         for chunk in _chunks(options.job_ids(ids)):
-            deleted += await self._write(self._engine.purge, selection._replace(ids=chunk))
+            with next_step("purge", has_changes=deleted > 0):
+                deleted += await self._write(self._engine.purge, selection._replace(ids=chunk))
         return deleted
 
     # Dead letters
@@ -601,7 +603,8 @@ class AsyncQueue:
                 rows += await self._preview_redrive(chunk)
             else:
                 times = rules.redrive_times(start, pace, index * rules.CLEANUP_LIMIT, len(chunk))
-                rows += await self._write(self._engine.redrive, chunk, position, times)
+                with next_step("redrive", has_changes=bool(rows)):
+                    rows += await self._write(self._engine.redrive, chunk, position, times)
         return records.redrive_result(rows)
 
     async def _check_no_checkpoints(self, chunks: list[list[int]]) -> None:

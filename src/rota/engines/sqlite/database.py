@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from rota.core import rules
+from rota.core.bulk import next_step
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -95,7 +96,8 @@ def write_in_chunks(executor: Executor, operation: Callable[[Database, *Ts], int
     """
     total = 0
     while True:
-        count = executor.write(operation, *args)
+        with next_step("the operation", has_changes=total > 0):
+            count = executor.write(operation, *args)
         total += count
         if count < rules.CLEANUP_LIMIT:
             return total

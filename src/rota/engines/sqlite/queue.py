@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, TypeVarTuple
 
+from rota.core.bulk import next_step
 from rota.core.models import (
     BatchRow,
     CheckpointRow,
@@ -118,12 +119,13 @@ class SqliteQueue:
 
     def sweep(self) -> int:
         expired = write_in_chunks(self._executor, lambda db: admin.dead_letter_expired(db, self._handle.open(db)))
-        write_in_chunks(self._executor, lambda db: admin.prune(db, self._handle.open(db)))
-        # Stop at a page without free keys. The next sweep resumes from there.
-        while True:
-            pruned, self._key_sweep_cursor = self._write(unique_keys.prune, self._key_sweep_cursor)
-            if not pruned:
-                return expired
+        with next_step("sweep", has_changes=expired > 0):
+            write_in_chunks(self._executor, lambda db: admin.prune(db, self._handle.open(db)))
+            # Stop at a page without free keys. The next sweep resumes from there.
+            while True:
+                pruned, self._key_sweep_cursor = self._write(unique_keys.prune, self._key_sweep_cursor)
+                if not pruned:
+                    return expired
 
     def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> list[RedriveRow]:
         return self._write(admin.redrive, ids, position, times)
@@ -134,7 +136,8 @@ class SqliteQueue:
         total = 0
         cursor: int | None = 0
         while cursor is not None and cursor < max_id:
-            deleted, cursor = self._write(admin.purge, where, cursor, max_id)
+            with next_step("purge", has_changes=total > 0):
+                deleted, cursor = self._write(admin.purge, where, cursor, max_id)
             total += deleted
         return total
 

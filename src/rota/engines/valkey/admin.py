@@ -7,13 +7,14 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from rota.core import rules
+from rota.core.bulk import next_step
 from rota.core.models import JobFilter, Position, QueueOptions, RedriveRow
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
 from rota.engines.valkey.keyspace import Keyspace
 from rota.engines.valkey.limits import encode_rate
 from rota.engines.valkey.records import NEVER, decode_options, decode_text, encode_filter, without_none
-from rota.engines.valkey.replies import check_reply, next_step
+from rota.engines.valkey.replies import check_reply
 
 ExplicitOptions = dict[str, Any]
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.errors import DuplicateJob, EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown
+from rota.errors import DuplicateJob, EngineUnavailable, LeaseLost
 
 
 class QueueMissing(EngineUnavailable):
@@ -29,17 +28,3 @@ def check_reply(queue: str, reply: Sequence[Any]) -> Any:
 def lease_lost(queue: str, count: int) -> LeaseLost:
     """Return the error for a strict settlement that includes an invalid claim."""
     return LeaseLost(f"one of {count} claims on queue {queue!r} is no longer valid, so nothing was changed")
-
-
-@contextmanager
-def next_step(operation: str, *, has_changes: bool) -> Iterator[None]:
-    """Wrap one call of a multi-step operation, so that its failure does not deny what earlier steps have changed."""
-    try:
-        yield
-    except (EngineBusy, EngineUnavailable) as error:
-        if not has_changes:
-            raise
-        reason = "busy" if isinstance(error, EngineBusy) else "unavailable"
-        raise OutcomeUnknown(
-            f"{operation} was only partly applied before the store became {reason}: repeat it to apply the rest"
-        ) from error

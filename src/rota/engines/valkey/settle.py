@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal
 
+from rota.core.bulk import next_step
 from rota.core.models import Claim, Settlement
 from rota.core.tracebacks import error_cause
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
 from rota.engines.valkey.keyspace import Keyspace
 from rota.engines.valkey.records import without_none
-from rota.engines.valkey.replies import lease_lost, next_step
+from rota.engines.valkey.replies import lease_lost
 
 
 def settle(keyspace: Keyspace, queue: str, settlements: Sequence[Settlement], *, strict: bool) -> Steps[list[bool]]:
