@@ -165,3 +165,7 @@ def test_prompt_covers_only_the_jobs_it_counted(
         assert shown.finish().code == code
         assert shown.shows(b"delete 3 dead jobs")
         assert states(store) == ["dead"] * left
+
+
+def test_url_may_ask_to_create_the_store(postgres_url: str) -> None:
+    assert main(["stats", "--url", f"{postgres_url}?create=true"]) == 0

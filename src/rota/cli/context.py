@@ -51,6 +51,10 @@ class CliContext:
         """Open the store as `rota.open` does, which creates a missing SQLite file."""
         target, app_options = self.address
         check_shared(target)
+        if isinstance(target, str):
+            # The command decides whether to create or migrate the store, even if the URL has such an option.
+            for name in options:
+                target = re.sub(rf"(?<=[?&]){name}=\w*&?", "", target)
         self._store = rota.open(target, **app_options | options)
         return self._store
 

@@ -57,12 +57,15 @@ class Engine(Protocol):
     """Identifies the stored data: engines with the same ID see the same jobs."""
     durable: bool
     """Whether payloads must be encoded. If false, a transport may store the published objects themselves."""
-    notifier: Notifier
     now: Callable[[], int]
     """Reads the store's clock without I/O. For a server's clock, this is an estimate."""
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
         """Return a queue's operations, without I/O. Its first write stores the explicit `QueueOptions` in `options`."""
+
+    @property
+    def notifier(self) -> Notifier:
+        """Wakes blocked calls."""
 
     @property
     def batches(self) -> BatchEngine:

@@ -197,6 +197,7 @@ def _load_app(setup: Setup) -> tuple[Registry, list[TaskDefinition]]:
     registry = next((app for app in apps if app.setup_modules() == setup.modules), apps[0])
     running_app.set(registry)
     registry.import_modules()
+    registry.check()  # Builds the argument decoders now, so that this does not count towards the first job's timeout.
     multiprocessing.set_start_method(setup.start_method, force=True)
     return registry, tasks
 
