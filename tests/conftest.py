@@ -44,7 +44,7 @@ def pytest_configure(config: pytest.Config) -> None:
         compileall.compile_dir(Path(__file__).parents[1] / "src", quiet=2)
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.JobSpec]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Choose one of the two halves of the tests, so that a run of each does nothing twice."""
     chosen, others = [], []
     for item in items:

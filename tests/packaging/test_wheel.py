@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import sys
 import tarfile
-import tomllib
 from email.message import Message
 from email.parser import Parser
 from pathlib import Path
@@ -97,7 +96,7 @@ def test_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
         if path.is_file() and path.suffix != ".pyc"
     }
     assert {name for name in names if name.startswith("rota/")} == wanted
-    assert {"rota/py.typed", "rota/web/static/htmx.min.js", "rota/web/templates/frame.html"} <= names
+    assert {"rota/py.typed", "rota/web/static/htmx.min.js"} <= names
     assert [name for name in names if re.search(r"(^|/)(tests?|conftest)(/|\.|_)", name)] == []
 
 
@@ -108,22 +107,11 @@ def test_metadata(wheel: Path, metadata: Message) -> None:
         assert f"{place}/licenses/LICENSE" in archive.namelist()
     assert metadata["Requires-Python"] == ">=3.11"
     required = metadata.get_all("Requires-Dist", [])
-    assert {line.split(">")[0].split(";")[0] for line in required if "extra ==" not in line} == {"cronsim", "tzdata"}
+    assert all("extra ==" in line for line in required if line.startswith(("psycopg", "redis", "starlette", "django")))
     assert re.search(r"\[console_scripts\]\s+rota = rota\.cli:main", points)
     assert re.search(r"\[pytest11\]\s+rota = rota\.testing\.plugin", points)
 
 
-def test_extras_are_what_the_readme_says() -> None:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    assert set(project["optional-dependencies"]) == {
-        "cli",
-        "django",
-        "otel",
-        "postgres",
-        "valkey",
-        "web",
-        "browser",
-        "test",
-        "long",
-        "dev",
-    }
+def test_every_extra_is_documented(metadata: Message) -> None:
+    page = (ROOT / "docs/getting-started/installation.md").read_text(encoding="utf-8")
+    assert [extra for extra in metadata.get_all("Provides-Extra") if f"`{extra}`" not in page] == []

@@ -1,297 +1,331 @@
 SET check_function_bodies = false;
 CREATE SCHEMA rota;
-CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_results text[]) RETURNS boolean[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.ack_ids(p_now bigint, p_queue text, p_ids bigint[], p_worker_id text, p_strict boolean) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.ack_one(p_now bigint, p_queue text, p_id bigint, p_token bigint) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.add_claim(p_last_claims bigint[], p_rank integer, p_now bigint, p_token bigint) RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
+CREATE TYPE rota.candidate AS (
+	row_id tid,
+	priority integer,
+	group_key text,
+	group_order numeric,
+	is_last_attempt boolean
+);
+CREATE TYPE rota.enqueue_result AS (
+	ids bigint[],
+	is_duplicate boolean[],
+	taken_key text,
+	holder_id bigint
+);
+CREATE TABLE rota.groups (
+    group_key text NOT NULL COLLATE pg_catalog."C",
+    version bigint NOT NULL,
+    queue text NOT NULL COLLATE pg_catalog."C",
+    head_id bigint,
+    blocked_from numeric,
+    last_claims jsonb,
+    rate_full_at bigint,
+    sort_key numeric
+)
+WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
+CREATE TYPE rota.group_plan AS (
+	state rota.groups,
+	state_row tid,
+	demote_row tid,
+	promote_row tid,
+	promote_id bigint,
+	promote_stage text,
+	promote_key numeric
+);
+CREATE TYPE rota.job_filter AS (
+	state text,
+	"group" text,
+	name text,
+	reason text,
+	cause text,
+	since bigint,
+	until bigint,
+	error text,
+	ids bigint[],
+	batch bigint,
+	waiting text
+);
+CREATE TYPE rota.key_range AS (
+	queue text,
+	kind text,
+	low numeric,
+	high numeric
+);
+CREATE TYPE rota.lease_renewal AS (
+	id bigint,
+	token bigint,
+	extend bigint,
+	progress text
+);
+CREATE TYPE rota.new_job AS (
+	payload text,
+	visibility bigint,
+	max_attempts bigint,
+	backoff bigint,
+	keep_done bigint,
+	keep_dead bigint,
+	"group" text,
+	name text,
+	delay bigint,
+	run_at bigint,
+	priority integer,
+	expires bigint,
+	unique_key text,
+	unique_for bigint,
+	on_conflict text,
+	headers text
+);
+CREATE TYPE rota.settlement AS (
+	id bigint,
+	token bigint,
+	outcome text,
+	delay bigint,
+	error text,
+	cause text,
+	result text,
+	pause_group text,
+	wake_on text
+);
+CREATE FUNCTION rota._abandon_batches(p_now bigint, p_batches bigint[]) RETURNS void LANGUAGE plpgsql AS '';
+CREATE TABLE rota.pauses (
+    queue text NOT NULL COLLATE pg_catalog."C",
+    "group" text NOT NULL COLLATE pg_catalog."C",
+    since bigint NOT NULL,
+    until bigint,
+    reason text
+);
+CREATE FUNCTION rota._active_pause(p_now bigint, p_queue text, p_group text) RETURNS SETOF rota.pauses LANGUAGE sql STABLE AS '';
 CREATE TABLE rota.jobs (
     id bigint NOT NULL,
-    place bigint NOT NULL,
-    turn bigint NOT NULL,
     run_at bigint NOT NULL,
     enqueued_at bigint NOT NULL,
+    attempts bigint DEFAULT 0 NOT NULL,
+    releases bigint DEFAULT 0 NOT NULL,
     visibility bigint NOT NULL,
     backoff bigint NOT NULL,
     keep_done bigint NOT NULL,
-    attempts bigint DEFAULT 0 NOT NULL,
-    releases bigint DEFAULT 0 NOT NULL,
-    queue_hash integer NOT NULL,
-    rank integer NOT NULL,
     priority integer NOT NULL,
-    stage smallint NOT NULL,
-    early boolean DEFAULT false NOT NULL,
-    running boolean DEFAULT false NOT NULL,
-    group_key bigint,
-    moved bigint,
-    settled_xid xid8,
-    expires_at bigint,
+    is_sentinel boolean DEFAULT false NOT NULL,
+    is_lease_revoked boolean DEFAULT false NOT NULL,
+    has_checkpoints boolean DEFAULT false NOT NULL,
+    queue text NOT NULL COLLATE pg_catalog."C",
+    stage text NOT NULL COLLATE pg_catalog."C",
+    sort_key numeric NOT NULL,
+    group_key text COLLATE pg_catalog."C",
+    "group" text COLLATE pg_catalog."C",
+    worker_id text COLLATE pg_catalog."C",
     token bigint,
     claimed_at bigint,
     claim_expires_at bigint,
-    due_at bigint,
-    keep_dead bigint,
-    key_until bigint,
-    max_attempts bigint,
-    batch bigint,
-    is_witness boolean,
-    queue text NOT NULL COLLATE pg_catalog."C",
-    "group" text COLLATE pg_catalog."C",
-    worker_id text COLLATE pg_catalog."C",
-    name text COLLATE pg_catalog."C",
-    key text COLLATE pg_catalog."C",
-    last_claims bigint[],
-    low bigint[],
-    headers text,
-    payload text NOT NULL,
-    last_error text,
-    failures text,
-    progress text,
-    cause text
-)
-WITH (fillfactor='50', autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0', autovacuum_analyze_scale_factor='0.2');
-CREATE FUNCTION rota.add_failure(j rota.jobs, p_now bigint, p_error text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS '';
-CREATE FUNCTION rota.bury(p_now bigint, p_queue text, p_ids bigint[], p_reasons text[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.bury_expired(p_now bigint, p_queue text, p_limit bigint) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.callback_if_ended(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.causes(p_queue text, p_group text) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_visibility bigint, p_min_priority bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.claimed_jobs(p_queue text) RETURNS SETOF bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.clean(p_now bigint, p_queue text, p_ids bigint[], p_bury boolean) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
-CREATE FUNCTION rota.count_ready(p_now bigint, p_queue text, p_limit bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.count_room(p_now bigint, p_keys text[], p_n bigint, OUT o_n bigint, OUT o_now bigint) RETURNS record LANGUAGE plpgsql AS '';
-CREATE TABLE rota.limits (
-    full_at bigint NOT NULL,
-    gap bigint,
-    burst bigint,
-    max_running integer,
-    key text NOT NULL COLLATE pg_catalog."C",
-    rate text,
-    hashes integer[],
-    ids bigint[],
-    tokens bigint[]
-)
-WITH (fillfactor='10');
-CREATE FUNCTION rota.count_starts(l rota.limits, p_now bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.define_limit(p_now bigint, p_key text, p_max_running bigint, p_rate text, p_gap bigint, p_burst bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE TABLE rota.ended_jobs (
-    id bigint NOT NULL,
-    run_at bigint NOT NULL,
-    enqueued_at bigint NOT NULL,
     expires_at bigint,
-    finished_at bigint NOT NULL,
-    kept_until bigint,
-    visibility bigint NOT NULL,
-    backoff bigint NOT NULL,
-    keep_done bigint NOT NULL,
-    keep_dead bigint,
-    key_until bigint,
     max_attempts bigint,
-    attempts bigint NOT NULL,
-    releases bigint NOT NULL,
+    keep_dead bigint,
     batch bigint,
-    queue_hash integer NOT NULL,
-    priority integer NOT NULL,
-    queue text NOT NULL COLLATE pg_catalog."C",
-    state text NOT NULL COLLATE pg_catalog."C",
-    "group" text COLLATE pg_catalog."C",
+    unique_key text COLLATE pg_catalog."C",
+    key_until bigint,
     name text COLLATE pg_catalog."C",
-    key text COLLATE pg_catalog."C",
     headers text,
     payload text NOT NULL,
     last_error text,
+    cause text COLLATE pg_catalog."C",
     failures text,
-    progress text,
-    result text,
-    reason text,
-    cause text COLLATE pg_catalog."C"
+    progress text
 )
-WITH (autovacuum_vacuum_scale_factor='0.05', autovacuum_vacuum_cost_delay='0');
-CREATE FUNCTION rota.died_of(e rota.ended_jobs, p_queue text, p_group text, p_cause text, p_since bigint, p_until bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.due_at(p_stage integer, p_run_at bigint, p_expires_at bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.end_jobs(p_now bigint, p_queue text, p_ids bigint[], p_state text, p_reasons text[], p_results text[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_payload text, p_visibility bigint, p_max_attempts bigint, p_backoff bigint, p_keep_done bigint, p_keep_dead bigint, p_group text, p_name text, p_delay bigint, p_run_at bigint, p_priority bigint, p_expires bigint, p_key text, p_unique_for bigint, p_headers text) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_unique_fors bigint[], p_on_conflict text[], p_name text, p_waits_for text, p_callback_queue text, p_callback text) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE TABLE rota.batches (
-    id bigint NOT NULL,
-    enqueued_at bigint NOT NULL,
-    finished_at bigint,
-    total bigint NOT NULL,
-    callback_id bigint,
+WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
+CREATE FUNCTION rota._add_failure(j rota.jobs, p_now bigint, p_error text) RETURNS text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._advisory_key(p_purpose text, p_queue text) RETURNS bigint LANGUAGE sql STABLE AS '';
+CREATE SEQUENCE rota.version_sequence
+    START WITH 1
+    INCREMENT BY 1
+    NO MINVALUE
+    NO MAXVALUE
+    CACHE 1;
+CREATE TABLE rota.dirty_groups (
     queue text NOT NULL COLLATE pg_catalog."C",
-    name text COLLATE pg_catalog."C",
-    waits_for text NOT NULL COLLATE pg_catalog."C",
-    callback_queue text NOT NULL COLLATE pg_catalog."C",
-    callback text
-);
-CREATE FUNCTION rota.enqueue_callback(p_now bigint, p_batch rota.batches) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue_many(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_short boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue_with_keys(p_now bigint, p_queue text, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_unique_fors bigint[], p_on_conflict text[], OUT o_ids bigint[], OUT o_holder bigint, OUT o_key text) RETURNS record LANGUAGE plpgsql AS '';
-CREATE TABLE rota.fronts (
-    queue text NOT NULL COLLATE pg_catalog."C",
-    moved_at bigint NOT NULL,
-    moved_number bigint NOT NULL,
-    read_all_after bigint NOT NULL,
-    due_from bigint NOT NULL,
-    notices_from bigint NOT NULL,
-    ahead_from bigint NOT NULL,
-    ranks integer[] NOT NULL,
-    places bigint[] NOT NULL,
-    turns bigint[] NOT NULL,
-    horizon_at bigint NOT NULL,
-    horizon_number bigint NOT NULL,
-    horizon_xid xid8
+    group_key text NOT NULL COLLATE pg_catalog."C",
+    sort_key numeric DEFAULT nextval('rota.version_sequence'::regclass) NOT NULL,
+    blocked_from numeric,
+    invalidates_head boolean DEFAULT false NOT NULL,
+    was_empty boolean DEFAULT false NOT NULL,
+    last_claims jsonb,
+    claimed_at bigint
 )
-WITH (fillfactor='50');
-CREATE FUNCTION rota.enter_deadlines(p_now bigint, p_front rota.fronts, p_transport boolean) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT read_at bigint, OUT options text, OUT queue_since bigint, OUT queue_until bigint, OUT queue_reason text, OUT group_since bigint, OUT group_until bigint, OUT group_reason text, OUT next_id bigint, OUT running_ids bigint[], OUT group_starts_at bigint) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.failures(p_queue text, p_group text, p_name text, p_reason text, p_cause text, p_since bigint, p_until bigint, p_error text, p_first_minute bigint, p_limit bigint) RETURNS TABLE(cause text, jobs bigint, capped boolean, first_at bigint, last_at bigint, example bigint, last_error text, minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.fill_line(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE TABLE rota.notices (
-    id bigint NOT NULL,
-    queue_hash integer NOT NULL,
-    queue text NOT NULL COLLATE pg_catalog."C",
-    "group" text COLLATE pg_catalog."C",
-    low bigint[],
-    last_claims bigint[],
-    groups text[] COLLATE pg_catalog."C",
-    ids bigint[]
-)
-WITH (toast_tuple_target='8160', autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
-ALTER TABLE ONLY rota.notices REPLICA IDENTITY FULL;
+WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
 CREATE TABLE rota.queues (
     name text NOT NULL COLLATE pg_catalog."C",
     options text NOT NULL,
     ordered boolean NOT NULL,
     transport boolean NOT NULL,
-    pause_dead boolean NOT NULL,
+    pause_on_dead boolean NOT NULL,
     max_running_per_group integer,
-    limits text[] COLLATE pg_catalog."C",
-    group_gap bigint,
-    group_burst bigint
+    group_rate_interval bigint,
+    group_rate_burst bigint,
+    limit_keys text[] COLLATE pg_catalog."C"
 );
-CREATE FUNCTION rota.fill_place(p_now bigint, p_options rota.queues, p_ahead_from bigint, p_notice rota.notices) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.fill_places(p_now bigint, p_options rota.queues, p_front rota.fronts) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.first_ahead(p_front rota.fronts, p_number bigint) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.first_of_group(p_queue text, p_group text, p_limit bigint) RETURNS SETOF rota.jobs LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.first_stage(p_now bigint, p_sorted_at bigint, p_ordered boolean, p_group text, p_run_at bigint, p_expires_at bigint) RETURNS smallint LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.follow_clock(p_now bigint, p_options rota.queues) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.follow_limits(p_now bigint, p_queue text) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.foresee(p_now bigint, p_queue text, p_ids bigint[]) RETURNS TABLE(id bigint, old_id bigint, "group" text, group_paused boolean, key text, key_taken boolean) LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.forget(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.forget_ended(p_now bigint, p_queue text, p_limit bigint) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.forget_keys(p_now bigint, p_queue text, p_until bigint, p_key text, p_limit bigint, OUT o_until bigint, OUT o_key text) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.free_claims(p_now bigint, l rota.limits) RETURNS rota.limits LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.free_groups(p_queue text, p_ordered boolean, p_groups text[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.full_at(p_full_at bigint, p_gap bigint, p_burst bigint, p_now bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.give_place(p_now bigint, p_transport boolean, p_horizon bigint, p_queue text, p_group text, p_low bigint[], p_last_claims bigint[]) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.give_places(p_now bigint, p_transport boolean, p_horizon bigint, p_free rota.notices[], p_locked boolean) RETURNS rota.notices[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.group_key(p_queue text, p_group text) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.group_names(p_queue text, p_from bigint, p_limit bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.group_priority(p_queue text, p_group text) RETURNS integer LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.group_start(p_now bigint, p_options rota.queues, p_group text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.has_many_groups(p_queue text, p_count bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.has_priorities(p_queue text, p_new boolean) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_extends bigint[], p_progress text[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.hold_back(p_now bigint, p_options rota.queues, p_rows tid[]) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.horizon(p_queue text, p_transport boolean) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.is_in_group(j rota.jobs, p_queue text, p_group text) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.is_ordered(p_queue text) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.is_paused(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.is_spent(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.is_valid(j rota.jobs, p_now bigint, p_transport boolean) RETURNS boolean LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.jobs_of_group(p_queue text, p_group text, p_limit bigint) RETURNS SETOF bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.jobs_to_move(p_hash bigint, p_after bigint, p_above bigint, p_last bigint, p_limit bigint) RETURNS TABLE(queue_hash integer, id bigint) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.keeps_dead(p_batch bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.last_claim(p_last_claims bigint[], p_rank integer) RETURNS bigint[] LANGUAGE plpgsql IMMUTABLE AS '';
-CREATE FUNCTION rota.last_number(OUT o_number bigint, OUT o_xid text) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.left_by(p_ended bigint, j rota.jobs) RETURNS rota.notices LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.limit_rows(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_count bigint, p_paused boolean) RETURNS TABLE(name text, jobs bigint, running bigint, priority bigint, oldest_at bigint, last_claimed_at bigint, since bigint, until bigint, reason text, max_running_per_group integer, rate_per_group text, starts_at bigint) LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.lock_first(p_front rota.fronts, p_n bigint, p_min_priority bigint, p_new boolean, p_early boolean, OUT o_rows tid[], OUT o_ids bigint[], OUT o_ranks integer[], OUT o_grouped boolean) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.lock_heads(p_front rota.fronts, p_n bigint, p_min_priority bigint, p_transport boolean, OUT o_rows tid[], OUT o_ids bigint[], OUT o_entries tid[]) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.lock_jobs(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.lock_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.lock_of(p_queue text) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.lock_range(p_queue text, p_early boolean, p_from bigint[], p_to bigint[], p_n bigint, OUT o_rows tid[], OUT o_ids bigint[], OUT o_ranks integer[], OUT o_grouped boolean) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.look_at_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.lower_start(p_queue text, p_group text, p_id bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.lowest() RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.matches(e rota.ended_jobs, p_name text, p_reason text, p_error text) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.move_fronts_on(p_now bigint, p_front rota.fronts, p_transport boolean, p_more boolean) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.move_in(p_now bigint, p_kind text, p_records json, p_ended json, p_before text, p_note text) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.move_in_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.move_in_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.newest_claim(p_queue text, p_group text) RETURNS bigint LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_ready boolean, OUT o_group_starts_at bigint, OUT o_starts_at bigint, OUT o_ends_count boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.next_group(p_queue text, p_key bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.no_front(p_queue text) RETURNS rota.fronts LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.note_caller() RETURNS void LANGUAGE sql AS '';
-CREATE FUNCTION rota.note_move(p_note text) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.note_starts(p_now bigint, p_options rota.queues, p_rows tid[], p_tokens bigint[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.oldest_ready(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.overview(p_now bigint, p_limit bigint) RETURNS TABLE(name text, ready bigint, running bigint, oldest_ready_at bigint, has_dead boolean, has_paused_groups boolean, since bigint, until bigint, reason text) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.pass_on(p_now bigint, p_free rota.notices[]) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.pass_places(p_now bigint, p_transport boolean, p_horizon bigint, p_free rota.notices[]) RETURNS rota.notices[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.with_claim(p_transport boolean, p_before bigint[], p_last bigint[]) RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
-CREATE TABLE rota.heads (
-    group_key bigint NOT NULL,
-    id bigint NOT NULL,
-    low bigint NOT NULL,
-    place bigint NOT NULL,
-    turn bigint NOT NULL,
-    rank integer NOT NULL,
-    queue text NOT NULL COLLATE pg_catalog."C",
-    "group" text NOT NULL COLLATE pg_catalog."C",
-    last_claims bigint[]
+CREATE FUNCTION rota._apply_changes(p_options rota.queues, p_state rota.groups, p_changes rota.dirty_groups[]) RETURNS rota.groups LANGUAGE plpgsql IMMUTABLE AS '';
+CREATE TABLE rota.limits (
+    key text NOT NULL COLLATE pg_catalog."C",
+    max_running integer,
+    rate text,
+    rate_interval bigint,
+    rate_burst bigint,
+    rate_full_at bigint DEFAULT 0 NOT NULL,
+    queues text[] DEFAULT '{}'::text[] NOT NULL
 )
-WITH (fillfactor='50', autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
-ALTER TABLE ONLY rota.heads REPLICA IDENTITY FULL;
-CREATE VIEW rota.kept_jobs AS
- SELECT ended_jobs.queue_hash,
-    ended_jobs.queue,
-    ended_jobs.id,
-    ended_jobs.state,
-    ended_jobs."group",
-    ended_jobs.name,
-    ended_jobs.payload,
-    ended_jobs.headers,
-    ended_jobs.priority,
-    ended_jobs.attempts,
-    ended_jobs.max_attempts,
-    ended_jobs.releases,
-    ended_jobs.run_at,
-    ended_jobs.enqueued_at,
-    ended_jobs.expires_at,
+WITH (fillfactor='10');
+CREATE FUNCTION rota._available_starts(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._await_group_lock(p_queue text) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._can_settle(j rota.jobs, p_now bigint, p_options rota.queues) RETURNS boolean LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._cancel_callback(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._candidate_ids(p_now bigint, p_queue text, f rota.job_filter) RETURNS bigint[] LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._cap_group_waits(p_now bigint, p_options rota.queues) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._causes(p_queue text, f rota.job_filter) RETURNS SETOF text LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._check_batch(p_now bigint, p_batch bigint, p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._choose_jobs(p_now bigint, p_options rota.queues, p_n bigint, p_required bigint, p_min_priority bigint, OUT o_rows tid[], OUT o_has_successors boolean) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._close_gaps(p_keys nummultirange) RETURNS SETOF numrange LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._compact_ranges(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._compact_ranges_after_delete(p_queue text, p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._compact_ranges_if_needed(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._consume_rates(p_now bigint, p_keys text[], p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._count_leases(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._count_ready(p_now bigint, p_queue text, OUT o_ready bigint, OUT o_oldest_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._count_retrying(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._current_group_state(p_options rota.queues, p_group_key text) RETURNS rota.groups LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE TABLE rota.finished_jobs (
+    id bigint NOT NULL,
+    run_at bigint NOT NULL,
+    enqueued_at bigint NOT NULL,
+    finished_at bigint NOT NULL,
+    attempts bigint NOT NULL,
+    releases bigint NOT NULL,
+    visibility bigint NOT NULL,
+    backoff bigint NOT NULL,
+    keep_done bigint NOT NULL,
+    priority integer NOT NULL,
+    has_checkpoints boolean DEFAULT false NOT NULL,
+    queue text NOT NULL COLLATE pg_catalog."C",
+    state text NOT NULL COLLATE pg_catalog."C",
+    sort_key numeric,
+    "group" text COLLATE pg_catalog."C",
+    expires_at bigint,
+    max_attempts bigint,
+    keep_dead bigint,
+    batch bigint,
+    unique_key text COLLATE pg_catalog."C",
+    key_until bigint,
+    name text COLLATE pg_catalog."C",
+    headers text,
+    payload text NOT NULL,
+    last_error text,
+    cause text COLLATE pg_catalog."C",
+    failures text,
+    progress text,
+    result text,
+    reason text
+)
+WITH (autovacuum_vacuum_scale_factor='0.05', autovacuum_vacuum_cost_delay='0');
+CREATE FUNCTION rota._died_of(j rota.finished_jobs, p_queue text, p_cause text, f rota.job_filter) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._dirty_chunk(p_queue text) RETURNS TABLE(row_id tid, group_key text) LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._due_key(p_now bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE TABLE rota.batches (
+    id bigint NOT NULL,
+    name text COLLATE pg_catalog."C",
+    queue text NOT NULL COLLATE pg_catalog."C",
+    "when" text NOT NULL,
+    enqueued_at bigint NOT NULL,
+    finished_at bigint,
+    total bigint NOT NULL,
+    callback_queue text NOT NULL COLLATE pg_catalog."C",
+    callback_id bigint,
+    callback text
+);
+CREATE FUNCTION rota._enqueue_callback(p_now bigint, p_batch rota.batches) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._execute_plans(p_options rota.queues, p_plans rota.group_plan[]) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._fail_jobs(p_now bigint, p_queue text, p_ids bigint[], p_reasons text[], p_in_transaction boolean DEFAULT false) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._finish_jobs(p_now bigint, p_queue text, p_ids bigint[], p_state text, p_details text[], p_in_transaction boolean DEFAULT false) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._first_key(r rota.key_range) RETURNS numeric LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._group_jobs(p_group_key text, p_stage text, p_from numeric DEFAULT '-Infinity'::numeric) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._group_key(p_queue text, p_group text) RETURNS text LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_keys_end(p_queue text) RETURNS text LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_members(p_group_key text, p_limit_per_stage bigint) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._group_name(p_group_key text) RETURNS text LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_order(j rota.jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_priority(p_group_key text, p_from numeric DEFAULT NULL::numeric) RETURNS integer LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._group_starts_at(p_now bigint, p_options rota.queues, p_state rota.groups) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_state(p_group_key text) RETURNS SETOF rota.groups LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._head_order(j rota.jobs, p_transport boolean, p_last_claims jsonb) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._head_position(p_now bigint, p_options rota.queues, p_state rota.groups, j rota.jobs, OUT o_stage text, OUT o_key numeric) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._in_expiring_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._in_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._insert_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._insert_redriven(p_now bigint, p_options rota.queues, f rota.finished_jobs) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._insert_unique_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._invalidate_head(p_queue text, p_group text) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._is_exhausted(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._is_expired(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._is_last_attempt(j rota.jobs) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._is_leased(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._is_read_committed() RETURNS boolean LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._job(p_queue text, p_id bigint) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._job_row(p_queue text, p_id bigint) RETURNS TABLE(row_id tid) LANGUAGE sql STABLE AS '';
+CREATE TABLE rota.unique_keys (
+    queue text NOT NULL COLLATE pg_catalog."C",
+    unique_key text NOT NULL COLLATE pg_catalog."C",
+    job_id bigint,
+    until bigint DEFAULT 0 NOT NULL
+);
+CREATE FUNCTION rota._key_has_job(k rota.unique_keys) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._key_holder(p_now bigint, k rota.unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._key_time(p_key numeric) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._lease_key(p_deadline bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._limits(p_keys text[]) RETURNS SETOF rota.limits LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._listing_query(p_view text, p_queue text, p_ids bigint[], p_condition text, p_after bigint, p_descending boolean) RETURNS text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._lock_expiring(p_now bigint, p_ranges rota.key_range[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._lock_jobs(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._lock_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._lock_ready(p_now bigint, p_options rota.queues, p_n bigint, p_min_priority bigint) RETURNS SETOF rota.candidate LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._lock_resumable_job(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._lock_successors(p_now bigint, p_heads rota.candidate[], p_n bigint) RETURNS SETOF rota.candidate LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._mark_checkpointed(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS '';
+CREATE VIEW rota.finished_job_rows AS
+ SELECT finished_jobs.queue,
+    finished_jobs.id,
+    finished_jobs.state,
+    finished_jobs."group",
+    finished_jobs.name,
+    finished_jobs.payload,
+    finished_jobs.headers,
+    finished_jobs.priority,
+    finished_jobs.attempts,
+    finished_jobs.max_attempts,
+    finished_jobs.releases,
+    finished_jobs.run_at,
+    finished_jobs.enqueued_at,
+    finished_jobs.expires_at,
+    finished_jobs.visibility,
+    finished_jobs.backoff,
+    finished_jobs.keep_done,
+    finished_jobs.keep_dead,
+    finished_jobs.unique_key,
+    finished_jobs.key_until,
+    finished_jobs.batch,
+    finished_jobs.last_error,
+    finished_jobs.failures,
+    finished_jobs.progress,
     (NULL::text COLLATE "C") AS worker_id,
+    NULL::bigint AS token,
     NULL::bigint AS claimed_at,
     NULL::bigint AS claim_expires_at,
-    ended_jobs.visibility,
-    ended_jobs.backoff,
-    ended_jobs.keep_done,
-    ended_jobs.keep_dead,
-    ended_jobs.key,
-    ended_jobs.batch,
-    ended_jobs.last_error,
-    ended_jobs.failures,
-    ended_jobs.progress,
-    ended_jobs.result,
-    ended_jobs.reason,
-    ended_jobs.cause,
-    ended_jobs.finished_at,
-    ended_jobs.key_until,
-    NULL::bigint AS parked_until,
-    NULL::bigint[] AS last_claims
-   FROM rota.ended_jobs;
-CREATE VIEW rota.live_jobs AS
- SELECT jobs.queue_hash,
-    jobs.queue,
+    finished_jobs.result,
+    finished_jobs.reason,
+    finished_jobs.cause,
+    finished_jobs.finished_at
+   FROM rota.finished_jobs;
+CREATE VIEW rota.live_job_rows AS
+ SELECT jobs.queue,
     jobs.id,
     (
         CASE
@@ -309,7 +343,21 @@ CREATE VIEW rota.live_jobs AS
     jobs.run_at,
     jobs.enqueued_at,
     jobs.expires_at,
+    jobs.visibility,
+    jobs.backoff,
+    jobs.keep_done,
+    jobs.keep_dead,
+    jobs.unique_key,
+    jobs.key_until,
+    jobs.batch,
+    jobs.last_error,
+    jobs.failures,
+    jobs.progress,
     jobs.worker_id,
+        CASE
+            WHEN (jobs.worker_id IS NOT NULL) THEN jobs.token
+            ELSE NULL::bigint
+        END AS token,
         CASE
             WHEN (jobs.worker_id IS NOT NULL) THEN jobs.claimed_at
             ELSE NULL::bigint
@@ -318,121 +366,250 @@ CREATE VIEW rota.live_jobs AS
             WHEN (jobs.worker_id IS NOT NULL) THEN jobs.claim_expires_at
             ELSE NULL::bigint
         END AS claim_expires_at,
-    jobs.visibility,
-    jobs.backoff,
-    jobs.keep_done,
-    jobs.keep_dead,
-    jobs.key,
-    jobs.batch,
-    jobs.last_error,
-    jobs.failures,
-    jobs.progress,
     NULL::text AS result,
     NULL::text AS reason,
     (NULL::text COLLATE "C") AS cause,
-    NULL::bigint AS finished_at,
-    jobs.key_until,
-        CASE
-            WHEN (jobs.running AND (jobs.worker_id IS NULL)) THEN jobs.claim_expires_at
-            ELSE NULL::bigint
-        END AS parked_until,
-        CASE
-            WHEN (jobs.stage >= 4) THEN jobs.last_claims
-            ELSE ( SELECT rota.with_claim(q.transport, h.last_claims,
-                    CASE
-                        WHEN jobs.running THEN ARRAY[jobs.token, jobs.claimed_at, (jobs.priority)::bigint]
-                        ELSE NULL::bigint[]
-                    END) AS with_claim
-               FROM (rota.heads h
-                 JOIN rota.queues q ON ((q.name = h.queue)))
-              WHERE ((h.group_key = jobs.group_key) AND (h.id = jobs.id)))
-        END AS last_claims
+    NULL::bigint AS finished_at
    FROM rota.jobs;
 CREATE VIEW rota.all_jobs AS
- SELECT live_jobs.queue_hash,
-    live_jobs.queue,
-    live_jobs.id,
-    live_jobs.state,
-    live_jobs."group",
-    live_jobs.name,
-    live_jobs.payload,
-    live_jobs.headers,
-    live_jobs.priority,
-    live_jobs.attempts,
-    live_jobs.max_attempts,
-    live_jobs.releases,
-    live_jobs.run_at,
-    live_jobs.enqueued_at,
-    live_jobs.expires_at,
-    live_jobs.worker_id,
-    live_jobs.claimed_at,
-    live_jobs.claim_expires_at,
-    live_jobs.visibility,
-    live_jobs.backoff,
-    live_jobs.keep_done,
-    live_jobs.keep_dead,
-    live_jobs.key,
-    live_jobs.batch,
-    live_jobs.last_error,
-    live_jobs.failures,
-    live_jobs.progress,
-    live_jobs.result,
-    live_jobs.reason,
-    live_jobs.cause,
-    live_jobs.finished_at,
-    live_jobs.key_until,
-    live_jobs.parked_until,
-    live_jobs.last_claims
-   FROM rota.live_jobs
+ SELECT live_job_rows.queue,
+    live_job_rows.id,
+    live_job_rows.state,
+    live_job_rows."group",
+    live_job_rows.name,
+    live_job_rows.payload,
+    live_job_rows.headers,
+    live_job_rows.priority,
+    live_job_rows.attempts,
+    live_job_rows.max_attempts,
+    live_job_rows.releases,
+    live_job_rows.run_at,
+    live_job_rows.enqueued_at,
+    live_job_rows.expires_at,
+    live_job_rows.visibility,
+    live_job_rows.backoff,
+    live_job_rows.keep_done,
+    live_job_rows.keep_dead,
+    live_job_rows.unique_key,
+    live_job_rows.key_until,
+    live_job_rows.batch,
+    live_job_rows.last_error,
+    live_job_rows.failures,
+    live_job_rows.progress,
+    live_job_rows.worker_id,
+    live_job_rows.token,
+    live_job_rows.claimed_at,
+    live_job_rows.claim_expires_at,
+    live_job_rows.result,
+    live_job_rows.reason,
+    live_job_rows.cause,
+    live_job_rows.finished_at
+   FROM rota.live_job_rows
 UNION ALL
- SELECT kept_jobs.queue_hash,
-    kept_jobs.queue,
-    kept_jobs.id,
-    kept_jobs.state,
-    kept_jobs."group",
-    kept_jobs.name,
-    kept_jobs.payload,
-    kept_jobs.headers,
-    kept_jobs.priority,
-    kept_jobs.attempts,
-    kept_jobs.max_attempts,
-    kept_jobs.releases,
-    kept_jobs.run_at,
-    kept_jobs.enqueued_at,
-    kept_jobs.expires_at,
-    kept_jobs.worker_id,
-    kept_jobs.claimed_at,
-    kept_jobs.claim_expires_at,
-    kept_jobs.visibility,
-    kept_jobs.backoff,
-    kept_jobs.keep_done,
-    kept_jobs.keep_dead,
-    kept_jobs.key,
-    kept_jobs.batch,
-    kept_jobs.last_error,
-    kept_jobs.failures,
-    kept_jobs.progress,
-    kept_jobs.result,
-    kept_jobs.reason,
-    kept_jobs.cause,
-    kept_jobs.finished_at,
-    kept_jobs.key_until,
-    kept_jobs.parked_until,
-    kept_jobs.last_claims
-   FROM rota.kept_jobs;
-CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.place_of_limit(p_key text) RETURNS tid LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.place_strays(p_front rota.fronts) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.places_of(p_queue text, p_ids bigint[]) RETURNS rota.notices[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.protect_counter() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
-CREATE FUNCTION rota.put_back(p_now bigint, p_queue text, p_ids bigint[], p_run_ats bigint[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.queue_names() RETURNS SETOF text LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.queue_options(p_queue text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.ranks(p_front rota.fronts) RETURNS integer[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_tail boolean, p_times bigint[]) RETURNS TABLE(id bigint, old_id bigint, "group" text, group_paused boolean, key text, key_taken boolean) LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.remove_jobs(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.renew_notices(p_notices rota.notices[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.replace_job(p_now bigint, p_queue text, p_id bigint, p_payload text, p_delay bigint, p_run_at bigint) RETURNS boolean LANGUAGE plpgsql AS '';
+ SELECT finished_job_rows.queue,
+    finished_job_rows.id,
+    finished_job_rows.state,
+    finished_job_rows."group",
+    finished_job_rows.name,
+    finished_job_rows.payload,
+    finished_job_rows.headers,
+    finished_job_rows.priority,
+    finished_job_rows.attempts,
+    finished_job_rows.max_attempts,
+    finished_job_rows.releases,
+    finished_job_rows.run_at,
+    finished_job_rows.enqueued_at,
+    finished_job_rows.expires_at,
+    finished_job_rows.visibility,
+    finished_job_rows.backoff,
+    finished_job_rows.keep_done,
+    finished_job_rows.keep_dead,
+    finished_job_rows.unique_key,
+    finished_job_rows.key_until,
+    finished_job_rows.batch,
+    finished_job_rows.last_error,
+    finished_job_rows.failures,
+    finished_job_rows.progress,
+    finished_job_rows.worker_id,
+    finished_job_rows.token,
+    finished_job_rows.claimed_at,
+    finished_job_rows.claim_expires_at,
+    finished_job_rows.result,
+    finished_job_rows.reason,
+    finished_job_rows.cause,
+    finished_job_rows.finished_at
+   FROM rota.finished_job_rows;
+CREATE FUNCTION rota._matches(j rota.all_jobs, f rota.job_filter, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._matches_details(j rota.finished_jobs, f rota.job_filter) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._merge_histograms(p_left jsonb, p_right jsonb) RETURNS jsonb LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._metric_intervals(p_now bigint) RETURNS TABLE(resolution text, at bigint, keep_from bigint) LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._next_dirty_group_start(p_now bigint, p_options rota.queues) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._next_timer(p_queue text, p_since bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint, p_only_extend boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._plan_group(p_now bigint, p_options rota.queues, p_group_key text, p_changes rota.dirty_groups[], p_ranges rota.key_range[]) RETURNS rota.group_plan LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._prepare_claim(p_now bigint, p_options rota.queues, OUT o_status text, OUT o_dead_ids bigint[]) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._priority_end(p_priority bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._processing_ids(p_queue text) RETURNS TABLE(id bigint) LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._put_checkpoint(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._queue_options(p_queue text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
+CREATE TABLE rota.scan_cursors (
+    queue text NOT NULL COLLATE pg_catalog."C",
+    version bigint DEFAULT nextval('rota.version_sequence'::regclass) NOT NULL,
+    next_xid xid8 NOT NULL,
+    open_xids xid8[] NOT NULL,
+    range_count bigint NOT NULL
+)
+WITH (autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
+CREATE FUNCTION rota._range_rows(p_cursor rota.scan_cursors) RETURNS TABLE(row_id tid, kind text, low numeric, high numeric, new_entries bigint) LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._ranges(p_queue text, VARIADIC p_kinds text[]) RETURNS SETOF rota.key_range LANGUAGE plpgsql STABLE ROWS 4 AS '';
+CREATE FUNCTION rota._rate_full_at(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._release_dead_members(p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._replace_job(p_now bigint, p_queue text, p_id bigint, p_job rota.new_job) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._requeue(p_now bigint, p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._reserve_capacity(p_now bigint, p_keys text[], p_n bigint) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._retains_dead_members(p_batch bigint) RETURNS boolean LANGUAGE plpgsql STABLE STRICT AS '';
+CREATE FUNCTION rota._run_timers(p_now bigint, p_queue text, p_ranges rota.key_range[], OUT o_dead_ids bigint[], OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._scan_cursor(p_queue text) RETURNS rota.scan_cursors LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._scan_jobs(p_queue text, p_stages text[], p_max_key numeric DEFAULT 'Infinity'::numeric) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._settle(p_now bigint, p_queue text, p_settlements rota.settlement[], p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._settle_unsuccessful(p_now bigint, p_options rota.queues, p_settlements rota.settlement[], p_in_transaction boolean) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._start_wait(p_now bigint, p_queue text, s rota.settlement) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._timed_stages() RETURNS text[] LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._try_fail_exhausted(p_now bigint, p_queue text, p_ids bigint[]) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._try_group_lock(p_queue text) RETURNS boolean LANGUAGE sql AS '';
+CREATE FUNCTION rota._try_lock_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._waiting_key(p_stage text, p_ordered boolean, p_priority integer, p_run_at bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._waiting_stage(p_now bigint, p_ordered boolean, p_group text, p_run_at bigint, p_enqueued_at bigint, p_expires_at bigint) RETURNS text LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[]) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
+CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.forget(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.get_job(p_queue text, p_id bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.limit_usage(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE TABLE rota.checkpoints (
+    job_id bigint NOT NULL,
+    at bigint NOT NULL,
+    queue text NOT NULL COLLATE pg_catalog."C",
+    name text NOT NULL COLLATE pg_catalog."C",
+    value text NOT NULL
+);
+CREATE FUNCTION rota.list_checkpoints(p_queue text, p_ids bigint[], p_prefix text) RETURNS SETOF rota.checkpoints LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_only_paused boolean) RETURNS TABLE(o_name text, o_jobs bigint, o_running bigint, o_priority integer, o_oldest_at bigint, o_last_claimed_at bigint, o_pause text, o_starts_at bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.list_jobs(p_now bigint, p_queue text, p_filter json, p_limit bigint, p_after bigint, p_descending boolean) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.load_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.load_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.load_rates(p_rates json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.maintain_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_running_limit boolean) RETURNS record LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.overview(p_now bigint) RETURNS TABLE(o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean, o_pause text, o_retrying bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[] LANGUAGE plpgsql SECURITY DEFINER, 'pg_temp' AS '';
+CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue text, o_now bigint, o_due_at bigint, o_has_running_limit boolean) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER, 'pg_temp' AS '';
+CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[]) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE TABLE rota.ready_samples (
+    resolution text NOT NULL COLLATE pg_catalog."C",
+    at bigint NOT NULL,
+    queue text NOT NULL COLLATE pg_catalog."C",
+    ready bigint NOT NULL
+);
+CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues json, p_metrics json) RETURNS SETOF rota.ready_samples LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota.stats(p_now bigint, p_queue text, OUT o_now bigint, OUT o_counts bigint[], OUT o_ready bigint, OUT o_oldest_at bigint, OUT o_retrying bigint, OUT o_due_at bigint, OUT o_pause text) RETURNS record LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.store_options(p_now bigint, p_expected text, p_options json, p_own_limit json, p_requires_empty boolean) RETURNS text LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.sweep(p_now bigint, p_queue text, OUT o_expired bigint, OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.sweep_keys(p_now bigint, p_queue text, INOUT p_until bigint, INOUT p_key text) RETURNS record LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.watch_job(p_queue text, p_id bigint, p_channel text) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE TABLE rota.audit_log (
+    id bigint NOT NULL,
+    at bigint NOT NULL,
+    who text NOT NULL,
+    command text NOT NULL,
+    queue text COLLATE pg_catalog."C",
+    outcome text,
+    ids text NOT NULL
+);
+ALTER TABLE rota.audit_log ALTER COLUMN id ADD GENERATED ALWAYS AS IDENTITY (
+    SEQUENCE NAME rota.audit_log_id_seq
+    START WITH 1
+    INCREMENT BY 1
+    NO MINVALUE
+    NO MAXVALUE
+    CACHE 1
+);
+CREATE TABLE rota.batch_checks (
+    batch bigint NOT NULL
+);
+ALTER TABLE ONLY rota.batch_checks REPLICA IDENTITY FULL;
+CREATE SEQUENCE rota.id_sequence
+    START WITH 1
+    INCREMENT BY 1
+    NO MINVALUE
+    NO MAXVALUE
+    CACHE 1;
+CREATE UNLOGGED TABLE rota.job_waiters (
+    job_id bigint NOT NULL,
+    queue text NOT NULL COLLATE pg_catalog."C",
+    channel text NOT NULL
+)
+WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
+CREATE TABLE rota.meta (
+    id boolean DEFAULT true NOT NULL,
+    schema_version integer DEFAULT 0 NOT NULL,
+    compatible_from integer DEFAULT 0 NOT NULL,
+    functions_hash text DEFAULT ''::text NOT NULL,
+    migrated_at timestamp with time zone,
+    is_incomplete boolean DEFAULT false NOT NULL,
+    server_started timestamp with time zone NOT NULL,
+    table_file oid NOT NULL,
+    CONSTRAINT meta_id_check CHECK (id)
+);
+CREATE TABLE rota.orphans (
+    queue text NOT NULL COLLATE pg_catalog."C",
+    job_id bigint NOT NULL
+);
+CREATE TABLE rota.scan_ranges (
+    xid xid8 DEFAULT pg_current_xact_id() NOT NULL,
+    new_entries bigint NOT NULL,
+    priority integer NOT NULL,
+    queue text NOT NULL COLLATE pg_catalog."C",
+    kind text NOT NULL COLLATE pg_catalog."C",
+    low numeric NOT NULL,
+    high numeric NOT NULL
+)
+WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
+ALTER TABLE ONLY rota.scan_ranges REPLICA IDENTITY FULL;
 CREATE TABLE rota.schedules (
     name text NOT NULL COLLATE pg_catalog."C",
     version bigint NOT NULL,
@@ -446,288 +623,259 @@ CREATE TABLE rota.schedules (
     last_fire_time bigint,
     last_job bigint
 );
-CREATE FUNCTION rota.replace_schedule(p_now bigint, p_wait boolean, p_name text, p_version bigint, p_row rota.schedules, p_payloads text[], p_stamps bigint[], p_stamp_of bigint[], p_groups text[], p_names text[], p_delays bigint[], p_run_ats bigint[], p_priorities bigint[], p_expires bigint[], p_headers text[], p_keys text[], p_unique_fors bigint[], p_on_conflict text[], OUT o_replaced boolean, OUT o_ids bigint[]) RETURNS record LANGUAGE plpgsql AS '';
-CREATE TABLE rota.backlogs (
+CREATE TABLE rota.task_metrics (
+    resolution text NOT NULL COLLATE pg_catalog."C",
     at bigint NOT NULL,
-    ready bigint NOT NULL,
-    queue text NOT NULL COLLATE pg_catalog."C"
-);
-CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues text[], p_tally_queues text[], p_names text[], p_done bigint[], p_failed bigint[], p_retried bigint[], p_durations bigint[]) RETURNS SETOF rota.backlogs LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.rows_of(p_queue text, p_ids bigint[]) RETURNS tid[] LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.running_claims(l rota.limits) RETURNS rota.limits LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.search(p_now bigint, p_text text, p_id bigint) RETURNS TABLE(name text, job bigint) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.set_aside(p_now bigint, p_queue text, p_rows tid[]) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_outcomes text[], p_delays bigint[], p_errors text[], p_causes text[], p_results text[], p_strict boolean) RETURNS boolean[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.settle_and_pause(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_outcomes text[], p_delays bigint[], p_errors text[], p_causes text[], p_results text[], p_strict boolean, p_pauses text[]) RETURNS boolean[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.settled_xid(p_ordered boolean) RETURNS xid8 LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.sorted_at(p_now bigint) RETURNS bigint LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.standing(p_transport boolean, p_last_claims bigint[], p_rank integer, p_ready bigint, p_id bigint) RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.standing_in_line(p_front rota.fronts, p_transport boolean, p_rank integer, p_region integer) RETURNS TABLE(entry tid, id bigint, place bigint, turn bigint) LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota.stats(p_now bigint, p_queue text, p_limit bigint, OUT pending bigint, OUT processing bigint, OUT done bigint, OUT dead bigint, OUT ready bigint, OUT oldest_ready_at bigint, OUT since bigint, OUT until bigint, OUT reason text, OUT read_at bigint) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.step_in(p_now bigint, p_options rota.queues, p_front rota.fronts, p_ids bigint[], p_locked boolean) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.stood(p_ordered boolean, p_id bigint, p_low bigint[]) RETURNS bigint[] LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.store_options(p_now bigint, p_queue text, p_before text, p_options text, p_ordered boolean, p_transport boolean, p_pause_dead boolean, p_max_running_per_group bigint, p_limits text[], p_group_gap bigint, p_group_burst bigint, p_own_limit text, p_max_running bigint, p_rate text, p_gap bigint, p_burst bigint, p_only_empty boolean, OUT o_stored boolean, OUT o_live boolean) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.take_heads(p_transport boolean, p_free rota.notices[]) RETURNS rota.notices[] LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.take_place_back(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.tidy(p_now bigint, p_queue text, p_from bigint, p_bury boolean) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.wake_callers(p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.without_rank(p_last_claims bigint[], p_rank integer) RETURNS bigint[] LANGUAGE plpgsql IMMUTABLE AS '';
-CREATE FUNCTION rota.write_places(p_now bigint, p_transport boolean, p_queue text, p_ids bigint[], p_entries tid[]) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE TABLE rota.actions (
-    id bigint NOT NULL,
-    at bigint NOT NULL,
-    who text NOT NULL,
-    command text NOT NULL,
-    queue text COLLATE pg_catalog."C",
-    outcome text,
-    ids text NOT NULL
-);
-ALTER TABLE rota.actions ALTER COLUMN id ADD GENERATED ALWAYS AS IDENTITY (
-    SEQUENCE NAME rota.actions_id_seq
-    START WITH 1
-    INCREMENT BY 1
-    NO MINVALUE
-    NO MAXVALUE
-    CACHE 1
-);
-CREATE UNLOGGED TABLE rota.awaited (
-    job_id bigint NOT NULL,
-    queue_hash integer NOT NULL,
-    channel text NOT NULL
-)
-WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
-CREATE TABLE rota.batch_checks (
-    batch bigint NOT NULL
-);
-ALTER TABLE ONLY rota.batch_checks REPLICA IDENTITY FULL;
-CREATE VIEW rota.batch_rows AS
- SELECT b.id,
-    b.name,
-    b.queue,
-    b.waits_for AS "when",
-    b.enqueued_at,
-    b.total,
-    ( SELECT count(*) AS count
-           FROM rota.jobs
-          WHERE (jobs.batch = b.id)) AS open,
-    ( SELECT count(*) AS count
-           FROM rota.ended_jobs
-          WHERE ((ended_jobs.batch = b.id) AND (ended_jobs.state = 'dead'::text))) AS dead,
-    b.callback_queue,
-    b.callback_id,
-    b.finished_at
-   FROM rota.batches b;
-CREATE SEQUENCE rota.counter
-    START WITH 1
-    INCREMENT BY 1
-    NO MINVALUE
-    NO MAXVALUE
-    CACHE 1;
-CREATE TABLE rota.group_starts (
-    full_at bigint NOT NULL,
     queue text NOT NULL COLLATE pg_catalog."C",
-    "group" text NOT NULL COLLATE pg_catalog."C"
-)
-WITH (fillfactor='70', autovacuum_vacuum_scale_factor='0.05', autovacuum_vacuum_cost_delay='0');
-CREATE TABLE rota.keys (
-    job_id bigint NOT NULL,
-    until bigint NOT NULL,
-    queue text NOT NULL COLLATE pg_catalog."C",
-    key text NOT NULL COLLATE pg_catalog."C"
-);
-CREATE TABLE rota.line (
-    id bigint NOT NULL,
-    place bigint NOT NULL,
-    turn bigint NOT NULL,
-    queue_hash integer NOT NULL,
-    rank integer NOT NULL
-)
-WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
-ALTER TABLE ONLY rota.line REPLICA IDENTITY FULL;
-CREATE TABLE rota.meta (
-    one smallint NOT NULL,
-    schema_version integer NOT NULL,
-    functions text NOT NULL,
-    compatible_from integer NOT NULL,
-    migrated_at timestamp with time zone DEFAULT clock_timestamp() NOT NULL,
-    server_started timestamp with time zone DEFAULT pg_postmaster_start_time() NOT NULL,
-    table_file oid NOT NULL,
-    CONSTRAINT meta_one_check CHECK ((one = 1))
-);
-CREATE TABLE rota.move (
-    note text NOT NULL
-);
-ALTER TABLE ONLY rota.move REPLICA IDENTITY FULL;
-CREATE TABLE rota.new_claims (
-    id bigint NOT NULL,
-    queue_hash integer NOT NULL,
-    ids bigint[] NOT NULL
-)
-WITH (toast_tuple_target='8160', autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
-ALTER TABLE ONLY rota.new_claims REPLICA IDENTITY FULL;
-CREATE TABLE rota.prioritized (
-    queue text NOT NULL COLLATE pg_catalog."C"
-);
-ALTER TABLE ONLY rota.prioritized REPLICA IDENTITY FULL;
-CREATE TABLE rota.suspensions (
-    queue text NOT NULL COLLATE pg_catalog."C",
-    "group" text NOT NULL COLLATE pg_catalog."C",
-    since bigint NOT NULL,
-    until bigint,
-    reason text
-);
-CREATE TABLE rota.tallies (
-    at bigint NOT NULL,
+    name text NOT NULL COLLATE pg_catalog."C",
     done bigint NOT NULL,
     failed bigint NOT NULL,
     retried bigint NOT NULL,
     duration bigint NOT NULL,
-    queue text NOT NULL COLLATE pg_catalog."C",
-    name text NOT NULL COLLATE pg_catalog."C"
+    histogram jsonb NOT NULL
 )
-WITH (fillfactor='50');
+WITH (fillfactor='70');
 CREATE TABLE rota.workers (
+    id text NOT NULL COLLATE pg_catalog."C",
     started_at bigint NOT NULL,
     seen_at bigint NOT NULL,
-    id text NOT NULL COLLATE pg_catalog."C",
     about text NOT NULL
 )
 WITH (fillfactor='50');
-INSERT INTO rota.actions OVERRIDING SYSTEM VALUE VALUES (1, 1800000033000000, 'ada@laptop', 'rota redrive mails 17', 'mails', '1 job', '[17]');
-INSERT INTO rota.backlogs VALUES (1800000000000000, 3, 'mails');
-INSERT INTO rota.backlogs VALUES (1800000000000000, 9, 'steps');
-INSERT INTO rota.batches VALUES (84, 1800000033000000, 1800000033000000, 2, 89, 'parts', 'ended', 'settled', 'parts', NULL);
-INSERT INTO rota.batches VALUES (90, 1800000033000000, NULL, 2, NULL, 'parts', 'open', 'settled', 'parts', '{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}');
-INSERT INTO rota.batches VALUES (93, 1800000033000000, NULL, 2, NULL, 'parts', 'held up', 'done', 'parts', '{"payload": "\"sum\"", "stamp": {"visibility": 300000000, "max_attempts": 1, "backoff": 5000000, "keep_done": 2592000000000, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}');
-INSERT INTO rota.ended_jobs VALUES (1, 1800000000000000, 1800000000000000, NULL, 1800000000000000, 1802592000000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 1, 0, NULL, -320926421, 0, 'mails', 'done', NULL, 'send_receipt', NULL, '{"trace":"1"}', '{"to":"ada","text":"Žluťoučký kůň '' \" \\ \n"}', NULL, NULL, NULL, '{"sent":true}', NULL, NULL);
-INSERT INTO rota.ended_jobs VALUES (3, 1800000000000000, 1800000000000000, NULL, 1800000000000000, 1807776000000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 1, 0, NULL, -320926421, 0, 'mails', 'dead', NULL, 'send_receipt', NULL, NULL, '0', 'Traceback
-OSError: mailbox 0 is full', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 0 is full", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed', 'Traceback');
-INSERT INTO rota.ended_jobs VALUES (5, 1800000000000000, 1800000000000000, NULL, 1800000000000000, 1807776000000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 1, 0, NULL, -320926421, 0, 'mails', 'dead', NULL, 'send_receipt', NULL, NULL, '1', 'Traceback
-OSError: mailbox 1 is full', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 1 is full", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed', 'Traceback');
-INSERT INTO rota.ended_jobs VALUES (7, 1800000000000000, 1800000000000000, NULL, 1800000000000000, 1807776000000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 1, 0, NULL, -320926421, 0, 'mails', 'dead', NULL, 'send_receipt', NULL, NULL, '2', 'Traceback
-OSError: mailbox 2 is full', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 2 is full", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed', 'Traceback');
-INSERT INTO rota.ended_jobs VALUES (9, 1800000000000000, 1800000000000000, NULL, 1800000031000000, 1807776031000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 1, 1, 0, NULL, -320926421, 0, 'mails', 'dead', NULL, NULL, NULL, NULL, '"lapsed for good"', 'max attempts exceeded', NULL, NULL, NULL, 'max attempts exceeded', 'max attempts exceeded');
-INSERT INTO rota.ended_jobs VALUES (13, 1800000000000000, 1800000000000000, NULL, 1800000031000000, 1807776031000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 2, 0, NULL, -320926421, 0, 'mails', 'dead', NULL, NULL, NULL, NULL, '"retried"', 'Traceback
-TimeoutError: no answer', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'max attempts exceeded', 'Traceback');
-INSERT INTO rota.ended_jobs VALUES (25, 1800000031000000, 1800000031000000, 1800000032000000, 1800000033000000, 1807776033000000, 300000000, 60000000, 2592000000000, 7776000000000, NULL, 2, 0, 0, NULL, -320926421, 0, 'mails', 'dead', NULL, NULL, NULL, NULL, '"expired"', 'expired', NULL, NULL, NULL, 'expired', 'expired');
-INSERT INTO rota.ended_jobs VALUES (31, 1800000033000000, 1800000033000000, NULL, 1800000033000000, 1807776033000000, 300000000, 5000000, 0, 7776000000000, NULL, 3, 1, 0, NULL, -415709432, 0, 'steps', 'dead', 'b', NULL, NULL, NULL, '["b",0]', 'the step is wrong', '[{"at": 1800000033000000, "error": "the step is wrong", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed', 'the step is wrong');
-INSERT INTO rota.ended_jobs VALUES (86, 1800000033000000, 1800000033000000, NULL, 1800000033000000, 1802592033000000, 300000000, 5000000, 2592000000000, NULL, NULL, 1, 1, 0, 84, 2050582119, 0, 'parts', 'done', NULL, NULL, NULL, NULL, '2', NULL, NULL, NULL, NULL, NULL, NULL);
-INSERT INTO rota.ended_jobs VALUES (85, 1800000033000000, 1800000033000000, NULL, 1800000033000000, 1802592033000000, 300000000, 5000000, 2592000000000, NULL, NULL, 1, 1, 0, 84, 2050582119, 0, 'parts', 'done', NULL, NULL, NULL, NULL, '1', NULL, NULL, NULL, NULL, NULL, NULL);
-INSERT INTO rota.ended_jobs VALUES (95, 1800000033000000, 1800000033000000, NULL, 1800000033000000, NULL, 300000000, 5000000, 2592000000000, NULL, NULL, 1, 1, 0, 93, 2050582119, 0, 'parts', 'dead', NULL, NULL, NULL, NULL, '6', 'no such part', '[{"at": 1800000033000000, "error": "no such part", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed', 'no such part');
-INSERT INTO rota.group_starts VALUES (1800000033900000, 'calls', 'x');
-INSERT INTO rota.heads VALUES (-1785458413000073312, 35, 36, 1800000033000000, 45, 0, 'steps', 'b', '{45,1800000033000000,0}');
-INSERT INTO rota.jobs VALUES (11, 1800000331000000, 11, 1800000331000000, 1800000000000000, 300000000, 60000000, 2592000000000, 1, 1, -320926421, 0, 0, 2, false, false, NULL, NULL, NULL, NULL, 18, 1800000031000000, 1800000331000000, 1800000331000000, 7776000000000, NULL, 2, NULL, NULL, 'mails', NULL, NULL, NULL, NULL, NULL, NULL, NULL, '"lapsed once"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (65, 1800000033000000, 65, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -1705567014, 0, 0, 4, false, false, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'paused', NULL, NULL, NULL, NULL, NULL, NULL, NULL, '"later"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (16, 1800000631000000, 16, 1800000631000000, 1800000031000000, 300000000, 60000000, 2592000000000, 1, 0, -320926421, 0, 0, 2, false, false, NULL, NULL, NULL, NULL, 20, 1800000031000000, 1800000331000000, 1800000631000000, 7776000000000, 1800086431000000, 2, NULL, NULL, 'mails', NULL, NULL, NULL, 'retried', NULL, NULL, NULL, '"retried"', 'Traceback
-TimeoutError: no answer', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "duration": 0, "worker_id": "worker"}]', NULL, 'Traceback');
-INSERT INTO rota.jobs VALUES (21, 1800000031000000, 21, 1800000031000000, 1800000031000000, 300000000, 60000000, 2592000000000, 1, 0, -320926421, 0, 0, 4, false, true, NULL, NULL, NULL, NULL, 22, 1800000031000000, 1800000631000000, 1800000631000001, 7776000000000, NULL, 2, NULL, NULL, 'mails', NULL, 'worker', NULL, NULL, NULL, NULL, NULL, '"running"', NULL, NULL, '[0.5, "half"]', NULL);
-INSERT INTO rota.jobs VALUES (23, 1800000031000000, 23, 1800000031000000, 1800000031000000, 300000000, 60000000, 2592000000000, 1, 0, -320926421, 0, 0, 4, false, true, NULL, NULL, NULL, NULL, 24, 1800000031000000, 1800000032000000, 1800000032000001, 7776000000000, NULL, 2, NULL, NULL, 'mails', NULL, 'worker', NULL, NULL, NULL, NULL, NULL, '"abandoned"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (26, 1800000033000000, 26, 1800000033000000, 1800000033000000, 300000000, 60000000, 2592000000000, 0, 0, -320926421, 0, 0, 4, false, false, NULL, NULL, NULL, 1800000093000000, NULL, NULL, NULL, 1800000093000000, 7776000000000, NULL, 2, NULL, NULL, 'mails', NULL, NULL, NULL, NULL, NULL, NULL, NULL, '"expires"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (27, 1800000153000000, 27, 1800000153000000, 1800000033000000, 300000000, 60000000, 2592000000000, 0, 0, -320926421, 3, -3, 2, false, false, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 1800000153000000, 7776000000000, NULL, 2, NULL, NULL, 'mails', NULL, NULL, NULL, NULL, NULL, NULL, NULL, '"delayed"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (28, 1800000033000000, 28, 1800000033000000, 1800000033000000, 300000000, 60000000, 2592000000000, 0, 0, -320926421, -7, 7, 4, false, false, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 2, NULL, NULL, 'mails', NULL, NULL, NULL, 'once', NULL, NULL, NULL, '"urgent"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (29, 1800043200000000, 29, 1800043200000000, 1800000033000000, 300000000, 60000000, 2592000000000, 0, 0, -320926421, 0, 0, 2, false, false, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 1800043200000000, 7776000000000, NULL, 2, NULL, NULL, 'mails', NULL, NULL, NULL, NULL, NULL, NULL, NULL, '"plain"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (70, 0, 70, 1800000033000000, 1800000033000000, 30000000, 5000000, 0, 0, 0, 1939976117, 0, 0, 1, false, false, 8332133981149529781, NULL, '778', NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, 'events', 'ada', NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (72, 0, 72, 1800000033000000, 1800000033000000, 30000000, 5000000, 0, 0, 0, 1939976117, 0, 2, 1, false, false, 8332133977606426765, NULL, '779', NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, 'events', 'bob', NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (74, 0, 74, 1800000033000000, 1800000033000000, 30000000, 5000000, 0, 0, 0, 1939976117, 0, 0, 1, false, false, 8332133981149529781, NULL, '780', NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, 'events', 'ada', NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (76, 0, 76, 1800000033000000, 1800000033000000, 30000000, 5000000, 0, 0, 0, 1939976117, 0, 2, 1, false, false, 8332133977606426765, NULL, '781', NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, 'events', 'bob', NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (66, 0, 66, 1800000093000000, 1800000033000000, 30000000, 5000000, 0, 1, 0, 1939976117, 0, 0, 4, false, true, 8332133981149529781, 82, '776', NULL, 81, 1800000033000000, 1800000093000000, 1800000093000001, NULL, NULL, 2, NULL, NULL, 'events', 'ada', NULL, NULL, NULL, '{81,1800000033000000,0}', '{0,0,66}', NULL, '{"event":0}', NULL, '[{"at": 1800000033000000, "error": "failed", "duration": 0, "worker_id": "worker"}]', NULL, NULL);
-INSERT INTO rota.jobs VALUES (68, 0, 68, 1800000033000000, 1800000033000000, 30000000, 5000000, 0, 1, 0, 1939976117, -2, 2, 4, false, true, 8332133977606426765, 80, '777', NULL, 83, 1800000033000000, 1800000063000000, 1800000063000001, NULL, NULL, 2, NULL, NULL, 'events', 'bob', 'worker', NULL, NULL, '{83,1800000033000000,0}', '{0,0,68}', NULL, '{"event":0}', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (33, 1800000033000000, 33, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 4, false, false, -1785458412232645126, 33, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'd', NULL, NULL, NULL, NULL, '{0,0,33}', NULL, '["d",0]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (35, 0, 35, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 1, false, false, -1785458413000073312, NULL, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'b', NULL, NULL, NULL, NULL, NULL, NULL, '["b",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (36, 0, 36, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 1, false, false, -1785458411027607238, NULL, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'c', NULL, NULL, NULL, NULL, NULL, NULL, '["c",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (37, 0, 37, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 1, false, false, -1785458412232645126, NULL, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'd', NULL, NULL, NULL, NULL, NULL, NULL, '["d",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (38, 0, 38, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 1, false, false, -1785458411856236367, NULL, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'a', NULL, NULL, NULL, NULL, NULL, NULL, '["a",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (39, 0, 39, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 1, false, false, -1785458413000073312, NULL, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'b', NULL, NULL, NULL, NULL, NULL, NULL, '["b",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (40, 0, 40, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 1, false, false, -1785458411027607238, NULL, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'c', NULL, NULL, NULL, NULL, NULL, NULL, '["c",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (41, 0, 41, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 1, false, false, -1785458412232645126, NULL, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'd', NULL, NULL, NULL, NULL, NULL, NULL, '["d",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (32, 1800000033000000, 32, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 1, 0, -415709432, 0, 0, 4, false, true, -1785458411027607238, 32, '765', NULL, 46, 1800000033000000, 1800000333000000, 1800000333000001, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'c', 'worker', NULL, NULL, '{46,1800000033000000,0}', '{0,0,32}', NULL, '["c",0]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (34, 1800000033000000, 44, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -415709432, 0, 0, 4, false, false, -1785458411856236367, 47, '765', NULL, NULL, NULL, NULL, NULL, 7776000000000, NULL, 3, NULL, NULL, 'steps', 'a', NULL, NULL, NULL, '{44,1800000033000000,0}', '{0,0,34}', NULL, '["a",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (49, 1800000033000000, 49, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, 344716953, 0, 0, 1, false, false, 1480548042734196873, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'calls', 'x', NULL, NULL, NULL, NULL, NULL, NULL, '["x",0]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (50, 1800000033000000, 50, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, 344716953, -1, 1, 1, false, false, 1480548042734196873, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'calls', 'x', NULL, NULL, NULL, NULL, NULL, NULL, '["x",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (53, 1800000033000000, 53, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, 344716953, 0, 0, 1, false, false, 1480548041691878920, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'calls', 'y', NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (54, 1800000033000000, 54, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, 344716953, -1, 1, 1, false, false, 1480548041691878920, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'calls', 'y', NULL, NULL, NULL, NULL, NULL, NULL, '["y",1]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (55, 1800000033000000, 55, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, 344716953, -2, 2, 1, false, false, 1480548041691878920, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'calls', 'y', NULL, NULL, NULL, NULL, NULL, NULL, '["y",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (56, 1800000033000000, 56, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, 344716953, -3, 3, 4, false, false, 1480548041691878920, 61, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'calls', 'y', NULL, NULL, NULL, NULL, '{-3,1800000033000000,56}', NULL, '["y",3]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (52, 1800000033000000, 52, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 1, 0, 344716953, -3, 3, 4, false, true, 1480548042734196873, 60, NULL, NULL, 62, 1800000033000000, 1800000333000000, 1800000333000001, NULL, NULL, 3, NULL, NULL, 'calls', 'x', 'worker', NULL, NULL, '{62,1800000033000000,-3}', '{-3,1800000033000000,52}', NULL, '["x",3]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (51, 1800000033000000, 51, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, 344716953, -2, 2, 4, false, false, 1480548042734196873, 64, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'calls', 'x', NULL, NULL, NULL, '{62,1800000033000000,-3}', '{-2,1800000033000000,51}', NULL, '["x",2]', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (89, 1800000033000000, 89, 1800000033000000, 1800000033000000, 300000000, 5000000, 2592000000000, 1, 0, 2050582119, 0, 0, 4, false, true, NULL, NULL, NULL, NULL, 96, 1800000033000000, 1800000333000000, 1800000333000001, NULL, NULL, 1, NULL, NULL, 'parts', NULL, 'worker', NULL, NULL, NULL, NULL, NULL, '"sum"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (91, 1800000033000000, 91, 1800000033000000, 1800000033000000, 300000000, 5000000, 2592000000000, 1, 0, 2050582119, 0, 0, 4, false, true, NULL, NULL, NULL, NULL, 97, 1800000033000000, 1800000333000000, 1800000333000001, NULL, NULL, 1, 90, false, 'parts', NULL, 'worker', NULL, NULL, NULL, NULL, NULL, '3', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (92, 1800000033000000, 92, 1800000033000000, 1800000033000000, 300000000, 5000000, 2592000000000, 1, 0, 2050582119, 0, 0, 4, false, true, NULL, NULL, NULL, NULL, 98, 1800000033000000, 1800000333000000, 1800000333000001, NULL, NULL, 1, 90, true, 'parts', NULL, 'worker', NULL, NULL, NULL, NULL, NULL, '4', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (94, 1800000033000000, 94, 1800000033000000, 1800000033000000, 300000000, 5000000, 2592000000000, 1, 0, 2050582119, 0, 0, 4, false, true, NULL, NULL, NULL, NULL, 99, 1800000033000000, 1800000333000000, 1800000333000001, NULL, NULL, 1, 93, true, 'parts', NULL, 'worker', NULL, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (105, 1800000033000000, 105, 1800000033000000, 1800000033000000, 300000000, 5000000, 0, 0, 0, -320926421, 0, 0, 4, false, false, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, 'mails', NULL, NULL, NULL, NULL, NULL, NULL, '{"rota-slot":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.keys VALUES (16, 1800086431000000, 'mails', 'retried');
-INSERT INTO rota.keys VALUES (28, 0, 'mails', 'once');
-INSERT INTO rota.limits VALUES (0, NULL, NULL, 5, 'own:calls', NULL, '{344716953}', '{52}', '{62}');
-INSERT INTO rota.limits VALUES (1800000033500000, 600000, 1, 2, 'shared:api', '100/m', '{344716953}', '{52}', '{62}');
-INSERT INTO rota.line VALUES (35, 1800000033000000, 45, -415709432, 0);
-INSERT INTO rota.meta VALUES (1, 1, '', 1, now(), pg_postmaster_start_time(), pg_relation_filenode('rota.meta'));
-INSERT INTO rota.prioritized VALUES ('events');
-INSERT INTO rota.queues VALUES ('steps', '{"on_dead": "pause", "ordered": true}', true, false, true, 1, NULL, NULL, NULL);
-INSERT INTO rota.queues VALUES ('calls', '{"limits": ["api"], "max_running": 5, "max_running_per_group": 2, "rate_per_group": "1/s"}', false, false, false, 2, '{own:calls,shared:api}', 1000000, 1);
-INSERT INTO rota.queues VALUES ('events', '{"on_dead": "pause", "transport": true}', true, true, true, 1, NULL, NULL, NULL);
-INSERT INTO rota.schedules VALUES ('poll', 103, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": "poll", "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
-INSERT INTO rota.schedules VALUES ('digest', 106, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 105);
-INSERT INTO rota.schedules VALUES ('report', 107, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "stamp": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
-INSERT INTO rota.suspensions VALUES ('steps', 'b', 1800000033000000, NULL, 'job 31 died: failed');
-INSERT INTO rota.suspensions VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
-INSERT INTO rota.suspensions VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
-INSERT INTO rota.tallies VALUES (1800000000000000, 3, 2, 1, 1500000, 'mails', 'send_receipt');
-SELECT pg_catalog.setval('rota.actions_id_seq', 1, true);
-SELECT pg_catalog.setval('rota.counter', 107, true);
-ALTER TABLE ONLY rota.actions
-    ADD CONSTRAINT actions_pkey PRIMARY KEY (id);
-ALTER TABLE ONLY rota.backlogs
-    ADD CONSTRAINT backlogs_pkey PRIMARY KEY (at, queue);
+INSERT INTO rota.audit_log OVERRIDING SYSTEM VALUE VALUES (1, 1800000033000000, 'ada@laptop', 'rota redrive mails 17', 'mails', '1 job', '[17]');
+INSERT INTO rota.batches VALUES (61, 'ended', 'parts', 'done', 1800000033000000, 1800000033000000, 2, 'parts', 66, NULL);
+INSERT INTO rota.batches VALUES (67, 'open', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
+INSERT INTO rota.batches VALUES (70, 'held up', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 11, NULL, true, false, '{"0": [1800000033000000, 40]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 12, NULL, true, false, '{"0": [1800000033000000, 41]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsc', 13, NULL, true, false, '{"0": [1800000033000000, 42]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 14, NULL, false, false, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 15, NULL, true, false, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 16, NULL, false, false, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsd', 17, NULL, true, false, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('calls', 'callsx', 22, NULL, true, false, '{"3": [1800000033000000, 51]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('events', 'eventsbob', 34, NULL, true, false, '{"0": [1800000033000000, 60]}', 1800000033000000);
+INSERT INTO rota.finished_jobs VALUES (1, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'done', 180259200000000000000000000000000001, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', '{"trace":"1"}', '{"to":"ada","text":"Žluťoučký kůň '' \" \\ \n"}', NULL, NULL, NULL, NULL, '{"sent":true}', NULL);
+INSERT INTO rota.finished_jobs VALUES (3, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000003, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '0', 'Traceback
+OSError: mailbox 0 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 0 is full", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.finished_jobs VALUES (5, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000005, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '1', 'Traceback
+OSError: mailbox 1 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 1 is full", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.finished_jobs VALUES (7, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000007, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '2', 'Traceback
+OSError: mailbox 2 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 2 is full", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.finished_jobs VALUES (9, 1800000000000000, 1800000000000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000009, NULL, NULL, 1, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"lapsed for good"', 'max attempts exceeded', 'max attempts exceeded', NULL, NULL, NULL, 'max attempts exceeded');
+INSERT INTO rota.finished_jobs VALUES (13, 1800000000000000, 1800000000000000, 1800000031000000, 2, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603100000000000000000000000013, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"retried"', 'Traceback
+TimeoutError: no answer', 'Traceback', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'max attempts exceeded');
+INSERT INTO rota.finished_jobs VALUES (23, 1800000031000000, 1800000031000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777603300000000000000000000000023, NULL, 1800000032000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expired"', 'expired', 'expired', NULL, NULL, NULL, 'expired');
+INSERT INTO rota.finished_jobs VALUES (29, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, 'steps', 'dead', 180777603300000000000000000000000029, 'b', NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",0]', 'the step is wrong', 'the step is wrong', '[{"at": 1800000033000000, "error": "the step is wrong", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.finished_jobs VALUES (62, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000062, NULL, NULL, 1, NULL, 61, NULL, NULL, NULL, NULL, '1', NULL, NULL, NULL, NULL, NULL, NULL);
+INSERT INTO rota.finished_jobs VALUES (63, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000063, NULL, NULL, 1, NULL, 61, NULL, NULL, NULL, NULL, '2', NULL, NULL, NULL, NULL, NULL, NULL);
+INSERT INTO rota.finished_jobs VALUES (72, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'dead', NULL, NULL, NULL, 1, NULL, 70, NULL, NULL, NULL, NULL, '6', 'no such part', 'no such part', '[{"at": 1800000033000000, "error": "no such part", "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
+INSERT INTO rota.groups VALUES ('stepsa', 7, 'steps', 28, 28, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsb', 8, 'steps', 29, 29, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsc', 9, 'steps', 30, 30, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsd', 10, 'steps', 31, 31, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('callsx', 20, 'calls', 46, -29999819999996699999999999999999999999954, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('callsy', 21, 'calls', 50, -29999819999996699999999999999999999999950, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('eventsbob', 30, 'events', 54, 54, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('eventsada', 33, 'events', 53, 55, '{"0": [1800000033000000, 59]}', 0, NULL);
+INSERT INTO rota.jobs VALUES (11, 1800000331000000, 1800000000000000, 1, 1, 300000000, 60000000, 2592000000000, 0, false, false, false, 'mails', 'scheduled', 180000033100000000000000000000000011, NULL, NULL, NULL, 16, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"lapsed once"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (15, 1800000631000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, 'mails', 'scheduled', 180000063100000000000000000000000015, NULL, NULL, NULL, 18, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, 'retried', 1800086431000000, NULL, NULL, '"retried"', 'Traceback
+TimeoutError: no answer', 'Traceback', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "duration": 0, "worker_id": "worker"}]', NULL);
+INSERT INTO rota.jobs VALUES (19, 1800000031000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, 'mails', 'running', 180000063100000100000000000000000019, NULL, NULL, 'worker', 20, 1800000031000000, 1800000631000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"running"', NULL, NULL, NULL, '[0.5, "half"]');
+INSERT INTO rota.jobs VALUES (21, 1800000031000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, 'mails', 'running', 180000003200000100000000000000000021, NULL, NULL, 'worker', 22, 1800000031000000, 1800000032000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"abandoned"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (24, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, 'mails', 'ready', 180000003300000000000000000000000024, NULL, NULL, NULL, NULL, NULL, NULL, 1800000093000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expires"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (25, 1800000153000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, -3, false, false, false, 'mails', 'scheduled', 180000015300000000000000000000000025, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"delayed"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (26, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 7, false, false, false, 'mails', 'ready', -69999819999996699999999999999999999999974, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, 'once', NULL, NULL, NULL, '"urgent"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (27, 1800043200000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, 'mails', 'scheduled', 180004320000000000000000000000000027, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"plain"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (32, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 32, 'stepsa', 'a', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["a",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (33, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 33, 'stepsb', 'b', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (34, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 34, 'stepsc', 'c', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (35, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 35, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (36, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 36, 'stepsa', 'a', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["a",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (37, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 37, 'stepsb', 'b', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (38, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 38, 'stepsc', 'c', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (39, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'blocked', 39, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (31, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'ready', 180000003300000000000000000000000031, 'stepsd', 'd', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["d",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (30, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 0, false, false, false, 'steps', 'running', 180000033300000100000000000000000030, 'stepsc', 'c', 'worker', 42, 1800000033000000, 1800000333000000, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["c",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (43, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000043, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (44, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999956, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (45, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999955, 'callsx', 'x', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (47, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'calls', 'blocked', 180000003300000000000000000000000047, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",0]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (48, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 1, false, false, false, 'calls', 'blocked', -9999819999996699999999999999999999999952, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",1]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (49, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 2, false, false, false, 'calls', 'blocked', -19999819999996699999999999999999999999951, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",2]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (50, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 3, false, false, false, 'calls', 'ready', -29999819999996699999999999999999999999950, 'callsy', 'y', NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["y",3]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (46, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 0, 3, false, false, false, 'calls', 'running', 180000033300000100000000000000000046, 'callsx', 'x', 'worker', 51, 1800000033000000, 1800000333000000, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '["x",3]', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (52, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'paused', 'ready', 180000003300000000000000000000000052, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, NULL, '"later"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (55, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 0, false, false, false, 'events', 'blocked', 55, 'eventsada', 'ada', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (56, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 2, false, false, false, 'events', 'blocked', 56, 'eventsbob', 'bob', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":1}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (57, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 0, false, false, false, 'events', 'blocked', 57, 'eventsada', 'ada', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (58, 1800000033000000, 1800000033000000, 0, 0, 30000000, 5000000, 0, 2, false, false, false, 'events', 'blocked', 58, 'eventsbob', 'bob', NULL, NULL, NULL, NULL, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":2}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (53, 1800000093000000, 1800000033000000, 1, 0, 30000000, 5000000, 0, 0, false, false, false, 'events', 'parked', 180000009300000100000000000000000053, 'eventsada', 'ada', NULL, 59, 1800000033000000, 1800000063000000, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":0}', NULL, NULL, '[{"at": 1800000033000000, "error": "failed", "duration": 0, "worker_id": "worker"}]', NULL);
+INSERT INTO rota.jobs VALUES (54, 1800000033000000, 1800000033000000, 1, 0, 30000000, 5000000, 0, 2, false, false, false, 'events', 'running', 180000006300000100000000000000000054, 'eventsbob', 'bob', 'worker', 60, 1800000033000000, 1800000063000000, NULL, 2, NULL, NULL, NULL, NULL, NULL, NULL, '{"event":0}', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (66, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, 'parts', 'running', 180000033300000100000000000000000066, NULL, NULL, 'worker', 73, 1800000033000000, 1800000333000000, NULL, 1, NULL, NULL, NULL, NULL, NULL, '{"rota-batch": "61"}', '"sum"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (68, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, 'parts', 'running', 180000033300000100000000000000000068, NULL, NULL, 'worker', 74, 1800000033000000, 1800000333000000, NULL, 1, NULL, 67, NULL, NULL, NULL, NULL, '3', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (69, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, 'parts', 'running', 180000033300000100000000000000000069, NULL, NULL, 'worker', 75, 1800000033000000, 1800000333000000, NULL, 1, NULL, 67, NULL, NULL, NULL, NULL, '4', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, 'parts', 'running', 180000033300000100000000000000000071, NULL, NULL, 'worker', 76, 1800000033000000, 1800000333000000, NULL, 1, NULL, 70, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-slot":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
+INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
+INSERT INTO rota.meta VALUES (true, 1, 1, '194e7d0bab0d6f67', '2026-12-25 03:40:29.489789+00', false, '2026-12-25 03:40:28.250526+00', 16386);
+INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
+INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
+INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
+INSERT INTO rota.queues VALUES ('steps', '{"ordered":true,"on_dead":"pause"}', true, false, true, 1, NULL, NULL, NULL);
+INSERT INTO rota.queues VALUES ('calls', '{"max_running":5,"max_running_per_group":2,"rate_per_group":"1/s","limits":["api"]}', false, false, false, 2, 1000000, 1, '{own:calls,shared:api}');
+INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true}', true, true, true, 1, NULL, NULL, NULL);
+INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'mails', 3);
+INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'steps', 9);
+INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'mails', 3);
+INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'steps', 9);
+INSERT INTO rota.scan_cursors VALUES ('mails', 2, '757', '{}', 8);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'scheduled', 180000033100000000000000000000000011, 180000033100000000000000000000000011);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'scheduled', 180000063100000000000000000000000015, 180000063100000000000000000000000015);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'running', 180000003200000100000000000000000021, 180000003200000100000000000000000021);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'running', 180000063100000100000000000000000019, 180000063100000100000000000000000019);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'finished_jobs', 180259200000000000000000000000000001, 180259200000000000000000000000000001);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'finished_jobs', 180777600000000000000000000000000003, 180777600000000000000000000000000007);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'finished_jobs', 180777603100000000000000000000000009, 180777603100000000000000000000000013);
+INSERT INTO rota.scan_ranges VALUES ('757', 0, 0, 'mails', 'finished_jobs', 180777603300000000000000000000000023, 180777603300000000000000000000000023);
+INSERT INTO rota.scan_ranges VALUES ('758', 1, 0, 'mails', 'ready', 180000003300000000000000000000000024, 180000003300000000000000000000000024);
+INSERT INTO rota.scan_ranges VALUES ('758', 1, 0, 'mails', 'expiring', 180000009300000000000000000000000024, 180000009300000000000000000000000024);
+INSERT INTO rota.scan_ranges VALUES ('759', 1, 0, 'mails', 'scheduled', 180000015300000000000000000000000025, 180000015300000000000000000000000025);
+INSERT INTO rota.scan_ranges VALUES ('760', 1, 7, 'mails', 'ready', -69999819999996699999999999999999999999974, -69999819999996699999999999999999999999974);
+INSERT INTO rota.scan_ranges VALUES ('762', 1, 0, 'mails', 'scheduled', 180004320000000000000000000000000027, 180004320000000000000000000000000027);
+INSERT INTO rota.scan_ranges VALUES ('765', 12, 0, 'steps', 'blocked', 28, 39);
+INSERT INTO rota.scan_ranges VALUES ('765', 4, 0, 'steps', 'dirty_groups', 3, 6);
+INSERT INTO rota.scan_ranges VALUES ('766', 4, 0, 'steps', 'ready', 180000003300000000000000000000000028, 180000003300000000000000000000000031);
+INSERT INTO rota.scan_ranges VALUES ('766', 3, 0, 'steps', 'running', 180000033300000100000000000000000028, 180000033300000100000000000000000030);
+INSERT INTO rota.scan_ranges VALUES ('766', 3, 0, 'steps', 'dirty_groups', 11, 13);
+INSERT INTO rota.scan_ranges VALUES ('767', 1, 0, 'steps', 'dirty_groups', 14, 14);
+INSERT INTO rota.scan_ranges VALUES ('768', 1, 0, 'steps', 'running', 180000033300000100000000000000000029, 180000033300000100000000000000000029);
+INSERT INTO rota.scan_ranges VALUES ('768', 1, 0, 'steps', 'dirty_groups', 15, 15);
+INSERT INTO rota.scan_ranges VALUES ('768', 1, 0, 'steps', 'dirty_groups', 16, 16);
+INSERT INTO rota.scan_ranges VALUES ('768', 1, 0, 'steps', 'finished_jobs', 180777603300000000000000000000000029, 180777603300000000000000000000000029);
+INSERT INTO rota.scan_ranges VALUES ('769', 1, 0, 'steps', 'dirty_groups', 17, 17);
+INSERT INTO rota.scan_ranges VALUES ('771', 2, 0, 'calls', 'blocked', 180000003300000000000000000000000043, 180000003300000000000000000000000047);
+INSERT INTO rota.scan_ranges VALUES ('771', 2, 1, 'calls', 'blocked', -9999819999996699999999999999999999999956, -9999819999996699999999999999999999999952);
+INSERT INTO rota.scan_ranges VALUES ('771', 2, 2, 'calls', 'blocked', -19999819999996699999999999999999999999955, -19999819999996699999999999999999999999951);
+INSERT INTO rota.scan_ranges VALUES ('771', 2, 3, 'calls', 'blocked', -29999819999996699999999999999999999999954, -29999819999996699999999999999999999999950);
+INSERT INTO rota.scan_ranges VALUES ('771', 2, 0, 'calls', 'dirty_groups', 18, 19);
+INSERT INTO rota.scan_ranges VALUES ('772', 2, 3, 'calls', 'ready', -29999819999996699999999999999999999999954, -29999819999996699999999999999999999999950);
+INSERT INTO rota.scan_ranges VALUES ('772', 1, 0, 'calls', 'running', 180000033300000100000000000000000046, 180000033300000100000000000000000046);
+INSERT INTO rota.scan_ranges VALUES ('772', 1, 0, 'calls', 'dirty_groups', 22, 22);
+INSERT INTO rota.scan_ranges VALUES ('773', 1, 0, 'paused', 'ready', 180000003300000000000000000000000052, 180000003300000000000000000000000052);
+INSERT INTO rota.scan_ranges VALUES ('776', 1, 0, 'events', 'blocked', 53, 53);
+INSERT INTO rota.scan_ranges VALUES ('776', 1, 0, 'events', 'dirty_groups', 23, 23);
+INSERT INTO rota.scan_ranges VALUES ('777', 1, 2, 'events', 'blocked', 54, 54);
+INSERT INTO rota.scan_ranges VALUES ('777', 1, 0, 'events', 'dirty_groups', 24, 24);
+INSERT INTO rota.scan_ranges VALUES ('778', 1, 0, 'events', 'blocked', 55, 55);
+INSERT INTO rota.scan_ranges VALUES ('778', 1, 0, 'events', 'dirty_groups', 25, 25);
+INSERT INTO rota.scan_ranges VALUES ('779', 1, 2, 'events', 'blocked', 56, 56);
+INSERT INTO rota.scan_ranges VALUES ('779', 1, 0, 'events', 'dirty_groups', 26, 26);
+INSERT INTO rota.scan_ranges VALUES ('780', 1, 0, 'events', 'blocked', 57, 57);
+INSERT INTO rota.scan_ranges VALUES ('780', 1, 0, 'events', 'dirty_groups', 27, 27);
+INSERT INTO rota.scan_ranges VALUES ('781', 1, 2, 'events', 'blocked', 58, 58);
+INSERT INTO rota.scan_ranges VALUES ('781', 1, 0, 'events', 'dirty_groups', 28, 28);
+INSERT INTO rota.scan_ranges VALUES ('782', 1, 2, 'events', 'ready', -19999999999999999999999999999999999999946, -19999999999999999999999999999999999999946);
+INSERT INTO rota.scan_ranges VALUES ('782', 1, 0, 'events', 'ready', 53, 53);
+INSERT INTO rota.scan_ranges VALUES ('782', 1, 0, 'events', 'running', 180000006300000100000000000000000053, 180000006300000100000000000000000053);
+INSERT INTO rota.scan_ranges VALUES ('782', 1, 0, 'events', 'dirty_groups', 31, 31);
+INSERT INTO rota.scan_ranges VALUES ('783', 1, 0, 'events', 'running', 180000006300000100000000000000000053, 180000006300000100000000000000000053);
+INSERT INTO rota.scan_ranges VALUES ('783', 1, 0, 'events', 'parked', 180000009300000100000000000000000053, 180000009300000100000000000000000053);
+INSERT INTO rota.scan_ranges VALUES ('783', 1, 0, 'events', 'dirty_groups', 32, 32);
+INSERT INTO rota.scan_ranges VALUES ('784', 1, 0, 'events', 'running', 180000006300000100000000000000000054, 180000006300000100000000000000000054);
+INSERT INTO rota.scan_ranges VALUES ('784', 1, 0, 'events', 'dirty_groups', 34, 34);
+INSERT INTO rota.scan_ranges VALUES ('785', 2, 0, 'parts', 'ready', 180000003300000000000000000000000062, 180000003300000000000000000000000063);
+INSERT INTO rota.scan_ranges VALUES ('786', 2, 0, 'parts', 'running', 180000033300000100000000000000000062, 180000033300000100000000000000000063);
+INSERT INTO rota.scan_ranges VALUES ('787', 2, 0, 'parts', 'finished_jobs', 180259203300000000000000000000000062, 180259203300000000000000000000000063);
+INSERT INTO rota.scan_ranges VALUES ('787', 1, 0, 'parts', 'ready', 180000003300000000000000000000000066, 180000003300000000000000000000000066);
+INSERT INTO rota.scan_ranges VALUES ('788', 2, 0, 'parts', 'ready', 180000003300000000000000000000000068, 180000003300000000000000000000000069);
+INSERT INTO rota.scan_ranges VALUES ('789', 2, 0, 'parts', 'ready', 180000003300000000000000000000000071, 180000003300000000000000000000000072);
+INSERT INTO rota.scan_ranges VALUES ('790', 5, 0, 'parts', 'running', 180000033300000100000000000000000066, 180000033300000100000000000000000072);
+INSERT INTO rota.scan_ranges VALUES ('791', 1, 0, 'parts', 'running', 180000033300000100000000000000000072, 180000033300000100000000000000000072);
+INSERT INTO rota.scan_ranges VALUES ('791', 1, 0, 'parts', 'running', 180000033300000100000000000000000071, 180000033300000100000000000000000071);
+INSERT INTO rota.scan_ranges VALUES ('795', 1, 0, 'mails', 'ready', 180000003300000000000000000000000081, 180000003300000000000000000000000081);
+INSERT INTO rota.schedules VALUES ('poll', 79, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
+INSERT INTO rota.schedules VALUES ('digest', 82, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 81);
+INSERT INTO rota.schedules VALUES ('report', 83, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
+INSERT INTO rota.task_metrics VALUES ('minute', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
+INSERT INTO rota.task_metrics VALUES ('hour', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
+INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 15, 1800086431000000);
+INSERT INTO rota.unique_keys VALUES ('mails', 'once', 26, 0);
+SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
+SELECT pg_catalog.setval('rota.id_sequence', 83, true);
+SELECT pg_catalog.setval('rota.version_sequence', 34, true);
+ALTER TABLE ONLY rota.audit_log
+    ADD CONSTRAINT audit_log_pkey PRIMARY KEY (id);
 ALTER TABLE ONLY rota.batches
     ADD CONSTRAINT batches_pkey PRIMARY KEY (id);
-ALTER TABLE ONLY rota.ended_jobs
-    ADD CONSTRAINT ended_jobs_pkey PRIMARY KEY (queue_hash, id);
-ALTER TABLE ONLY rota.fronts
-    ADD CONSTRAINT fronts_pkey PRIMARY KEY (queue);
-ALTER TABLE ONLY rota.group_starts
-    ADD CONSTRAINT group_starts_pkey PRIMARY KEY (queue, "group");
+ALTER TABLE ONLY rota.checkpoints
+    ADD CONSTRAINT checkpoints_pkey PRIMARY KEY (job_id, queue, name);
+ALTER TABLE ONLY rota.dirty_groups
+    ADD CONSTRAINT dirty_groups_pkey PRIMARY KEY (group_key, sort_key);
+ALTER TABLE ONLY rota.finished_jobs
+    ADD CONSTRAINT finished_jobs_pkey PRIMARY KEY (queue, id);
+ALTER TABLE ONLY rota.groups
+    ADD CONSTRAINT groups_pkey PRIMARY KEY (group_key, version);
 ALTER TABLE ONLY rota.jobs
-    ADD CONSTRAINT jobs_pkey PRIMARY KEY (queue_hash, id);
-ALTER TABLE ONLY rota.keys
-    ADD CONSTRAINT keys_pkey PRIMARY KEY (queue, key);
+    ADD CONSTRAINT jobs_pkey PRIMARY KEY (queue, id);
 ALTER TABLE ONLY rota.limits
     ADD CONSTRAINT limits_pkey PRIMARY KEY (key);
 ALTER TABLE ONLY rota.meta
-    ADD CONSTRAINT meta_pkey PRIMARY KEY (one);
+    ADD CONSTRAINT meta_pkey PRIMARY KEY (id);
+ALTER TABLE ONLY rota.orphans
+    ADD CONSTRAINT orphans_pkey PRIMARY KEY (queue, job_id);
+ALTER TABLE ONLY rota.pauses
+    ADD CONSTRAINT pauses_pkey PRIMARY KEY (queue, "group");
 ALTER TABLE ONLY rota.queues
     ADD CONSTRAINT queues_pkey PRIMARY KEY (name);
+ALTER TABLE ONLY rota.ready_samples
+    ADD CONSTRAINT ready_samples_pkey PRIMARY KEY (resolution, at, queue);
+ALTER TABLE ONLY rota.scan_cursors
+    ADD CONSTRAINT scan_cursors_pkey PRIMARY KEY (queue, version);
 ALTER TABLE ONLY rota.schedules
     ADD CONSTRAINT schedules_pkey PRIMARY KEY (name);
-ALTER TABLE ONLY rota.suspensions
-    ADD CONSTRAINT suspensions_pkey PRIMARY KEY (queue, "group");
-ALTER TABLE ONLY rota.tallies
-    ADD CONSTRAINT tallies_pkey PRIMARY KEY (at, queue, name);
+ALTER TABLE ONLY rota.task_metrics
+    ADD CONSTRAINT task_metrics_pkey PRIMARY KEY (resolution, at, queue, name);
+ALTER TABLE ONLY rota.unique_keys
+    ADD CONSTRAINT unique_keys_pkey PRIMARY KEY (queue, unique_key);
 ALTER TABLE ONLY rota.workers
     ADD CONSTRAINT workers_pkey PRIMARY KEY (id);
-CREATE INDEX awaited_job ON rota.awaited USING btree (job_id);
-CREATE INDEX batches_ended ON rota.batches USING btree (finished_at) WHERE (finished_at IS NOT NULL);
-CREATE INDEX batches_named ON rota.batches USING btree (name, id) WHERE (name IS NOT NULL);
-CREATE INDEX batches_open ON rota.batches USING btree (id) WHERE (finished_at IS NULL);
-CREATE INDEX ended_jobs_batch ON rota.ended_jobs USING btree (batch, state) WHERE (batch IS NOT NULL);
-CREATE INDEX ended_jobs_cause ON rota.ended_jobs USING btree (queue_hash, cause, id) WHERE (cause IS NOT NULL);
-CREATE INDEX ended_jobs_died ON rota.ended_jobs USING btree (queue_hash, cause, finished_at) INCLUDE (queue, name) WHERE (cause IS NOT NULL);
-CREATE INDEX ended_jobs_group ON rota.ended_jobs USING btree (queue_hash, "group", cause, finished_at) INCLUDE (queue) WHERE ((cause IS NOT NULL) AND ("group" IS NOT NULL));
-CREATE INDEX ended_jobs_kept ON rota.ended_jobs USING btree (queue_hash, kept_until) WHERE (kept_until IS NOT NULL);
-CREATE INDEX ended_jobs_state ON rota.ended_jobs USING btree (queue_hash, state, id);
-CREATE INDEX group_starts_passed ON rota.group_starts USING btree (queue, full_at);
-CREATE INDEX heads_group ON rota.heads USING btree (group_key) WITH (deduplicate_items=off);
-CREATE INDEX jobs_ahead ON rota.jobs USING btree (group_key, moved) WITH (deduplicate_items=off) WHERE ((stage >= 4) AND (group_key IS NOT NULL));
-CREATE INDEX jobs_batch ON rota.jobs USING btree (batch, id) WHERE (batch IS NOT NULL);
-CREATE INDEX jobs_due ON rota.jobs USING btree (queue_hash, due_at) WITH (deduplicate_items=off) WHERE (due_at IS NOT NULL);
-CREATE INDEX jobs_early ON rota.jobs USING btree (queue_hash, rank, place, turn) WITH (deduplicate_items=off) WHERE ((stage = 4) AND early);
-CREATE INDEX jobs_expiring ON rota.jobs USING btree (queue_hash, expires_at) WHERE (expires_at IS NOT NULL);
-CREATE INDEX jobs_line ON rota.jobs USING btree (queue_hash, rank, place, turn) WITH (deduplicate_items=off) WHERE (stage = 4);
-CREATE INDEX jobs_waiting ON rota.jobs USING btree (group_key, stage, rank, place, turn) WITH (deduplicate_items=off) WHERE ((stage <= 3) AND (group_key IS NOT NULL));
-CREATE INDEX keys_until ON rota.keys USING btree (queue, until, key);
-CREATE INDEX line_order ON rota.line USING btree (queue_hash, rank, place, turn) WITH (deduplicate_items=off);
-CREATE INDEX new_claims_queue ON rota.new_claims USING btree (queue_hash, id) WITH (deduplicate_items=off);
-CREATE INDEX notices_queue ON rota.notices USING btree (queue_hash, id) WITH (deduplicate_items=off);
-CREATE INDEX prioritized_queue ON rota.prioritized USING btree (queue);
+CREATE INDEX batches_by_name ON rota.batches USING btree (name, id) WHERE (name IS NOT NULL);
+CREATE INDEX batches_finished ON rota.batches USING btree (finished_at) WHERE (finished_at IS NOT NULL);
+CREATE INDEX dead_jobs_by_batch ON rota.finished_jobs USING btree (batch, id) WHERE ((batch IS NOT NULL) AND (state = 'dead'::text));
+CREATE INDEX dead_jobs_by_cause ON rota.finished_jobs USING btree (queue, cause, id) WHERE (cause IS NOT NULL);
+CREATE INDEX dead_jobs_by_group ON rota.finished_jobs USING btree (queue, "group", cause, finished_at) WHERE ((cause IS NOT NULL) AND ("group" IS NOT NULL));
+CREATE INDEX dead_jobs_by_time ON rota.finished_jobs USING btree (queue, cause, finished_at) INCLUDE (name) WHERE (cause IS NOT NULL);
+CREATE INDEX dirty_groups_by_queue ON rota.dirty_groups USING btree (queue, sort_key) WHERE (queue IS NOT NULL);
+CREATE INDEX finished_jobs_by_batch ON rota.finished_jobs USING btree (batch, id) WHERE (batch IS NOT NULL);
+CREATE INDEX finished_jobs_by_retention ON rota.finished_jobs USING btree (queue, sort_key) WHERE (sort_key IS NOT NULL);
+CREATE INDEX finished_jobs_by_state ON rota.finished_jobs USING btree (queue, state, id) WHERE (state IS NOT NULL);
+CREATE INDEX groups_idle ON rota.groups USING btree (queue, sort_key) WHERE (sort_key IS NOT NULL);
+CREATE INDEX job_waiters_by_job ON rota.job_waiters USING btree (job_id);
+CREATE INDEX jobs_by_batch ON rota.jobs USING btree (batch, id) WHERE (batch IS NOT NULL);
+CREATE INDEX jobs_by_group ON rota.jobs USING btree (group_key, stage, sort_key) WHERE (group_key IS NOT NULL);
+CREATE INDEX jobs_by_stage ON rota.jobs USING btree (queue, stage, sort_key) WHERE (sort_key IS NOT NULL);
+CREATE INDEX jobs_delayed_in_group ON rota.jobs USING btree (queue, run_at) WHERE ((stage = 'blocked'::text) AND (run_at > enqueued_at));
+CREATE INDEX jobs_expiring ON rota.jobs USING btree (queue, rota.sort_key(0, expires_at, id)) WHERE ((expires_at IS NOT NULL) AND (stage <> ALL (ARRAY['running'::text, 'parked'::text, 'expired'::text])));
+CREATE INDEX jobs_lease_expired ON rota.jobs USING btree (queue, claimed_at) WHERE ((worker_id IS NOT NULL) AND (stage <> 'running'::text));
+CREATE INDEX jobs_retrying ON rota.jobs USING btree (queue, id) WHERE ((worker_id IS NULL) AND (attempts > 0));
+CREATE INDEX scan_ranges_by_xid ON rota.scan_ranges USING btree (queue, xid);
 CREATE INDEX schedules_due ON rota.schedules USING btree (next_at) WHERE (paused_at IS NULL);
+CREATE INDEX unique_keys_by_expiry ON rota.unique_keys USING btree (queue, until, unique_key) WHERE (until IS NOT NULL);
+CREATE TRIGGER record_insert AFTER INSERT ON rota.dirty_groups REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
+ALTER TABLE rota.dirty_groups ENABLE ALWAYS TRIGGER record_insert;
+CREATE TRIGGER record_insert AFTER INSERT ON rota.finished_jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
+ALTER TABLE rota.finished_jobs ENABLE ALWAYS TRIGGER record_insert;
+CREATE TRIGGER record_insert AFTER INSERT ON rota.groups REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
+ALTER TABLE rota.groups ENABLE ALWAYS TRIGGER record_insert;
+CREATE TRIGGER record_insert AFTER INSERT ON rota.jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_job_ranges();
+ALTER TABLE rota.jobs ENABLE ALWAYS TRIGGER record_insert;
+CREATE TRIGGER record_update AFTER UPDATE ON rota.dirty_groups REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
+ALTER TABLE rota.dirty_groups ENABLE ALWAYS TRIGGER record_update;
+CREATE TRIGGER record_update AFTER UPDATE ON rota.finished_jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
+ALTER TABLE rota.finished_jobs ENABLE ALWAYS TRIGGER record_update;
+CREATE TRIGGER record_update AFTER UPDATE ON rota.groups REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
+ALTER TABLE rota.groups ENABLE ALWAYS TRIGGER record_update;
+CREATE TRIGGER record_update AFTER UPDATE ON rota.jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_job_ranges();
+ALTER TABLE rota.jobs ENABLE ALWAYS TRIGGER record_update;
