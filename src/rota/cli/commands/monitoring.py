@@ -81,10 +81,16 @@ def _queue_rows(by_queue: dict[str, rota.QueueStats], done: dict[str, int], wind
             "dead": _highlight(counts.dead, "red", capped="dead" in counts.capped),
             f"done ({'1h' if window == _HOUR else format_duration(window)})": _highlight(done.get(name, 0), "green"),
             "latency": format_duration(counts.oldest_ready_age),
-            "status": Colored(format_blocker(counts, now), "yellow"),
+            "status": _queue_status(counts, now),
         }
         for name, counts in by_queue.items()
     ]
+
+
+def _queue_status(counts: rota.QueueStats, now: float) -> Colored:
+    # The column is often truncated, so its first word has to say enough.
+    prefix = "throttled: " if counts.reason and not counts.paused else ""
+    return Colored(prefix + format_blocker(counts, now), "yellow")
 
 
 def _highlight(count: int, color: str, *, capped: bool = False) -> Colored:

@@ -74,7 +74,7 @@ def _format_run(schedule: rota.Schedule, instant: float, now: float) -> str:
     relative = format_relative(instant, now)
     if not isinstance(schedule.when, str):
         return relative
-    return f"{relative} ({datetime.fromtimestamp(instant, cron.find_zone(schedule.tz)):%a %d %b %H:%M %Z})"
+    return f"{relative} ({datetime.fromtimestamp(instant, cron.find_zone(schedule.tz)):%b %d %H:%M %Z})"
 
 
 def _describe_last_job(store: rota.Store, schedule: rota.Schedule) -> str:

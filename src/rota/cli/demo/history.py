@@ -30,6 +30,7 @@ def create_history(url: str, shop: ModuleType) -> None:
     clock = ManualClock(time.time() - _HOURS * 3_600 - _MINUTES * 60)
     with rota.open(url, clock=clock) as store, output.progress_bar() as progress:
         shop.app.bind(store)
+        store.configure("orders", ordered=True, on_dead="pause")
         simulation = _Simulation(store, shop)
         for _ in progress.track(range(_HOURS), description="Metrics"):
             simulation.invent_hour()
@@ -37,7 +38,7 @@ def create_history(url: str, shop: ModuleType) -> None:
         for minute in progress.track(range(_MINUTES), description="Jobs"):
             simulation.run_minute(minute)
             clock.advance(60)
-        photos = [shop.resize.item(image) for image in range(24)]
+        photos = [shop.resize.using(priority=1).item(image) for image in range(24)]
         shop.app.enqueue_batch(photos, then=shop.publish_catalog.item(), name="spring-catalog")
         shop.app.enqueue_many([shop.notify_warehouse.item(order) for order in range(1, 13)])
 
