@@ -1,4 +1,4 @@
-"""The option ``--long``, and PostgreSQL: a server per run (and worker of ``pytest -n``), a database per test."""
+"""The `--long` option and the store fixtures: one server per pytest process, one database per test."""
 
 from __future__ import annotations
 
@@ -20,96 +20,96 @@ if TYPE_CHECKING:
     from support.postgres import Server
     from support.valkey import Server as ValkeyServer
 
-# They need a browser, and run only if they are named: ``pytest tests/browser``.
+# These need a browser, so they only run when named explicitly: `pytest tests/browser`.
 collect_ignore = ["browser"]
 
-# Hundreds of tests start Python. Where it is told to keep no compiled code, each would compile all of Rota again.
+# Hundreds of tests start a Python subprocess. Without cached bytecode, each would recompile Rota.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
-# A shell ignores SIGINT in what it starts in the background, and so would every process a test starts and interrupts.
+# Shells start background jobs with SIGINT ignored, and the subprocesses that tests interrupt would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
-        "--long", action="store_true", help="run the tests marked long, and only those; without it all others run"
+        "--long", action="store_true", help="run only the tests marked long"
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Compile Rota once. Otherwise, all processes of ``pytest -n`` would do so at the same time."""
+    """Compile Rota once, instead of in every xdist worker."""
     if not hasattr(config, "workerinput"):
         compileall.compile_dir(Path(__file__).parents[1] / "src", quiet=2)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Choose one of the two halves of the tests, so that a run of each does nothing twice."""
-    chosen, others = [], []
+    """Select either the long tests or all the others, so that the two runs never overlap."""
+    selected, deselected = [], []
     for item in items:
         long = item.get_closest_marker("long") is not None
-        (chosen if long == config.getoption("long") else others).append(item)
-    # The shortest tests are those of the conformance suite. They run last, so that all processes end at the same time.
-    chosen.reverse()
-    chosen.sort(key=lambda item: item.path.parent.name == "conformance")
-    items[:] = chosen
-    if others:
-        config.hook.pytest_deselected(items=others)
+        (selected if long == config.getoption("long") else deselected).append(item)
+    # Conformance tests are the shortest. Running them last lets all xdist workers finish together.
+    selected.reverse()
+    selected.sort(key=lambda item: item.path.parent.name == "conformance")
+    items[:] = selected
+    if deselected:
+        config.hook.pytest_deselected(items=deselected)
 
 
 def pytest_collection() -> None:
-    """Collecting thousands of tests makes no garbage to speak of."""
+    """Pause the garbage collector, which only slows down test collection."""
     gc.disable()
 
 
 def pytest_collection_finish() -> None:
-    """Let the garbage collector pass over them, too."""
+    """Resume garbage collection, exempting the collected tests."""
     gc.freeze()
     gc.enable()
 
 
 @pytest.fixture(params=["0", *(pytest.param(str(number), marks=pytest.mark.long) for number in range(1, 3))])
 def seed(request: pytest.FixtureRequest) -> str:
-    """The seed of a race: one round of it runs always, two more with other seeds only with ``--long``."""
+    """A random seed for race tests: one by default, and two more with `--long`."""
     return str(request.param)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print the table of the conformance suite. With ``pytest -n``, the reporting process loads only this conftest."""
+    """Print the conformance summary. The hook is here because xdist's controller loads no other conftest."""
     from conformance.summary import count, table
 
-    ends = terminalreporter.stats
-    reports = [one for end in ("passed", "failed", "error") for one in ends.get(end, ())]
-    # Files that could not be imported are among the errors.
-    counts = count(one for one in reports if isinstance(one, pytest.TestReport))
+    stats = terminalreporter.stats
+    reports = [report for outcome in ("passed", "failed", "error") for report in stats.get(outcome, ())]
+    # Errors also include collection failures.
+    counts = count(report for report in reports if isinstance(report, pytest.TestReport))
     if counts:
         terminalreporter.section("conformance suite")
         for line in table(counts):
             terminalreporter.write_line(line)
 
 
-_names = itertools.count()
+_store_numbers = itertools.count()
 
 
-_OTHERS = [pytest.param(name, marks=pytest.mark.long) for name in ("memory", "postgresql", "valkey")]
+_LONG_ENGINES = [pytest.param(name, marks=pytest.mark.long) for name in ("memory", "postgresql", "valkey")]
 
 
-@pytest.fixture(params=["sqlite", *_OTHERS])
+@pytest.fixture(params=["sqlite", *_LONG_ENGINES])
 def engine(request: pytest.FixtureRequest) -> str:
-    """The engine's name. The conformance suite shows that all do the same, so the others run only with ``--long``."""
+    """The engine name. The conformance suite covers every engine, so other tests use only SQLite unless `--long`."""
     return str(request.param)
 
 
 @pytest.fixture
 def sqlite_file(tmp_path: Path) -> Path:
-    """Where the SQLite store of this test lives."""
+    """The path of this test's SQLite database."""
     return tmp_path / "test.db"
 
 
 @pytest.fixture(scope="session")
 def new_sqlite_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The file of an empty store. Tests copy it, because creating one takes longer than most of them."""
+    """An empty SQLite store to copy, since creating the schema takes longer than most tests."""
     import rota
 
     path = tmp_path_factory.mktemp("sqlite") / "new.db"
@@ -119,21 +119,21 @@ def new_sqlite_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def url(engine: str, sqlite_file: Path, request: pytest.FixtureRequest) -> str:
-    """A store of this test alone; opened twice it is the same one."""
+    """The URL of an empty store that only this test uses."""
     if engine == "postgresql":
         return str(request.getfixturevalue("warm_postgres_url"))
     if engine == "valkey":
         return str(request.getfixturevalue("valkey_url"))
     if engine == "memory":
-        return f"memory://test-{next(_names)}?codec=json"
+        return f"memory://test-{next(_store_numbers)}?codec=json"
     shutil.copy(request.getfixturevalue("new_sqlite_store"), sqlite_file)
-    # What most tests show does not hang on power cuts, so they do not wait for the disk.
+    # Skip fsync: few tests depend on surviving a power failure.
     return f"sqlite:///{sqlite_file}?durability=normal"
 
 
 @pytest.fixture(scope="session")
 def postgres_server() -> Iterator[Server]:
-    """A running server; the run fails where there is none."""
+    """A running PostgreSQL server."""
     from support.postgres import Server
 
     server = Server()
@@ -145,7 +145,7 @@ def postgres_server() -> Iterator[Server]:
 
 @pytest.fixture(scope="session")
 def postgres_databases(postgres_server: Server) -> Iterator[Databases]:
-    """Databases with the schema in place."""
+    """A pool of migrated databases."""
     from support.databases import Databases
 
     databases = Databases(postgres_server)
@@ -163,7 +163,7 @@ def postgres_url(postgres_server: Server, postgres_databases: Databases) -> Iter
 
 @pytest.fixture
 def warm_postgres_url(postgres_server: Server, postgres_databases: Databases) -> Iterator[str]:
-    """The same for tests that are not about connections: stores use the sessions that other tests have left."""
+    """Like `postgres_url`, but reuses the connections of earlier tests for speed."""
     name = postgres_databases.take(warm=True)
     with postgres_databases.warm_sessions.enabled():
         yield postgres_server.dsn(name)
@@ -172,7 +172,7 @@ def warm_postgres_url(postgres_server: Server, postgres_databases: Databases) ->
 
 @pytest.fixture
 def empty_postgres_url(postgres_server: Server) -> Iterator[str]:
-    """A database of this test alone, with nothing in it."""
+    """The URL of a new database without Rota's schema."""
     name = postgres_server.create_database()
     yield postgres_server.dsn(name)
     postgres_server.drop_database(name)
@@ -180,7 +180,7 @@ def empty_postgres_url(postgres_server: Server) -> Iterator[str]:
 
 @pytest.fixture
 def alter_database(postgres_server: Server) -> Iterator[Callable[[str, str], None]]:
-    """``ALTER DATABASE`` for the database of a URL, until the test is over."""
+    """A function that runs `ALTER DATABASE` on a URL's database. Settings are reset after the test."""
     altered: set[str] = set()
 
     def alter(url: str, change: str) -> None:
@@ -195,7 +195,7 @@ def alter_database(postgres_server: Server) -> Iterator[Callable[[str, str], Non
 
 @pytest.fixture(scope="session")
 def valkey_server() -> Iterator[ValkeyServer]:
-    """A running server; the run fails where there is none."""
+    """A running Valkey server."""
     from support.valkey import Server
 
     server = Server()
@@ -208,6 +208,6 @@ def valkey_server() -> Iterator[ValkeyServer]:
 @pytest.fixture
 def valkey_url(valkey_server: ValkeyServer) -> Iterator[str]:
     """The URL of an empty store that only this test uses."""
-    database = next(_names) % 1000
+    database = next(_store_numbers) % 1000
     yield valkey_server.url(database)
     valkey_server.execute("FLUSHDB", database=database)

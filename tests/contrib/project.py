@@ -70,7 +70,7 @@ class Project:
         return connections[self.alias]
 
     def drain(self, *, advance: bool = False) -> int:
-        """Run the tasks that are ready, or with ``advance`` all of them, and return how many runs it took."""
+        """Run the ready tasks, or all tasks with `advance`, and return the number of attempts."""
         return drain(self.app, self.clock if advance else None)
 
     def execute(self, text: str, *values: Any) -> None:
@@ -90,7 +90,7 @@ class Project:
 @contextmanager
 def project(database_url: str, **options: Any) -> Iterator[Project]:
     """Return a project with these ``OPTIONS`` on the given database."""
-    # Each thread keeps its connections by alias, so each project needs another one.
+    # Threads cache connections by alias, so each project needs a unique alias.
     alias = f"tasks{next(_numbers)}"
     connections.settings[alias] = connections.configure_settings(
         {"default": {}, alias: database_settings(database_url)}
@@ -110,7 +110,7 @@ def project(database_url: str, **options: Any) -> Iterator[Project]:
             yield site
         finally:
             site.close()
-            # The thread that Django uses for async programs has its own connection.
+            # The `sync_to_async` thread has its own connection.
             asyncio.run(sync_to_async(_close)(alias))
             del connections.settings[alias]
 

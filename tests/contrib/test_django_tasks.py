@@ -65,7 +65,7 @@ def test_an_async_task_runs_on_a_loop(site: Project) -> None:
 
 
 def test_tasks_are_drained_from_async_code(site: Project) -> None:
-    """Also in the thread that Django uses for its database, which is busy with the worker then."""
+    """This must not deadlock when the worker occupies Django's `sync_to_async` thread."""
 
     async def program() -> list[int]:
         counts = []
@@ -158,7 +158,7 @@ def test_run_after(site: Project) -> None:
 def test_without_use_tz_times_are_local(site: Project) -> None:
     with override_settings(USE_TZ=False, TIME_ZONE="America/New_York"):
         result = site.jobs.add.using(run_after=datetime(2023, 11, 14, 18, 13, 20)).enqueue(1)
-        # One hour after the clock's epoch, as New York has it.
+        # One hour after the clock's epoch, in New York time.
         record = site.store.queue("default").peek(1) or site.store.queue("default").jobs()
         assert record[0].run_at == 1_700_000_000 + 3_600
         assert site.drain(advance=True) == 1
@@ -209,7 +209,7 @@ def test_foreign_ids_have_no_result(site: Project) -> None:
     with pytest.raises(Exception, match="does not match") as caught:
         site.jobs.add.get_result(mail.id)
     assert type(caught.value).__name__ == "TaskResultMismatch"
-    # A queue that is not the backend's, and a job that is no task.
+    # A queue that the backend does not serve, and a job that is not a Django task.
     site.backend.queues = {"default"}
     with pytest.raises(framework.TaskResultDoesNotExist):
         site.backend.get_result(mail.id)

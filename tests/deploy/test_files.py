@@ -1,4 +1,4 @@
-"""The files in ``deploy`` agree with the program. ``bash deploy/check`` checks them with other tools."""
+"""The files in `deploy` match Rota's metrics and CLI. `bash deploy/check` validates them with external tools."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json")
 
 @pytest.fixture(scope="module")
 def exported() -> Samples:
-    """What a worker tells Prometheus."""
+    """The Prometheus samples that a worker exports."""
     app = rota.App("memory://")
 
     @app.task
@@ -32,8 +32,8 @@ def exported() -> Samples:
     try:
         until(lambda: app.health().state == "working")
         host, port = app.health_address or ("", 0)
-        with urlopen(f"http://{host}:{port}/metrics") as answer:
-            return samples(answer.read().decode())
+        with urlopen(f"http://{host}:{port}/metrics") as response:
+            return samples(response.read().decode())
     finally:
         app.stop()
         worker.join()
@@ -47,7 +47,7 @@ def test_metrics_exist(file: str, exported: Samples) -> None:
     used = re.findall(r"\b(rota_\w+)(?:\{([^}]*)\})?", text)
 
     assert {name for name, _ in used} <= {name for name, _ in exported}
-    # The values of these two labels are the program's. The others are names that users choose.
+    # Rota defines the values of these two labels. The other labels hold user-defined names.
     for name, matchers in used:
         for label, words in re.findall(r'\b(state|outcome)!?=~?"([^"]*)"', matchers):
             assert {(name, label, word) for word in words.split("|")} <= values
@@ -69,7 +69,7 @@ def test_advice_names_real_commands(file: str) -> None:
     assert set(commands) <= set(cli.commands)
 
 
-def test_workers_get_the_time_that_they_need_to_stop() -> None:
+def test_stop_timeouts_exceed_the_grace_period() -> None:
     grace = cli.commands["worker"].make_context("worker", ["shop"]).params["grace"]
     limits = {
         "rota.service": r"^TimeoutStopSec=(\d+)$",
@@ -79,5 +79,5 @@ def test_workers_get_the_time_that_they_need_to_stop() -> None:
 
     for file, pattern in limits.items():
         (limit,) = re.findall(pattern, (DEPLOY / file).read_text(encoding="utf-8"), re.MULTILINE)
-        # Besides, it cancels tasks and records their outcomes.
+        # After the grace period, the worker still has to cancel tasks and record their outcomes.
         assert int(limit) >= grace + 10, file

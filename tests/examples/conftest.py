@@ -12,7 +12,7 @@ from .programs import Example
 
 @pytest.fixture
 def example(tmp_path: Path) -> Iterator[Callable[[str], Example]]:
-    """Return a function that copies an example by its name. Its programs end with the test."""
+    """A function that copies the named example. Its processes are killed after the test."""
     copies: list[Example] = []
 
     def make(name: str) -> Example:

@@ -1,4 +1,4 @@
-"""Runs the programs of an example as its README says, in a copy of its folder."""
+"""Runs the commands from an example's README in a temporary copy of the example."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.error import HTTPError
 from urllib.parse import urlencode
-from urllib.request import Request, build_opener
+from urllib.request import ProxyHandler, Request, build_opener
 
+from support import wait
 from support.wait import PATIENCE
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
-# Everything is on this machine, so proxies in the environment are ignored.
-_open = build_opener().open
+# Requests go to loopback, so ignore any proxy configured in the environment.
+_open = build_opener(ProxyHandler({})).open
 
 
 class Program:
-    """One process, whose output goes to a file."""
+    """A subprocess whose output is captured in a file."""
 
     def __init__(self, process: subprocess.Popen[bytes], output: Path) -> None:
         self.process = process
@@ -33,7 +33,7 @@ class Program:
 
     @property
     def output(self) -> str:
-        """What it has printed."""
+        """The output so far."""
         return self._output.read_text(encoding="utf-8")
 
     def lines(self) -> list[str]:
@@ -51,7 +51,7 @@ class Response(NamedTuple):
 
 
 class Example:
-    """A copy of an example's folder, and the programs that were started in it."""
+    """A temporary copy of an example, and the processes started in it."""
 
     def __init__(self, name: str, directory: Path) -> None:
         self.folder = directory / name
@@ -63,7 +63,7 @@ class Example:
         self.environment = kept | {"PATH": path, "PYTHONUNBUFFERED": "1"}
 
     def start(self, command: str, *more: str, instead: str = "") -> Program:
-        """Start a command of the README, with ``instead`` in place of its last word."""
+        """Start a command from the README, optionally replacing its last argument with `instead`."""
         assert f"\n{command}\n" in self._readme, f"the README does not say {command!r}"
         words = shlex.split(command)
         if instead:
@@ -82,7 +82,7 @@ class Example:
         return self._programs[-1]
 
     def run(self, command: str) -> str:
-        """Run a command of the README, and return its output."""
+        """Run a command from the README and return its output."""
         program = self.start(command)
         assert program.process.wait(PATIENCE) == 0, program.output
         return program.output
@@ -94,7 +94,7 @@ class Example:
             program.process.wait()
 
     def outputs(self) -> str:
-        """What all programs have printed, for a failed test."""
+        """Return the output of all processes, to diagnose a failed test."""
         return "\n".join(f"-- {program.process.args}\n{program.output}" for program in self._programs)
 
 
@@ -120,15 +120,13 @@ def http(url: str, *, body: bytes | dict[str, str] | None = None, headers: dict[
 def until(condition: Callable[[], Any], seconds: float = PATIENCE) -> Any:
     """Wait until the condition returns a truthy value, and return it.
 
-    An ``OSError`` counts as false, because a server may not listen yet.
+    An `OSError` counts as false, because the server may not be listening yet.
     """
-    end = time.monotonic() + seconds
-    while True:
+
+    def check() -> Any:
         try:
-            value = condition()
+            return condition()
         except OSError:
-            value = None
-        if value:
-            return value
-        assert time.monotonic() < end, f"not true after {seconds} s"
-        time.sleep(0.05)
+            return None
+
+    return wait.until(check, seconds)

@@ -40,7 +40,7 @@ def services(monkeypatch: pytest.MonkeyPatch) -> Services:
 ORDER = [("payments", None), ("payments", None), ("mails", "Order 17 is paid."), ("mails", "How do you like order 17?")]
 
 
-def test_the_module_with_celery(services: Services) -> None:
+def test_celery_version(services: Services) -> None:
     shop = import_module("shop_celery")
     shop.app.conf.task_always_eager = True
 
@@ -49,7 +49,7 @@ def test_the_module_with_celery(services: Services) -> None:
     assert shop.show_report("June") == {"orders": 3}
 
 
-def test_the_module_with_rota(services: Services) -> None:
+def test_rota_version(services: Services) -> None:
     shop = import_module("shop_rota")
 
     with shop.app.testing() as jobs:

@@ -1,4 +1,4 @@
-"""The distributions, built once for a run as a release builds them."""
+"""Builds the sdist and the wheel once per test run."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ import sys
 from pathlib import Path
 
 import pytest
-from building import run
+from commands import run
 
 
 @pytest.fixture(scope="session")
 def distributions(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the source distribution, and with the wheel that was built from it."""
+    """A directory containing the sdist and the wheel built from it."""
     shared = tmp_path_factory.getbasetemp()
     if "PYTEST_XDIST_WORKER" in os.environ:
         shared = shared.parent
-    place = shared / "distributions"
+    directory = shared / "distributions"
     with open(shared / "distributions.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not place.exists():
+        if not directory.exists():
             unfinished = tmp_path_factory.mktemp("build")
             run(sys.executable, "-m", "build", "--no-isolation", "--outdir", unfinished)
-            unfinished.rename(place)
-    return place
+            unfinished.rename(directory)
+    return directory
 
 
 @pytest.fixture(scope="session")

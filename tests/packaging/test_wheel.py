@@ -1,4 +1,4 @@
-"""What is in the distributions, and what is not; and that a program can use the wheel alone."""
+"""The contents and metadata of the sdist and the wheel."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
-from building import ROOT, run
+from commands import ROOT, run
 
 SOURCE = ROOT / "src"
-# Distributions take a while to build, and CI looks at each change.
 pytestmark = pytest.mark.long
 SHOP = """
 import rota
@@ -35,32 +34,32 @@ print(result.get(wait=0), rota.__file__)
 
 @pytest.fixture(scope="module")
 def metadata(wheel: Path) -> Message:
-    """What a package index reads."""
+    """The wheel's core metadata."""
     with ZipFile(wheel) as archive:
-        (place,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
-        return Parser().parsestr(archive.read(place).decode())
+        (path,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
+        return Parser().parsestr(archive.read(path).decode())
 
 
-def test_distributions_pass_the_checks_of_a_package_index(distributions: Path, wheel: Path) -> None:
+def test_distributions_pass_twine_and_check_wheel_contents(distributions: Path, wheel: Path) -> None:
     run(sys.executable, "-m", "twine", "check", "--strict", *distributions.iterdir())
     run(sys.executable, "-m", "check_wheel_contents", wheel)
 
 
-def test_a_program_needs_only_the_wheel(wheel: Path, tmp_path: Path) -> None:
+def test_wheel_works_in_a_fresh_virtualenv(wheel: Path, tmp_path: Path) -> None:
     environment = tmp_path / "environment"
     run(sys.executable, "-m", "venv", "--without-pip", environment)
     run(sys.executable, "-m", "pip", "--python", environment / "bin" / "python", "install", "--quiet", wheel)
     (tmp_path / "shop.py").write_text(SHOP)
 
-    result, place = run(environment / "bin" / "python", "shop.py", cwd=tmp_path).split()
+    result, path = run(environment / "bin" / "python", "shop.py", cwd=tmp_path).split()
     shown = run(environment / "bin" / "rota", "show", "1", "--url", "sqlite:///shop.db", cwd=tmp_path)
 
     assert result == "43"
-    assert Path(place).is_relative_to(environment)
+    assert Path(path).is_relative_to(environment)
     assert "done" in shown
 
 
-def test_source_distribution_holds_what_a_packager_needs(distributions: Path) -> None:
+def test_sdist_contents(distributions: Path) -> None:
     (path,) = distributions.glob("*.tar.gz")
     with tarfile.open(path) as archive:
         names = {name.split("/", 1)[1] for name in archive.getnames()}
@@ -77,39 +76,39 @@ def test_source_distribution_holds_what_a_packager_needs(distributions: Path) ->
     assert [name for name in names if re.search(r"cache|\.(pyc|db|log)$", name)] == []
 
 
-def test_page_on_a_package_index_has_no_broken_link(metadata: Message) -> None:
+def test_long_description_has_no_relative_links(metadata: Message) -> None:
     page = metadata.get_payload()
     assert "pip install" in page
     assert re.findall(r"\]\((?!https?:)[^)]*\)|(?:src|href|srcset)=\"(?!https?:)[^\"]*\"", page) == []
 
 
-def test_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
+def test_wheel_contains_only_the_package(wheel: Path) -> None:
     assert wheel.name.startswith("rota-")
     assert wheel.name.endswith("-py3-none-any.whl")
     with ZipFile(wheel) as archive:
         names = set(archive.namelist())
-    tops = {name.split("/")[0] for name in names}
-    assert {top for top in tops if not top.endswith(".dist-info")} == {"rota"}
-    wanted = {
+    top_level = {name.split("/")[0] for name in names}
+    assert {top for top in top_level if not top.endswith(".dist-info")} == {"rota"}
+    expected = {
         str(path.relative_to(SOURCE))
         for path in (SOURCE / "rota").rglob("*")
         if path.is_file() and path.suffix != ".pyc"
     }
-    assert {name for name in names if name.startswith("rota/")} == wanted
+    assert {name for name in names if name.startswith("rota/")} == expected
     assert {"rota/py.typed", "rota/web/static/htmx.min.js"} <= names
     assert [name for name in names if re.search(r"(^|/)(tests?|conftest)(/|\.|_)", name)] == []
 
 
 def test_metadata(wheel: Path, metadata: Message) -> None:
     with ZipFile(wheel) as archive:
-        place = next(name.split("/")[0] for name in archive.namelist() if ".dist-info/" in name)
-        points = archive.read(f"{place}/entry_points.txt").decode()
-        assert f"{place}/licenses/LICENSE" in archive.namelist()
+        path = next(name.split("/")[0] for name in archive.namelist() if ".dist-info/" in name)
+        entry_points = archive.read(f"{path}/entry_points.txt").decode()
+        assert f"{path}/licenses/LICENSE" in archive.namelist()
     assert metadata["Requires-Python"] == ">=3.11"
     required = metadata.get_all("Requires-Dist", [])
     assert all("extra ==" in line for line in required if line.startswith(("psycopg", "redis", "starlette", "django")))
-    assert re.search(r"\[console_scripts\]\s+rota = rota\.cli:main", points)
-    assert re.search(r"\[pytest11\]\s+rota = rota\.testing\.plugin", points)
+    assert re.search(r"\[console_scripts\]\s+rota = rota\.cli:main", entry_points)
+    assert re.search(r"\[pytest11\]\s+rota = rota\.testing\.plugin", entry_points)
 
 
 def test_every_extra_is_documented(metadata: Message) -> None:

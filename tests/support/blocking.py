@@ -1,4 +1,4 @@
-"""Async stores with the calls of sync ones, so that one test runs on both."""
+"""A blocking facade over the async API, so that one test covers both APIs."""
 
 from __future__ import annotations
 
@@ -11,13 +11,11 @@ from contextvars import copy_context
 from typing import Any
 
 import rota
-
-# Nothing in the conformance suite takes so many seconds, unless a call hangs.
-_PATIENCE = 120
+from support.wait import PATIENCE
 
 
 class Stores:
-    """Opens sync or async stores for a test. They are used as if they were sync."""
+    """Opens sync or async stores for a test, and gives both the sync interface."""
 
     def __init__(self, style: str) -> None:
         self.loop = EventLoop() if style == "async" else None
@@ -38,14 +36,14 @@ class Stores:
 
 
 class _Caller(threading.local):
-    """What all calls of one thread share: the context of their tasks, because a transaction belongs to it (X1)."""
+    """One context per calling thread, because the open transaction is tracked in a context variable."""
 
     def __init__(self) -> None:
         self.context = copy_context()
 
 
 class EventLoop:
-    """An event loop in a thread of its own."""
+    """An event loop in a background thread."""
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
@@ -64,16 +62,16 @@ class EventLoop:
             return await self._loop.create_task(run(), context=context)
 
         context = self._caller.context
-        return self.wrap(asyncio.run_coroutine_threadsafe(run_in_context(), self._loop).result(_PATIENCE))
+        return self.wrap(asyncio.run_coroutine_threadsafe(run_in_context(), self._loop).result(PATIENCE))
 
     def wrap(self, value: Any) -> Any:
-        """Return an async object of Rota, or a list of them, with calls that block. Return other values as they are."""
+        """Wrap Rota's async objects, or lists of them, in `Blocking`. Return other values unchanged."""
         if type(value) is list:
             return [self.wrap(item) for item in value] if any(map(_is_async, value)) else value
         return Blocking(self, value) if _is_async(value) else value
 
     def close(self) -> None:
-        """Cancel all tasks and end the thread."""
+        """Cancel all tasks and stop the thread."""
 
         async def finish() -> None:
             tasks = asyncio.all_tasks() - {asyncio.current_task()}
@@ -81,14 +79,14 @@ class EventLoop:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-        asyncio.run_coroutine_threadsafe(finish(), self._loop).result(_PATIENCE)
+        asyncio.run_coroutine_threadsafe(finish(), self._loop).result(PATIENCE)
         self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(_PATIENCE)
+        self._thread.join(PATIENCE)
         self._loop.close()
 
 
 class Blocking:
-    """An async object whose calls block until their result is there."""
+    """A proxy that turns an async object's methods into blocking calls."""
 
     def __init__(self, loop: EventLoop, target: Any) -> None:
         self._loop = loop
@@ -129,7 +127,7 @@ def _is_async(value: Any) -> bool:
     kind = type(value)
     if inspect.isasyncgen(value):
         return True
-    # ``tx.savepoint()`` returns such a decorator.
+    # `tx.savepoint()` returns an AsyncContextDecorator.
     return (kind.__name__.startswith("Async") and kind.__module__.startswith("rota.")) or isinstance(
         value, AsyncContextDecorator
     )

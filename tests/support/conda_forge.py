@@ -1,8 +1,8 @@
-"""Servers from conda-forge, for machines without them.
+"""Installs database servers from conda-forge on machines that lack them.
 
-``python tests/support/conda_forge.py [PACKAGE VERSION]`` prints the folder of its programs, by default PostgreSQL's.
+`python tests/support/conda_forge.py [PACKAGE VERSION]` prints the package's `bin` directory, by default PostgreSQL's.
 
-The programs are installed once for each user and version, and stay.
+Installations are cached per user and version.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ VERSION = 18
 
 
 def find_binaries(package: str = "postgresql", version: int | str = VERSION) -> Path:
-    """The folder of a package's programs, installed by the first caller."""
-    # What root installs must be readable for the user that runs the server.
+    """Return a package's `bin` directory, installing it on first use."""
+    # The unprivileged user that runs the server cannot read root's home directory.
     cache = Path.home() / ".cache" if os.geteuid() else Path("/var/cache")
     folder = cache / "rota-tests" / f"{package}-{version}"
     folder.parent.mkdir(parents=True, exist_ok=True)

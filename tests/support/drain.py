@@ -1,4 +1,4 @@
-"""Running all jobs of an app, also those that are not due yet."""
+"""Draining an app, optionally including delayed jobs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from rota.testing import ManualClock
 
 
 def drain(app: rota.App, clock: ManualClock | None = None) -> int:
-    """Run the jobs that are ready, and return how many runs it took. Their errors are not raised.
+    """Run the ready jobs without raising their errors, and return the number of attempts.
 
     With the clock of the store, delays and retries take no time: it moves to the next job that is due.
     """

@@ -1,4 +1,4 @@
-"""Processes that start quickly, because they are forks of one that has imported Rota."""
+"""Child processes that start quickly, by forking a process that has already imported Rota."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PROCESSES.set_forkserver_preload(
 
 
 class Fork:
-    """A process that calls a function. It can see when its standard input is closed."""
+    """Runs a function in a child process. Closing its standard input asks it to stop."""
 
     def __init__(self, function: Callable[..., object], *arguments: Any) -> None:
         reader, self._input = PROCESSES.Pipe(duplex=False)
@@ -30,17 +30,16 @@ class Fork:
         self.pid = self._process.pid
 
     def kill(self) -> None:
-        """Kill it as the system does when memory is short."""
+        """Kill the process with SIGKILL."""
         self._process.kill()
         self._process.join(PATIENCE)
         self._input.close()
 
     def finish(self) -> None:
-        """Close its standard input, and wait for its end."""
+        """Close the process's standard input and wait for it to exit."""
         self._input.close()
         self._process.join(PATIENCE)
-        # Its traceback is on stderr.
-        assert self._process.exitcode == 0
+        assert self._process.exitcode == 0, "the child process failed: see its traceback on stderr"
 
 
 def _call(reader: Any, function: Callable[..., object], arguments: tuple[Any, ...]) -> None:

@@ -61,7 +61,7 @@ class Server:
             return
         fast = () if durable else ("fsync=off", "full_page_writes=off")
         self._settings = (*fast, *settings)
-        # A server that crashes has to find its data on a disk again.
+        # Crash tests need the data to survive on disk.
         self.folder = Path(tempfile.mkdtemp(prefix="rota-pg-", dir=None if durable else RAM_DISK))
         self.folder.chmod(0o755)
         self._user = _unprivileged_user()

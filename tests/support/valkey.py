@@ -219,9 +219,9 @@ class Sentinel(Server):
         file = self.folder / "sentinel.conf"
         file.write_text(
             f"sentinel monitor mymaster 127.0.0.1 {self._primary.port} 1\n"
-            # A server on a busy machine can be silent for seconds, and is not down.
+            # On a busy machine, a healthy server can be unresponsive for seconds.
             "sentinel down-after-milliseconds mymaster 60000\n"
-            # A failover that was given up begins again after twice this time, by default 6 minutes.
+            # An aborted failover is retried after twice this time, which is 6 minutes by default.
             "sentinel failover-timeout mymaster 10000\n"
         )
         return [file]

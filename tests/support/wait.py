@@ -1,7 +1,7 @@
-"""How tests wait: for an event, however slow the machine is.
+"""Waiting helpers that work however slow the machine is.
 
-No test asserts that something took a short time. A call that must not wait is given ``FOREVER`` to wait, and fails the
-test when it is still there after ``PATIENCE``.
+Tests never assert that something is fast. To show that a call does not block, they give it a timeout of `FOREVER` and
+fail if it has not returned after `PATIENCE`.
 """
 
 from __future__ import annotations
@@ -11,26 +11,26 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-# Seconds after which something counts as hanging. Only a guard: no machine that works needs as long.
+# Seconds after which a test is considered hung.
 PATIENCE = 120.0
-# Seconds that no test waits for.
+# A timeout, in seconds, that must never be reached.
 FOREVER = 600.0
 
 
-def until(condition: Callable[[], Any], patience: float = PATIENCE) -> Any:
-    """Wait until the condition is true; return its value."""
-    begin = time.monotonic()
+def until(condition: Callable[[], Any], timeout: float = PATIENCE) -> Any:
+    """Poll until the condition returns a truthy value, and return it."""
+    start = time.monotonic()
     while not (value := condition()):
-        waited = time.monotonic() - begin
-        assert waited < patience, f"the condition is still false after {patience} s"
-        # Looking takes time from what is waited for, and so it looks less often at what takes longer.
+        waited = time.monotonic() - start
+        assert waited < timeout, f"the condition is still false after {timeout} s"
+        # Back off, so that polling does not starve the code under test.
         time.sleep(min(0.002 + waited / 20, 0.05))
     return value
 
 
 @contextmanager
-def not_hanging(patience: float = PATIENCE) -> Iterator[None]:
-    """Fail if the block takes as long as a call that hangs."""
-    begin = time.monotonic()
+def not_hanging(timeout: float = PATIENCE) -> Iterator[None]:
+    """Fail if the block takes longer than `timeout` seconds."""
+    start = time.monotonic()
     yield
-    assert time.monotonic() - begin < patience, f"the block took more than {patience} s"
+    assert time.monotonic() - start < timeout, f"the block took more than {timeout} s"

@@ -28,7 +28,7 @@ def test_exceptions_are_retried_until_attempts_run_out(app: rota.App, jobs: Any)
     assert app.drain(raises=False) == 1
     with pytest.raises(rota.JobDead, match=r"max attempts exceeded\): ConnectionError: down") as caught:
         result.get(wait=0)
-    # No command can open a store in memory.
+    # The CLI cannot open a memory store.
     assert ("rota show" in str(caught.value)) == ("memory:" not in repr(jobs.store))
     assert len(caught.value.record.failures) == 2
 
@@ -227,7 +227,7 @@ def test_failures_are_logged_with_a_traceback_and_next_steps(
     assert all(f"see='rota show {id}'" in log.getMessage() for log in (failed, dead))
     assert [vars(failed)[name] for name in ("job_id", "job_name", "attempts")] == [id, "send", 1]
     assert f"rota redrive default {id} --resume" in paused.getMessage()
-    # The traceback begins in the task, and the log does not show what it got.
+    # The traceback begins in the task, and the log omits its arguments.
     assert caplog.text.count("Traceback") == 2
     assert "worker/" not in caplog.text.replace(__file__, "")
     assert "4111" not in caplog.text
@@ -251,6 +251,6 @@ def test_timeouts_and_payload_mismatches_are_logged(app: rota.App, caplog: pytes
     assert list(logs) == ["job_failed", "job_dead", "group_paused"]
     assert logs["job_failed"].__dict__["retry_in"] is not None
     assert "error=PayloadMismatch" in logs["job_dead"].getMessage()
-    # No command can open a store in memory.
+    # The CLI cannot open a memory store.
     assert "see=" not in caplog.text
     assert "4111" not in caplog.text

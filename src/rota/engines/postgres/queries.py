@@ -66,6 +66,7 @@ def list_jobs(
     """Return a page of matching jobs and the next page's cursor."""
     rows = yield LIST_JOBS, (now, queue, encode_filter(where), limit, after, newest_first)
     jobs = [JobRow._make(row) for row in rows]
+    # If there is another page, the function appends a row without a state, whose ID is the cursor.
     cursor = jobs.pop().id if jobs and not jobs[-1].state else None
     return jobs, cursor
 

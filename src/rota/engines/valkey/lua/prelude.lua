@@ -19,7 +19,7 @@ local dispatch, idle_seconds
 
 local NEVER = 2 ^ 62
 
--- A call blocks the whole server, so long operations work in steps of these many jobs.
+-- A call blocks the whole server, so long operations work in chunks of this many jobs.
 local SCAN_LIMIT = 1000
 local CLEANUP_LIMIT = 500
 
