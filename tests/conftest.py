@@ -33,9 +33,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption(
-        "--long", action="store_true", help="run only the tests marked long"
-    )
+    parser.addoption("--long", action="store_true", help="run only the tests marked long")
 
 
 def pytest_configure(config: pytest.Config) -> None:

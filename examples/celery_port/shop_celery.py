@@ -1,4 +1,4 @@
-"""A shop's email, payment and report tasks, run by ``celery -A shop_celery worker``."""
+"""A shop's email, payment and report tasks, run by `celery -A shop_celery worker`."""
 
 import json
 from urllib.request import Request, urlopen

@@ -1,4 +1,4 @@
-"""A shop's email, payment and report tasks, run by ``rota worker shop_rota``."""
+"""A shop's email, payment and report tasks, run by `rota worker shop_rota`."""
 
 import json
 from urllib.request import Request, urlopen

@@ -1,4 +1,4 @@
-"""A shop (``uvicorn shop:app``) and the task that confirms its orders by email (``rota worker shop``)."""
+"""A shop (`uvicorn shop:app`) and the task that confirms its orders by email (`rota worker shop`)."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""``python shop.py`` enqueues jobs, and ``rota worker shop`` runs them."""
+"""`python shop.py` enqueues jobs, and `rota worker shop` runs them."""
 
 import logging
 

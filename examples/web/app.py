@@ -1,4 +1,4 @@
-"""A web application (``uvicorn app:app``) and the task that makes its reports (``rota worker app``)."""
+"""A web application (`uvicorn app:app`) and the task that makes its reports (`rota worker app`)."""
 
 import asyncio
 from statistics import fmean

@@ -1,4 +1,4 @@
-"""``python -m rota``."""
+"""`python -m rota`."""
 
 import sys
 

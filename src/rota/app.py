@@ -52,11 +52,11 @@ class App:
     Creating an app does no I/O: the store is opened on first use.
 
     Args:
-        store: A store URL, an open store or a redis-py client. Defaults to the ``ROTA_URL`` environment variable, or
-            else ``sqlite:///rota.db``.
+        store: A store URL, an open store or a redis-py client. Defaults to the `ROTA_URL` environment variable, or
+            else `sqlite:///rota.db`.
         modules: Modules that define more tasks, which the worker imports at start-up. A package is imported with all
             its submodules. See also `discover`.
-        task_defaults: Defaults for the options of `task`, such as ``{"max_attempts": 5, "timeout": 60}``.
+        task_defaults: Defaults for the options of `task`, such as `{"max_attempts": 5, "timeout": 60}`.
         **store_options: Any options of `rota.open`, such as `codec`, `pool_size` or `password`.
 
     Raises:
@@ -124,7 +124,7 @@ class App:
     def task(
         self, function: Any = None, /, *, name: str | None = None, aliases: Iterable[str] = (), **options: Any
     ) -> Any:
-        """Turn a function into a task. Use it as ``@app.task`` or ``@app.task(...)``.
+        """Turn a function into a task. Use it as `@app.task` or `@app.task(...)`.
 
         Async functions run on the worker's event loop, and plain functions in threads. Arguments and results are stored
         as JSON and converted by the function's annotations. Delivery is at least once, so make tasks idempotent.
@@ -136,7 +136,7 @@ class App:
             **options: The options below. They override the app's `task_defaults`.
 
         Keyword Args:
-            queue (str): The queue for the task's jobs. Defaults to ``"default"``.
+            queue (str): The queue for the task's jobs. Defaults to `"default"`.
             max_attempts (int | None): Maximum number of attempts, including crashes. Defaults to 3. None retries
                 forever.
             backoff (Duration): Maximum delay before the first retry, in seconds. It doubles with each attempt. Defaults
@@ -176,7 +176,7 @@ class App:
             timeout: Time limit for each attempt, in seconds.
             codec: Decodes the payloads. Defaults to the store's codec.
             cancel_on_lost: Whether an async handler is cancelled when its lease is lost. If not, it should watch the
-                ``job.lost`` event.
+                `job.lost` event.
 
         Returns:
             A decorator for a function that takes a `Job`, or an async function that takes an `AsyncJob`.
@@ -243,13 +243,13 @@ class App:
             ordered: Run each group's jobs one at a time, in the order they were enqueued.
             max_running: Maximum number of running jobs.
             max_running_per_group: Maximum number of running jobs in each group.
-            rate: Rate limit for starting jobs, such as ``"10/s"``.
+            rate: Rate limit for starting jobs, such as `"10/s"`.
             rate_per_group: Rate limit for each group.
             limits: Names of limits shared with other queues (see `Store.limit`).
-            on_dead: ``"pause"`` pauses a group when one of its jobs is dead-lettered. Defaults to ``"continue"``.
+            on_dead: `"pause"` pauses a group when one of its jobs is dead-lettered. Defaults to `"continue"`.
             partitions: Number of partitions that spread the queue over a Redis cluster.
             concurrency: Number of jobs that a worker runs at once. Defaults to 10, or to the number of CPUs
-                for tasks with ``processes=True``.
+                for tasks with `processes=True`.
             visibility: Lease duration in seconds: how long a crashed worker's jobs wait for redelivery. Defaults to 30.
             min_priority: Leave jobs with a lower priority to other workers.
 
@@ -297,9 +297,9 @@ class App:
             item: The job to enqueue, from `Task.item`.
             name: The schedule's unique name. Defaults to the task's name.
             tz: The IANA time zone of the cron expression.
-            missed: After downtime, enqueue only the ``"latest"`` missed run, or ``"all"`` of them.
+            missed: After downtime, enqueue only the `"latest"` missed run, or `"all"` of them.
             within: Skip runs that are more than this many seconds late.
-            overlap: ``"skip"`` skips a run while the previous job is unfinished.
+            overlap: `"skip"` skips a run while the previous job is unfinished.
             jitter: Maximum random delay for each job, in seconds.
 
         Raises:
@@ -327,7 +327,7 @@ class App:
         The search runs when the worker starts, so those modules can import the app without an import cycle.
 
         Args:
-            *packages: Package names, such as ``"shop"``.
+            *packages: Package names, such as `"shop"`.
             module: The name of the modules to import. A package with this name is imported with all its submodules.
 
         Raises:
@@ -384,7 +384,7 @@ class App:
         """Register middleware that wraps each job, in the thread, event loop or process that runs it.
 
         Args:
-            function: A sync or async generator with one ``yield``, at which the job runs. It sees the job's exception
+            function: A sync or async generator with one `yield`, at which the job runs. It sees the job's exception
                 but cannot suppress it.
 
         Returns:
@@ -403,7 +403,7 @@ class App:
         If the hook raises, the exception reaches the caller and nothing is stored.
 
         Args:
-            hook: A sync or async function that takes the `JobSpec`. It may add entries to ``spec.headers``.
+            hook: A sync or async function that takes the `JobSpec`. It may add entries to `spec.headers`.
 
         Returns:
             The hook, unchanged.
@@ -549,9 +549,9 @@ class App:
         Args:
             items: Job specs from `Task.item`, all for the same queue.
             then: The callback's job spec, for any queue.
-            when: With ``"done"``, every job must succeed: a dead letter holds the callback back until it is redriven,
-                and cancelling or purging a job cancels the callback. With ``"settled"``, the callback also runs after
-                failures, which it can count through ``rota.current_job().batch``.
+            when: With `"done"`, every job must succeed: a dead letter holds the callback back until it is redriven,
+                and cancelling or purging a job cancels the callback. With `"settled"`, the callback also runs after
+                failures, which it can count through `rota.current_job().batch`.
             name: A name to find the batch by, with `Store.batches`.
             tx: An open transaction in the store's database. The batch is stored if and when it commits.
 
@@ -588,7 +588,7 @@ class App:
 
     @property
     def store(self) -> Store:
-        """The app's store, opened on first use. In async code, use ``app.store.as_async()``."""
+        """The app's store, opened on first use. In async code, use `app.store.as_async()`."""
         return self._registry.binding.store
 
     def bind(self, store: str | Store | AsyncStore | Target, **store_options: Any) -> App:
@@ -805,7 +805,7 @@ class App:
         """Replace the store, for all threads, with an empty one that has a manual clock.
 
         Args:
-            url: A test database to use instead of memory, for code that passes ``tx=``. All of Rota's data in it is
+            url: A test database to use instead of memory, for code that passes `tx=`. All of Rota's data in it is
                 deleted afterwards.
 
         Yields:

@@ -1,6 +1,6 @@
 """A real browser, and a live dashboard.
 
-The browser is the ``chromium`` on ``PATH``. axe-core, which checks accessibility, comes from npm into pytest's cache.
+The browser is the `chromium` on `PATH`. axe-core, which checks accessibility, comes from npm into pytest's cache.
 """
 
 from __future__ import annotations

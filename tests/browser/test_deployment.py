@@ -12,7 +12,7 @@ import rota
 import rota.web
 from support.dashboard import Shop
 from support.postgres import Server
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 from .server import serve
 
@@ -61,8 +61,8 @@ def test_page_recovers_from_a_database_outage(new_context: Callable[..., Browser
             Shop(store)
             context = new_context(base_url=site)
             page, late = context.new_page(), context.new_page()
-            page.set_default_timeout(PATIENCE * 1_000)
-            expect.set_options(timeout=PATIENCE * 1_000)
+            page.set_default_timeout(WAIT_TIMEOUT * 1_000)
+            expect.set_options(timeout=WAIT_TIMEOUT * 1_000)
             page.goto("/jobs?queue=mails")
 
             server.stop()

@@ -11,7 +11,7 @@ import pytest
 import rota
 from rota.cli import main
 from rota.cli.errors import ExitCode
-from rota.core.redaction import masked
+from rota.core.redaction import redact_url
 from support.cli import Cli, Shell, Terminal, make_dead_letters, states
 from support.wait import until
 
@@ -92,7 +92,7 @@ def test_memory_url_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     ],
 )
 def test_passwords_are_never_shown(url: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert "hunter2" not in masked(url)
+    assert "hunter2" not in redact_url(url)
     assert main(["--url", url, "stats"]) in (ExitCode.USAGE, ExitCode.UNAVAILABLE)
     assert "hunter2" not in "".join(capsys.readouterr())
 

@@ -14,7 +14,7 @@ from rota.cli.errors import ExitCode
 from rota.cli.main import cli as root_command
 from rota.cli.options import duration
 from support.cli import Cli, Shell
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 
 def test_help_groups_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
@@ -117,17 +117,17 @@ def test_ctrl_c_prints_no_traceback(shell: Shell) -> None:
     until((shell.directory / "rota.db").exists)
 
     process.send_signal(signal.SIGINT)
-    _, err = process.communicate(timeout=PATIENCE)
+    _, err = process.communicate(timeout=WAIT_TIMEOUT)
 
     assert (process.returncode, err) == (ExitCode.INTERRUPTED, "")
 
 
 def test_pid_1_handles_sigterm_while_importing_the_app(shell: Shell) -> None:
-    (shell.directory / "slow.py").write_text(f"import time; open('started', 'w').close(); time.sleep({PATIENCE})")
+    (shell.directory / "slow.py").write_text(f"import time; open('started', 'w').close(); time.sleep({WAIT_TIMEOUT})")
     program = "import os; os.getpid = lambda: 1; from rota.cli import main; main()"
     with subprocess.Popen(
         [sys.executable, "-c", program, "worker", "slow"], cwd=shell.directory, env=shell.env
     ) as process:
         until((shell.directory / "started").exists)
         process.terminate()
-        assert process.wait(PATIENCE) == 128 + signal.SIGTERM
+        assert process.wait(WAIT_TIMEOUT) == 128 + signal.SIGTERM

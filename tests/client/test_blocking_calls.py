@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 
 @pytest.mark.parametrize(
@@ -34,8 +34,8 @@ def test_blocked_claim_is_woken(
     store: Any, in_thread: Any, waits: list[Any], change: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Polling is off, so only a wake-up ends the wait."""
-    monkeypatch.setattr("rota.client._sync.leases.POLL_INTERVAL", PATIENCE)
-    monkeypatch.setattr("rota.client._async.leases.POLL_INTERVAL", PATIENCE)
+    monkeypatch.setattr("rota.client._sync.leases.POLL_INTERVAL", WAIT_TIMEOUT)
+    monkeypatch.setattr("rota.client._async.leases.POLL_INTERVAL", WAIT_TIMEOUT)
     queue = store.queue("jobs", max_running_per_group=1)
     queue.enqueue("running", group="full")
     queue.enqueue("behind it", group="full")
@@ -43,12 +43,12 @@ def test_blocked_claim_is_woken(
     queue.pause("paused")
     queue.enqueue("paused", group="paused")
     running = queue.claim_one("worker")
-    claimed: Future[Any] = in_thread(queue.claim_one, wait=PATIENCE)
+    claimed: Future[Any] = in_thread(queue.claim_one, wait=WAIT_TIMEOUT)
     until(lambda: waits)
 
     change(store, queue, running)
 
-    assert claimed.result(PATIENCE / 2) is not None
+    assert claimed.result(WAIT_TIMEOUT / 2) is not None
 
 
 def enqueue_in_transaction(store: Any, queue: Any) -> None:
@@ -59,24 +59,24 @@ def enqueue_in_transaction(store: Any, queue: Any) -> None:
 def test_blocked_claim_falls_back_to_polling(store: Any, queue: Any, in_thread: Any, waits: list[Any]) -> None:
     """Contract: X7."""
     store.session.notifier.wake = lambda *addresses: None
-    claimed = in_thread(queue.claim_one, wait=PATIENCE)
+    claimed = in_thread(queue.claim_one, wait=WAIT_TIMEOUT)
     until(lambda: waits)
 
     queue.enqueue("x")
 
-    assert claimed.result(PATIENCE / 2).payload == "x"
+    assert claimed.result(WAIT_TIMEOUT / 2).payload == "x"
 
 
 def test_listener_is_woken(store: Any, in_thread: Any, waits: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rota.client._sync.listener.POLL_INTERVAL", PATIENCE)
-    monkeypatch.setattr("rota.client._async.listener.POLL_INTERVAL", PATIENCE)
+    monkeypatch.setattr("rota.client._sync.listener.POLL_INTERVAL", WAIT_TIMEOUT)
+    monkeypatch.setattr("rota.client._async.listener.POLL_INTERVAL", WAIT_TIMEOUT)
     listener = store.listen("news")
     received = in_thread(next, listener)
     until(lambda: waits)
 
     store.notify("news", "hello")
 
-    assert received.result(PATIENCE / 2) == "hello"
+    assert received.result(WAIT_TIMEOUT / 2) == "hello"
 
 
 def test_garbage_collected_listener_unsubscribes() -> None:
@@ -93,7 +93,7 @@ def test_async_store_works_across_event_loops() -> None:
     store = asyncio.run(open_in_memory())
 
     async def round_trip(payload: str) -> Any:
-        claim = asyncio.create_task(store.queue("mail").claim_one(wait=PATIENCE))
+        claim = asyncio.create_task(store.queue("mail").claim_one(wait=WAIT_TIMEOUT))
         await asyncio.sleep(0.01)
         await asyncio.to_thread(store.as_sync().queue("mail").enqueue, payload)
         job = await claim

@@ -11,7 +11,7 @@ import pytest
 import rota
 from rota.engines.sqlite import mailbox
 from support.forks import fork, join
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 
 InThread = Callable[..., Future[Any]]
 
@@ -63,7 +63,7 @@ def test_finishing_a_job_wakes_watchers_in_other_stores(
 
         finish(other, queue, job)
 
-        assert records.result(PATIENCE)[0].state == "processing"
+        assert records.result(WAIT_TIMEOUT)[0].state == "processing"
 
 
 def test_progress_wakes_watchers_in_other_stores(
@@ -86,7 +86,7 @@ def test_progress_wakes_watchers_in_other_stores(
         until(lambda: job_id in waits)
         job.progress(done)
         assert job.heartbeat()
-        assert record.result(PATIENCE).progress == (done, "")
+        assert record.result(WAIT_TIMEOUT).progress == (done, "")
 
 
 def test_result_falls_back_to_polling(
@@ -96,12 +96,12 @@ def test_result_falls_back_to_polling(
     queue = store.queue("mail")
     store.session.notifier.wake = store.session.notifier.wake_local_jobs = lambda *addresses: None
     job_id = queue.enqueue("x", keep_done=60)
-    result = in_thread(queue.result, job_id, wait=PATIENCE)
+    result = in_thread(queue.result, job_id, wait=WAIT_TIMEOUT)
     until(lambda: job_id in waits)
 
     assert queue.claim_one().ack(17)
 
-    assert result.result(PATIENCE / 2) == 17
+    assert result.result(WAIT_TIMEOUT / 2) == 17
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"], indirect=True)
@@ -110,14 +110,14 @@ def test_parent_and_child_can_wait_across_a_fork(url: str, in_thread: InThread, 
     with rota.open(url) as store:
         queue = store.queue("mail", keep_done=60)
         first, second = queue.enqueue_many([1, 2])
-        result = in_thread(queue.result, first, wait=PATIENCE)
+        result = in_thread(queue.result, first, wait=WAIT_TIMEOUT)
         until(lambda: first in waits)
 
         def child() -> None:
             assert queue.claim_one().ack("from the child")  # type: ignore[union-attr]
-            assert queue.result(second, wait=PATIENCE) == "from the parent"
+            assert queue.result(second, wait=WAIT_TIMEOUT) == "from the parent"
 
         running = fork(child)
-        assert result.result(PATIENCE) == "from the child"
-        assert queue.claim_one(wait=PATIENCE).ack("from the parent")  # type: ignore[union-attr]
+        assert result.result(WAIT_TIMEOUT) == "from the child"
+        assert queue.claim_one(wait=WAIT_TIMEOUT).ack("from the parent")  # type: ignore[union-attr]
         join(running)

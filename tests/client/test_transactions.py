@@ -74,7 +74,7 @@ def test_sync_and_async_transactions_cannot_be_mixed() -> None:
 
 
 def test_interrupted_exit_does_not_block_writes_forever(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A signal handler can raise before the first line of ``__exit__``. Contract: C11."""
+    """A signal handler can raise before the first line of `__exit__`. Contract: C11."""
     with rota.open("memory://") as store:
         monkeypatch.setattr(rota.Transaction, "__exit__", lambda *_: None)
         with store.transaction() as tx:

@@ -24,7 +24,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 @pytest.fixture
 def make(url: str) -> Iterator[Callable[..., Project]]:
-    """Return a function that creates the project of the test with ``OPTIONS``."""
+    """Return a function that creates the project of the test with `OPTIONS`."""
     from .project import project
 
     with ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""A Django project for one test: a database, ``TASKS``, and an app to drain."""
+"""A Django project for one test: a database, `TASKS`, and an app to drain."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _numbers = itertools.count()
 
 
 def database_settings(url: str) -> dict[str, Any]:
-    """Return the entry in ``DATABASES`` for the database of a store."""
+    """Return the entry in `DATABASES` for the database of a store."""
     if url.startswith("sqlite"):
         path = url.removeprefix("sqlite:///")
         return {"ENGINE": "django.db.backends.sqlite3", "NAME": path, "OPTIONS": {"timeout": 20}}
@@ -49,7 +49,7 @@ def database_settings(url: str) -> dict[str, Any]:
 
 
 class Project:
-    """A project whose tasks are in ``jobs``. ``store`` is the one that its backend uses."""
+    """A project whose tasks are in `jobs`. `store` is the one that its backend uses."""
 
     def __init__(self, alias: str, clock: ManualClock) -> None:
         self.alias = alias
@@ -89,7 +89,7 @@ class Project:
 
 @contextmanager
 def project(database_url: str, **options: Any) -> Iterator[Project]:
-    """Return a project with these ``OPTIONS`` on the given database."""
+    """Return a project with these `OPTIONS` on the given database."""
     # Threads cache connections by alias, so each project needs a unique alias.
     alias = f"tasks{next(_numbers)}"
     connections.settings[alias] = connections.configure_settings(

@@ -15,7 +15,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 
 import rota
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 from .project import application, connections, database_settings, framework, override_settings, tasks
 
@@ -35,7 +35,7 @@ def database(alias: str, **settings: Any) -> Iterator[None]:
 
 
 def setting(**options: Any) -> Any:
-    """Set ``TASKS`` with these ``OPTIONS``."""
+    """Set `TASKS` with these `OPTIONS`."""
     return override_settings(TASKS={"default": {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": options}})
 
 
@@ -183,7 +183,7 @@ class DiskProject:
     def run(self, *command: str) -> tuple[int, str]:
         process = self.start(*command)
         try:
-            output = process.communicate(timeout=PATIENCE)[0]
+            output = process.communicate(timeout=WAIT_TIMEOUT)[0]
         finally:
             process.kill()
         return process.returncode, output
@@ -291,11 +291,11 @@ def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:
     assert site.stdout.readline() == "enqueued\n"
     worker = project.start(*command)
     try:
-        assert site.communicate(timeout=PATIENCE)[0] == "[2, {'sum': 3, 'loop': True}]\n"
+        assert site.communicate(timeout=WAIT_TIMEOUT)[0] == "[2, {'sum': 3, 'loop': True}]\n"
     finally:
         site.kill()
         worker.terminate()
-        logs = worker.communicate(timeout=PATIENCE)[0]
+        logs = worker.communicate(timeout=WAIT_TIMEOUT)[0]
     assert worker.returncode == 0, logs
     assert "worker_stopped" in logs
 

@@ -1,4 +1,4 @@
-"""Tasks of a ``rota.App`` that use Django's models."""
+"""Tasks of a `rota.App` that use Django's models."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 SETTINGS = """
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "rota.db"}}
@@ -59,7 +59,7 @@ def test_the_cli_sets_up_django_for_a_plain_app(tmp_path: Path) -> None:
             assert [queue.result(id) for id in ids] == ["shop.order"] * 2
         finally:
             worker.terminate()
-            worker.wait(PATIENCE)
+            worker.wait(WAIT_TIMEOUT)
 
 
 @pytest.mark.parametrize("settings", ["", "settings", "elsewhere.settings"])

@@ -1,4 +1,4 @@
-"""A Django site with the dashboard: ``python web_site.py`` visits it under WSGI and ASGI, in the current directory."""
+"""A Django site with the dashboard: `python web_site.py` visits it under WSGI and ASGI, in the current directory."""
 # The settings have to be ready before other parts of Django are imported.
 # ruff: noqa: E402
 

@@ -336,7 +336,7 @@ def test_values_that_round_trip_are_accepted(annotation: Any, value: Any) -> Non
 @pytest.mark.parametrize("fold", [0, 1])
 @pytest.mark.parametrize("library", ["dataclass", "union", "pydantic"])
 def test_ambiguous_local_times_are_accepted(library: str, fold: int) -> None:
-    """``==`` is false for such a time and the same one with another ``tzinfo``."""
+    """`==` is false for such a time and the same one with another `tzinfo`."""
     made_by: dict[str, Callable[[], Any]] = {
         "dataclass": lambda: made(datetime),
         "union": lambda: made(datetime | None),
@@ -383,5 +383,5 @@ def test_pydantic_models() -> None:
     for wrong in (Model.model_construct(n="x"), Model(n=1, ratio=float("nan")), {"n": 1}):
         with pytest.raises(PayloadError):
             models.encode(wrong)
-    with pytest.raises(PayloadError, match="payload.n"):
+    with pytest.raises(PayloadError, match=r"payload.n"):
         models.decode('{"n": "many"}')

@@ -1,9 +1,9 @@
-"""Execute a page's examples in the current directory: ``python runner.py PAGE``.
+"""Execute a page's examples in the current directory: `python runner.py PAGE`.
 
-- ``python`` blocks share one namespace. A block that starts with a file name in a comment is saved to that file.
-- An ``output`` block is the expected output of the Python block before it.
-- ``console`` blocks run in a shell. Each command must succeed, and match its output if the page shows any.
-- In expected output, ``...`` matches any text.
+- `python` blocks share one namespace. A block that starts with a file name in a comment is saved to that file.
+- An `output` block is the expected output of the Python block before it.
+- `console` blocks run in a shell. Each command must succeed, and match its output if the page shows any.
+- In expected output, `...` matches any text.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class ExampleError(Exception):
 
 
 class Block(NamedTuple):
-    """A fenced code block whose content starts at ``line``."""
+    """A fenced code block whose content starts at `line`."""
 
     kind: str
     text: str
@@ -96,7 +96,7 @@ def run_python(page: Path, block: Block, module: types.ModuleType) -> str:
 def run_command(command: str, output: str, location: str, deadline: float) -> None:
     """Run a shell command and check its output.
 
-    A ``^C`` line sends SIGINT once the command has printed everything above that line.
+    A `^C` line sends SIGINT once the command has printed everything above that line.
     """
     above, interrupt, below = output.partition("^C\n")
     if interrupt:
@@ -132,13 +132,13 @@ def read(file: IO[bytes]) -> str:
 
 
 def compare(expected: str, printed: str, location: str) -> None:
-    """Raise ``ExampleError`` unless the output matches."""
+    """Raise `ExampleError` unless the output matches."""
     if not matches(expected, printed):
         raise ExampleError(f"{location}: expected\n{expected}\nbut got\n{printed}")
 
 
 def matches(expected: str, printed: str) -> bool:
-    """Compare output, ignoring trailing whitespace and treating ``...`` as a wildcard."""
+    """Compare output, ignoring trailing whitespace and treating `...` as a wildcard."""
     expected, printed = (re.sub(r"[ \t]+$", "", text.strip("\n"), flags=re.MULTILINE) for text in (expected, printed))
     return re.fullmatch(".*?".join(re.escape(part) for part in expected.split("...")), printed, re.DOTALL) is not None
 

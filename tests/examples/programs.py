@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 from urllib.request import ProxyHandler, Request, build_opener
 
 from support import wait
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 # Requests go to loopback, so ignore any proxy configured in the environment.
@@ -42,7 +42,7 @@ class Program:
     def stop(self) -> int:
         """Send SIGTERM, and return the exit code."""
         self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(PATIENCE)
+        return self.process.wait(WAIT_TIMEOUT)
 
 
 class Response(NamedTuple):
@@ -84,7 +84,7 @@ class Example:
     def run(self, command: str) -> str:
         """Run a command from the README and return its output."""
         program = self.start(command)
-        assert program.process.wait(PATIENCE) == 0, program.output
+        assert program.process.wait(WAIT_TIMEOUT) == 0, program.output
         return program.output
 
     def close(self) -> None:
@@ -110,14 +110,14 @@ def http(url: str, *, body: bytes | dict[str, str] | None = None, headers: dict[
     """Send a request: POST with a body, or else GET. A dict is sent as a form."""
     data = urlencode(body).encode() if isinstance(body, dict) else body
     try:
-        with _open(Request(url, data, headers or {}), timeout=PATIENCE) as response:
+        with _open(Request(url, data, headers or {}), timeout=WAIT_TIMEOUT) as response:
             return Response(response.status, response.read().decode())
     except HTTPError as error:
         with error:
             return Response(error.code, error.read().decode())
 
 
-def until(condition: Callable[[], Any], seconds: float = PATIENCE) -> Any:
+def until(condition: Callable[[], Any], seconds: float = WAIT_TIMEOUT) -> Any:
     """Wait until the condition returns a truthy value, and return it.
 
     An `OSError` counts as false, because the server may not be listening yet.

@@ -1,4 +1,4 @@
-"""Writes ``public_api.txt``: all that programs and scripts may rely on. Run it after a change that is intended."""
+"""Writes `public_api.txt`: all that programs and scripts may rely on. Run it after a change that is intended."""
 
 from __future__ import annotations
 

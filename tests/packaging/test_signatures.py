@@ -22,8 +22,8 @@ The public API differs from tests/packaging/public_api.txt (- the file, + the co
 {}
 
 If this is intended, regenerate the file with `python tests/packaging/public_api.py` and add a line to CHANGELOG.md:
-under "Added" for a new name, parameter or option; under "Changed", with what programs have to do, if one is gone or
-renamed, has another default, or became required. docs/operations/upgrading.md says in which versions that may happen."""
+under "Added" for a new name, parameter or option, or under "Changed", with upgrade instructions, for a breaking change.
+See docs/operations/upgrading.md for the compatibility policy."""
 
 
 def test_public_api_matches_the_snapshot() -> None:

@@ -11,7 +11,7 @@ from contextvars import copy_context
 from typing import Any
 
 import rota
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 
 class Stores:
@@ -62,7 +62,7 @@ class EventLoop:
             return await self._loop.create_task(run(), context=context)
 
         context = self._caller.context
-        return self.wrap(asyncio.run_coroutine_threadsafe(run_in_context(), self._loop).result(PATIENCE))
+        return self.wrap(asyncio.run_coroutine_threadsafe(run_in_context(), self._loop).result(WAIT_TIMEOUT))
 
     def wrap(self, value: Any) -> Any:
         """Wrap Rota's async objects, or lists of them, in `Blocking`. Return other values unchanged."""
@@ -79,9 +79,9 @@ class EventLoop:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-        asyncio.run_coroutine_threadsafe(finish(), self._loop).result(PATIENCE)
+        asyncio.run_coroutine_threadsafe(finish(), self._loop).result(WAIT_TIMEOUT)
         self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(PATIENCE)
+        self._thread.join(WAIT_TIMEOUT)
         self._loop.close()
 
 

@@ -17,7 +17,7 @@ import pytest
 
 import rota
 from rota.cli import main
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 # Makes the pseudo-terminal the controlling terminal, so that Ctrl-C sends SIGINT.
 _FOREGROUND_MAIN = """
@@ -110,7 +110,7 @@ class Shell:
         return self._processes[-1]
 
     def _wait(self, process: subprocess.Popen[str], stdin: str = "") -> Result:
-        out, err = process.communicate(stdin, timeout=2 * PATIENCE)
+        out, err = process.communicate(stdin, timeout=2 * WAIT_TIMEOUT)
         return Result(process.returncode, out, err)
 
 

@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Callable
 from typing import Any
 
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload(
@@ -32,13 +32,13 @@ class Fork:
     def kill(self) -> None:
         """Kill the process with SIGKILL."""
         self._process.kill()
-        self._process.join(PATIENCE)
+        self._process.join(WAIT_TIMEOUT)
         self._input.close()
 
     def finish(self) -> None:
         """Close the process's standard input and wait for it to exit."""
         self._input.close()
-        self._process.join(PATIENCE)
+        self._process.join(WAIT_TIMEOUT)
         assert self._process.exitcode == 0, "the child process failed: see its traceback on stderr"
 
 
@@ -54,7 +54,7 @@ def fork(action: Callable[[], object], *, in_c: bool = False) -> int:
     pid: int = ctypes.PyDLL(None).fork() if in_c else os.fork()
     if pid:
         return pid
-    signal.alarm(int(PATIENCE))
+    signal.alarm(int(WAIT_TIMEOUT))
     try:
         action()
     except BaseException:

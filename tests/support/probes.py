@@ -9,14 +9,14 @@ from typing import Any
 from prometheus_client.parser import text_string_to_metric_families
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
 def get(address: tuple[str, int], path: str, method: str = "GET") -> tuple[int, dict[str, str], str]:
     """Return a response's status, headers and body."""
-    with closing(HTTPConnection(*address, timeout=PATIENCE)) as connection:
+    with closing(HTTPConnection(*address, timeout=WAIT_TIMEOUT)) as connection:
         connection.request(method, path)
         response = connection.getresponse()
         return response.status, dict(response.getheaders()), response.read().decode()

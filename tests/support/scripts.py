@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 
 def write_files(directory: Path, files: dict[str, str]) -> None:
@@ -19,7 +19,7 @@ def write_files(directory: Path, files: dict[str, str]) -> None:
 def run_python(directory: Path, *arguments: str) -> str:
     """Run Python in a directory, assert that it succeeds, and return its standard output."""
     process = subprocess.run(
-        [sys.executable, *arguments], cwd=directory, capture_output=True, text=True, timeout=PATIENCE, check=False
+        [sys.executable, *arguments], cwd=directory, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False
     )
     assert process.returncode == 0, process.stdout + process.stderr
     return process.stdout

@@ -37,7 +37,7 @@ def collected_spans(monkeypatch: pytest.MonkeyPatch, sampler: Any = None) -> Ite
     provider = TracerProvider(sampler=sampler, shutdown_on_exit=False)
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     with monkeypatch.context() as patch:
-        # ``set_tracer_provider`` works only once in a process.
+        # `set_tracer_provider` works only once in a process.
         patch.setattr(trace, "_TRACER_PROVIDER", provider)
         yield Spans(exporter)
     provider.shutdown()

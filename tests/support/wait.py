@@ -1,7 +1,7 @@
 """Waiting helpers that work however slow the machine is.
 
 Tests never assert that something is fast. To show that a call does not block, they give it a timeout of `FOREVER` and
-fail if it has not returned after `PATIENCE`.
+fail if it has not returned after `WAIT_TIMEOUT`.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from contextlib import contextmanager
 from typing import Any
 
 # Seconds after which a test is considered hung.
-PATIENCE = 120.0
+WAIT_TIMEOUT = 120.0
 # A timeout, in seconds, that must never be reached.
 FOREVER = 600.0
 
 
-def until(condition: Callable[[], Any], timeout: float = PATIENCE) -> Any:
+def until(condition: Callable[[], Any], timeout: float = WAIT_TIMEOUT) -> Any:
     """Poll until the condition returns a truthy value, and return it."""
     start = time.monotonic()
     while not (value := condition()):
@@ -29,7 +29,7 @@ def until(condition: Callable[[], Any], timeout: float = PATIENCE) -> Any:
 
 
 @contextmanager
-def not_hanging(timeout: float = PATIENCE) -> Iterator[None]:
+def not_hanging(timeout: float = WAIT_TIMEOUT) -> Iterator[None]:
     """Fail if the block takes longer than `timeout` seconds."""
     start = time.monotonic()
     yield

@@ -19,7 +19,7 @@ import rota
 from rota.tasks.definitions import JobHandler
 from rota.testing import ManualClock
 from support.drain import drain
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 SLEEP_APP = Path(__file__).parents[1] / "worker" / "sleep_app.py"
 MEMORY = pytest.mark.parametrize("engine", ["memory"], indirect=True)
@@ -96,7 +96,7 @@ class WorkerThread:
         return self._thread.is_alive()
 
     def join(self) -> None:
-        self._thread.join(PATIENCE)
+        self._thread.join(WAIT_TIMEOUT)
         assert not self._thread.is_alive(), "the worker did not exit"
 
     def stop(self, *, now: bool = False) -> None:
@@ -127,7 +127,7 @@ class WorkerProcess:
 
     def wait(self) -> int:
         """Return the exit status."""
-        self.process.wait(PATIENCE)
+        self.process.wait(WAIT_TIMEOUT)
         with self._stderr:
             self._stderr.seek(0)
             self.stderr = self._stderr.read()
@@ -151,7 +151,7 @@ def run_script(folder: Path, source: str, *arguments: object) -> subprocess.Comp
     """Run Python source as a main module in `folder`."""
     (folder / "script.py").write_text(source)
     command = [sys.executable, "script.py", *map(str, arguments)]
-    return subprocess.run(command, cwd=folder, check=False, timeout=PATIENCE, capture_output=True, text=True)
+    return subprocess.run(command, cwd=folder, check=False, timeout=WAIT_TIMEOUT, capture_output=True, text=True)
 
 
 def counts(app: rota.App) -> dict[str, int]:

@@ -21,7 +21,7 @@ async def pool() -> AsyncIterator[str]:
 
 
 sessions: list[str] = []
-"""What the module ``sessions`` has opened."""
+"""What the module `sessions` has opened."""
 
 
 @app.task(processes=True)

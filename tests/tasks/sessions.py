@@ -1,4 +1,4 @@
-"""Middleware for the tasks in ``processes``, which does not import this module."""
+"""Middleware for the tasks in `processes`, which does not import this module."""
 
 from __future__ import annotations
 

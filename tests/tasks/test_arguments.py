@@ -73,7 +73,7 @@ class Invoice(pydantic.BaseModel):
 
 @dataclass
 class Price:
-    """Changes in a round trip, because ``__post_init__`` runs again."""
+    """Changes in a round trip, because `__post_init__` runs again."""
 
     net: int
 
@@ -249,7 +249,7 @@ def test_a_wrapper_may_use_param_spec(app: rota.App) -> None:
 
 
 def refused(function: Any, *args: Any, **kwargs: Any) -> str:
-    """Return the message of the ``TypeError`` of a call that stores nothing."""
+    """Return the message of the `TypeError` of a call that stores nothing."""
     app = rota.App()
     task = app.task(function)
     with app.testing() as jobs:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 
 def test_exceptions_are_retried_until_attempts_run_out(app: rota.App, jobs: Any) -> None:
@@ -151,7 +151,7 @@ def test_an_unknown_task_is_released_without_using_an_attempt(
 
 
 def test_a_main_module_imported_twice_is_diagnosed(tmp_path: Path) -> None:
-    """``mails`` imports the program a second time, under its name."""
+    """`mails` imports the program a second time, under its name."""
     (tmp_path / "shop.py").write_text(
         "import rota\n"
         f"app = rota.App('sqlite:///{tmp_path}/rota.db', modules=['mails'])\n"
@@ -163,7 +163,7 @@ def test_a_main_module_imported_twice_is_diagnosed(tmp_path: Path) -> None:
     )
     (tmp_path / "mails.py").write_text("from shop import app\n@app.task\ndef send() -> None: ...\n")
     ended = subprocess.run(
-        [sys.executable, "shop.py"], cwd=tmp_path, check=False, timeout=PATIENCE, capture_output=True, text=True
+        [sys.executable, "shop.py"], cwd=tmp_path, check=False, timeout=WAIT_TIMEOUT, capture_output=True, text=True
     )
     assert "shop was imported twice" in ended.stderr
     assert "`rota worker shop`" in ended.stderr

@@ -15,7 +15,7 @@ from sqlalchemy.orm import Session
 from starlette.background import BackgroundTask
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from tasks import processes, sessions
 
 
@@ -34,7 +34,7 @@ def run(app: rota.App) -> Callable[[str], None]:
             queues = [app.store.queue(name) for name in app.store.queues()]
             until(lambda: not any(stats.pending or stats.processing for stats in (queue.stats() for queue in queues)))
             app.stop()
-            thread.join(PATIENCE)
+            thread.join(WAIT_TIMEOUT)
             assert not thread.is_alive()
 
     return run
@@ -147,7 +147,7 @@ def test_a_generator_that_does_not_yield_is_named(app: rota.App, is_async: bool)
 def test_async_middleware_survives_stop_iteration_in_a_sync_task(
     app: rota.App, run: Callable[[str], None], how: str
 ) -> None:
-    """A future refuses ``StopIteration``, which a ``next`` without a default raises."""
+    """A future refuses `StopIteration`, which a `next` without a default raises."""
     seen: list[str] = []
 
     @app.around
@@ -248,16 +248,16 @@ def test_child_processes_open_their_own_resources(url: str, sqlite_file: Path) -
     app = sessions.app.bind(url)
     thread = threading.Thread(target=app.run, daemon=True)
     thread.start()
-    pid, pool, session = (result := processes.describe.enqueue("x")).get(wait=PATIENCE)
+    pid, pool, session = (result := processes.describe.enqueue("x")).get(wait=WAIT_TIMEOUT)
     assert (pool, session) == (f"pool of {pid}", f"session of job {result.id}")
     # A task's forked child must not report a result in its place.
-    assert [forked.get(wait=PATIENCE) for forked in [processes.fork.enqueue() for _ in range(3)]] == [1, 1, 1]
-    assert processes.start_and_terminate.enqueue().get(wait=PATIENCE) == [-signal.SIGTERM] * 2
+    assert [forked.get(wait=WAIT_TIMEOUT) for forked in [processes.fork.enqueue() for _ in range(3)]] == [1, 1, 1]
+    assert processes.start_and_terminate.enqueue().get(wait=WAIT_TIMEOUT) == [-signal.SIGTERM] * 2
     dead = processes.refuse.using(group="x").enqueue()
     until(lambda: (record := dead.record()) and record.state == "dead")
     until(lambda: app.store.queue("later").stats().pending == 0)
     app.stop()
-    thread.join(PATIENCE)
+    thread.join(WAIT_TIMEOUT)
     app.close()
     app.bind("memory://")
 

@@ -1,4 +1,4 @@
-"""Schedules that an app declares: ``app.schedule``."""
+"""Schedules that an app declares: `app.schedule`."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from rota.client import transfer
 from rota.core.models import WorkerReport
 from rota.engines import open_engine
 from rota.testing import ManualClock
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 from transfer.stores import START, drain, fill, snapshot
 
 OpenStore = Callable[..., rota.Store]
@@ -169,7 +169,7 @@ def test_killed_copy_is_replaced_by_a_rerun(open_store: OpenStore, url: str) -> 
         "source, target = (rota.open(url).session.engine for url in sys.argv[1:])\n"
         "rota.client.transfer.copy(source, target, lambda counts: signal.raise_signal(signal.SIGKILL))"
     )
-    assert subprocess.run([sys.executable, "-c", program, source.url, url], timeout=PATIENCE).returncode == -9
+    assert subprocess.run([sys.executable, "-c", program, source.url, url], timeout=WAIT_TIMEOUT).returncode == -9
     with pytest.raises(rota.EngineUnavailable, match="incomplete"):
         rota.open(url)
 

@@ -10,7 +10,7 @@ import pytest
 
 import rota
 from rota.worker.config import parse_address, parse_memory
-from support.wait import FOREVER, PATIENCE
+from support.wait import FOREVER, WAIT_TIMEOUT
 from support.workers import (
     MEMORY,
     HandlerApp,
@@ -21,7 +21,7 @@ from support.workers import (
 def test_queues_and_concurrency_override_the_app(store: rota.Store) -> None:
     app, barrier = HandlerApp(store), threading.Barrier(3)
     for name in ("a", "b"):
-        app.handles(name, concurrency=1)(lambda payload: barrier.wait(PATIENCE))
+        app.handles(name, concurrency=1)(lambda payload: barrier.wait(WAIT_TIMEOUT))
         store.queue(name).enqueue_many(range(3))
     app.run(queues=["b"], concurrency=3, burst=True)
     assert [store.queue(name).stats().pending for name in ("a", "b")] == [3, 0]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import WorkerProcess, is_empty, sleep_jobs
 
 
@@ -29,7 +29,7 @@ def test_killed_worker_stops_its_children_and_its_jobs_are_redelivered(
     begin = time.monotonic()
     jobs: list[Any] = []
     while len(jobs) < 2:
-        collected = queue.claim_batch("next", 99, wait=PATIENCE)
+        collected = queue.claim_batch("next", 99, wait=WAIT_TIMEOUT)
         assert collected
         jobs += collected
     assert all(job.attempts >= 2 for job in jobs)
@@ -82,7 +82,7 @@ def test_ordered_groups_stay_in_order_while_workers_are_killed(
     for number, program in enumerate(programs[1:], 1):
         until(lambda number=number: queue.stats().done >= number * jobs // 10)
         killed |= kill_while_it_has_jobs(queue, program, lambda times: enqueue(times * groups))
-    until(lambda: is_empty(queue), 2 * visibility + PATIENCE)
+    until(lambda: is_empty(queue), 2 * visibility + WAIT_TIMEOUT)
 
     enqueued = next(numbers)
     done = queue.jobs("done", limit=enqueued + 1)

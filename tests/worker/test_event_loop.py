@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import MEMORY, SQLITE, HandlerApp, counts, is_empty, record, worker_threads
 
 
@@ -168,7 +168,7 @@ def test_eager_task_factory_does_not_nest_handlers(store: rota.Store) -> None:
         # Python 3.11 has no such factory yet.
         loop.set_task_factory(getattr(asyncio, "eager_task_factory", None))
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(WAIT_TIMEOUT):
                 while not is_empty(store.queue("q")):  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
         finally:
@@ -229,7 +229,7 @@ def test_several_threads_can_drain_one_app(store: rota.Store) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(PATIENCE)
+        thread.join(WAIT_TIMEOUT)
     worker.close()
     assert errors == []
     assert sorted(seen) == list(range(80))

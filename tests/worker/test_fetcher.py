@@ -14,7 +14,7 @@ import pytest
 
 import rota
 from support.faults import Faults
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import ANY_ENGINE, MEMORY, SQLITE, HandlerApp, counts, is_empty, logged, record
 
 LATER = 0.6
@@ -61,7 +61,7 @@ def test_due_job_waits_for_another_sqlite_writer(store: rota.Store, sqlite_file:
     worker, starts = tracking_app(store)
     running(worker)
     store.queue("q").enqueue("work", delay=4)
-    with closing(sqlite3.connect(sqlite_file, isolation_level=None, timeout=PATIENCE)) as writer:
+    with closing(sqlite3.connect(sqlite_file, isolation_level=None, timeout=WAIT_TIMEOUT)) as writer:
         writer.execute("BEGIN IMMEDIATE")
         time.sleep(5)
         assert not starts

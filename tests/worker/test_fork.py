@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import HandlerApp, WorkerThread
 
 pytestmark = pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
@@ -42,7 +42,7 @@ def test_forked_child_can_run_its_own_worker(store: rota.Store, url: str, runnin
     run.stop()
     store.queue("q").enqueue("work")
     assert [here.recv() for _ in range(2) if here.poll(15)] == [(process.pid, "work"), "ended"]
-    process.join(PATIENCE)
+    process.join(WAIT_TIMEOUT)
     assert process.exitcode == 0
     assert worker.health().state == "idle"
 

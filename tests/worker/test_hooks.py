@@ -14,7 +14,7 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
     MEMORY,
     HandlerApp,
@@ -138,7 +138,7 @@ def test_no_hook_fires_for_an_outcome_that_was_not_stored(store: rota.Store) -> 
 def test_slow_hooks_delay_shutdown_but_not_settlement(store: rota.Store, running: Any) -> None:
     app, proceed, seen = HandlerApp(store, grace=FOREVER), threading.Event(), list[int]()
     tenant = ContextVar[int]("tenant")
-    app.on_success(lambda job, result: proceed.wait(PATIENCE) and seen.append(tenant.get()))
+    app.on_success(lambda job, result: proceed.wait(WAIT_TIMEOUT) and seen.append(tenant.get()))
     app.handles("q")(lambda payload: tenant.set(payload) and None)
     store.queue("q").enqueue_many(range(50))
     run = running(app)

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import rota
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 IN_A_DAEMON_THREAD = """
 import asyncio, sys, threading, time
@@ -48,7 +48,7 @@ if __name__ == "__main__":
 def test_jobs_are_released_at_interpreter_exit(tmp_path: Path) -> None:
     program, url = tmp_path / "site_with_worker.py", f"sqlite:///{tmp_path}/rota.db"
     program.write_text(IN_A_DAEMON_THREAD)
-    subprocess.run([sys.executable, str(program), url], check=True, timeout=PATIENCE)
+    subprocess.run([sys.executable, str(program), url], check=True, timeout=WAIT_TIMEOUT)
 
     with rota.open(url) as store:
         assert [(job.state, job.attempts) for job in store.queue().jobs()] == [("pending", 0)] * 3

@@ -15,7 +15,7 @@ import pytest
 import rota
 from rota.testing import ManualClock
 from rota.worker import fetcher
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
     SQLITE,
     HandlerApp,
@@ -117,7 +117,7 @@ def test_crash_costs_at_most_one_single_attempt_job_per_slot(store: rota.Store, 
     """Contract: K1."""
     queue = store.queue("a", max_attempts=1)
     enqueue_jobs(queue, 1_000, {700}, seconds=0.001)
-    assert subprocess.run([sys.executable, "-c", POISON_APP, url], check=False, timeout=PATIENCE).returncode == -9
+    assert subprocess.run([sys.executable, "-c", POISON_APP, url], check=False, timeout=WAIT_TIMEOUT).returncode == -9
     assert 1 <= queue.stats().processing <= 10
 
 
@@ -175,7 +175,7 @@ def test_last_attempts_after_ordinary_failures_run_concurrently(store: rota.Stor
             raise rota.Retry(0)
         if job.payload < 3:
             queue.enqueue(job.payload + 1)
-        barrier.wait(PATIENCE)
+        barrier.wait(WAIT_TIMEOUT)
 
     queue.enqueue(0)
     app.run(burst=True)

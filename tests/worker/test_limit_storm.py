@@ -89,7 +89,7 @@ def test_racing_threads_respect_group_rates(store: rota.Store, seed: str) -> Non
 
 
 class Storm:
-    """Processes that work on the queues of ``limit_storm``, and their logs."""
+    """Processes that work on the queues of `limit_storm`, and their logs."""
 
     def __init__(self, url: str, folder: Path, seed: str, longest: float) -> None:
         self.url, self.folder, self.seed, self.longest = url, folder, seed, longest

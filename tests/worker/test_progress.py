@@ -9,7 +9,7 @@ import pytest
 
 import rota
 from rota.worker import heartbeat
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import SQLITE, WorkerThread, counts
 from worker.process_app import act, app
 
@@ -24,7 +24,7 @@ def test_progress_is_stored_before_the_lease_needs_renewal(
     def count() -> int:
         for page in range(1, 51):
             rota.current_job().progress(page / 100, f"page {page} of 100")
-        assert was_seen.wait(PATIENCE)
+        assert was_seen.wait(WAIT_TIMEOUT)
         rota.current_job().progress(1)
         return 100
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import SQLITE, HandlerApp, WorkerThread
 
 
@@ -47,7 +47,7 @@ def test_stop_at_any_point_of_start_up_ends_the_run(url: str) -> None:
         thread.start()
         time.sleep(wait)
         worker.stop()
-        thread.join(PATIENCE)
+        thread.join(WAIT_TIMEOUT)
         assert not thread.is_alive()
 
 
@@ -120,7 +120,7 @@ def test_stop_cancels_a_hung_resource(running: Any, when: str) -> None:
     if when == "closes":
         until(lambda: worker.health().state == "working")
         worker.stop()
-    assert hangs.wait(PATIENCE)
+    assert hangs.wait(WAIT_TIMEOUT)
     run.stop(now=True)
 
 

@@ -13,7 +13,7 @@ import pytest
 import rota
 from rota.worker import server
 from support.probes import address_of, get, samples, value
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import MEMORY, HandlerApp, WorkerThread
 
 Start = Callable[..., WorkerThread]
@@ -25,7 +25,7 @@ def test_metrics_describe_the_worker_and_its_queues(store: rota.Store, running: 
     @worker.handles("mails", concurrency=4)
     def mail(payload: Any) -> None:
         if payload == "wait":
-            proceed.wait(PATIENCE)
+            proceed.wait(WAIT_TIMEOUT)
         elif payload == "fail":
             raise rota.Fail("no")
         elif payload == "retry":

@@ -17,7 +17,7 @@ import pytest
 
 import rota
 from rota.worker import signals
-from support.wait import FOREVER, PATIENCE, not_hanging, until
+from support.wait import FOREVER, WAIT_TIMEOUT, not_hanging, until
 from support.workers import (
     ANY_ENGINE,
     MEMORY,
@@ -168,12 +168,12 @@ def test_prefetched_jobs_are_released_before_the_grace_period(store: rota.Store,
     def handle(payload: Any) -> None:
         if payload == "slow":
             started.set()
-            go.wait(PATIENCE)
+            go.wait(WAIT_TIMEOUT)
 
     queue = store.queue("q")
     queue.enqueue_many([*["fast"] * 2_000, "slow", *["fast"] * 500])
     run = running(worker)
-    assert started.wait(PATIENCE)
+    assert started.wait(WAIT_TIMEOUT)
     worker.stop()
     until(lambda: queue.stats().processing == 1)
     assert queue.stats().pending == 500
@@ -197,7 +197,7 @@ def test_repeated_stop_calls_do_not_end_the_grace_period(store: rota.Store, runn
     queue = store.queue("q", keep_done=60)
     job_id = queue.enqueue(1)
     run = running(worker)
-    assert started.wait(PATIENCE)
+    assert started.wait(WAIT_TIMEOUT)
     for _ in range(3):
         worker.stop()
     worker.finish()
@@ -246,7 +246,7 @@ def test_signal_stops_arun_and_the_previous_handler_is_restored(store: rota.Stor
         os.kill(os.getpid(), signal.SIGTERM)
 
     store.queue("q").enqueue(1)
-    asyncio.run(asyncio.wait_for(worker.arun(), PATIENCE))
+    asyncio.run(asyncio.wait_for(worker.arun(), WAIT_TIMEOUT))
     assert worker.stopped_by == (signal.SIGTERM,)
     assert signal.getsignal(signal.SIGTERM) is earlier
     assert store.queue("q").stats().processing == 0
@@ -265,7 +265,7 @@ def test_signal_handler_installed_during_the_run_is_kept(store: rota.Store) -> N
 
     store.queue("q").enqueue(1)
     try:
-        asyncio.run(asyncio.wait_for(worker.arun(), PATIENCE))
+        asyncio.run(asyncio.wait_for(worker.arun(), WAIT_TIMEOUT))
         assert signal.getsignal(signal.SIGTERM) is own
     finally:
         signal.signal(signal.SIGTERM, earlier)
@@ -307,7 +307,7 @@ def test_signal_is_forwarded_to_the_embedding_server(store: rota.Store) -> None:
 
     store.queue("q").enqueue(1)
     try:
-        asyncio.run(asyncio.wait_for(serve(), PATIENCE))
+        asyncio.run(asyncio.wait_for(serve(), WAIT_TIMEOUT))
     finally:
         signal.signal(signal.SIGTERM, earlier)
     assert received == [signal.SIGTERM]
@@ -327,7 +327,7 @@ def test_duplicated_signal_does_not_end_the_grace_period(store: rota.Store, monk
         done.append(payload)
 
     store.queue("q").enqueue(1)
-    asyncio.run(asyncio.wait_for(worker.arun(), PATIENCE))
+    asyncio.run(asyncio.wait_for(worker.arun(), WAIT_TIMEOUT))
     assert (done, worker.stopped_by) == ([1], (signal.SIGTERM,))
 
 
@@ -344,7 +344,7 @@ def test_signal_stops_all_workers_in_the_process(store: rota.Store) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
         await running
 
-    asyncio.run(asyncio.wait_for(main(), PATIENCE))
+    asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
     assert [worker.stopped_by for worker in workers] == [(signal.SIGTERM,)] * 2
 
 
@@ -410,7 +410,7 @@ def test_process_forked_by_a_task_can_be_terminated(store: rota.Store) -> None:
         # Python drops signals that arrive during a fork.
         here.recv()
         process.terminate()
-        process.join(PATIENCE)
+        process.join(WAIT_TIMEOUT)
         codes.append(process.exitcode)
         process.kill()
         worker.stop()
@@ -461,7 +461,7 @@ def test_handler_that_returns_on_cancellation_is_acked(store: rota.Store, runnin
     queue = store.queue("q", keep_done=60)
     job_id = queue.enqueue(1)
     run = running(worker)
-    assert started.wait(PATIENCE)
+    assert started.wait(WAIT_TIMEOUT)
     run.stop()
     assert (record(queue, job_id).state, record(queue, job_id).result) == ("done", "tidied up")
 

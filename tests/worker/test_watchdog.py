@@ -12,7 +12,7 @@ import pytest
 
 import rota
 from rota.worker import watchdog
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
     MEMORY,
     HandlerApp,
@@ -49,8 +49,8 @@ def test_retry_waits_for_the_timed_out_thread(store: rota.Store, running: Any, c
     def handle(job: rota.Job) -> int:
         attempts.append(job.attempts)
         if job.attempts == 1:
-            assert job.lost.wait(PATIENCE)
-            proceed.wait(PATIENCE)
+            assert job.lost.wait(WAIT_TIMEOUT)
+            proceed.wait(WAIT_TIMEOUT)
         return job.attempts
 
     queue = store.queue("q", keep_done=60, backoff=0)
@@ -59,7 +59,7 @@ def test_retry_waits_for_the_timed_out_thread(store: rota.Store, running: Any, c
     until(lambda: logged(caplog, "retry_deferred"))
     assert (attempts, app.health().queues[0].overdue) == ([1], 1)
     proceed.set()
-    assert queue.result(job_id, wait=PATIENCE) == 2
+    assert queue.result(job_id, wait=WAIT_TIMEOUT) == 2
     assert record(queue, job_id).last_error == "timed out after 0.5 s"
 
 
@@ -86,7 +86,7 @@ def test_unstoppable_async_handler_loses_its_job(store: rota.Store, running: Any
 
     @app.handles("q", timeout=0.1)
     async def handle(payload: Any) -> None:
-        while not proceed.wait(PATIENCE if blocks_loop else 0):
+        while not proceed.wait(WAIT_TIMEOUT if blocks_loop else 0):
             with suppress(asyncio.CancelledError):
                 await asyncio.sleep(0.02)
 
@@ -99,7 +99,7 @@ def test_unstoppable_async_handler_loses_its_job(store: rota.Store, running: Any
 
 
 def test_handler_that_returns_before_the_loop_can_cancel_it_succeeds(store: rota.Store, monkeypatch: Any) -> None:
-    monkeypatch.setattr(watchdog, "CANCELLATION_TIMEOUT", PATIENCE)
+    monkeypatch.setattr(watchdog, "CANCELLATION_TIMEOUT", WAIT_TIMEOUT)
     app, queue = HandlerApp(store), store.queue("q", keep_done=60)
     app.handles("q", timeout=0.05)(as_style("async", time.sleep))
     queue.enqueue(0.2)

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import MEMORY, HandlerApp, as_style, counts, is_empty, record
 
 
@@ -92,7 +92,7 @@ def test_every_outcome_is_stored(store: rota.Store, running: Any, style: str) ->
     assert (jobs["fail"].state, jobs["fail"].last_error) == ("dead", "never")
     assert (jobs["snooze"].attempts, jobs["snooze"].releases) == (0, 1)
     for name in ("retry", "snooze"):
-        assert 90 < jobs[name].run_at - jobs[name].enqueued_at < 100 + PATIENCE
+        assert 90 < jobs[name].run_at - jobs[name].enqueued_at < 100 + WAIT_TIMEOUT
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_base_exceptions_fail_only_the_attempt(
 
     worker, queue = HandlerApp(store), store.queue("q")
     worker.handles("q", concurrency=1)(as_style(style, act))
-    bad, _ = queue.enqueue_many([rota.JobSpec("bad", backoff=2 * PATIENCE), "good"])
+    bad, _ = queue.enqueue_many([rota.JobSpec("bad", backoff=2 * WAIT_TIMEOUT), "good"])
     run = running(worker)
     until(lambda: counts(worker) == {"acked": 1, "retried": 1})
     assert run.is_alive()
@@ -128,7 +128,7 @@ def test_job_cancelled_while_running_stays_deleted(store: rota.Store, running: A
         if payload == "next":
             return
         begun.set()
-        assert go.wait(PATIENCE)
+        assert go.wait(WAIT_TIMEOUT)
         if outcome != "returns":
             raise {"raises": ValueError(), "fails": rota.Fail(), "snoozes": rota.Snooze(0)}[outcome]
 
@@ -137,7 +137,7 @@ def test_job_cancelled_while_running_stays_deleted(store: rota.Store, running: A
     worker.handles("q", visibility=600)(as_style(style, act))
     job_id = queue.enqueue("cancelled")
     running(worker)
-    assert begun.wait(PATIENCE)
+    assert begun.wait(WAIT_TIMEOUT)
     assert queue.cancel(job_id)
     go.set()
     until(lambda: counts(worker) == {"lost": 1})

@@ -19,7 +19,7 @@ import rota
 from rota.cli import apps, output
 from rota.cli.errors import CommandError, NotFound
 from rota.client.session import StoreUrl, Target
-from rota.core.redaction import masked
+from rota.core.redaction import redact_url
 
 T = TypeVar("T")
 
@@ -145,7 +145,7 @@ class CliContext:
         """On a terminal, print labelled `rota` commands that the user may want to run next."""
         if self.json or not steps or not sys.stdout.isatty():
             return
-        store = ["--app", self.app] if self.app else ["--url", masked(self.url)] if self.url else []
+        store = ["--app", self.app] if self.app else ["--url", redact_url(self.url)] if self.url else []
         commands = {label: output.escape(output.shell_join("rota", *words, *store)) for label, words in steps.items()}
         output.echo()
         output.print_fields({f"{label}:": output.Colored(command, "cyan") for label, command in commands.items()})

@@ -35,7 +35,7 @@ from rota.cli.commands import (
 )
 from rota.cli.context import CliContext
 from rota.cli.errors import EXIT_CODE_HELP, CommandError, ExitCode, exit_code_for, signal_exit_code
-from rota.core.redaction import masked_text
+from rota.core.redaction import redact_text
 from rota.errors import RotaError
 
 SECTIONS: dict[str, list[click.Command]] = {
@@ -156,7 +156,7 @@ def _run(args: list[str]) -> int:
     except click.UsageError as error:
         if error.ctx is not None:
             click.echo(f"{error.ctx.get_usage()}\nTry `{error.ctx.command_path} --help` for help.\n", err=True)
-        output.error(masked_text(error.format_message()))
+        output.error(redact_text(error.format_message()))
         return ExitCode.USAGE
     except (CommandError, RotaError, ValueError, OSError) as error:
         output.error("\n".join([str(error), *getattr(error, "__notes__", ())]))

@@ -10,7 +10,7 @@ _URL = re.compile(r"(?<![A-Za-z0-9+.-])[A-Za-z][A-Za-z0-9+.-]*:/[^\s'\"]+")
 _SECRET_OPTION = re.compile(r"(?i)([?&;][^=&;]*(?:password|passwd|pwd|secret|scram_)[^=&;]*=)[^&;]*")
 
 
-def masked(url: str) -> str:
+def redact_url(url: str) -> str:
     """Mask the secrets in a URL. It errs on the side of masking, since a password may contain `@`, `/` or `?`."""
     url = _SECRET_OPTION.sub(r"\1***", url)
     scheme = _SCHEME.match(url)
@@ -22,12 +22,12 @@ def masked(url: str) -> str:
     return url
 
 
-def place_of(url: str) -> str:
+def store_location(url: str) -> str:
     """Return a URL's masked host and database, or the absolute path of a SQLite file."""
-    scheme, _, location = masked(url).partition("?")[0].partition("://")
+    scheme, _, location = redact_url(url).partition("?")[0].partition("://")
     return os.path.abspath(location[1:]) if scheme == "sqlite" else location
 
 
-def masked_text(text: str) -> str:
+def redact_text(text: str) -> str:
     """Mask every URL in a piece of text."""
-    return _URL.sub(lambda match: masked(match[0]), text)
+    return _URL.sub(lambda match: redact_url(match[0]), text)

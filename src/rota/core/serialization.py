@@ -44,7 +44,7 @@ class ValidationError(TypeError):
         self.problem = problem
 
     def describe(self, root: str = "") -> str:
-        """Format the error as ``root.lines[0].price: problem``."""
+        """Format the error as `root.lines[0].price: problem`."""
         location = (root + _format_path(self.path)).lstrip(".")
         return f"{location}: {self.problem}" if location else self.problem
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from rota.core import validation
 from rota.core.clock import wall_clock
-from rota.core.redaction import masked_text
+from rota.core.redaction import redact_text
 from rota.engines.base.options import Options
 from rota.engines.base.urls import parse_url
 from rota.engines.protocol import Engine
@@ -39,7 +39,7 @@ def open_engine(url: object, options: dict[str, Any], now: Callable[[], int] | N
 
         return ValkeyEngine(config.from_client(url, Options("a Redis client", options)), now)
     if not isinstance(url, str):
-        raise TypeError(f"url must be a str like 'sqlite:///rota.db', got {masked_text(repr(url))}: pass str(url)")
+        raise TypeError(f"url must be a str like 'sqlite:///rota.db', got {redact_text(repr(url))}: pass str(url)")
 
     scheme, location, merged = parse_url(url, options)
     if scheme == "memory":

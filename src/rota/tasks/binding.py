@@ -15,7 +15,7 @@ from rota.client.session import StoreUrl
 from rota.client.views import StoreView
 from rota.core.codecs import Codec
 from rota.core.forks import ProcessLocal
-from rota.core.redaction import masked, masked_text
+from rota.core.redaction import redact_text, redact_url
 
 if TYPE_CHECKING:
     from rota.client._async.queue import AsyncQueue
@@ -142,7 +142,7 @@ class Binding:
 
     def __str__(self) -> str:
         target, _ = self.address
-        return masked(target) if isinstance(target, str) else "a Redis client"
+        return redact_url(target) if isinstance(target, str) else "a Redis client"
 
 
 class _UnreachableBinding(Binding):
@@ -161,7 +161,7 @@ def _check_target(target: object) -> None:
     is_redis_client = hasattr(target, "execute_command")
     if not isinstance(target, str | None) and not is_redis_client:
         fix = 'write f"sqlite:///{path}"' if isinstance(target, os.PathLike) else "pass str(url)"
-        raise TypeError(f"store must be a URL, an open store or a Redis client, got {masked_text(repr(target))}: {fix}")
+        raise TypeError(f"store must be a URL, an open store or a Redis client, got {redact_text(repr(target))}: {fix}")
 
 
 def _try_pickle(value: object) -> bytes | None:

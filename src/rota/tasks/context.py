@@ -98,7 +98,7 @@ class CurrentJob(WorkflowMethods):
     def batch(self) -> Batch | None:
         """The batch that this job is the callback of, or None for any other job.
 
-        With ``when="settled"``, ``job.batch.stats().dead`` is the number of jobs that failed.
+        With `when="settled"`, `job.batch.stats().dead` is the number of jobs that failed.
         """
         batch_id = self.headers.get(rules.BATCH_HEADER)
         return None if batch_id is None else self._job.store.batch(int(batch_id))
@@ -118,7 +118,7 @@ class CurrentJob(WorkflowMethods):
     def ack(self, *, tx: Any = None) -> bool:
         """Acknowledge the job now, instead of leaving that to the worker.
 
-        In middleware, a call after the ``yield`` also stores the task's result.
+        In middleware, a call after the `yield` also stores the task's result.
 
         Args:
             tx: An open transaction in the store's database. The job's effects and its completion then commit together.

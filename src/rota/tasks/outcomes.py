@@ -14,10 +14,10 @@ class Retry(Exception):
 
     Args:
         delay: Seconds until the next attempt. Defaults to the task's backoff.
-        reason: The error to record. Defaults to the traceback of the cause in ``raise Retry from error``; without a
+        reason: The error to record. Defaults to the traceback of the cause in `raise Retry from error`; without a
             cause, the job keeps its last error.
-        pause: ``"group"`` or ``"queue"`` also holds back the other jobs of the group or queue until then, for example
-            to honour a ``Retry-After`` header.
+        pause: `"group"` or `"queue"` also holds back the other jobs of the group or queue until then, for example
+            to honour a `Retry-After` header.
     """
 
     # Defaults for subclasses that do not call this constructor.
@@ -61,7 +61,7 @@ class Snooze(Exception):
 
     Args:
         delay: Seconds until the job runs again.
-        pause: ``"group"`` or ``"queue"`` also holds back the other jobs of the group or queue until then.
+        pause: `"group"` or `"queue"` also holds back the other jobs of the group or queue until then.
     """
 
     pause: PauseScope | None = None

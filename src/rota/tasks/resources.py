@@ -49,7 +49,7 @@ class Resource(Generic[T]):
 
     @contextmanager
     def override(self, value: T) -> Generator[None]:
-        """Replace the resource inside a ``with`` block, for tests. The real resource is not opened.
+        """Replace the resource inside a `with` block, for tests. The real resource is not opened.
 
         Args:
             value: The object that calls return instead.

@@ -233,7 +233,7 @@ def _is_stored_as_is(value: Any, annotation: Any) -> bool:
 
 
 def _stored_type(parameter: Parameter, hint: Any) -> Any:
-    """Return the type of a parameter's bound value: ``*args`` is a tuple, and ``**kwargs`` is a dict."""
+    """Return the type of a parameter's bound value: `*args` is a tuple, and `**kwargs` is a dict."""
     if isinstance(hint, ParamSpecArgs | ParamSpecKwargs):
         hint = Any
     is_unpacked = get_origin(hint) is Unpack or getattr(hint, "__unpacked__", False)

@@ -29,7 +29,7 @@ _CALL_OPTIONS = ("tx", "on_conflict")
 class Enqueuer(Generic[P, R]):
     """A task with job options applied, returned by `Task.using` and `App.by_name`.
 
-    It is not callable, so ``task.using(delay=60)(42)`` fails instead of silently running the function now.
+    It is not callable, so `task.using(delay=60)(42)` fails instead of silently running the function now.
     """
 
     def __init__(self, registry: Registry, task: TaskReference, options: Mapping[str, Any]) -> None:
@@ -70,8 +70,8 @@ class Enqueuer(Generic[P, R]):
             expires: Seconds after which an unfinished job is dead-lettered.
             unique_key: Deduplicates jobs within the queue.
             unique_for: How long the key stays taken, in seconds. See `Queue.enqueue`.
-            on_conflict: What to do if the key is taken: ``"return"`` the existing job (the default), ``"replace"`` it,
-                or ``"raise"`` `DuplicateJob`.
+            on_conflict: What to do if the key is taken: `"return"` the existing job (the default), `"replace"` it,
+                or `"raise"` `DuplicateJob`.
             headers: String metadata to store with the job.
             tx: An open transaction in the store's database. The job is stored if and when it commits.
             **unknown: Always rejected, with the equivalent if it is a Celery option.
@@ -153,7 +153,7 @@ class Enqueuer(Generic[P, R]):
         """Get a handle for a job that was enqueued earlier, for example in another request. This does no I/O.
 
         Args:
-            id: The job ID. For a job that was routed to another queue, call this on ``task.using(queue=...)``.
+            id: The job ID. For a job that was routed to another queue, call this on `task.using(queue=...)`.
 
         Returns:
             A handle for the job.
@@ -204,7 +204,7 @@ class Task(Enqueuer[P, R], Generic[P, R, C]):
 class AsyncTask(Task[P, R, Coroutine[Any, Any, R]]):
     """A task for an async function.
 
-    Libraries such as Starlette inspect ``__call__`` to decide whether to await an object's calls.
+    Libraries such as Starlette inspect `__call__` to decide whether to await an object's calls.
     """
 
     async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -213,7 +213,7 @@ class AsyncTask(Task[P, R, Coroutine[Any, Any, R]]):
 
 
 class TaskDecorator(Protocol):
-    """The decorator that ``app.task(...)`` returns."""
+    """The decorator that `app.task(...)` returns."""
 
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...

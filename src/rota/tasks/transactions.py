@@ -14,7 +14,7 @@ class AmbientTransactions(Protocol):
     """Ties writes to the transaction that the calling code has open, without an explicit `tx=`."""
 
     def submit(self, store: Store, write: Callable[[Any], T]) -> T:
-        """Call ``write(tx)`` in the open transaction, after its commit, or at once if there is none.
+        """Call `write(tx)` in the open transaction, after its commit, or at once if there is none.
 
         Returns:
             The return value of `write`, or a proxy for it if the call is postponed.

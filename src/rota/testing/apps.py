@@ -17,7 +17,7 @@ _PAGE_SIZE = 1_000
 
 
 class Testing:
-    """The object that ``with app.testing() as jobs:`` provides.
+    """The object that `with app.testing() as jobs:` provides.
 
     Attributes:
         clock: The store's `ManualClock`. Advance it to make delayed jobs, retries and schedules due.
@@ -69,7 +69,7 @@ class Testing:
         return sorted(records, key=lambda record: record.id)
 
     def close(self) -> None:
-        """Delete the test's data and close the store. Leaving the ``with`` block calls this."""
+        """Delete the test's data and close the store. Leaving the `with` block calls this."""
         self.store.session.engine.transfer.clear()
         self.binding.close()
 

@@ -18,7 +18,7 @@ class ManualClock:
 
     Args:
         start: The initial time, as a POSIX timestamp or an aware datetime.
-        autojump: Instead of blocking, a call with ``wait=`` advances the clock until a job is ready or the wait ends.
+        autojump: Instead of blocking, a call with `wait=` advances the clock until a job is ready or the wait ends.
 
     Example:
         ```python

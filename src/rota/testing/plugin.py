@@ -1,11 +1,11 @@
-"""A pytest plugin that provides the fixtures ``rota_store``, ``rota_clock`` and ``rota_url``::
+"""A pytest plugin that provides the fixtures `rota_store`, `rota_clock` and `rota_url`::
 
     def test_a_mail_is_sent_after_an_hour(rota_store, rota_clock):
         rota_store.queue("mails").enqueue({"to": "ada@example.org"}, delay=3600)
         rota_clock.advance(3600)
         assert rota_store.queue("mails").claim_one().payload == {"to": "ada@example.org"}
 
-To use another engine, set the ``rota_url`` ini option or override the fixture of that name.
+To use another engine, set the `rota_url` ini option or override the fixture of that name.
 
 pytest loads this module wherever Rota is installed, so imports are deferred until a fixture is used.
 """
@@ -23,19 +23,19 @@ if TYPE_CHECKING:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Register the ``rota_url`` ini option."""
+    """Register the `rota_url` ini option."""
     parser.addini("rota_url", "URL of the store behind the rota_store fixture", default="memory://?codec=json")
 
 
 @pytest.fixture
 def rota_url(request: pytest.FixtureRequest) -> str:
-    """The URL of ``rota_store``. The default is in memory, but validates payloads like a database."""
+    """The URL of `rota_store`. The default is in memory, but validates payloads like a database."""
     return str(request.config.getini("rota_url"))
 
 
 @pytest.fixture
 def rota_clock() -> ManualClock:
-    """The manual clock that ``rota_store`` uses."""
+    """The manual clock that `rota_store` uses."""
     from rota.testing import ManualClock
 
     return ManualClock()
@@ -43,7 +43,7 @@ def rota_clock() -> ManualClock:
 
 @pytest.fixture
 def rota_store(rota_url: str, rota_clock: ManualClock) -> Iterator[Store]:
-    """An empty store that uses ``rota_clock``. In async tests, call ``rota_store.as_async()``."""
+    """An empty store that uses `rota_clock`. In async tests, call `rota_store.as_async()`."""
     from rota.client.connect import open as open_store
     from rota.testing.apps import check_empty
 

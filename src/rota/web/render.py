@@ -10,7 +10,7 @@ from starlette.responses import HTMLResponse, Response
 from rota.client.records import is_late
 from rota.client.session import DEFAULT_URL
 from rota.core import formatting, rules
-from rota.core.redaction import place_of
+from rota.core.redaction import store_location
 from rota.web import charts
 from rota.web.context import Context, Page
 from rota.web.flash import clear_flash, get_flash
@@ -68,7 +68,7 @@ def render(context: Context, page: Page) -> Response:
         time=partial(formatting.format_time, now=context.now),
         relative=partial(formatting.format_relative, now=context.now),
         store_url=store_url,
-        store_location=place_of(store_url),
+        store_location=store_location(store_url),
     )
     # Payloads can contain lone surrogates, which UTF-8 cannot encode.
     response = HTMLResponse(html.encode(errors="backslashreplace"), page.status)

@@ -13,7 +13,7 @@ import pytest
 
 from rota.cli.errors import ExitCode
 from support.cli import Shell, is_alive
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 
 @pytest.mark.long
@@ -38,7 +38,7 @@ def test_interrupted_demo_stops_its_workers(shell: Shell) -> None:
     workers = [int(child) for child in children.read_text().split()]
 
     demo.terminate()
-    demo.communicate(timeout=PATIENCE)
+    demo.communicate(timeout=WAIT_TIMEOUT)
 
     assert demo.returncode == 128 + signal.SIGTERM
     assert not any(map(is_alive, workers))
@@ -55,11 +55,11 @@ def test_dashboard_demo_runs_until_ctrl_c(shell: Shell) -> None:
 
     def loads() -> bool:
         with suppress(ConnectionError, URLError):
-            return browser.open(address, timeout=PATIENCE).status == 200
+            return browser.open(address, timeout=WAIT_TIMEOUT).status == 200
 
     until(loads)
     demo.send_signal(signal.SIGINT)
-    demo.communicate(timeout=PATIENCE)
+    demo.communicate(timeout=WAIT_TIMEOUT)
 
     assert demo.returncode == ExitCode.OK
     assert not any(map(is_alive, programs))

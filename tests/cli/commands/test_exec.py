@@ -16,7 +16,7 @@ import pytest
 import rota
 from rota.cli.errors import ExitCode
 from support.cli import Cli, Shell, is_alive
-from support.wait import PATIENCE, not_hanging, until
+from support.wait import WAIT_TIMEOUT, not_hanging, until
 
 DUMP = """
 import json, os, re, sys
@@ -225,7 +225,7 @@ def test_leases_are_short_regardless_of_job_visibility(cli: Cli, store: rota.Sto
     cli.ok("exec", "q", "--drain", "--", "sh", "-c", f"{sys.executable} -m rota show 1 --json > {tmp_path}/job")
 
     job = json.loads((tmp_path / "job").read_text())
-    assert 29.9 < job["claim_expires_at"] - job["claimed_at"] < PATIENCE
+    assert 29.9 < job["claim_expires_at"] - job["claimed_at"] < WAIT_TIMEOUT
 
 
 def pid_in(path: Path) -> int:
@@ -255,7 +255,7 @@ def test_idle_worker_picks_up_new_jobs(shell: Shell) -> None:
     until(lambda: ids.read_text().count("\n") == 2)
 
     worker.terminate()
-    _, err = worker.communicate(timeout=PATIENCE)
+    _, err = worker.communicate(timeout=WAIT_TIMEOUT)
     assert worker.returncode == ExitCode.OK
     assert "Traceback" not in err
 
@@ -272,7 +272,7 @@ def test_first_signal_lets_the_program_finish(shell: Shell, number: signal.Signa
     assert os.getpgid(pid) != os.getpgid(worker.pid)
 
     worker.send_signal(number)
-    _, err = worker.communicate(timeout=PATIENCE)
+    _, err = worker.communicate(timeout=WAIT_TIMEOUT)
 
     assert worker.returncode == ExitCode.OK
     assert "1 done" in err
@@ -283,7 +283,7 @@ def test_program_is_killed_after_the_grace_period(shell: Shell) -> None:
     worker, pid = start_job(shell, "sleep 600", "--grace", "300ms")
 
     worker.terminate()
-    worker.communicate(timeout=PATIENCE)
+    worker.communicate(timeout=WAIT_TIMEOUT)
 
     assert worker.returncode == ExitCode.OK
     assert not is_alive(pid)
@@ -298,7 +298,7 @@ def test_second_signal_skips_the_grace_period(shell: Shell, number: signal.Signa
     until(lambda: worker.stderr is not None and "worker_stopping" in worker.stderr.readline())
     time.sleep(0.1)  # Workers merge simultaneous signals.
     worker.send_signal(number)
-    worker.communicate(timeout=PATIENCE)
+    worker.communicate(timeout=WAIT_TIMEOUT)
 
     assert worker.returncode == code
     assert not is_alive(pid)
@@ -310,7 +310,7 @@ def test_killing_the_worker_kills_the_process_group(shell: Shell) -> None:
     child = pid_in(shell.directory / "child")
 
     worker.kill()
-    worker.communicate(timeout=PATIENCE)
+    worker.communicate(timeout=WAIT_TIMEOUT)
 
     until(lambda: not is_alive(pid) and not is_alive(child))
 
@@ -318,7 +318,7 @@ def test_killing_the_worker_kills_the_process_group(shell: Shell) -> None:
 def test_killing_the_worker_during_spawn_leaves_no_orphan(shell: Shell) -> None:
     worker, pid = start_job(shell, "kill -9 $PPID; sleep 600")
 
-    worker.communicate(timeout=PATIENCE)
+    worker.communicate(timeout=WAIT_TIMEOUT)
 
     assert worker.returncode == -signal.SIGKILL
     until(lambda: not is_alive(pid))

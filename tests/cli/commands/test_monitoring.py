@@ -18,7 +18,7 @@ from rota.core.models import NewMetric, WorkerReport
 from rota.core.units import MICROSECONDS
 from rota.testing import ManualClock
 from support.cli import Cli, Shell, Terminal
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 
 def test_stats_lists_all_queues(cli: Cli, store: rota.Store) -> None:
@@ -133,7 +133,7 @@ def test_top_restores_the_terminal(shell: Shell, terminal: Callable[..., Termina
     else:
         os.write(shown.master, b"q" if end == "q" else b"\x03")
 
-    assert shown.process.wait(PATIENCE) == code
+    assert shown.process.wait(WAIT_TIMEOUT) == code
     until(lambda: shown.shows(b"\x1b[?25h") and shown.shows(b"\x1b[?1049l"))
     assert termios.tcgetattr(shown.slave) == shown.initial_settings
     assert b"Traceback" not in shown.output
@@ -146,7 +146,7 @@ def test_top_prints_once_on_a_dumb_terminal(shell: Shell, terminal: Callable[...
 
     shown = terminal("top")
 
-    assert shown.process.wait(PATIENCE) == ExitCode.OK
+    assert shown.process.wait(WAIT_TIMEOUT) == ExitCode.OK
     assert shown.shows(b"some-queue")
     assert b"\x1b" not in shown.output
 

@@ -15,7 +15,7 @@ import pytest
 import rota
 from rota.cli.errors import ExitCode
 from support.cli import Result, Shell, Terminal, is_alive
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 TASKS = """
 import time
@@ -50,7 +50,7 @@ def run_until_stopped(shell: Shell, *args: str, signals: int = 1) -> Result:
         until(lambda: process.stderr is not None and "worker_stopping" in process.stderr.readline())
         time.sleep(0.1)  # Workers merge simultaneous signals.
         process.send_signal(signal.SIGINT)
-    out, err = process.communicate(timeout=PATIENCE)
+    out, err = process.communicate(timeout=WAIT_TIMEOUT)
     assert "Traceback" not in err
     return Result(process.returncode, out, err)
 
@@ -189,7 +189,7 @@ def test_environment_does_not_override_the_apps_store(shell: Shell) -> None:
     process = shell.start("worker", "myapp.tasks:app")
     until((shell.directory / "started").exists)
     process.terminate()
-    _, err = process.communicate(timeout=PATIENCE)
+    _, err = process.communicate(timeout=WAIT_TIMEOUT)
 
     assert err.count("environment.db") == 1
     assert "ignoring ROTA_URL" in err

@@ -16,7 +16,7 @@ import pytest
 
 import rota
 from support import postgres, valkey
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 
 class Account(NamedTuple):
@@ -79,7 +79,7 @@ def test_password_function_is_called_for_each_connection(account: Account, caplo
         assert not caught.value.lasting
 
         token = "token-2"
-        listener = store.listen("news", timeout=PATIENCE)
+        listener = store.listen("news", timeout=WAIT_TIMEOUT)
         with store.transaction() as tx:
             tx.notify("news", "rotated")
         assert next(listener) == "rotated"
@@ -132,4 +132,4 @@ def test_password_function_works_in_task_processes(account: Account, tmp_path: P
     (tmp_path / "shop.py").write_text(APP)
     command = [sys.executable, "-c", "import shop; shop.parent.enqueue(); shop.app.run()"]
 
-    subprocess.run(command, cwd=tmp_path, env=os.environ | {"ROTA_URL": account.url}, check=True, timeout=PATIENCE)
+    subprocess.run(command, cwd=tmp_path, env=os.environ | {"ROTA_URL": account.url}, check=True, timeout=WAIT_TIMEOUT)

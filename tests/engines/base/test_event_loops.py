@@ -12,7 +12,7 @@ import pytest
 
 import rota
 from support.proxy import Proxy
-from support.wait import FOREVER, PATIENCE
+from support.wait import FOREVER, WAIT_TIMEOUT
 
 
 def test_more_tasks_than_connections(url: str) -> None:
@@ -21,7 +21,7 @@ def test_more_tasks_than_connections(url: str) -> None:
             queue = store.queue("mail")
 
             async def process() -> None:
-                job = await queue.claim_one("worker", wait=PATIENCE)
+                job = await queue.claim_one("worker", wait=WAIT_TIMEOUT)
                 async with store.transaction() as tx:
                     await job.ack(tx=tx)
 

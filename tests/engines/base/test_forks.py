@@ -12,7 +12,7 @@ import pytest
 
 import rota
 from support.proxy import Proxy
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 PROGRAM = """
 import ctypes, os, sys, time
@@ -49,7 +49,7 @@ assert queue.stats().pending == 41
 
 @pytest.mark.parametrize("language", ["python", "c"])
 def test_children_leave_the_parents_connections_alone(network: Proxy, language: str) -> None:
-    subprocess.run([sys.executable, "-c", PROGRAM, network.url, language], check=True, timeout=PATIENCE)
+    subprocess.run([sys.executable, "-c", PROGRAM, network.url, language], check=True, timeout=WAIT_TIMEOUT)
 
     assert network.connections >= 4
 
@@ -66,7 +66,7 @@ def test_fork_while_other_threads_use_the_store(url: str) -> None:
         if (pid := os.fork()) == 0:
             job = None
             try:
-                job = queue.claim_one("child", wait=PATIENCE)
+                job = queue.claim_one("child", wait=WAIT_TIMEOUT)
             finally:
                 os._exit(job is None)
         return os.waitpid(pid, 0)[1]
@@ -109,4 +109,4 @@ assert next(news) == "hello"
 
 def test_waiting_does_not_block_greenlets_if_gevent_patches_after_the_fork(url: str) -> None:
     """This is the order of events under `gunicorn --preload`."""
-    subprocess.run([sys.executable, "-c", PATCHED_AFTER_FORK, url], check=True, timeout=PATIENCE)
+    subprocess.run([sys.executable, "-c", PATCHED_AFTER_FORK, url], check=True, timeout=WAIT_TIMEOUT)

@@ -15,7 +15,7 @@ import pytest
 
 import rota
 from support.proxy import Proxy, proxy
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 
 
 def payloads(queue: Any) -> list[Any]:
@@ -102,7 +102,7 @@ def test_every_call_times_out_on_a_silent_server(network: Proxy) -> None:
         ]
         with ThreadPoolExecutor() as threads:
             for future in [threads.submit(call) for call in calls]:
-                assert isinstance(future.exception(PATIENCE), rota.EngineUnavailable)
+                assert isinstance(future.exception(WAIT_TIMEOUT), rota.EngineUnavailable)
 
 
 @pytest.mark.long

@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from rota.engines.base.threads import ThreadPool
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 
 @pytest.fixture
@@ -36,12 +36,12 @@ def test_only_a_cancelled_call_is_undone(pool: ThreadPool, cancellations: int) -
 
     def claim() -> str:
         started.set()
-        assert proceed.wait(PATIENCE)
+        assert proceed.wait(WAIT_TIMEOUT)
         return "lease"
 
     async def main() -> None:
         task = asyncio.create_task(pool.run_shielded(claim, undone.append))
-        assert await asyncio.to_thread(started.wait, PATIENCE)
+        assert await asyncio.to_thread(started.wait, WAIT_TIMEOUT)
         for _ in range(cancellations):
             task.cancel()
             await asyncio.sleep(0.01)

@@ -11,7 +11,7 @@ import pytest
 import rota
 from rota.core.notifier import ThreadWaiter, queue_address
 from support.proxy import Proxy, proxy
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 
 
 @pytest.fixture(autouse=True)
@@ -29,7 +29,7 @@ def test_enqueue_wakes_a_claim_in_another_store(url: str) -> None:
             claim = threads.submit(worker.queue("mail").claim_one, wait=FOREVER)
             until(lambda: is_listening(worker))
             producer.queue("mail").enqueue(number)
-            assert claim.result(PATIENCE).payload == number
+            assert claim.result(WAIT_TIMEOUT).payload == number
 
 
 def test_waiters_are_woken_after_an_outage(url: str, network: Proxy) -> None:
@@ -47,7 +47,7 @@ def test_waiters_are_woken_after_an_outage(url: str, network: Proxy) -> None:
 @pytest.mark.parametrize("fault", ["cut", pytest.param("freeze", marks=pytest.mark.long)])
 def test_listener_reconnects(url: str, network: Proxy, fault: str) -> None:
     with rota.open(network.url, socket_timeout=2) as store, rota.open(url) as sender, ThreadPoolExecutor() as threads:
-        received = threads.submit(next, store.listen("news", timeout=PATIENCE))
+        received = threads.submit(next, store.listen("news", timeout=WAIT_TIMEOUT))
         getattr(network, fault)()
 
         until(lambda: sender.notify("news", "back") or received.done())
@@ -59,7 +59,7 @@ def test_channel_payloads_arrive_unchanged(url: str) -> None:
     channel = "Ä \U0001f600'\";--%s{}" + "x" * 200
     payloads = ["", None, "same", "same", "x" * 7000, "ü" * 3500, "+1:%s {schema} ' \" \\ \n"]
     with rota.open(url) as receiver, rota.open(url) as sender:
-        listener = receiver.listen(channel, timeout=PATIENCE)
+        listener = receiver.listen(channel, timeout=WAIT_TIMEOUT)
         with sender.transaction() as tx:
             for payload in payloads[:4]:
                 tx.notify(channel, payload)
@@ -72,7 +72,7 @@ def test_channel_payloads_arrive_unchanged(url: str) -> None:
 @pytest.mark.long
 def test_unrelated_notifications_do_not_accumulate(url: str) -> None:
     with rota.open(url) as store:
-        listener = store.listen("news", timeout=PATIENCE)
+        listener = store.listen("news", timeout=WAIT_TIMEOUT)
         tracemalloc.start()
         try:
             for _ in range(2000):

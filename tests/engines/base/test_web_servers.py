@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 import rota
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 pytestmark = pytest.mark.long
 
@@ -36,7 +36,7 @@ SERVERS = {
 @pytest.mark.parametrize("name", SERVERS)
 def test_each_request_gets_its_own_job(url: str, name: str) -> None:
     def request(path: str) -> int:
-        with closing(HTTPConnection(*address, timeout=PATIENCE)) as connection:
+        with closing(HTTPConnection(*address, timeout=WAIT_TIMEOUT)) as connection:
             connection.request("GET", path)
             return int(connection.getresponse().read())
 

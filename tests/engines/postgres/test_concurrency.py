@@ -11,7 +11,7 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 # A claim that takes the group lock, and finds no job because of its minimum priority.
 HOLD_GROUP_LOCK = "SELECT rota.claim(NULL, 'mail', 'worker', 1, 0, NULL, 99, true)"
@@ -103,7 +103,7 @@ def test_options_first_used_in_a_transaction_do_not_stay_locked(
     """Contract: L9, L11."""
     with store.transaction() as tx:
         store.queue("mail", ordered=True).enqueue(1, group="ada", tx=tx)
-        thread.submit(other.queue("mail", ordered=True).enqueue, 2, group="ada").result(PATIENCE)
+        thread.submit(other.queue("mail", ordered=True).enqueue, 2, group="ada").result(WAIT_TIMEOUT)
 
 
 def test_enqueue_from_an_old_snapshot_follows_the_current_options(
@@ -269,7 +269,7 @@ def test_claims_continue_while_a_transaction_pauses_an_exhausted_jobs_group(
         clock.advance(2)
         with store.transaction() as tx:
             failed.fail("no such address", tx=tx)
-            assert thread.submit(other.queue("mail").claim_one, "worker").result(PATIENCE).payload == "free"
+            assert thread.submit(other.queue("mail").claim_one, "worker").result(WAIT_TIMEOUT).payload == "free"
 
         assert queue.claim_one("worker") is None
         assert {job.id for job in queue.dead_letters()} == {failed.id, crashed.id}

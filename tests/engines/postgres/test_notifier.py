@@ -10,13 +10,13 @@ import pytest
 
 import rota
 from support.pooler import pooler
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 
 def received(connection: psycopg.Connection[Any]) -> list[str]:
     """Return all notifications sent so far."""
     connection.execute("NOTIFY rota_rota, 'end'")
-    return list(takewhile("end".__ne__, (notify.payload for notify in connection.notifies(timeout=PATIENCE))))
+    return list(takewhile("end".__ne__, (notify.payload for notify in connection.notifies(timeout=WAIT_TIMEOUT))))
 
 
 def test_no_wakeup_is_sent_while_no_store_listens(postgres_url: str) -> None:
@@ -55,14 +55,14 @@ def test_transaction_pooler_is_reported_once(
                 store.listen("news")
         store.queue("mail").enqueue("job", delay=0.1)
 
-        assert store.queue("mail").claim_one(wait=PATIENCE)
+        assert store.queue("mail").claim_one(wait=WAIT_TIMEOUT)
     assert caplog.text.count("listen_url") == 1
 
 
 @pytest.mark.parametrize("notify", [True, False])
 def test_listen_url_bypasses_the_pooler(postgres_url: str, notify: bool) -> None:
     with pooler(postgres_url) as front, rota.open(front.url, listen_url=postgres_url, notify=notify) as store:
-        listener = store.listen("news", timeout=PATIENCE)
+        listener = store.listen("news", timeout=WAIT_TIMEOUT)
         store.notify("news", "hello")
 
         assert next(listener) == "hello"

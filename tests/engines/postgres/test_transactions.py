@@ -13,7 +13,7 @@ import pytest
 
 import rota
 from rota.errors import EngineBusy, TransactionAborted, TransactionError
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 
 @pytest.fixture
@@ -84,7 +84,7 @@ def test_interrupted_purge_reports_its_progress(store: Any, queue: Any) -> None:
     with ThreadPoolExecutor(1) as other, store.transaction() as tx:
         assert last.ack(tx=tx)
         with pytest.raises(EngineBusy, match="2000 jobs"):
-            other.submit(queue.purge, "processing").result(PATIENCE)
+            other.submit(queue.purge, "processing").result(WAIT_TIMEOUT)
         tx.rollback()
 
     assert queue.stats().processing == 500
@@ -100,7 +100,7 @@ def test_pause_times_out_while_a_transaction_is_pausing_the_group(postgres_url: 
         with store.transaction() as tx:
             job.fail("no such address", tx=tx)
             with pytest.raises(EngineBusy):
-                thread.submit(other.queue("mail").pause, "ada").result(PATIENCE)
+                thread.submit(other.queue("mail").pause, "ada").result(WAIT_TIMEOUT)
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ import pytest
 
 import rota
 from support.sqlite import OpenStore, connect, count_jobs_externally, writer_of
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 
 @pytest.fixture
@@ -99,11 +99,11 @@ def test_a_busy_thread_does_not_starve_others(store: rota.Store, queue: Any, in_
 
 def test_close_waits_for_a_running_operation(store: rota.Store, queue: Any) -> None:
     started, proceed = threading.Event(), threading.Event()
-    writer_of(store).set_trace_callback(lambda _: (started.set(), proceed.wait(PATIENCE)))
+    writer_of(store).set_trace_callback(lambda _: (started.set(), proceed.wait(WAIT_TIMEOUT)))
 
     with ThreadPoolExecutor() as threads:
         enqueued = threads.submit(queue.enqueue, "job")
-        assert started.wait(PATIENCE)
+        assert started.wait(WAIT_TIMEOUT)
         closed = threads.submit(store.close)
         with pytest.raises(TimeoutError):
             closed.result(0.05)
@@ -132,7 +132,7 @@ def enqueue_at_exit():
 
 store = rota.open("sqlite:///rota.db")
 """
-    subprocess.run([sys.executable, "-c", program], check=True, cwd=path.parent, timeout=PATIENCE)
+    subprocess.run([sys.executable, "-c", program], check=True, cwd=path.parent, timeout=WAIT_TIMEOUT)
 
     assert count_jobs_externally(path) == 2
 
@@ -164,6 +164,6 @@ consumer = gevent.spawn(store.queue().claim_one, wait=60)
 gevent.joinall([consumer, *(gevent.spawn(handle_request) for _ in range(20))], raise_error=True)
 assert consumer.value.ack()
 """
-    subprocess.run([sys.executable, "-c", program, patch], check=True, cwd=path.parent, timeout=PATIENCE)
+    subprocess.run([sys.executable, "-c", program, patch], check=True, cwd=path.parent, timeout=WAIT_TIMEOUT)
 
     assert count_jobs_externally(path) == 39

@@ -11,7 +11,7 @@ import pytest
 import rota
 from support.forks import PROCESSES, fork, join
 from support.sqlite import OpenStore, count_jobs_externally
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
 any_fork = pytest.mark.parametrize("in_c", [False, True], ids=["os.fork", "C fork"])
@@ -44,7 +44,7 @@ def test_a_child_holds_its_own_file_locks(store: rota.Store, queue: Any, path: P
         queue.enqueue("after")
 
     pid = fork(child, in_c=in_c)
-    assert parent_end.poll(PATIENCE)
+    assert parent_end.poll(WAIT_TIMEOUT)
     store.close()
     assert count_jobs_externally(path) == 1
     parent_end.send("continue")

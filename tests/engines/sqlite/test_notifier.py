@@ -13,7 +13,7 @@ from rota.core.models import WorkerReport
 from rota.engines.sqlite import mailbox, notifier
 from support.forks import fork, join
 from support.sqlite import OpenStore, connect
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 
 
 class Waiter(threading.Event):
@@ -47,7 +47,7 @@ def test_an_enqueue_wakes_only_its_queue(store: rota.Store, open_store: OpenStor
     other.session.engine.monitoring.report(WorkerReport("worker", "{}", ["other"], []))
     other.queue(name).enqueue("job")
 
-    assert waiter.wait(PATIENCE)
+    assert waiter.wait(WAIT_TIMEOUT)
     assert not unrelated.is_set()
 
 
@@ -58,7 +58,7 @@ def test_a_forked_child_wakes_its_parent(store: rota.Store, queue: Any, sockets:
 
     join(fork(lambda: (queue.enqueue("job"), store.close())))
 
-    assert waiter.wait(PATIENCE)
+    assert waiter.wait(WAIT_TIMEOUT)
     assert len(list(sockets.iterdir())) == 1
 
 
@@ -115,7 +115,7 @@ def test_an_unannounced_commit_is_detected(
     with connect(path) as connection:
         connection.execute("CREATE TABLE orders (id)")
 
-    assert waiter.wait(PATIENCE)
+    assert waiter.wait(WAIT_TIMEOUT)
 
 
 def test_local_wake_ups_need_no_thread(store: rota.Store, queue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,4 +141,4 @@ def test_the_listener_exits_when_idle_and_restarts(
     waiter = Waiter(store)
     open_store().queue("mail").enqueue("job")
 
-    assert waiter.wait(PATIENCE)
+    assert waiter.wait(WAIT_TIMEOUT)

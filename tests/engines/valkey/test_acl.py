@@ -14,7 +14,7 @@ from rota import JobSpec
 from rota.core.models import WorkerReport
 from rota.testing import ManualClock
 from support.valkey import Server
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 GUIDE = Path(__file__).parents[3] / "docs/operations/redis.md"
 
@@ -62,7 +62,7 @@ def test_the_documented_user_is_denied_nothing(valkey_server: Server, grant: Gra
     valkey_server.execute("ACL", "LOG", "RESET")
 
     with rota.open(grant(rules), prefix="shop:") as store:
-        listener = store.listen("news", timeout=PATIENCE)
+        listener = store.listen("news", timeout=WAIT_TIMEOUT)
         queue = store.queue("mail", partitions=2)
         queue.enqueue("x")
         assert queue.ack_batch(queue.claim_batch("worker", 5), "worker") == 1

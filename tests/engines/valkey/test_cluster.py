@@ -17,7 +17,7 @@ from redis.crc import key_slot
 import rota
 from rota import JobSpec
 from support.valkey import Cluster
-from support.wait import FOREVER, PATIENCE, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 
 STORE_SLOT = key_slot(b"store")
 PARTITION_SLOTS = [key_slot(f"imports.{number}".encode()) for number in range(16)]
@@ -153,7 +153,7 @@ def test_waiting_claim_covers_all_partitions(cluster: Cluster, monkeypatch: pyte
             claim = threads.submit(queue.claim_one, "worker", wait=FOREVER)
             time.sleep(0.05)
             producer.queue("imports").enqueue(group, group=group)
-            assert claim.result(PATIENCE).payload == group
+            assert claim.result(WAIT_TIMEOUT).payload == group
 
 
 def test_call_waits_while_its_slot_is_half_migrated(cluster: Cluster) -> None:

@@ -18,7 +18,7 @@ from redis.retry import Retry
 import rota
 from support.proxy import proxy
 from support.valkey import ClusterServer, Server, find_port
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +64,7 @@ def server(certificate: Path) -> Iterator[dict[str, Any]]:
 )
 def test_urls_of_other_libraries(server: dict[str, Any], template: str) -> None:
     with rota.open(template.format(**server)) as store, rota.open(f"redis://127.0.0.1:{server['port']}/2") as plain:
-        listener = store.listen("news", timeout=PATIENCE)
+        listener = store.listen("news", timeout=WAIT_TIMEOUT)
         job_id = store.queue("mail").enqueue(template)
         plain.notify("news", "hello")
 
@@ -120,7 +120,7 @@ def test_prefixes_separate_jobs_and_channels(valkey_url: str) -> None:
         rota.open(valkey_url, prefix="shop:") as same,
         rota.open(valkey_url) as other,
     ):
-        listener = same.listen("news", timeout=PATIENCE)
+        listener = same.listen("news", timeout=WAIT_TIMEOUT)
         other.notify("news", "other")
         shop.notify("news", "shop")
         shop.queue("mail").enqueue("job")
@@ -134,7 +134,7 @@ def test_own_client_is_used_but_not_closed(server: dict[str, Any], settings: dic
     with redis.Redis("127.0.0.1", server["port"], 3, credential_provider=login, **settings) as client:
         connection_id = client.client_id()
         with rota.open(client) as store:
-            listener = store.listen("news", timeout=PATIENCE)
+            listener = store.listen("news", timeout=WAIT_TIMEOUT)
             store.notify("news", "€")
             store.queue("mail").enqueue("€")
             assert store.queue("mail").claim_one().payload == next(listener) == "€"

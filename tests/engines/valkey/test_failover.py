@@ -10,7 +10,7 @@ import redis
 
 import rota
 from support.valkey import Sentinel, Server
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 
 @pytest.fixture
@@ -82,7 +82,7 @@ def test_unknown_master_name(sentinel: Sentinel) -> None:
 
 def test_call_waits_for_the_election(primary: Server, replica: Server, sentinel: Sentinel) -> None:
     enqueue_replicated(primary)
-    with rota.open(sentinel.url(), connect_timeout=PATIENCE) as store:
+    with rota.open(sentinel.url(), connect_timeout=WAIT_TIMEOUT) as store:
         sentinel.crash_primary()
         store.queue("mail").enqueue("after")
 

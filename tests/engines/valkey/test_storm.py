@@ -17,7 +17,7 @@ import pytest
 
 import rota
 from support.valkey import Cluster, Server
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 from .storm import Event
 
@@ -62,7 +62,7 @@ class Processes:
         for process in self._running:
             assert process.stdin is not None
             process.stdin.close()
-            assert process.wait(PATIENCE) == 0
+            assert process.wait(WAIT_TIMEOUT) == 0
 
     def close(self) -> None:
         """Kill all processes."""

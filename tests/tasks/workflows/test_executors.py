@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import SQLITE, WorkerThread, logged
 from tasks.workflows import executor_app
 
@@ -28,7 +28,7 @@ def test_a_workflow_runs_in_a_child_process(worker: WorkerThread, caplog: pytest
 
     result.send(executor_app.go, 4)
 
-    assert result.get(PATIENCE) == 14
+    assert result.get(WAIT_TIMEOUT) == 14
     assert [record.attempts for record in logged(caplog, "job_failed")] == [1, 1]
 
 

@@ -20,7 +20,7 @@ import rota
 from rota import current_job
 from rota.core.models import Settlement
 from rota.core.units import HOUR
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty
 from tasks.workflows import storm_app
 
@@ -61,7 +61,7 @@ def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: A
     @contextmanager
     def worker(stdout: int) -> Iterator[Any]:
         with subprocess.Popen([sys.executable, storm_app.__file__, url, log], stdout=stdout, text=True) as process:
-            guard = threading.Timer(3 * PATIENCE, process.kill)
+            guard = threading.Timer(3 * WAIT_TIMEOUT, process.kill)
             guard.start()
             try:
                 yield process.stdout
@@ -77,7 +77,7 @@ def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: A
         killed_at[phases[-1]] += 1
     print("killed at", killed_at)
     with worker(subprocess.DEVNULL):
-        assert [result.get(PATIENCE) for result in results] == [2 * number + 105 for number in range(len(results))]
+        assert [result.get(WAIT_TIMEOUT) for result in results] == [2 * number + 105 for number in range(len(results))]
         until(lambda: is_empty(queue))
 
     assert not log.exists(), log.read_text()

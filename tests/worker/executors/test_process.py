@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import WorkerThread, counts, run_script
 from worker import results
 from worker.process_app import act, app, app_task, other_app_task, sleep
@@ -65,7 +65,7 @@ def test_one_child_runs_tasks_of_the_app_and_its_libraries(
 ) -> None:
     running(app)
     tasks = library_task, app_task, other_app_task, library_task, app_task
-    pids, urls = zip(*[task.enqueue().get(wait=PATIENCE) for task in tasks], strict=True)
+    pids, urls = zip(*[task.enqueue().get(wait=WAIT_TIMEOUT) for task in tasks], strict=True)
     assert set(urls) == {store.url}
     assert len(set(pids)) == 1
 
@@ -123,7 +123,7 @@ def test_spawn_failure_stops_the_worker_without_consuming_attempts(monkeypatch: 
 def test_script_without_a_main_guard_gets_advice(sqlite_file: Path, url: str) -> None:
     program = sqlite_file.with_name("script.py")
     program.write_text(UNGUARDED.format(url=url))
-    ended = subprocess.run([sys.executable, program], check=False, timeout=PATIENCE, capture_output=True, text=True)
+    ended = subprocess.run([sys.executable, program], check=False, timeout=WAIT_TIMEOUT, capture_output=True, text=True)
     assert ended.returncode == 1
     assert 'put app.run() under if __name__ == "__main__":' in ended.stderr
     with rota.open(url) as store:
@@ -132,7 +132,9 @@ def test_script_without_a_main_guard_gets_advice(sqlite_file: Path, url: str) ->
 
 def test_unimportable_main_module_gets_advice(tmp_path: Path) -> None:
     (tmp_path / "__main__.py").write_text(UNGUARDED.format(url=f"sqlite:///{tmp_path / 'rota.db'}"))
-    ended = subprocess.run([sys.executable, tmp_path], check=False, timeout=PATIENCE, capture_output=True, text=True)
+    ended = subprocess.run(
+        [sys.executable, tmp_path], check=False, timeout=WAIT_TIMEOUT, capture_output=True, text=True
+    )
     assert "move the task to its own module" in ended.stderr
 
 

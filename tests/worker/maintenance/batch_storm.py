@@ -16,7 +16,7 @@ import rota
 from rota.core.models import Settlement
 from rota.worker.maintenance.batches import BatchMaintainer
 from rota.worker.service import Turnstile
-from support.wait import PATIENCE
+from support.wait import WAIT_TIMEOUT
 
 ENDS = ("ack", "ack", "ack", "ack", "result", "transaction", "transaction", "fail", "retry", "cancel", "expire")
 # Short, so that a killed worker's jobs are soon redelivered.
@@ -83,4 +83,4 @@ def run_worker(url: str, seed: int) -> None:
         maintainer.start()
         work(store, random.Random(seed))
         maintainer.stop()
-        maintainer.join(time.monotonic() + PATIENCE)
+        maintainer.join(time.monotonic() + WAIT_TIMEOUT)

@@ -12,7 +12,7 @@ import pytest
 import rota
 from rota.errors import EngineUnavailable, OutcomeUnknown
 from rota.testing import ManualClock
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import MEMORY, HandlerApp, WorkerProcess
 
 
@@ -64,7 +64,7 @@ def test_metrics_are_reported_per_task(store: rota.Store, running: Any) -> None:
 def test_worker_reports_its_running_jobs_and_deregisters(store: rota.Store, running: Any) -> None:
     """Contract: W1, W3."""
     worker, may_end = HandlerApp(store), threading.Event()
-    worker.handles("q", concurrency=2)(lambda payload: may_end.wait(PATIENCE))
+    worker.handles("q", concurrency=2)(lambda payload: may_end.wait(WAIT_TIMEOUT))
     ids = store.queue("q").enqueue_many(range(5))
 
     run = running(worker)

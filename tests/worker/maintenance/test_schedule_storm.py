@@ -11,7 +11,7 @@ import pytest
 
 import rota
 from support.forks import PROCESSES
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 
 from .schedule_storm import SharedClock, work
 
@@ -48,14 +48,14 @@ def test_each_fire_time_yields_exactly_one_job(url: str, days: int) -> None:
                     time.sleep(rng.uniform(0, 0.05))
                     number = rng.randrange(WORKERS)
                     workers[number].kill()
-                    workers[number].join(PATIENCE)
+                    workers[number].join(WAIT_TIMEOUT)
                     workers[number] = start()
                 until(lambda now=now: store.schedules.get("report").next_at > now.timestamp())  # type: ignore[union-attr]
         finally:
             for process in workers:
                 process.kill()
             for process in workers:
-                process.join(PATIENCE)
+                process.join(WAIT_TIMEOUT)
         collected = [job.headers["rota-slot"] for job in store.queue("default").jobs(limit=100_000)]
 
     slots = [START + timedelta(minutes=MINUTES * number) for number in range(1, days * 24 * 60 // MINUTES + 1)]

@@ -13,7 +13,7 @@ import rota
 from rota.testing import ManualClock
 from rota.worker.maintenance import batches, scheduler
 from rota.worker.maintenance.scheduler import Scheduler
-from support.wait import PATIENCE, until
+from support.wait import WAIT_TIMEOUT, until
 from support.workers import MEMORY, HandlerApp, WorkerThread, worker_threads
 
 # Short enough that advancing the clock does not expire any lease.
@@ -89,7 +89,7 @@ def test_page_of_locked_schedules_does_not_delay_others(
     with manual_store.transaction() as tx, ThreadPoolExecutor() as threads:
         for name in "abc":
             manual_store.schedules.pause(name, tx=tx)
-        threads.submit(worker.drain).result(PATIENCE)
+        threads.submit(worker.drain).result(WAIT_TIMEOUT)
     assert [job.payload for job in manual_store.queue("default").jobs()] == ["d", "e"]
 
 
@@ -114,7 +114,7 @@ def test_schedule_with_a_locked_unique_key_does_not_delay_others(manual_store: r
     clock.advance(EVERY)
     with manual_store.transaction() as tx, ThreadPoolExecutor() as threads:
         manual_store.queue("default").enqueue("other", unique_key="a", tx=tx)
-        threads.submit(worker.drain).result(PATIENCE)
+        threads.submit(worker.drain).result(WAIT_TIMEOUT)
         tx.rollback()
     assert [job.payload for job in manual_store.queue("default").jobs()] == ["b"]
 

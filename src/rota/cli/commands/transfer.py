@@ -17,7 +17,7 @@ from rota.cli.context import CliContext, check_shared, current_user
 from rota.client import transfer
 from rota.client.session import Target
 from rota.core.formatting import pluralize
-from rota.core.redaction import place_of
+from rota.core.redaction import store_location
 from rota.engines import open_engine
 from rota.engines.protocol import Engine
 
@@ -57,7 +57,7 @@ def export(ctx: CliContext, file: str) -> None:
     Stop all workers and producers first. An existing file is replaced only if the export succeeds.
     """
     store = ctx.store
-    if os.path.realpath(file) == os.path.realpath(place_of(store.url)):
+    if os.path.realpath(file) == os.path.realpath(store_location(store.url)):
         raise ValueError(f"{file!r} is the store's own database: choose another file")
     hidden = file == "-" and sys.stdout.isatty()
     with files.write_atomically(file) as stream, _track(store, "Exporting", hidden=hidden) as on_page:

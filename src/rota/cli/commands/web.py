@@ -14,7 +14,7 @@ import rota
 from rota.cli import options, output
 from rota.cli.context import CliContext, current_user
 from rota.cli.errors import CommandError
-from rota.core.redaction import place_of
+from rota.core.redaction import store_location
 
 DEFAULT_PORT = 8300
 
@@ -78,7 +78,7 @@ def _create_app(ctx: CliContext) -> rota.App:
     """Check the store, and return an app that opens it lazily, since a SQLite file may not exist yet."""
     try:
         with ctx.store as store:
-            output.info(f"Dashboard for {place_of(store.url)}")
+            output.info(f"Dashboard for {store_location(store.url)}")
     except rota.EngineUnavailable as error:
         if not isinstance(error.__cause__, FileNotFoundError):
             raise

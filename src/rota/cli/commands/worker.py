@@ -14,7 +14,7 @@ from rota.cli.errors import CommandError, ExitCode
 from rota.cli.logs import configure_logging
 from rota.cli.supervisor import Supervisor
 from rota.client.session import StoreUrl
-from rota.core.redaction import masked, place_of
+from rota.core.redaction import redact_url, store_location
 
 _WATCH_TIMEOUT_MS = 200
 _CLEANUP_SECONDS = 10
@@ -98,11 +98,11 @@ def _load(ctx: CliContext, target: str, *, quiet: bool) -> rota.App:
     url, _ = apps.store_address(app)
     if not isinstance(url, str):
         return app
-    is_selected = place_of(url) == place_of(selected.resolve())
+    is_selected = store_location(url) == store_location(selected.resolve())
     if not is_selected and os.environ.get("ROTA_URL"):
         output.warn(
-            f"ignoring ROTA_URL ({masked(os.environ['ROTA_URL'])}), because {target} sets its store to {masked(url)}. "
-            "To use the variable, call rota.App() without a URL."
+            f"ignoring ROTA_URL ({redact_url(os.environ['ROTA_URL'])}), because {target} sets its store to "
+            f"{redact_url(url)}. To use the variable, call rota.App() without a URL."
         )
     if not quiet:
         _print_banner(url, None if is_selected else target)
@@ -111,12 +111,12 @@ def _load(ctx: CliContext, target: str, *, quiet: bool) -> rota.App:
 
 def _print_banner(url: str, app_option: str | None) -> None:
     """Name the store, and point out the usual reasons why a new worker gets no jobs."""
-    output.info(f"Rota {rota.__version__} worker on {masked(url)}")
+    output.info(f"Rota {rota.__version__} worker on {redact_url(url)}")
     if url.startswith("memory:"):
         output.warn("this store is in memory, so other processes cannot enqueue jobs in it.")
         return
-    if url.startswith("sqlite:") and not os.path.exists(place_of(url)):
-        output.info(f"Creating {place_of(url)}. Producers must use the same file.")
+    if url.startswith("sqlite:") and not os.path.exists(store_location(url)):
+        output.info(f"Creating {store_location(url)}. Producers must use the same file.")
     if app_option:
         output.info(f"To inspect this store, pass --app {app_option} to other commands.")
 

@@ -25,7 +25,7 @@ from rota.core.codecs import Codec
 from rota.core.models import JobFilter, OnDead, OverviewRow, Resolution
 from rota.core.notifier import channel_address
 from rota.core.rates import Rate
-from rota.core.redaction import masked_text
+from rota.core.redaction import redact_text
 from rota.core.tracebacks import clean_error
 from rota.core.units import HOUR, MINUTE, Duration
 
@@ -424,7 +424,7 @@ class AsyncStore(StoreView):
         await self._write(
             self.session.engine.monitoring.log_action,
             (clean_error(who, "who") or "")[: validation.MAX_NAME],
-            masked_text(clean_error(command, "command") or "")[:_MAX_AUDIT_COMMAND_LENGTH],
+            redact_text(clean_error(command, "command") or "")[:_MAX_AUDIT_COMMAND_LENGTH],
             validation.optional_name(queue, "queue"),
             clean_error(outcome, "outcome"),
             json.dumps(list(islice(ids, _MAX_AUDIT_IDS))),

@@ -1,6 +1,6 @@
-"""Django integration: one app and one worker for both Rota tasks and ``django.tasks``.
+"""Django integration: one app and one worker for both Rota tasks and `django.tasks`.
 
-Add ``rota.contrib.django`` to ``INSTALLED_APPS``, and define tasks in each application's ``tasks.py``:
+Add `rota.contrib.django` to `INSTALLED_APPS`, and define tasks in each application's `tasks.py`:
 
 ```python
 from rota.contrib.django import app
@@ -10,7 +10,7 @@ from rota.contrib.django import app
 def send_receipt(order: int) -> None: ...
 ```
 
-Enqueues join ``transaction.atomic()``. ``manage.py migrate`` creates Rota's tables, and ``manage.py rota_worker`` runs
+Enqueues join `transaction.atomic()`. `manage.py migrate` creates Rota's tables, and `manage.py rota_worker` runs
 the tasks. `RotaBackend` documents the settings.
 """
 

@@ -29,7 +29,7 @@ def get_app(backend: str | None = None) -> DjangoApp:
     """Get the app for a backend. Projects with a single backend can import `rota.contrib.django.app` instead.
 
     Args:
-        backend: An alias in the ``TASKS`` setting. Defaults to ``"default"``, or else the first `RotaBackend`.
+        backend: An alias in the `TASKS` setting. Defaults to `"default"`, or else the first `RotaBackend`.
 
     Returns:
         The same `rota.App` on every call.
@@ -46,7 +46,7 @@ def get_app(backend: str | None = None) -> DjangoApp:
 
 
 class DjangoApp(App):
-    """An app that is configured from the settings, joins Django's transactions, and also runs ``django.tasks``."""
+    """An app that is configured from the settings, joins Django's transactions, and also runs `django.tasks`."""
 
     def __init__(self, alias: str) -> None:
         config = load_config(alias)
@@ -63,7 +63,7 @@ class DjangoApp(App):
         self.serve_django_tasks(config.queues)
 
     def serve_django_tasks(self, queues: Iterable[str]) -> None:
-        """Have the worker run the ``django.tasks`` tasks in these queues."""
+        """Have the worker run the `django.tasks` tasks in these queues."""
         for queue in queues:
             for handler in self._django_handlers:
                 self._registry.add_handler(queue, handler)

@@ -16,7 +16,7 @@ from rota.tasks.discovery import import_tree
 
 
 class RotaConfig(AppConfig):
-    """Imports each application's ``tasks`` module, and lets ``manage.py migrate`` create Rota's tables."""
+    """Imports each application's `tasks` module, and lets `manage.py migrate` create Rota's tables."""
 
     name = "rota.contrib.django"
     label = "rota"

@@ -1,4 +1,4 @@
-"""The ``django.tasks`` backend."""
+"""The `django.tasks` backend."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ _RESULT_ID = re.compile(r"([0-9]{1,18})-([0-9A-Za-z]{24})")
 
 
 class RotaBackend(BaseTaskBackend):
-    """A ``django.tasks`` backend. Its entry in ``TASKS`` also configures `rota.contrib.django.app`.
+    """A `django.tasks` backend. Its entry in `TASKS` also configures `rota.contrib.django.app`.
 
-    ``OPTIONS`` may contain:
+    `OPTIONS` may contain:
 
-    - ``database``: the alias of the database that holds the jobs. Defaults to ``"default"``.
-    - ``url``: a separate store instead, such as Redis. Jobs are then enqueued when the transaction commits.
-    - ``store``: options of `rota.open`, such as ``{"schema": "jobs"}``.
-    - ``queues``: options of `App.queue` by queue name, such as ``{"mail": {"rate": "10/s"}}``.
-    - ``max_attempts``, ``backoff``, ``timeout``, ``keep_done``, ``keep_dead``, ``retry_on`` and ``fail_on``: defaults
-      for all tasks (see `App.task`). Unless set, ``django.tasks`` tasks get one attempt and keep results for a day.
+    - `database`: the alias of the database that holds the jobs. Defaults to `"default"`.
+    - `url`: a separate store instead, such as Redis. Jobs are then enqueued when the transaction commits.
+    - `store`: options of `rota.open`, such as `{"schema": "jobs"}`.
+    - `queues`: options of `App.queue` by queue name, such as `{"mail": {"rate": "10/s"}}`.
+    - `max_attempts`, `backoff`, `timeout`, `keep_done`, `keep_dead`, `retry_on` and `fail_on`: defaults
+      for all tasks (see `App.task`). Unless set, `django.tasks` tasks get one attempt and keep results for a day.
     """
 
     supports_defer = True
@@ -63,12 +63,12 @@ class RotaBackend(BaseTaskBackend):
         """Store a task call as part of the current transaction, if there is one.
 
         Args:
-            task: A ``django.tasks`` task.
+            task: A `django.tasks` task.
             args: Its positional arguments.
             kwargs: Its keyword arguments.
 
         Returns:
-            A ``TaskResult`` with the status ``READY``.
+            A `TaskResult` with the status `READY`.
 
         Raises:
             InvalidTask: If a worker would not be able to import the task.
@@ -129,10 +129,10 @@ class RotaBackend(BaseTaskBackend):
         """Look up a task's status and return value.
 
         Args:
-            result_id: The ID of a ``TaskResult`` from this backend.
+            result_id: The ID of a `TaskResult` from this backend.
 
         Returns:
-            The current ``TaskResult``.
+            The current `TaskResult`.
 
         Raises:
             TaskResultDoesNotExist: If the job is unknown, uncommitted or no longer kept.
@@ -159,7 +159,7 @@ class RotaBackend(BaseTaskBackend):
                 yield queue.get_job(job_id, tx=connection)
 
     def check(self, **kwargs: Any) -> list[Any]:
-        """Return the configuration problems for ``manage.py check`` to report."""
+        """Return the configuration problems for `manage.py check` to report."""
         messages = list(super().check(**kwargs))
         setting = f"TASKS[{self.alias!r}]"
         try:

@@ -1,4 +1,4 @@
-"""Rota's configuration, read from the ``TASKS`` and ``DATABASES`` settings."""
+"""Rota's configuration, read from the `TASKS` and `DATABASES` settings."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ class InMemoryDatabase(ImproperlyConfigured):
 
 
 class Config:
-    """One validated entry of the ``TASKS`` setting.
+    """One validated entry of the `TASKS` setting.
 
     Attributes:
         database: The alias of the database that holds the jobs, or None if the store has its own URL.
         queues: The options of `App.queue` for each queue.
         task_defaults: The defaults for Rota tasks.
-        django_task_options: The options of all ``django.tasks`` tasks.
+        django_task_options: The options of all `django.tasks` tasks.
     """
 
     def __init__(self, alias: str, queues: Iterable[str], options: dict[str, Any]) -> None:
@@ -67,7 +67,7 @@ class Config:
 
 
 def rota_aliases() -> list[str]:
-    """Return the aliases of the Rota backends in ``TASKS``, the default one first. Without any, return the default."""
+    """Return the aliases of the Rota backends in `TASKS`, the default one first. Without any, return the default."""
     aliases = [alias for alias in task_backends if hasattr(task_backends[alias], "rota_config")]
     return sorted(aliases, key=lambda alias: alias != DEFAULT_TASK_BACKEND_ALIAS) or [DEFAULT_TASK_BACKEND_ALIAS]
 

@@ -1,4 +1,4 @@
-"""Imports from ``django.tasks``, or from its backport django-tasks before Django 6."""
+"""Imports from `django.tasks`, or from its backport django-tasks before Django 6."""
 
 from __future__ import annotations
 

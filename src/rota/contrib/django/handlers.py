@@ -1,4 +1,4 @@
-"""Running ``django.tasks`` tasks in Rota's worker."""
+"""Running `django.tasks` tasks in Rota's worker."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""No models. Django sends ``post_migrate`` only for applications that have this module."""
+"""No models. Django sends `post_migrate` only for applications that have this module."""

@@ -1,4 +1,4 @@
-"""Conversion of Rota's jobs to Django's ``TaskResult``."""
+"""Conversion of Rota's jobs to Django's `TaskResult`."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ _EXCEPTION = re.compile(r"(\S+\.\S+)\n")
 
 
 class TaskAborted(Exception):
-    """The error in a ``TaskResult`` if the task raised nothing, for example because its worker crashed."""
+    """The error in a `TaskResult` if the task raised nothing, for example because its worker crashed."""
 
 
 def from_job(job: Any, backend: str) -> Any:
-    """Build a ``TaskResult`` from a job record, or from a claimed job, which carries only its latest error.
+    """Build a `TaskResult` from a job record, or from a claimed job, which carries only its latest error.
 
     Raises:
         InvalidTask: If the task's function cannot be imported.
@@ -84,7 +84,7 @@ def from_job(job: Any, backend: str) -> Any:
 
 
 def update(result: Any, **values: Any) -> None:
-    """Set fields of a frozen ``TaskResult``, as Django's own backends do."""
+    """Set fields of a frozen `TaskResult`, as Django's own backends do."""
     for name, value in values.items():
         object.__setattr__(result, name, value)
 
@@ -116,7 +116,7 @@ def encode_error(error: BaseException) -> str:
 
 
 def decode_error(text: str) -> Any:
-    """Parse a stored error into a ``TaskError``. Errors from the worker or an operator have no import path."""
+    """Parse a stored error into a `TaskError`. Errors from the worker or an operator have no import path."""
     if match := _EXCEPTION.match(text):
         return TaskError(exception_class_path=match[1], traceback=text[match.end() :])
     path = "builtins.TimeoutError" if text.startswith("timed out") else f"{__package__}.{TaskAborted.__name__}"
@@ -124,7 +124,7 @@ def decode_error(text: str) -> Any:
 
 
 def to_datetime(seconds: float | None) -> datetime | None:
-    """Convert a POSIX timestamp to a datetime that is aware or naive according to ``USE_TZ``."""
+    """Convert a POSIX timestamp to a datetime that is aware or naive according to `USE_TZ`."""
     if seconds is None:
         return None
     aware = datetime.fromtimestamp(seconds, UTC)

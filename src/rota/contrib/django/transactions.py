@@ -1,4 +1,4 @@
-"""Ties enqueues to ``transaction.atomic()``."""
+"""Ties enqueues to `transaction.atomic()`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from django.db import connections
 
 from rota.client._sync.store import Store
 from rota.contrib.django.config import load_config
-from rota.core.redaction import place_of
+from rota.core.redaction import store_location
 
 T = TypeVar("T")
 
@@ -23,7 +23,7 @@ class DjangoTransactions:
         self._alias = alias
 
     def submit(self, store: Store, write: Callable[[Any], T]) -> T:
-        """Call ``write(tx)`` now or on commit, and return its value or a proxy for it."""
+        """Call `write(tx)` now or on commit, and return its value or a proxy for it."""
         if connection := self.joinable_connection(store):
             return write(connection)
         if connection := atomic_connection():
@@ -45,13 +45,15 @@ class DjangoTransactions:
         # `app.testing()` and `app.bind()` replace the configured store.
         target, _ = store.session.address
         try:
-            return connection if isinstance(target, str) and place_of(target) == place_of(config.url) else None
+            return (
+                connection if isinstance(target, str) and store_location(target) == store_location(config.url) else None
+            )
         except ImproperlyConfigured:
             return None
 
 
 def atomic_connection() -> Any:
-    """Return a connection that is in an ``atomic`` block, or None.
+    """Return a connection that is in an `atomic` block, or None.
 
     The blocks that `TestCase` opens do not count: they never commit, and the tested code does not know about them.
     """

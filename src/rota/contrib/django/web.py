@@ -34,7 +34,7 @@ def view(
     authorize: Callable[[HttpRequest, str], bool | Awaitable[bool]] = staff_reads,
     redact: Callable[[JobRecord], Any] | None = None,
 ) -> Callable[..., HttpResponse]:
-    """Create a view that serves the dashboard. It works with ``login_required`` and other decorators.
+    """Create a view that serves the dashboard. It works with `login_required` and other decorators.
 
     Args:
         store: A store URL, an open store or an app. Defaults to the project's app.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from rota.core.redaction import masked
+from rota.core.redaction import redact_url
 from rota.engines.base.options import Options
 
 # libpq and SQLAlchemy allow a question mark in a password, unless it would follow a port number.
@@ -36,9 +36,9 @@ def parse_url(url: str, keywords: dict[str, Any]) -> tuple[str, str, Options]:
     url = url.strip()
     match = re.fullmatch(URL, url)
     if match is None or (scheme := _canonical_scheme(match[1].lower())) is None:
-        shown = re.sub(r"(?is)(password\s*=).*", r"\1***", masked(url))
+        shown = re.sub(r"(?is)(password\s*=).*", r"\1***", redact_url(url))
         raise ValueError(f"{shown!r} is not the URL of an engine: use {EXAMPLES}")
-    shown = masked(scheme + url[match.end(1) :])
+    shown = redact_url(scheme + url[match.end(1) :])
     values = _parse_query(match[3], shown) if match[3] else {}
     for name, value in keywords.items():
         if name in values and values[name].lower() != str(value).lower():

@@ -11,7 +11,7 @@ from urllib.parse import quote, unquote, urlencode
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from rota.core.redaction import masked
+from rota.core.redaction import redact_url
 from rota.engines.base.executor import PoolConfig
 from rota.engines.base.options import BOOLEANS, Options
 from rota.engines.base.urls import parse_url
@@ -188,5 +188,5 @@ def _display_url(location: str, query: dict[str, Any], schema: str) -> str:
     visible = {name: value for name, value in query.items() if name not in SECRET_PARAMETERS}
     if schema != DEFAULT_SCHEMA:
         visible["schema"] = schema
-    url = masked(f"postgresql://{location}")
+    url = redact_url(f"postgresql://{location}")
     return f"{url}?{urlencode(visible, safe='/,')}" if visible else url

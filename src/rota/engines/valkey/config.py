@@ -11,7 +11,7 @@ from urllib.parse import unquote, urlsplit
 
 from redis import Redis, RedisCluster, SentinelConnectionPool
 
-from rota.core.redaction import masked
+from rota.core.redaction import redact_url
 from rota.engines.base.executor import PoolConfig
 from rota.engines.base.options import Options, Password
 
@@ -133,7 +133,7 @@ def from_url(scheme: str, location: str, options: Options) -> Config:
     }
     if options.boolean("socket_keepalive", True) and topology != "unix":
         endpoint.tuning["socket_keepalive"] = True
-    return _build(masked(f"{scheme}://{location}"), endpoint, options)
+    return _build(redact_url(f"{scheme}://{location}"), endpoint, options)
 
 
 def from_client(client: object, options: Options) -> Config:

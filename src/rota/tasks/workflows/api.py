@@ -131,13 +131,13 @@ class WorkflowMethods:
         Args:
             name: Identifies the gather within the job.
             items: The children, from `Task.item`. They may be in any queues, and must be the same in every run.
-            errors: With ``"return"``, a child that did not succeed has a `ChildFailed` in place of its result.
+            errors: With `"return"`, a child that did not succeed has a `ChildFailed` in place of its result.
 
         Returns:
             The children's results, in the order of `items`.
 
         Raises:
-            ChildFailed: If a child was dead-lettered, cancelled or purged, and `errors` is ``"raise"``.
+            ChildFailed: If a child was dead-lettered, cancelled or purged, and `errors` is `"raise"`.
             Fail: If the items differ from those of the first run, or one of them has a unique key.
 
         Example:

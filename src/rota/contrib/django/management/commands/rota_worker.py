@@ -1,4 +1,4 @@
-"""The ``manage.py rota_worker`` command."""
+"""The `manage.py rota_worker` command."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _RUN_OPTIONS = ("queues", "concurrency", "burst", "max_jobs", "max_memory", "gra
 
 
 class Command(BaseCommand):
-    """Runs the project's worker, with the options of ``rota worker``."""
+    """Runs the project's worker, with the options of `rota worker`."""
 
     help = "Run a worker for the project's Rota tasks, django.tasks tasks and schedules."
 
