@@ -73,7 +73,7 @@ def test_sdist_contents(distributions: Path) -> None:
         "README.md",
         "pyproject.toml",
     }
-    assert [name for name in names if re.search(r"cache|\.(pyc|db|log)$", name)] == []
+    assert [name for name in names if re.search(r"_cache/|__pycache__|\.(pyc|db|log)$", name)] == []
 
 
 def test_long_description_has_no_relative_links(metadata: Message) -> None:
