@@ -52,12 +52,14 @@ class Children(NamedTuple):
     parameters: list[str]
     """The names of the arguments that `digest` covers."""
     digest: str
+    tasks: list[str]
+    """Each child's task name."""
 
     @classmethod
     def decode(cls, text: str) -> Children:
         """Parse a checkpoint's value."""
-        batches, parameters, digest = json.loads(text)
-        return cls([ChildBatch(*batch) for batch in batches], parameters, digest)
+        batches, parameters, digest, tasks = json.loads(text)
+        return cls([ChildBatch(*batch) for batch in batches], parameters, digest, tasks)
 
 
 class ChildOutcome(NamedTuple):

@@ -183,3 +183,46 @@ def test_a_workflow_leaves_nothing_behind(app: rota.App, jobs: Any, child: Any, 
 
     assert jobs.records() == []
     assert jobs.store.session.engine.transfer.dump("checkpoint", None, 10) == ([], None)
+
+
+@pytest.mark.parametrize("expires", [60, 4000])
+def test_children_expire_in_a_queue_without_workers(
+    app: rota.App, jobs: Any, child: Any, start: Any, expires: int
+) -> None:
+    """Contract: F8."""
+    result = start([child.using(queue="unserved", expires=expires).item(1)], errors="return")
+
+    for seconds in (expires - 1, 1):
+        assert result.record().state == "pending"
+        jobs.clock.advance(seconds)
+        app.drain()
+
+    assert "expired" in result.get(0)[0]
+
+
+def test_reordered_children_do_not_swap_their_results(app: rota.App, start: Any, jobs: Any) -> None:
+    """Contract: F9."""
+    items = [app.task(name=name)(lambda trip: trip).using(delay=60).item(7) for name in ("flight", "hotel")]
+    result = start(items)
+
+    items.reverse()
+    jobs.clock.advance(60)
+    app.drain(raises=False)
+
+    with pytest.raises(rota.JobDead, match="different order"):
+        result.get(0)
+
+
+@pytest.mark.parametrize("group", [None, "a"])
+def test_a_parent_may_be_in_a_partition(app: rota.App, jobs: Any, child: Any, group: str | None) -> None:
+    """Contract: F13."""
+    app.queue("default", partitions=4)
+
+    @app.task
+    def parent() -> int:
+        return len(current_job().gather("days", [child.using(group=name).item(1) for name in (None, None, "b", "c")]))
+
+    result = parent.using(group=group).enqueue()
+    app.drain()
+
+    assert result.get(0) == 4

@@ -20,7 +20,8 @@ from rota.client._sync.queue import Queue
 from rota.client._sync.transaction import Transaction
 from rota.client.context import QueueContext
 from rota.client.options import JobSpec
-from rota.core import checkpoints, tracebacks, units, validation
+from rota.client.session import Session
+from rota.core import checkpoints, rules, tracebacks, units, validation
 from rota.core.checkpoints import ChildBatch, ChildOutcome, Children, Parent
 from rota.core.models import JobRow, NewJob, QueueOptions
 from rota.errors import PayloadError, TransactionError
@@ -52,8 +53,7 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
         if f"children:{name}" not in run.stored:
             _start(run, registry, name, specs)
         children = Children.decode(run.stored[f"children:{name}"])
-        if children.digest != _digest(specs, children.parameters):
-            raise Fail(f"gather {name!r} has different items than in its first run: compute their arguments in a step")
+        _check_unchanged(name, specs, children)
 
         if key not in run.stored:
             outcomes = _collect(run, name, children.batches)
@@ -72,6 +72,19 @@ def _check_items(name: str, items: Iterable[object]) -> None:
             raise Fail(f"gather {name!r} needs job specs, got {type(item).__name__}: write task.item(...)")
         if item.unique_key is not None:
             raise Fail(f"the children of gather {name!r} are enqueued exactly once: remove their unique_key")
+
+
+def _check_unchanged(name: str, items: Items, children: Children) -> None:
+    """Refuse items that would get another child's result. Renaming a task is harmless, but moving it is not."""
+    if children.digest != _digest(items, children.parameters):
+        raise Fail(f"gather {name!r} has different items than in its first run: compute their arguments in a step")
+    tasks = _task_names(items)
+    if tasks != children.tasks and sorted(tasks) == sorted(children.tasks):
+        raise Fail(f"gather {name!r} has its tasks in a different order than in its first run: restore that order")
+
+
+def _task_names(items: Items) -> list[str]:
+    return [item.name or "" for item in items]
 
 
 def _digest(items: Items, parameters: list[str]) -> str:
@@ -98,7 +111,7 @@ def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
     key, session = f"children:{name}", run.job.context.session
     # A single child cannot be mixed up with another, so its arguments may change.
     parameters = sorted({parameter for item in items for parameter in _arguments(item)}) if len(items) > 1 else []
-    children = Children([], parameters, _digest(items, parameters))
+    children = Children([], parameters, _digest(items, parameters), _task_names(items))
     parent_queue = QueueContext(session, run.job.context.name)
     try:
         planned = _plan_batches(run, registry, name, items)
@@ -112,7 +125,15 @@ def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
         raise Fail(f"the children of gather {name!r} cannot be enqueued: {error}") from error
     run.record_saved(key, json.dumps(children))
     if items:
-        raise run.suspend(f"settled:{name}:0", run.now() + CHECK_INTERVAL)
+        now, (_, jobs) = run.now(), planned[0]
+        expiries = [now + job.expires for job in jobs if job.expires is not None]
+        raise run.suspend(f"settled:{name}:0", _next_check(now, expiries))
+
+
+def _next_check(now: int, expiries: list[int]) -> int:
+    """Return when to check on children: when the last one expires, or at the regular interval if that is sooner."""
+    regular = now + CHECK_INTERVAL
+    return min(max(expiries, default=regular), regular)
 
 
 def _wake_job(parent_id: int, key: str) -> JobSpec[None]:
@@ -160,15 +181,26 @@ def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[ChildOutcom
     ]
     # Start with the batches that are probably unfinished, to avoid reading the others in vain.
     for index in sorted(range(len(batches)), key=lambda index: f"settled:{name}:{index}" in run.stored):
-        children = workflows.list_children(run.job.context.session, batches[index])
+        now = run.now()
+        children = _read_children(run.job.context.session, batches[index], now)
         if any(child.finished_at is None for child in children):
             if f"settled:{name}:{index}" in run.stored:
-                raise run.suspend(f"redriven:{name}:{index}", run.now() + REDRIVE_CHECK_INTERVAL)
-            raise run.suspend(f"settled:{name}:{index}", run.now() + CHECK_INTERVAL)
+                raise run.suspend(f"redriven:{name}:{index}", now + REDRIVE_CHECK_INTERVAL)
+            expiries = [child.expires_at for child in children if child.expires_at and rules.is_live(child, now)]
+            raise run.suspend(f"settled:{name}:{index}", _next_check(now, expiries))
         for child in children:
             if parent := checkpoints.parent_of(json.loads(child.headers or "{}")):
                 outcomes[parent.position] = _outcome(name, batches[index].queue, child)
     return outcomes
+
+
+def _read_children(session: Session, batch: ChildBatch, now: int) -> list[JobRow]:
+    """List a batch's children. Dead-letter expired ones first, since their queue may have no worker to sweep it."""
+    children = workflows.list_children(session, batch)
+    if any(child.finished_at is None and rules.is_expired(child.expires_at, now) for child in children):
+        Queue(QueueContext(session, batch.queue)).sweep_expired()
+        return workflows.list_children(session, batch)
+    return children
 
 
 def _outcome(name: str, queue: str, child: JobRow) -> ChildOutcome:
