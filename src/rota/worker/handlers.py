@@ -9,7 +9,7 @@ import random
 import sys
 import threading
 import traceback
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Literal
 
 from rota.client._sync import workflows
@@ -87,8 +87,10 @@ class Handler:
             job.yield_at = monotonic() + self.timeout / 2
 
     def _decide(self, job: Any, error: BaseException) -> Decision:
-        if job.workflow is not None and job.workflow.wait is not None:
-            return decide_wait(job.workflow.wait, error)
+        if job.workflow is not None:
+            if job.workflow.wait is not None:
+                return decide_wait(job.workflow.wait, error)
+            job.workflow.suspend()  # Parallel branches outlive an error, and must not start steps beside the retry.
         if isinstance(error, MemoryError):
             # The handler's locals are probably what filled the memory.
             traceback.clear_frames(error.__traceback__)
@@ -138,7 +140,15 @@ class TaskHandler(Handler):
             raise UnreadablePayload(error) from error
         result = self.function(*args, **kwargs)
         # Only the result tells whether a plain decorator runs the async function or passes its coroutine on.
-        return run_on_loop.get()(result) if self._wraps_async and inspect.iscoroutine(result) else result
+        if self._wraps_async and inspect.iscoroutine(result):
+            return run_on_loop.get()(_await_as_owner(job, result))
+        return result
+
+
+async def _await_as_owner(job: Any, coroutine: Awaitable[Any]) -> Any:
+    """Continue a handler in this asyncio task, which a workflow would otherwise take for a parallel branch."""
+    job.owner = id(asyncio.current_task())
+    return await coroutine
 
 
 class QueueHandler(Handler):

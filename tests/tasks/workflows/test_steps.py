@@ -277,3 +277,47 @@ def test_checkpoints_are_read_once_per_run_and_never_for_plain_jobs(app: rota.Ap
         flow.enqueue(steps)
         app.drain()
         assert (calls["checkpoints"], calls["save_checkpoint"]) == (reads, steps)
+
+
+def test_a_task_can_be_a_step(app: rota.App, jobs: Any) -> None:
+    """Contract: F1."""
+
+    @app.task
+    def due() -> date:
+        return date(2030, 1, 2)
+
+    @app.task
+    def flow() -> int:
+        return current_job().step("due", due).year
+
+    result = flow.enqueue()
+    app.drain()
+
+    assert result.get(0) == 2030
+
+
+def test_a_branch_that_outlives_its_failed_run_starts_no_step(app: rota.App, jobs: Any) -> None:
+    """Contract: F1."""
+    calls, branches, is_stored = [], [], asyncio.Event()
+
+    async def charge() -> None:
+        calls.append(1)
+
+    async def slow_branch() -> None:
+        await is_stored.wait()
+        await current_job().astep("charge", charge)
+
+    @app.task
+    async def flow() -> None:
+        await current_job().astep("first", asyncio.sleep, 0)
+        if not branches:
+            branches.append(asyncio.create_task(slow_branch()))
+            raise rota.Retry(delay=0)
+        await current_job().astep("charge", charge)
+        is_stored.set()
+        await asyncio.gather(*branches, return_exceptions=True)
+
+    flow.enqueue()
+    app.run(burst=True)
+
+    assert calls == [1]

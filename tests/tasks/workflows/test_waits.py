@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import date, timedelta
-from functools import partial
+from functools import partial, wraps
 from typing import Any
 
 import pytest
@@ -186,3 +186,17 @@ def test_operators_see_and_end_waits(app: rota.App, jobs: Any, review: Any) -> N
     assert queue.end_wait(result.id, "embargo")
     app.drain()
     assert result.get(0) is None
+
+
+def test_an_async_task_can_wait_under_a_plain_decorator(app: rota.App, jobs: Any) -> None:
+    """Contract: F6."""
+
+    async def flow() -> date | None:
+        return await current_job().areceive(DUE, timeout=60)
+
+    result = app.task(wraps(flow)(lambda: flow())).enqueue()
+    app.drain()
+    result.send(DUE, DAY)
+    app.drain()
+
+    assert result.get(0) == DAY
