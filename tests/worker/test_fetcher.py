@@ -1,4 +1,4 @@
-"""When a worker claims, mode much it prefetches, and when it gives jobs back."""
+"""When a worker claims, how much it prefetches, and when it gives jobs back."""
 
 from __future__ import annotations
 

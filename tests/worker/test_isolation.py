@@ -233,3 +233,23 @@ def test_hung_suspect_does_not_pause_the_worker_forever(
     until(lambda: queue.stats().processing == 0)
     clock.advance(fetcher.ISOLATION_TIMEOUT)
     until(lambda: seen == ["next", "second suspect"])
+
+
+def test_isolation_ends_when_a_workflow_makes_progress(
+    manual_store: rota.Store, clock: ManualClock, running: Any
+) -> None:
+    """Contract: K2, F5."""
+    app, next_started, queue = HandlerApp(manual_store), threading.Event(), manual_store.queue("q")
+
+    @app.handles("q")
+    def handle(payload: str) -> None:
+        if payload == "next":
+            next_started.set()
+        else:
+            rota.current_job().step("first", int)
+            next_started.wait(FOREVER)
+
+    enqueue_suspects(queue, clock, ["workflow"])
+    queue.enqueue("next")
+    running(app)
+    until(lambda: is_empty(queue))

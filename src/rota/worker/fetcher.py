@@ -131,10 +131,16 @@ class Fetcher(Service):
         return not any(dispatcher.consumer.leases for dispatcher in self._dispatchers.values())
 
     def _is_paused(self) -> bool:
-        isolated = self._isolated
-        if isolated and (isolated not in self._dispatchers[isolated.queue].consumer.leases or _is_overlong(isolated)):
+        if self._isolated and not self._stays_isolated(self._isolated):
             self._isolated = None
         return not self.is_enabled or self._isolated is not None or len(self._hooks.pending) > MAX_PENDING_HOOKS
+
+    def _stays_isolated(self, suspect: Execution) -> bool:
+        return (
+            suspect in self._dispatchers[suspect.queue].consumer.leases
+            and policy.is_last_attempt(suspect.job.claim)  # A checkpoint gives a workflow its attempts back.
+            and not _is_overlong(suspect)
+        )
 
     def _capacity(self, dispatcher: Dispatcher) -> tuple[int, int]:
         """Return the number of free slots, and how many more jobs to prefetch."""
@@ -245,8 +251,8 @@ class Fetcher(Service):
             for dispatcher in self._dispatchers.values()
             for execution in list(dispatcher.consumer.leases)
             if now - execution.claimed_at <= ISOLATION_TIMEOUT
-            or execution.claim.attempts > 1
-            or policy.is_last_attempt(execution.claim)
+            or execution.job.claim.attempts > 1
+            or policy.is_last_attempt(execution.job.claim)
         ]
 
 
