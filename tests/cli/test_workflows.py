@@ -31,3 +31,9 @@ def test_signal(url: str, store: rota.Store, value: list[str], received: bool | 
 
     assert result.get(0) is received
     assert [entry.ids for entry in store.audit_log()] == [[result.id]]
+
+
+def test_a_misspelled_signal_names_the_awaited_one(cli: Cli, store: rota.Store) -> None:
+    _, result = start_review(store)
+
+    assert "waiting for the signal 'approved'" in cli.ok("signal", str(result.id), "aproved", "true").out

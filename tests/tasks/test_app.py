@@ -156,6 +156,7 @@ def test_discovery_reports_name_clashes_and_empty_searches(shop: Any, module: st
         (lambda app, task: task.get_result(1).revoke(), ".cancel()"),
         (lambda app, task: app.task(bind=True), "current_job()"),
         (lambda app, task: app.task(max_retries=3), "max_attempts="),
+        (lambda app, task: app.on_failure, "on_dead"),
         (lambda app, task: app.send_task("send"), "by_name("),
         (lambda app, task: rota.App("shop", broker="redis://"), "first argument"),
         (lambda app, task: rota.App(max_attempts=5), "task_defaults="),

@@ -9,6 +9,7 @@ APP_ATTRIBUTES = {
     "autodiscover_tasks": 'use app.discover("package")',
     "conf": "use rota.App(task_defaults=...), app.queue(...) and app.schedule(...)",
     "config_from_object": "use rota.App(task_defaults=...), app.queue(...) and app.schedule(...)",
+    "on_failure": "use @app.on_dead, or @app.on_retry for failures that will be retried",
     "send_task": 'use app.by_name("task").enqueue(...)',
 }
 APP_OPTIONS = {

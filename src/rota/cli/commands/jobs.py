@@ -259,6 +259,7 @@ def signal(ctx: CliContext, job_id: int, name: str, value: str | None, queue: st
       rota signal 42 embargo
     """
     handle = ctx.store.queue(_get_job(ctx, queue, [job_id]).queue)
+    awaited = [step.name for step in handle.steps(job_id) if (step.kind, step.state) == ("signal", "waiting")]
     if value is None:
         is_delivered, message = handle.end_wait(job_id, name), f"Ended the wait of job {job_id} for {name!r}."
     else:
@@ -266,6 +267,8 @@ def signal(ctx: CliContext, job_id: int, name: str, value: str | None, queue: st
     if not is_delivered:
         raise NotFound(f"job {job_id} is not waiting for {name!r} (see {inline_command('show', job_id)})")
     ctx.audit(message, queue=handle.name, ids=[job_id])
+    if awaited and name not in awaited:
+        message += f" It is still waiting for the signal {awaited[-1]!r}."
     ctx.print_result(True, message)
 
 
