@@ -134,7 +134,7 @@ def test_invalid_queue_options_are_rejected() -> None:
         tasks.get_app()
 
 
-# -- manage.py ---------------------------------------------------------------------------------------------------------
+# manage.py
 
 SETTINGS = """
 SECRET_KEY = "for this test only"

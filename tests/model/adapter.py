@@ -65,7 +65,7 @@ class Adapter:
         handle = self.handles[self.calls % len(self.handles)]
         return handle if self.transaction is None else self.transaction.queue(handle)
 
-    # -- Labels and IDs ------------------------------------------------------------------------------------------------
+    # Labels and IDs
 
     def register(self, job: int, job_id: int) -> int:
         """Record a job's ID, and return the label of the first job that had this ID."""
@@ -100,9 +100,9 @@ class Adapter:
         return pause._replace(reason=re.sub(r"^job \d+ died", "a job died", pause.reason))
 
     def group(self, row: GroupRow) -> GroupRow:
-        return row._replace(pause=self.normalize_pause(row.pause), last_claimed_at=None, held_back=None)
+        return row._replace(pause=self.normalize_pause(row.pause), last_claimed_at=None, limited_by=None)
 
-    # -- The calls of a trace ------------------------------------------------------------------------------------------
+    # The calls of a trace
 
     def enqueue(self, job: int, **values: Any) -> EnqueueResult:
         return self.enqueue_many({"job": job, **values})[0]

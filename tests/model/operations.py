@@ -23,7 +23,7 @@ from rota.errors import DuplicateJob, LeaseLost
 class Operations(QueueState):
     """A queue whose jobs can be enqueued, claimed and settled."""
 
-    # -- Enqueueing ----------------------------------------------------------------------------------------------------
+    # Enqueueing
 
     def enqueue_job(self, new: NewJob) -> EnqueueResult:
         now = self.clock()
@@ -101,7 +101,7 @@ class Operations(QueueState):
             job.priority = others[0].priority  # T2
         self.table[job.id] = job
 
-    # -- Claiming ------------------------------------------------------------------------------------------------------
+    # Claiming
 
     def claim(
         self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
@@ -142,7 +142,7 @@ class Operations(QueueState):
         values = {name: getattr(job, name) for name in Claim._fields}
         return Claim(**values | {"visibility": duration})
 
-    # -- Settling ------------------------------------------------------------------------------------------------------
+    # Settling
 
     def claimed_job(self, claim: Claim) -> Job | None:
         """Return the job if the claim may still settle it (Q6)."""
@@ -213,7 +213,7 @@ class Operations(QueueState):
         job.claim_expires_at = self.clock() + (claim.visibility if extend is None else extend)
         return job.claim_expires_at
 
-    # -- Dead letters --------------------------------------------------------------------------------------------------
+    # Dead letters
 
     def dead_letter(self, job: Job, reason: str) -> None:
         self.mark_finished(job, "dead")
@@ -256,7 +256,7 @@ class Operations(QueueState):
         self.insert(job)
         return RedriveRow(job.id, old_id, job.group, job.group is not None and self.active_pause(job.group) is not None)
 
-    # -- Administration ------------------------------------------------------------------------------------------------
+    # Administration
 
     def cancel(self, job_id: int) -> bool:
         return self.purge_jobs([job for job in self.live() if job.id == job_id]) > 0

@@ -101,7 +101,7 @@ class QueueState:
         other.keys, other.pauses, other.last_claims = {**self.keys}, {**self.pauses}, {**self.last_claims}
         return other
 
-    # -- Claim order ---------------------------------------------------------------------------------------------------
+    # Claim order
 
     def ready(self, min_priority: int | None = None) -> list[Job]:
         """Return the ungrouped jobs and group heads that are claimable, in claim order (L1)."""

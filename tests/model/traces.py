@@ -95,7 +95,7 @@ class Trace:
         self.play(Step("inspect"))
         self.play(Step("purge"))
 
-    # -- Values --------------------------------------------------------------------------------------------------------
+    # Values
 
     def time(self) -> int:
         return self.checker.clock() - self.checker.clock.start
@@ -145,7 +145,7 @@ class Trace:
             values["keep_dead"] = rng.choice([None, 0, self.duration()])
         return {name: value for name, value in values.items() if value is not None or name == "max_attempts"}
 
-    # -- Calls ---------------------------------------------------------------------------------------------------------
+    # Calls
 
     def enqueue(self) -> Step:
         values = self.new_job()
@@ -264,7 +264,7 @@ class Trace:
     def inspect(self) -> Step:
         return Step("inspect")
 
-    # -- Transactions --------------------------------------------------------------------------------------------------
+    # Transactions
 
     def transaction(self) -> Step:
         return Step("transaction", self.steps_of_transaction(), {"rollback": True} if self.chance(0.4) else {})

@@ -1,9 +1,10 @@
-"""Writes `public_api.txt`: all that programs and scripts may rely on. Run it after a change that is intended."""
+"""Generate `public_api.txt`, a snapshot of the Python API and the CLI. Run this script after an intended change."""
 
 from __future__ import annotations
 
 import dis
 import inspect
+from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 from typing import Any, get_overloads
@@ -14,10 +15,12 @@ from rota.cli.errors import ExitCode
 from rota.cli.main import cli
 from rota.testing import plugin
 
-FILE = Path(__file__).with_name("public_api.txt")
-MODULES = ("rota", "rota.testing", "rota.web", "rota.contrib.django")
-# Programs make objects of these classes. Rota makes those of the others.
-MADE = [
+SNAPSHOT = Path(__file__).with_name("public_api.txt")
+MODULES = ("rota", "rota.testing", "rota.web", "rota.contrib.django", "rota.contrib.sentry")
+SHARED_OPTIONS = ("help", "url", "app", "json")
+
+# Only Rota instantiates the other classes, so their constructors are not public.
+PUBLIC_CONSTRUCTORS = {
     "App",
     "DeadLetterFilter",
     "Fail",
@@ -26,75 +29,107 @@ MADE = [
     "ManualClock",
     "Rate",
     "Retry",
+    "Signal",
     "Snooze",
     "TypedCodec",
-]
-SHARED_OPTIONS = ("help", "url", "app", "json")
+}
+
+# These have no underscore because Rota's packages share them. Keep them out of docs/reference too.
+JOB_INTERNALS = {"context", "claim", "deadline", "unsaved_progress", "record_heartbeat", "on_settle"}
+INTERNAL_MEMBERS = {
+    "Job": JOB_INTERNALS,
+    "Lease": JOB_INTERNALS,
+    "ManualClock": {"jump_to", "now_microseconds", "subscribe"},
+    "Queue": {"context", "submit", "submit_batch"},
+    "RotaBackend": {"rota_config"},
+    "Store": {"session"},
+    "Testing": {"binding"},
+    "Transaction": {"session", "scope", "encloses_caller", "is_async"},
+}
 
 
-def text() -> str:
-    """Return the public API, one name on each line."""
-    blocks = [_describe(module, name) for module in MODULES for name in sorted(import_module(module).__all__)]
-    blocks.append([f"fixture {name}" for name in vars(plugin) if name.startswith("rota_")])
-    blocks += [_command(f"rota {name}", command) for name, command in cli.commands.items()]
-    blocks.append([f"exit code {code}: {code.name}" for code in ExitCode])
+def render() -> str:
+    """Return the snapshot's text, with one entry per line."""
+    blocks = [describe_export(module, name) for module in MODULES for name in sorted(import_module(module).__all__)]
+    blocks.append(f"fixture {name}" for name in vars(plugin) if name.startswith("rota_"))
+    blocks.extend(describe_command(f"rota {name}", command) for name, command in cli.commands.items())
+    blocks.append(f"exit code {code}: {code.name}" for code in ExitCode)
     return "\n\n".join("\n".join(block) for block in blocks) + "\n"
 
 
-def _describe(module: str, name: str) -> list[str]:
-    path, value = f"{module}.{name}", getattr(import_module(module), name)
-    if not isinstance(value, type):
-        return [path + _signature(value)]
-    if name.startswith("Async"):
-        # A test compares their signatures.
-        return [f"{path}: as rota.{name.removeprefix('Async')}, with await"]
-    head = path + (_signature(value) if name in MADE else "")
-    if issubclass(value, Exception):
-        head += f": {value.__base__.__name__}"
-    return [head, *_members(path, value)]
+def describe_export(module: str, name: str) -> Iterator[str]:
+    """Describe one name from a module's `__all__`."""
+    path = f"{module}.{name}"
+    if path == "rota.contrib.django.app":
+        yield path  # Reading this attribute needs a Django project.
+        return
+    value = getattr(import_module(module), name)
+    if not inspect.isclass(value):
+        yield path + format_signature(value)
+    elif name.startswith("Async"):
+        yield f"{path}: async version of rota.{name.removeprefix('Async')}"  # See test_signatures.py.
+    else:
+        yield from describe_class(path, value)
 
 
-def _members(owner: str, kind: type) -> list[str]:
-    """Return the public fields and methods that Rota defines, also inherited ones."""
-    fields: set[str] = set()
-    methods: dict[str, str] = {}
-    for base in reversed(kind.__mro__):
-        if not base.__module__.startswith("rota."):
-            continue
-        fields |= inspect.get_annotations(base).keys()
-        if "__init__" in vars(base):
-            fields |= {step.argval for step in dis.get_instructions(base.__init__) if step.opname == "STORE_ATTR"}
-        for name, member in vars(base).items():
-            if inspect.isfunction(member):
-                methods[name] = _signature(member)
-            else:
-                fields.add(name)
-    lines = [f"{owner}.{name}{signature}" for name, signature in sorted(methods.items()) if not name.startswith("_")]
-    known = sorted(name for name in fields - methods.keys() if not name.startswith("_"))
-    return [f"{owner} fields: {', '.join(known)}", *lines] if known else lines
+def describe_class(path: str, cls: type) -> Iterator[str]:
+    """Describe a class's constructor, fields and methods."""
+    constructor = format_signature(cls) if cls.__name__ in PUBLIC_CONSTRUCTORS else ""
+    base = f": {cls.__base__.__name__}" if issubclass(cls, Exception) else ""
+    yield path + constructor + base
+
+    members = public_members(cls)
+    methods = {name for name in members if inspect.isfunction(getattr(cls, name, None))}
+    if fields := members - methods:
+        yield f"{path} fields: {', '.join(sorted(fields))}"
+    for name in sorted(methods):
+        yield f"{path}.{name}{format_signature(getattr(cls, name))}"
 
 
-def _signature(function: Any) -> str:
-    """Return names, kinds and defaults of parameters. Type checkers compare the types, in the tests of examples."""
-    signatures = [inspect.signature(one) for one in (function, *get_overloads(function))]
-    parameters = max((list(one.parameters.values()) for one in signatures), key=len)
-    shown = [one.replace(annotation=inspect.Parameter.empty) for one in parameters if one.name != "self"]
-    return str(inspect.Signature(shown))
+def public_members(cls: type) -> set[str]:
+    """Return the public names that a class defines, or inherits from other Rota classes."""
+    names: set[str] = set()
+    for base in cls.__mro__:
+        if base.__module__.startswith("rota."):
+            names.update(vars(base), inspect.get_annotations(base), instance_attributes(base))
+    internal = INTERNAL_MEMBERS.get(cls.__name__, set())
+    return {name for name in names - internal if not name.startswith("_")}
 
 
-def _command(path: str, command: click.Command) -> list[str]:
+def instance_attributes(cls: type) -> set[str]:
+    """Return the attributes that a class's own `__init__` assigns."""
+    if "__init__" not in vars(cls):
+        return set()
+    instructions = dis.get_instructions(cls.__init__)
+    return {instruction.argval for instruction in instructions if instruction.opname == "STORE_ATTR"}
+
+
+def format_signature(function: Any) -> str:
+    """Format the parameters of a function's longest overload, without annotations."""
+    overloads = [inspect.signature(overload).parameters for overload in (function, *get_overloads(function))]
+    parameters = [
+        parameter.replace(annotation=parameter.empty)
+        for name, parameter in max(overloads, key=len).items()
+        if name != "self"
+    ]
+    return str(inspect.Signature(parameters))
+
+
+def describe_command(path: str, command: click.Command) -> Iterator[str]:
+    """Describe a command's usage and options, or those of each subcommand."""
     if isinstance(command, click.Group):
-        return [line for name, child in command.commands.items() for line in _command(f"{path} {name}", child)]
+        for name, subcommand in command.commands.items():
+            yield from describe_command(f"{path} {name}", subcommand)
+        return
     context = click.Context(command)
     shared = [f"--{param.name}" for param in command.params if param.name in SHARED_OPTIONS]
-    lines = [" ".join([path, *command.collect_usage_pieces(context), *shared])]
+    yield " ".join([path, *command.collect_usage_pieces(context), *shared])
     for param in command.params:
         if isinstance(param, click.Option) and param.name not in SHARED_OPTIONS:
             names, _ = param.get_help_record(context)
             default = f" (default {param.default})" if type(param.default) in (str, int) else ""
-            lines.append(f"{path} {names}{default}")
-    return lines
+            yield f"{path} {names}{default}"
 
 
 if __name__ == "__main__":
-    FILE.write_text(text(), encoding="utf-8")
+    SNAPSHOT.write_text(render(), encoding="utf-8")

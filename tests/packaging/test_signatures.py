@@ -27,8 +27,8 @@ See docs/operations/upgrading.md for the compatibility policy."""
 
 
 def test_public_api_matches_the_snapshot() -> None:
-    reviewed = public_api.FILE.read_text(encoding="utf-8").splitlines()
-    changes = [line for line in ndiff(reviewed, public_api.text().splitlines()) if line[0] in "-+"]
+    reviewed = public_api.SNAPSHOT.read_text(encoding="utf-8").splitlines()
+    changes = [line for line in ndiff(reviewed, public_api.render().splitlines()) if line[0] in "-+"]
     assert not changes, ADVICE.format("\n".join(changes))
 
 

@@ -1,4 +1,4 @@
-"""A small store with contents of every kind, and some days of work on all of it."""
+"""A small store that uses every feature, and a workload that processes it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ DAY = 86_400
 
 
 def write(store: rota.Store, clock: ManualClock) -> None:
-    """Store the contents. After a release, it stays as it is: what is new then gets a function of its own."""
+    """Populate a store. Released snapshots depend on this data, so add new features in a separate function."""
     _write_jobs(store, clock)
     _write_groups(store, clock)
     _write_batches(store)
@@ -24,8 +24,8 @@ def write(store: rota.Store, clock: ManualClock) -> None:
     store.schedules.run_now("digest")
     store.schedules.pause("report", reason="the printer is out of paper")
     store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
-    tallies = [NewMetric("mails", "send_receipt", 3, 2, 1, 1_500_000)]
-    store.session.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], tallies))
+    metrics = [NewMetric("mails", "send_receipt", 3, 2, 1, 1_500_000)]
+    store.session.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], metrics))
 
 
 def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
@@ -35,8 +35,8 @@ def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
     for number in range(3):
         mails.enqueue(number, name="send_receipt")
         mails.claim_one("worker").fail(f"Traceback\nOSError: mailbox {number} is full")
-    for payload in ("lapsed for good", "lapsed once", "retried"):
-        mails.enqueue(payload, max_attempts=1 if payload == "lapsed for good" else None)
+    for payload in ("last lease expired", "first lease expired", "retried"):
+        mails.enqueue(payload, max_attempts=1 if payload == "last lease expired" else None)
         mails.claim_one("worker", visibility=30)
     mails.claim_one("worker")
     clock.advance(31)
@@ -97,32 +97,32 @@ def _write_batches(store: rota.Store) -> None:
 
 
 def read(store: rota.Store) -> dict[str, Any]:
-    """Return all that a store says about its contents."""
-    found: dict[str, Any] = {
+    """Return everything that the inspection API reports."""
+    contents: dict[str, Any] = {
         "limits": store.limits(),
         "schedules": store.schedules.list(),
-        "slots": [store.schedules.next(schedule.name, 3) for schedule in store.schedules.list()],
+        "fire_times": [store.schedules.next(schedule.name, 3) for schedule in store.schedules.list()],
         "batches": [(batch.name, batch.stats()) for batch in store.batches()],
-        "actions": store.audit_log(),
+        "audit_log": store.audit_log(),
         "overview": store.overview(),
-        "tallies": store.metrics(by_task=True),
-        "backlogs": store.backlogs(),
+        "task_metrics": store.metrics(by_task=True),
+        "queue_metrics": store.metrics(),
     }
     for name in store.queues():
         queue = store.queue(name)
-        found[name] = [queue.stats(), queue.peek(100), queue.groups(), queue.failures(), *queue.jobs(limit=1_000)]
-    return found
+        contents[name] = [queue.stats(), queue.peek(100), queue.groups(), queue.failures(), *queue.jobs(limit=1_000)]
+    return contents
 
 
-def work(store: rota.Store, clock: ManualClock) -> list[Any]:
-    """End every job, whatever it waits for, and return what was done in which order."""
-    done: list[Any] = []
+def process(store: rota.Store, clock: ManualClock) -> list[Any]:
+    """Simulate four days of processing, and return a log of what happened."""
+    log: list[Any] = []
     for name in store.queues():
         queue = store.queue(name)
         running = [job.id for job in queue.jobs("processing")]
-        # Of the workers that had these claims, one still runs.
-        done.append((name, queue.ack_batch(running[::2], "worker")))
-        done.append((name, queue.redrive(where=DeadLetterFilter()).count))
+        # Half of the leases belong to a worker that survived the upgrade.
+        log.append((name, queue.ack_batch(running[::2], "worker")))
+        log.append((name, queue.redrive(where=DeadLetterFilter()).count))
     worker = rota.App(store)
     for _ in range(16):
         clock.advance(DAY / 4)
@@ -130,8 +130,8 @@ def work(store: rota.Store, clock: ManualClock) -> list[Any]:
         for name in store.queues():
             queue = store.queue(name)
             for group in queue.groups(paused=True):
-                done.append((name, group.name, queue.resume(group.name)))
+                log.append((name, group.name, queue.resume(group.name)))
             for job in queue.claim_batch("new worker", 100):
-                done.append((name, job.group, job.payload, job.attempts, job.headers, job.ack("done")))
+                log.append((name, job.group, job.payload, job.attempts, job.headers, job.ack("done")))
     store.schedules.resume("report")
-    return done
+    return log

@@ -1,4 +1,4 @@
-"""Stores that earlier releases wrote are opened, and work like those of this one."""
+"""Upgrades: a store written by any release must behave like one written by the current code."""
 
 from __future__ import annotations
 
@@ -20,19 +20,17 @@ from . import contents
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
 ADVICE = """\
-The store in tests/releases/{0} does not work as one that was written now.
-If {0} is released: users have such stores. Leave the text as it is, and add a file to the folder "schema" of the engine
-that changes their tables.
-If {0} is not released yet, and you have changed tables or tests/releases/contents.py: write the text anew with
-`python tests/releases/write.py`."""
+The snapshot in tests/releases/{0} behaves differently from a new store.
+If {0} has been released, keep the snapshot and add a migration to the engine.
+Otherwise, regenerate it with `python tests/releases/write.py`."""
 
-# The ids of jobs and batches, which come from one counter. Actions have their own.
+# Job and batch IDs, which share a sequence. Audit entries have their own.
 _ID = re.compile(r"((?<!AuditEntry\()\b(?:id|batch|example|callback|last_job)=|\bjob )(\d+)")
 
 
 @pytest.fixture
 def old_url(engine: str, release: str, tmp_path: Path, request: pytest.FixtureRequest) -> str:
-    """The URL of the store that a release wrote."""
+    """The URL of a store restored from a release's snapshot."""
     text = (HERE / release / f"{engine}.sql").read_text(encoding="utf-8")
     if engine == "sqlite":
         with closing(sqlite3.connect(tmp_path / "old.db")) as connection:
@@ -44,38 +42,38 @@ def old_url(engine: str, release: str, tmp_path: Path, request: pytest.FixtureRe
     return url
 
 
-def read_and_work(url: str, written: bool) -> list[Any]:
-    """Return what a store says about its contents, what happens when it is worked off, and what is left."""
+def exercise(url: str, *, populate: bool) -> list[Any]:
+    """Return a store's contents, a log of processing all its jobs, and its contents afterwards."""
     clock = ManualClock(contents.WRITTEN_AT)
     with rota.open(url, clock=clock, rng=random.Random(1), migrate=True) as store:
-        if not written:
+        if populate:
             contents.write(store, clock)
     clock.set(contents.WRITTEN_AT + 60)
     with rota.open(url, clock=clock, rng=random.Random(1)) as store:
-        return [contents.read(store), contents.work(store, clock), contents.read(store)]
+        return [contents.read(store), contents.process(store, clock), contents.read(store)]
 
 
-def lines(url: str, written: bool) -> list[str]:
-    """Return what was found in short pieces, so that a failure shows the difference.
+def transcript(url: str, *, populate: bool) -> list[str]:
+    """Exercise a store, and split the results into short pieces for a readable diff.
 
-    Claims draw numbers, too, also when they find nothing. So ids are replaced by their places in the order of all ids.
+    IDs are replaced by their rank, because even empty claims can leave gaps in the sequence.
     """
-    text = repr(read_and_work(url, written))
+    text = repr(exercise(url, populate=populate))
     ids = {int(id) for _, id in _ID.findall(text)}
-    places = {str(id): str(place) for place, id in enumerate(sorted(ids))}
-    return re.split(r", (?=\w+=)", _ID.sub(lambda found: found[1] + places[found[2]], text))
+    ranks = {str(id): str(rank) for rank, id in enumerate(sorted(ids))}
+    return re.split(r", (?=\w+=)", _ID.sub(lambda match: match[1] + ranks[match[2]], text))
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_store_of_a_release_works_as_one_of_today(release: str, old_url: str, url: str) -> None:
+def test_snapshot_behaves_like_a_new_store(release: str, old_url: str, url: str) -> None:
     try:
-        both = zip(lines(old_url, True), lines(url, False), strict=True)
-        assert [(old, new) for old, new in both if old != new] == []
+        pairs = zip(transcript(old_url, populate=False), transcript(url, populate=True), strict=True)
+        assert [(old, new) for old, new in pairs if old != new] == []
     except Exception as error:
         error.add_note(ADVICE.format(release))
         raise
 
 
-def test_this_release_has_a_text() -> None:
+def test_current_release_has_a_snapshot() -> None:
     assert rota.__version__ in RELEASES, "run `python tests/releases/write.py`"

@@ -1,5 +1,6 @@
-"""Keeps a small store of this release as SQL text: run it when a release is made, and before the first one after each
-change of the tables. The texts of earlier releases stay as they are, because users have such stores.
+"""Write SQL snapshots of a small store for the current version.
+
+Run this for each release. Never regenerate the snapshots of a published release: they stand for users' databases.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ sys.path.insert(0, str(HERE.parent))
 
 
 def main() -> None:
-    """Write the texts for both databases."""
+    """Write the SQLite and PostgreSQL snapshots."""
     from support.postgres import Server
 
     folder = HERE / rota.__version__
     folder.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory() as place:
-        file = Path(place) / "store.db"
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory) / "store.db"
         _fill(f"sqlite:///{file}")
         with closing(sqlite3.connect(file)) as connection:
             _save(folder / "sqlite.sql", connection.iterdump())
@@ -49,15 +50,15 @@ def _fill(url: str) -> None:
 
 
 def _dump(program: Path, url: str) -> Iterable[str]:
-    """Return the SQL of a database, without the settings that only some versions of PostgreSQL know."""
+    """Dump a database, omitting version-specific settings."""
     command = [program, "--inserts", "--no-owner", "--no-privileges", url]
     text = subprocess.run(command, check=True, capture_output=True, text=True).stdout
-    # Each migration replaces all functions, so their parameters and results are what matters.
+    # Migrations replace every function body, so only the signatures matter.
     text = re.sub(r"(?<=    AS )\$\$.*?\$\$;", "'';", text, flags=re.DOTALL)
-    # As if it was still on the same server. On another one, ids go on from a much higher number.
-    known = r"(INSERT INTO rota.meta VALUES \(1, \d+), '\w+', (\d+), .*"
-    text = re.sub(known, r"\1, '', \2, now(), pg_postmaster_start_time(), pg_relation_filenode('rota.meta'));", text)
-    text = re.sub(r"\n    SET \w+ TO '?\w+'?", "", text)
+    # Make the restored store look as if it never moved. Otherwise, crash recovery would advance the ID sequence.
+    meta_row = r"(INSERT INTO rota.meta VALUES \(1, \d+), '\w+', (\d+), .*"
+    text = re.sub(meta_row, r"\1, '', \2, now(), pg_postmaster_start_time(), pg_relation_filenode('rota.meta'));", text)
+    text = re.sub(r"\n    SET \w+ TO .*", "", text)
     text = text.replace("\n    LANGUAGE", " LANGUAGE").replace("\n    AS ''", " AS ''")
     yield "SET check_function_bodies = false;"
     for line in text.splitlines():

@@ -13,7 +13,7 @@ from tasks.example import app, build_report, mailer, send_receipt
 
 MONTH = date(2026, 12, 1)
 
-# -- Arguments -------------------------------------------------------------------------------------
+# Arguments
 
 # Argument 1 to "enqueue" of "Enqueuer" has incompatible type "str"; expected "int"
 send_receipt.enqueue("42")  # type: ignore[arg-type]
@@ -27,7 +27,7 @@ build_report.enqueue("ada", MONTH)  # type: ignore[call-arg]
 # Argument "month" to "item" of "Enqueuer" has incompatible type "str"; expected "date"
 build_report.item("ada", month="2026-12")  # type: ignore[arg-type]
 
-# -- Options ---------------------------------------------------------------------------------------
+# Options
 
 # Unexpected keyword argument "delay" for "enqueue" of "Enqueuer"
 send_receipt.enqueue(42, delay=60)  # type: ignore[call-arg]
@@ -41,7 +41,7 @@ send_receipt.using(delay=60)(42)  # type: ignore[operator]
 # No overload variant of "task" of "App" matches argument type "str"
 app.task(retry_on="ConnectionError")  # type: ignore[call-overload]
 
-# -- Schedules and batches -------------------------------------------------------------------------
+# Schedules and batches
 
 # Argument 2 to "schedule" of "App" has incompatible type "Task[[int], None, None]"; expected "JobSpec[Any]"
 app.schedule("0 7 * * *", send_receipt)  # type: ignore[arg-type]
@@ -49,7 +49,7 @@ app.schedule("0 7 * * *", send_receipt)  # type: ignore[arg-type]
 # Missing positional argument "order" in call to "item" of "Enqueuer"
 app.schedule("0 7 * * *", send_receipt.item())  # type: ignore[call-arg]
 
-# -- Results and resources -------------------------------------------------------------------------
+# Results and resources
 
 # "Report" has no attribute "sum"
 print(build_report.enqueue("ada", month=MONTH).get(30).sum)  # type: ignore[attr-defined]
@@ -60,7 +60,7 @@ mailer().post("ada@example.org")  # type: ignore[attr-defined]
 # Argument 1 to "override" of "Resource" has incompatible type "None"; expected "Mailer"
 mailer.override(None)  # type: ignore[arg-type]
 
-# -- Missing and superfluous awaits ----------------------------------------------------------------
+# Missing and superfluous awaits
 
 
 async def page() -> None:

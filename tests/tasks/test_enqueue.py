@@ -144,7 +144,7 @@ def test_async_calls(app: rota.App, jobs: Any) -> None:
     asyncio.run(main())
 
 
-# -- Names -------------------------------------------------------------------------------------------------------------
+# Names
 
 
 def test_duplicate_names_are_rejected_but_a_reload_is_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -274,7 +274,7 @@ def test_a_shared_library_uses_the_running_apps_store(sqlite_file: Path) -> None
         app.close()
 
 
-# -- The store ---------------------------------------------------------------------------------------------------------
+# The store
 
 
 def test_two_threads_cannot_test_one_app(app: rota.App) -> None:

@@ -515,7 +515,7 @@ def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
 
 
 def group(row: GroupRow) -> Group:
-    paused, reason, until = _blocker(row.pause, row.held_back)
+    paused, reason, until = _blocker(row.pause, row.limited_by)
     return Group(
         name=row.name,
         jobs=row.jobs,

@@ -13,9 +13,10 @@ from rota.core.units import MICROSECONDS
 
 @runtime_checkable
 class Clock(Protocol):
-    """A source of time for `rota.open(clock=…)`. Its `now` method returns POSIX seconds."""
+    """A source of time for `rota.open(clock=…)`."""
 
-    def now(self) -> float: ...
+    def now(self) -> float:
+        """Return the current time in POSIX seconds."""
 
 
 @runtime_checkable

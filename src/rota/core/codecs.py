@@ -20,10 +20,27 @@ class Codec(Protocol):
     """The interface for custom payload serialization."""
 
     def encode(self, obj: Any, /) -> str:
-        """Return `obj` as text without NUL characters, or raise `PayloadError` if it would not survive a round trip."""
+        """Serialize a payload or result.
+
+        Args:
+            obj: The value to store.
+
+        Returns:
+            Text without NUL characters.
+
+        Raises:
+            PayloadError: If the value would not survive a round trip.
+        """
 
     def decode(self, text: str, /) -> Any:
-        """Return the value that `encode` turned into `text`."""
+        """Deserialize a payload or result.
+
+        Args:
+            text: The output of `encode`.
+
+        Returns:
+            The original value.
+        """
 
 
 class JsonCodec:

@@ -99,14 +99,14 @@ def _explain_workflow_wait(job: JobRow, state: ExplainInput) -> ExplanationRow |
 
 def _explain_group(state: ExplainInput) -> ExplanationRow | None:
     running, limit, ahead = state.running, state.options.max_running_per_group, state.ahead
-    held_back = explain_group_limits(state.options, len(running), state.group_starts_at)
-    if limit is not None and len(running) >= limit and held_back is not None:
+    limited_by = explain_group_limits(state.options, len(running), state.group_starts_at)
+    if limit is not None and len(running) >= limit and limited_by is not None:
         since = max(job.claimed_at or 0 for job in running)
-        return held_back._replace(since=since, jobs=tuple(job.id for job in running))
+        return limited_by._replace(since=since, jobs=tuple(job.id for job in running))
     if ahead is not None:
         until = ahead.run_at if ahead.run_at > state.now else None
         return ExplanationRow(False, f"job {ahead.id} of its group comes first", until=until, jobs=(ahead.id,))
-    return held_back
+    return limited_by
 
 
 def _explain_waiting(job: JobRow) -> ExplanationRow:

@@ -279,7 +279,7 @@ class GroupRow(NamedTuple):
     oldest_at: int | None
     last_claimed_at: int | None
     pause: Pause | None
-    held_back: ExplanationRow | None = None
+    limited_by: ExplanationRow | None = None
     """The group limit that blocks its next job. See `explain.explain_group_limits`."""
 
 

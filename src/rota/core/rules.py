@@ -34,9 +34,9 @@ FAILED: Reason = "failed"
 EXPIRED: Reason = "expired"
 MAX_ATTEMPTS: Reason = "max attempts exceeded"
 
-DIED = re.compile(r"job (\d+) died: ")
+DEAD_JOB_PAUSE_PATTERN = re.compile(r"job (\d+) died: ")
 """Matches the reason of a pause caused by `on_dead="pause"`."""
-PAUSED = "job {} asked for it"
+REQUESTED_PAUSE_REASON = "job {} asked for it"
 """The reason of a pause requested by a retry or release."""
 NO_SUCH_JOB = "the queue has no such job: it has finished, or it was never enqueued"
 WAITING_CHECKPOINT = "waiting"
@@ -143,7 +143,7 @@ def requested_pause(settlement: Settlement, now: int) -> tuple[str | None, int] 
 
 def find_culprit(pause: Pause | None) -> int | None:
     """Return the ID of the job whose death caused a pause, if there is one."""
-    match = DIED.match(pause.reason or "") if pause else None
+    match = DEAD_JOB_PAUSE_PATTERN.match(pause.reason or "") if pause else None
     return int(match[1]) if match else None
 
 

@@ -10,7 +10,7 @@ from rota.client.records import is_late
 from rota.core.formatting import format_duration, format_relative, pluralize
 from rota.core.rules import COUNT_LIMIT, GROUP_COUNT_LIMIT
 from rota.web.error_groups import QueueError, load_errors
-from rota.web.health import MAX_PAUSED_GROUPS, QueueHealth, StoreHealth
+from rota.web.health import MAX_PAUSED_GROUPS, QueueSnapshot, StoreSnapshot
 from rota.web.series import LAST_HOUR
 from rota.web.status import Tone
 
@@ -29,7 +29,7 @@ class Alert(NamedTuple):
     query: Mapping[str, Any] = {}
 
 
-async def load_alerts(store: AsyncStore, health: StoreHealth, now: float) -> list[Alert]:
+async def load_alerts(store: AsyncStore, health: StoreSnapshot, now: float) -> list[Alert]:
     """Find everything that needs attention, most urgent first."""
     return [
         *await _failing_jobs(store, health),
@@ -50,7 +50,7 @@ def _collapse(alerts: list[Alert], title: str, path: str) -> list[Alert]:
     return [Alert(first.tone, title.format(len(alerts)), f"For example: {first.title}. {first.detail}", path)]
 
 
-async def _failing_jobs(store: AsyncStore, health: StoreHealth) -> list[Alert]:
+async def _failing_jobs(store: AsyncStore, health: StoreSnapshot) -> list[Alert]:
     queues = [queue.summary for queue in health.queues if queue.is_failing]
     if not queues:
         return []
@@ -63,7 +63,7 @@ async def _failing_jobs(store: AsyncStore, health: StoreHealth) -> list[Alert]:
     return [Alert("danger", f"{jobs} failed and will be retried", _describe_error(report.errors[0]), "/failures")]
 
 
-async def _dead_jobs(store: AsyncStore, health: StoreHealth, now: float) -> list[Alert]:
+async def _dead_jobs(store: AsyncStore, health: StoreSnapshot, now: float) -> list[Alert]:
     queues = [queue.name for queue in health.queues if queue.summary.has_dead]
     report = await load_errors(store, queues, DeadLetterFilter(since=now - LAST_HOUR.seconds), limit=1)
     if not report.errors:
@@ -77,7 +77,7 @@ def _describe_error(error: QueueError) -> str:
     return f"Top error in {error.queue}: {text}" + (" (worker lost)" if error.worker_lost else "")
 
 
-def _missing_workers(health: StoreHealth) -> list[Alert]:
+def _missing_workers(health: StoreSnapshot) -> list[Alert]:
     queues = [queue for queue in health.queues if queue.needs_worker]
     if queues and not health.workers:
         return [Alert("danger", "No workers are running", _describe_backlog(*queues), "/workers")]
@@ -85,17 +85,17 @@ def _missing_workers(health: StoreHealth) -> list[Alert]:
     return _collapse(alerts, "{} queues have no worker", "/queues")
 
 
-def _backlogs(health: StoreHealth) -> list[Alert]:
+def _backlogs(health: StoreSnapshot) -> list[Alert]:
     alerts = [_queue_alert("warning", queue, "is falling behind") for queue in health.queues if queue.is_falling_behind]
     return _collapse(alerts, "{} queues are falling behind", "/queues")
 
 
-def _queue_alert(tone: Tone, queue: QueueHealth, problem: str, reason: str | None = None) -> Alert:
+def _queue_alert(tone: Tone, queue: QueueSnapshot, problem: str, reason: str | None = None) -> Alert:
     detail = _with_reason(_describe_backlog(queue), reason)
     return Alert(tone, f"The {queue.name} queue {problem}", detail, "/queues/detail", {"queue": queue.name})
 
 
-def _describe_backlog(*queues: QueueHealth) -> str:
+def _describe_backlog(*queues: QueueSnapshot) -> str:
     counts = [queue.summary.ready for queue in queues]
     jobs = pluralize(sum(counts), "job", max(counts) >= COUNT_LIMIT)
     latency = max(queue.latency for queue in queues)
@@ -106,7 +106,7 @@ def _with_reason(detail: str, reason: str | None) -> str:
     return f"{detail} Reason: {reason}" if reason else detail
 
 
-def _unknown_tasks(health: StoreHealth) -> list[Alert]:
+def _unknown_tasks(health: StoreSnapshot) -> list[Alert]:
     tasks = {(queue, name or "") for worker in health.workers for queue, name in worker.unknown}
     alerts = [
         Alert(
@@ -121,7 +121,7 @@ def _unknown_tasks(health: StoreHealth) -> list[Alert]:
     return _collapse(alerts, "{} unregistered tasks", "/workers")
 
 
-def _pauses(health: StoreHealth, now: float) -> Iterator[Alert]:
+def _pauses(health: StoreSnapshot, now: float) -> Iterator[Alert]:
     def is_long(until: float | None) -> bool:
         # Short pauses are routine: tasks request them when an API is throttling.
         return until is None or until - now > _SHORT_PAUSE_SECONDS
@@ -145,7 +145,7 @@ def _paused_groups(queue: str, groups: Sequence[Group]) -> Alert:
     return Alert("warning", title, detail, "/jobs", {"queue": queue, "group": first.name})
 
 
-def _late_schedules(schedules: Sequence[Schedule], health: StoreHealth, now: float) -> list[Alert]:
+def _late_schedules(schedules: Sequence[Schedule], health: StoreSnapshot, now: float) -> list[Alert]:
     alerts = []
     for schedule in schedules:
         if not is_late(schedule, now):

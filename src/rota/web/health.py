@@ -22,7 +22,7 @@ _MAX_ROUTINE_RETRIES = 10
 
 
 @dataclass(frozen=True)
-class QueueHealth:
+class QueueSnapshot:
     """A queue's current state and its last hour of metrics."""
 
     summary: QueueOverview
@@ -108,15 +108,15 @@ class QueueHealth:
 
 
 @dataclass(frozen=True)
-class StoreHealth:
+class StoreSnapshot:
     """Every queue's health, the live workers, and the last hour of metrics across all queues."""
 
-    queues: Sequence[QueueHealth]
+    queues: Sequence[QueueSnapshot]
     workers: Sequence[WorkerRecord]
     series: Series
 
 
-async def load_health(store: AsyncStore, now: float) -> StoreHealth:
+async def load_health(store: AsyncStore, now: float) -> StoreSnapshot:
     """Read the health of all queues, sorted by name."""
     workers = [worker for worker in await store.workers() if not worker.lost]
     worker_counts = Counter(name for worker in workers for name in worker.queues)
@@ -132,8 +132,8 @@ async def load_health(store: AsyncStore, now: float) -> StoreHealth:
             groups = await store.queue(summary.name).groups(paused=True, limit=MAX_PAUSED_GROUPS)
         series = Series(points_by_queue[summary.name], LAST_HOUR, now)
         groups = [group for group in groups if group.jobs]
-        queues.append(QueueHealth(summary, series, worker_counts[summary.name], groups, now))
-    return StoreHealth(queues, workers, Series(points, LAST_HOUR, now))
+        queues.append(QueueSnapshot(summary, series, worker_counts[summary.name], groups, now))
+    return StoreSnapshot(queues, workers, Series(points, LAST_HOUR, now))
 
 
 async def has_worker(store: AsyncStore, queue: str) -> bool:

@@ -40,7 +40,7 @@ def job_status(job: JobRecord, now: float) -> Status:
 
 def blocking_dead_job(explanation: Explanation) -> int | None:
     """Return the ID of the job whose death paused a group, if it is still in the dead-letter queue."""
-    match = rules.DIED.search(explanation.reason)
+    match = rules.DEAD_JOB_PAUSE_PATTERN.search(explanation.reason)
     return int(match[1]) if match and int(match[1]) in explanation.jobs else None
 
 

@@ -21,7 +21,7 @@ def maintain(store: Any) -> None:
     store.session.engine.batches.maintain()
 
 
-# -- The callback ------------------------------------------------------------------------------------------------------
+# The callback
 
 
 def test_callback_is_enqueued_when_all_members_finish(queue: Any) -> None:
@@ -137,7 +137,7 @@ def test_callback_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
     assert [transport.claim().group_id for _ in range(3)] == ["a", str(batch.id), "b"]
 
 
-# -- Exactly one callback ----------------------------------------------------------------------------------------------
+# Exactly one callback
 
 
 def exhaust_leases(store: Any, queue: Any, clock: ManualClock) -> None:
@@ -292,7 +292,7 @@ def test_redrive_does_not_enqueue_a_second_callback(store: Any, queue: Any) -> N
     assert claimed(queue) == []
 
 
-# -- when="done" -------------------------------------------------------------------------------------------------------
+# when="done"
 
 
 @pytest.mark.parametrize("position", ["original", "tail"])
@@ -385,7 +385,7 @@ def test_settled_callback_sees_failures_despite_short_retention(store: Any, queu
     assert queue.jobs() == []
 
 
-# -- Inspection and cancellation ---------------------------------------------------------------------------------------
+# Inspection and cancellation
 
 
 def test_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:

@@ -64,7 +64,7 @@ def test_blocking_claim_wakes_when_a_group_has_capacity(store: Any, in_thread: C
     assert claim.result(TIMEOUT).payload == 2
 
 
-# -- Notifications -----------------------------------------------------------------------------------------------------
+# Notifications
 
 
 def test_notification_reaches_every_listener(open_store: Callable[..., Any], store: Any) -> None:
@@ -109,7 +109,7 @@ def test_notification_has_at_most_7_000_bytes(store: Any) -> None:
         store.notify("news", {"a": 1})
 
 
-# -- Closing and errors ------------------------------------------------------------------------------------------------
+# Closing and errors
 
 
 def test_closing_a_store_interrupts_blocking_calls(store: Any, queue: Any, in_thread: Callable[..., Any]) -> None:

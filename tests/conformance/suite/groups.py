@@ -15,7 +15,7 @@ def group_jobs(group: str, *payloads: Any) -> list[JobSpec]:
     return [JobSpec(payload, group=group) for payload in payloads]
 
 
-# -- Limits ------------------------------------------------------------------------------------------------------------
+# Limits
 
 
 def test_group_runs_no_more_jobs_than_its_limit(store: Any) -> None:
@@ -75,7 +75,7 @@ def test_retry_and_release_free_group_capacity(store: Any) -> None:
     assert claimed(queue) == [2]
 
 
-# -- Group order -------------------------------------------------------------------------------------------------------
+# Group order
 
 
 def test_group_is_ordered_by_priority_then_ready_time(store: Any) -> None:

@@ -170,7 +170,7 @@ def test_unknown_limit_is_rejected(store: Any) -> None:
     assert store.queue("jobs").jobs() == []
 
 
-# -- Inspection --------------------------------------------------------------------------------------------------------
+# Inspection
 
 
 def test_blocking_call_returns_when_the_rate_allows_a_job(open_store: Callable[..., Any]) -> None:

@@ -32,7 +32,7 @@ def rows(metrics: list[Any]) -> list[tuple[Any, ...]]:
     ]
 
 
-# -- Workers -----------------------------------------------------------------------------------------------------------
+# Workers
 
 
 def test_workers_are_listed_until_they_stop(store: Any, clock: ManualClock, report: Report) -> None:
@@ -79,7 +79,7 @@ def test_silent_worker_is_marked_lost(store: Any, clock: ManualClock, report: Re
     assert [worker.id for worker in store.workers()] == ["other"]
 
 
-# -- Metrics -----------------------------------------------------------------------------------------------------------
+# Metrics
 
 
 def test_metrics_are_summed_across_workers(store: Any, clock: ManualClock, report: Report) -> None:
@@ -225,7 +225,7 @@ def test_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: ManualClo
     assert store.search(str(job)) == [rota.SearchResult("mails", job)]
 
 
-# -- Audit log ---------------------------------------------------------------------------------------------------------
+# Audit log
 
 
 def test_audit_log_lists_newest_first(store: Any, clock: ManualClock) -> None:

@@ -86,7 +86,7 @@ def test_redriven_job_waits_for_the_running_job_of_its_group(store: Any) -> None
     assert drain(queue) == [1, 3]
 
 
-# -- Finished jobs -----------------------------------------------------------------------------------------------------
+# Finished jobs
 
 
 def test_group_continues_after_an_expired_cancelled_or_dead_job(store: Any, clock: ManualClock) -> None:

@@ -141,7 +141,7 @@ def test_payload_that_cannot_be_decoded_is_delivered_as_its_error(store: Any) ->
     assert queue.ack_batch([first, last], "worker") == 2
 
 
-# -- Names -------------------------------------------------------------------------------------------------------------
+# Names
 
 
 def test_names_are_compared_code_point_by_code_point(store: Any) -> None:

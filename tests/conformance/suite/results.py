@@ -124,7 +124,7 @@ def test_watch_yields_each_change(queue: Any) -> None:
     assert list(queue.watch(10**9)) == []
 
 
-# -- Progress ----------------------------------------------------------------------------------------------------------
+# Progress
 
 
 def test_progress_is_stored_by_the_next_heartbeat(queue: Any) -> None:

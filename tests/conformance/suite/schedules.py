@@ -26,7 +26,7 @@ def fire_times_of(queue: Any) -> list[str]:
     return [job.headers["rota-slot"] for job in queue.claim_batch("worker", 10_000)]
 
 
-# -- Fire times --------------------------------------------------------------------------------------------------------
+# Fire times
 
 
 def test_schedule_enqueues_one_job_at_each_fire_time(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
@@ -175,7 +175,7 @@ def test_manual_clock_drives_schedules_across_years(store: Any, queue: Any, cloc
     assert fire_times_of(store.queue("years")) == [f"{year}-01-01T00:00:00Z" for year in (2027, 2028, 2029, 2030)]
 
 
-# -- Definitions -------------------------------------------------------------------------------------------------------
+# Definitions
 
 
 def test_scheduled_job_uses_the_options_of_its_spec(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
@@ -286,7 +286,7 @@ def test_schedule_requires_a_spec_without_run_at(store: Any, item: Any) -> None:
         store.schedules.put("invalid", 60, item)
 
 
-# -- Administration ----------------------------------------------------------------------------------------------------
+# Administration
 
 
 def test_runs_missed_while_paused_are_skipped(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
@@ -409,7 +409,7 @@ def test_calls_for_an_unknown_schedule_change_nothing(store: Any) -> None:
     assert schedules.next("x", 3) == []
 
 
-# -- Transactions ------------------------------------------------------------------------------------------------------
+# Transactions
 
 
 def test_schedule_changes_are_transactional(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:

@@ -171,7 +171,7 @@ def test_backoff_of_zero_means_no_delay(store: Any) -> None:
     assert queue.claim_one().attempts == 41
 
 
-# -- Batches -----------------------------------------------------------------------------------------------------------
+# Batches
 
 
 def test_ack_batch_counts_each_valid_lease_once(queue: Any, clock: ManualClock) -> None:
@@ -188,7 +188,7 @@ def test_ack_batch_counts_each_valid_lease_once(queue: Any, clock: ManualClock) 
     assert [job.payload for job in queue.jobs("done")] == [0, 1]
 
 
-# -- Administration ----------------------------------------------------------------------------------------------------
+# Administration
 
 
 def test_cancel_deletes_pending_and_running_jobs(queue: Any) -> None:

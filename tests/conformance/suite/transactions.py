@@ -241,7 +241,7 @@ def test_invalid_tx_is_rejected(open_store: Callable[..., Any], store: Any, queu
     assert queue.jobs() == []
 
 
-# -- Settlements -------------------------------------------------------------------------------------------------------
+# Settlements
 
 
 def test_settled_job_is_locked_until_the_transaction_ends(

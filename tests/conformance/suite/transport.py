@@ -26,7 +26,7 @@ def consume(transport: Any, n: int = 1000) -> list[str]:
     return groups
 
 
-# -- Round robin -------------------------------------------------------------------------------------------------------
+# Round robin
 
 
 def test_least_recently_claimed_group_is_next(transport: Any) -> None:
@@ -65,7 +65,7 @@ def test_events_of_a_group_are_delivered_serially(transport: Any) -> None:
     assert transport.claim().event == 1
 
 
-# -- Priority ----------------------------------------------------------------------------------------------------------
+# Priority
 
 
 def test_transport_priority_filters_without_ordering(transport: Any) -> None:
@@ -90,7 +90,7 @@ def test_first_event_decides_the_priority_of_its_group(transport: Any) -> None:
     assert transport.claim(min_priority=2).event == 3
 
 
-# -- Leases ------------------------------------------------------------------------------------------------------------
+# Leases
 
 
 @pytest.mark.parametrize("end", ["ack", "nack"])

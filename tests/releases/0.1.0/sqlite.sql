@@ -70,7 +70,7 @@ INSERT INTO "rota_finished_jobs" VALUES(5,1,'dead',1800000000000000,180777600000
 OSError: mailbox 1 is full','[{"at": 1800000000000000, "worker_id": "worker", "duration": 0, "error": "Traceback\nOSError: mailbox 1 is full"}]','1',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(7,1,'dead',1800000000000000,1807776000000000,'failed','Traceback',0,1800000000000000,1800000000000000,NULL,1,0,300000000,2,60000000,2592000000000,7776000000000,NULL,'send_receipt',NULL,NULL,NULL,NULL,NULL,'Traceback
 OSError: mailbox 2 is full','[{"at": 1800000000000000, "worker_id": "worker", "duration": 0, "error": "Traceback\nOSError: mailbox 2 is full"}]','2',NULL);
-INSERT INTO "rota_finished_jobs" VALUES(9,1,'dead',1800000031000000,1807776031000000,'max attempts exceeded','max attempts exceeded',0,1800000000000000,1800000000000000,NULL,1,0,300000000,1,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'max attempts exceeded',NULL,'"lapsed for good"',NULL);
+INSERT INTO "rota_finished_jobs" VALUES(9,1,'dead',1800000031000000,1807776031000000,'max attempts exceeded','max attempts exceeded',0,1800000000000000,1800000000000000,NULL,1,0,300000000,1,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'max attempts exceeded',NULL,'"last lease expired"',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(13,1,'dead',1800000031000000,1807776031000000,'max attempts exceeded','Traceback',0,1800000000000000,1800000000000000,NULL,2,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'Traceback
 TimeoutError: no answer','[{"at": 1800000031000000, "worker_id": "worker", "duration": 0, "error": "Traceback\nTimeoutError: no answer"}]','"retried"',NULL);
 INSERT INTO "rota_finished_jobs" VALUES(23,1,'dead',1800000033000000,1807776033000000,'expired','expired',0,1800000031000000,1800000031000000,1800000032000000,0,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,'expired',NULL,'"expired"',NULL);
@@ -243,7 +243,7 @@ CREATE TABLE rota_payloads (
     job_id INTEGER PRIMARY KEY,
     payload TEXT NOT NULL
 );
-INSERT INTO "rota_payloads" VALUES(11,'"lapsed once"');
+INSERT INTO "rota_payloads" VALUES(11,'"first lease expired"');
 INSERT INTO "rota_payloads" VALUES(15,'"retried"');
 INSERT INTO "rota_payloads" VALUES(19,'"running"');
 INSERT INTO "rota_payloads" VALUES(21,'"abandoned"');

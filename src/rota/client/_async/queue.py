@@ -498,6 +498,9 @@ class AsyncQueue:
 
         Returns:
             The number of jobs deleted.
+
+        Raises:
+            ValueError: If `where` is given with a `group`, or without `state="dead"`.
         """
         if state is not None:
             validation.one_of(state, "state", get_args(State))
@@ -849,6 +852,9 @@ class AsyncQueue:
 
         Returns:
             The matching jobs and the next page's cursor.
+
+        Raises:
+            TypeError: If `where` is combined with `state`, `group`, `name` or `batch`.
         """
         if where is not None and (state, group, name, batch) != (None, None, None, None):
             raise TypeError("page takes either where= or state, group, name and batch, but not both")

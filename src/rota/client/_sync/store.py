@@ -168,6 +168,9 @@ class Store(StoreView):
 
         Returns:
             A queue handle with five attempts and a 60-second visibility timeout. Enqueue on it with `tx=`.
+
+        Raises:
+            TypeError: If `deliver` is not callable.
         """
         context = QueueContext(self.session, name, rules.OUTBOX_JOB_OPTIONS, codec=codec)
         if deliver is not None:

@@ -115,7 +115,7 @@ def _group_row(queue: QueueState, group: Group) -> GroupRow:
         oldest_at=min((job.enqueued_at for job in jobs), default=None),
         last_claimed_at=max((claim.at for claim in group.last_claims.values()), default=None),
         pause=queue.pauses.get(group.name),
-        held_back=explain.explain_group_limits(queue.options, len(group.running), queue.throttled_until(group.name)),
+        limited_by=explain.explain_group_limits(queue.options, len(group.running), queue.throttled_until(group.name)),
     )
 
 

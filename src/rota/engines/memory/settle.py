@@ -73,7 +73,7 @@ def _apply(store: StoreState, queue: QueueState, job: Job, settlement: Settlemen
         group, until = requested
         current = queue.pauses.get(group)
         if current is None or (current.until is not None and current.until < until):
-            queue.pause(group, rules.PAUSED.format(job.id), until, at)
+            queue.pause(group, rules.REQUESTED_PAUSE_REASON.format(job.id), until, at)
 
 
 def _record_failure(job: Job, settlement: Settlement, at: int) -> None:

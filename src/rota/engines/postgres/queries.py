@@ -96,7 +96,7 @@ def groups(now: int | None, queue: str, limit: int, after: str | None, paused: b
             oldest_at=oldest_at,
             last_claimed_at=last_claimed_at,
             pause=decode_pause(pause),
-            held_back=explain.explain_group_limits(queue_options, running, starts_at),
+            limited_by=explain.explain_group_limits(queue_options, running, starts_at),
         )
         for name, jobs, running, priority, oldest_at, last_claimed_at, pause, starts_at in rows
     ]

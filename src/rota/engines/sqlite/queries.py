@@ -208,7 +208,7 @@ def _describe_group(db: Database, queue: StoredQueue, name: str) -> GroupRow:
         oldest_at=oldest_at,
         last_claimed_at=last_claimed_at,
         pause=get_pause(db, queue, name),
-        held_back=explain.explain_group_limits(queue.options, running, limits.group_start(db, queue, name)),
+        limited_by=explain.explain_group_limits(queue.options, running, limits.group_start(db, queue, name)),
     )
 
 

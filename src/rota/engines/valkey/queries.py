@@ -52,7 +52,7 @@ def list_jobs(
     return (jobs[:limit], jobs[limit - 1].id) if len(jobs) > limit else (jobs, after)
 
 
-# -- Counts and due times ----------------------------------------------------------------------------------------------
+# Counts and due times
 
 
 def partition_stats(keyspace: Keyspace, prefixes: Sequence[str]) -> Steps[list[dict[str, Any]]]:
@@ -109,7 +109,7 @@ def _decode_next_due(reply: Sequence[Any], elapsed: int) -> NextDue:
     return rules.next_due(now, due_at, bool(has_ready), None, starts_at, has_running_limit)
 
 
-# -- Groups ------------------------------------------------------------------------------------------------------------
+# Groups
 
 
 class GroupMember(NamedTuple):
@@ -149,7 +149,7 @@ def _describe_groups(keyspace: Keyspace, prefix: str, names: list[str]) -> Steps
                 oldest_at=min((member.enqueued_at for member in members), default=None),
                 last_claimed_at=state["last_claimed_at"],
                 pause=decode_pause(state["pause"]),
-                held_back=explain.explain_group_limits(options, running, state["starts_at"]),
+                limited_by=explain.explain_group_limits(options, running, state["starts_at"]),
             )
         )
     return rows
@@ -188,7 +188,7 @@ def explain_input(
     )
 
 
-# -- Dead letters by cause ---------------------------------------------------------------------------------------------
+# Dead letters by cause
 
 
 def failures(keyspace: Keyspace, prefixes: list[str], where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:

@@ -72,7 +72,7 @@ class ValkeyQueue:
     def _partition_of(self, job_id: int) -> Steps[str]:
         return partitions.for_id((yield from self._partitions()), job_id)
 
-    # -- Jobs ----------------------------------------------------------------------------------------------------------
+    # Jobs
 
     @operation
     def enqueue(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
@@ -105,7 +105,7 @@ class ValkeyQueue:
     ) -> Steps[list[int | None]]:
         return settle.heartbeat(self._keyspace, self.name, claims, extend, progress)
 
-    # -- Checkpoints ---------------------------------------------------------------------------------------------------
+    # Checkpoints
 
     @operation
     def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
@@ -126,7 +126,7 @@ class ValkeyQueue:
     def forget(self, job_ids: Sequence[int]) -> Steps[list[int]]:
         return checkpoints.forget(self._keyspace, self.name, job_ids)
 
-    # -- Administration ------------------------------------------------------------------------------------------------
+    # Administration
 
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:
@@ -167,7 +167,7 @@ class ValkeyQueue:
         yield from self._store_options()
         yield from admin.configure(self._keyspace, self.name, changes)
 
-    # -- Queries -------------------------------------------------------------------------------------------------------
+    # Queries
 
     @read_operation
     def options(self) -> Steps[QueueOptions]:

@@ -8,7 +8,7 @@ from rota.core.formatting import format_count, pluralize
 from rota.core.rules import COUNT_LIMIT
 from rota.web.alerts import load_alerts
 from rota.web.context import Context, Page
-from rota.web.health import QueueHealth, load_health
+from rota.web.health import QueueSnapshot, load_health
 from rota.web.series import LAST_HOUR, Series
 
 _MAX_QUEUES = 20
@@ -45,6 +45,6 @@ def _total(counts: list[int]) -> str:
     return format_count(sum(counts), capped=any(count >= COUNT_LIMIT for count in counts))
 
 
-def _urgency(queue: QueueHealth) -> tuple[bool, int, str]:
+def _urgency(queue: QueueSnapshot) -> tuple[bool, int, str]:
     # Bucketing the latency keeps rows from swapping places on every refresh.
     return queue.problem is None, -bisect(_LATENCY_BUCKETS, queue.latency), queue.name

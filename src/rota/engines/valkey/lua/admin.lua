@@ -105,7 +105,7 @@ function api.purge(queue, request)
     return {#matches, cursor and cursor < max_id and cursor, max_id}
 end
 
--- Sweeping ------------------------------------------------------------------------------------------------------------
+-- Sweeping
 
 local RETENTION_HANDLERS = {}
 
@@ -148,7 +148,7 @@ function api.sweep(queue)
     return {count, #due == CLEANUP_LIMIT}
 end
 
--- Redriving -----------------------------------------------------------------------------------------------------------
+-- Redriving
 
 local function assign_new_id(queue, job)
     local payload, details = db.call('HGET', queue.keys.payloads, job.ref), {}

@@ -99,7 +99,7 @@ function api.dump(queue, request)
     return {DUMP[request.kind](queue, request.cursor, request.limit)}
 end
 
--- Loading -------------------------------------------------------------------------------------------------------------
+-- Loading
 
 local LOAD = {}
 
@@ -173,7 +173,7 @@ function api.advance_sequence(queue, request)
     db.call('SET', key, util.format_int(math.max(tonumber(db.call('GET', key)) or 0, request.last_id)))
 end
 
--- Clearing ------------------------------------------------------------------------------------------------------------
+-- Clearing
 
 -- Every key except "id_sequence" and "incomplete", which survive.
 local QUEUE_KEYS = {

@@ -77,7 +77,7 @@ function groups.has_free_slot(queue, group)
     return group.running < queue.config.max_running_per_group
 end
 
--- Round robin ---------------------------------------------------------------------------------------------------------
+-- Round robin
 
 -- Returns the time and token of the group's last claim at a priority, or nothing.
 function groups.last_claim(queue, group, priority)
@@ -113,7 +113,7 @@ local function head_entry(queue, group)
     return ready.entry(ready_at, head.id, head.id)
 end
 
--- The head ------------------------------------------------------------------------------------------------------------
+-- The head
 
 -- Adds the head to the ready set, unless a pause, its delay or the group's rate limit holds it back.
 function groups.offer_head(queue, group)
@@ -146,7 +146,7 @@ function groups.withdraw_head(queue, group)
     end
 end
 
--- The backlog ---------------------------------------------------------------------------------------------------------
+-- The backlog
 
 -- Ordered groups sort by ID. Others sort by priority, then ready time, then ID. precedes() must agree.
 local function backlog_member(queue, group, job)

@@ -149,7 +149,7 @@ function lifecycle.expire(queue, job)
     lifecycle.advance_group(queue, job)
 end
 
--- Finished jobs -------------------------------------------------------------------------------------------------------
+-- Finished jobs
 
 local function cause_member(queue, job)
     return jobs.get_detail(queue, job, 'cause') .. '\0' .. struct.pack('>I8', job.deadline) .. job.ref

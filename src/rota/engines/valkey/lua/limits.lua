@@ -31,7 +31,7 @@ function limits.is_in_effect(full_at)
     return full_at > now - MAX_LATENESS
 end
 
--- Queue limits and shared limits --------------------------------------------------------------------------------------
+-- Queue limits and shared limits
 
 function limits.get_shared(name)
     return db.get_table(db.store_key('shared_limits'), name)
@@ -132,7 +132,7 @@ function api.list_limits(store)
     return limits.describe_all(store, limits.list_shared())
 end
 
--- Per-group rates -----------------------------------------------------------------------------------------------------
+-- Per-group rates
 
 -- This state is stored apart from the group, because it must outlive the group's last job.
 local function group_full_at(queue, group)

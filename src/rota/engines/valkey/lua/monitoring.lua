@@ -6,7 +6,7 @@
 local MINUTE = 60 * 1000000
 local COUNTERS = {'done', 'failed', 'retried', 'duration'}
 
--- Metrics -------------------------------------------------------------------------------------------------------------
+-- Metrics
 
 local function intervals_key(resolution)
     return db.store_key('metric_intervals:' .. resolution)
@@ -99,7 +99,7 @@ function api.list_metrics(_, request)
     return rows
 end
 
--- Workers -------------------------------------------------------------------------------------------------------------
+-- Workers
 
 -- A worker is stored as {id, started_at, seen_at, about}.
 local function record_worker(id, about, retention)
@@ -134,7 +134,7 @@ function api.list_workers()
     return {now, util.map(db.call('HVALS', db.store_key('worker_rows')), cmsgpack.unpack)}
 end
 
--- Audit log -----------------------------------------------------------------------------------------------------------
+-- Audit log
 
 -- An entry is stored as {id, time, fields}, with its ID as the score.
 -- Request: max_entries, entries = list of {fields (JSON), at?}

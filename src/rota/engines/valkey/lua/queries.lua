@@ -20,7 +20,7 @@ function api.find_key(queue, request)
     return unique.holder(queue, request.key)
 end
 
--- Listing jobs --------------------------------------------------------------------------------------------------------
+-- Listing jobs
 
 local STATE_NAMES = {
     [PENDING] = 'pending', [PARKED] = 'pending', [PROCESSING] = 'processing', [DONE] = 'done',
@@ -117,7 +117,7 @@ function api.list_jobs(queue, request)
     return {jobs.describe_all(queue, selected), cursor}
 end
 
--- Counts --------------------------------------------------------------------------------------------------------------
+-- Counts
 
 -- Returns the number of ready, pending and processing jobs.
 function queries.count_live(queue)
@@ -194,7 +194,7 @@ function api.list_queues(_, request)
     return rows
 end
 
--- Groups --------------------------------------------------------------------------------------------------------------
+-- Groups
 
 -- Returns the next "limit" names of paused groups, followed by those of groups with jobs.
 -- Request: after, limit, paused_only
@@ -237,7 +237,7 @@ function api.sample_groups(queue, request)
     return rows
 end
 
--- Explain -------------------------------------------------------------------------------------------------------------
+-- Explain
 
 -- Returns up to "limit" jobs of a group that hold a slot and are in the index "key".
 local function find_slot_holders(queue, group, key, limit)
@@ -287,7 +287,7 @@ function api.explain_input(queue, request)
     return util.named_reply(reply)
 end
 
--- Dead letters by cause -----------------------------------------------------------------------------------------------
+-- Dead letters by cause
 
 -- Returns the cause, time of death and job ID of a member of "causes".
 local function parse_death(member)

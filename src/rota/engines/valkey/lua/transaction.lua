@@ -95,7 +95,7 @@ function api.release_locks(queue, request)
     release_locks(queue, request.keep)
 end
 
--- Committing ----------------------------------------------------------------------------------------------------------
+-- Committing
 
 -- How to apply each kind of log entry.
 local APPLY = {}

@@ -14,6 +14,8 @@
 --      however enqueues and settlements interleave.
 --   4. A head cannot be claimed while such a row invalidates it, or announces a job that sorts before it. So order,
 --      pauses and rate limits also hold until the refresh.
+--
+-- Job stages, such as held and parked, are defined in 001_initial.sql. For _ranges, see scans.sql.
 
 -- Names cannot contain control characters, so the separator is unambiguous.
 CREATE OR REPLACE FUNCTION _group_key(p_queue text, p_group text) RETURNS text LANGUAGE sql IMMUTABLE AS $$

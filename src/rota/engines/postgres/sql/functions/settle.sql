@@ -73,7 +73,8 @@ BEGIN
     PERFORM _park(v_queue, v_parked);
     PERFORM _requeue(p_now, v_queue, v_requeued);
     PERFORM _notify_waiters(v_parked || v_requeued);
-    PERFORM _pause(p_now, v_queue, pause_group, replace({PAUSED}, '{}', id::text), p_now + delay, p_only_extend => true)
+    PERFORM _pause(p_now, v_queue, pause_group, replace({REQUESTED_PAUSE_REASON}, '{}', id::text),
+        p_now + delay, p_only_extend => true)
     FROM unnest(p_settlements) WHERE pause_group IS NOT NULL AND delay > 0 ORDER BY pause_group;
 END $$;
 
