@@ -53,17 +53,19 @@ def _dump(program: Path, url: str) -> Iterable[str]:
     """Dump a database, omitting version-specific settings."""
     command = [program, "--inserts", "--no-owner", "--no-privileges", url]
     text = subprocess.run(command, check=True, capture_output=True, text=True).stdout
-    # Migrations replace every function body, so only the signatures matter.
-    text = re.sub(r"(?<=    AS )\$\$.*?\$\$;", "'';", text, flags=re.DOTALL)
-    # Make the restored store look as if it never moved. Otherwise, crash recovery would advance the ID sequence.
-    meta_row = r"(INSERT INTO rota.meta VALUES \(1, \d+), '\w+', (\d+), .*"
-    text = re.sub(meta_row, r"\1, '', \2, now(), pg_postmaster_start_time(), pg_relation_filenode('rota.meta'));", text)
+    # Migrations replace every function body. Keep only the immutable ones, which indexes may need during the restore.
+    text = re.sub(r"(LANGUAGE \w+\b(?! IMMUTABLE)[^$]*    AS )\$\$.*?\$\$;", r"\1'';", text, flags=re.DOTALL)
     text = re.sub(r"\n    SET \w+ TO .*", "", text)
     text = text.replace("\n    LANGUAGE", " LANGUAGE").replace("\n    AS ''", " AS ''")
     yield "SET check_function_bodies = false;"
     for line in text.splitlines():
         if not re.match(r"--|\\|SET |SELECT pg_catalog.set_config|$", line):
             yield line
+    # Have the next migration reinstall the functions.
+    yield "UPDATE rota.meta SET functions_hash = '';"
+    # Hide the restore from Rota, which would otherwise advance the ID sequence.
+    yield "UPDATE rota.meta SET server_started = pg_postmaster_start_time();"
+    yield "UPDATE rota.meta SET table_file = pg_relation_filenode('rota.meta');"
 
 
 def _save(path: Path, lines: Iterable[str]) -> None:

@@ -27,7 +27,7 @@ def test_queues_and_concurrency_override_the_app(store: rota.Store) -> None:
     assert [store.queue(name).stats().pending for name in ("a", "b")] == [3, 0]
 
 
-def test_burst_runs_follow_up_jobs_but_not_delayed_ones(store: rota.Store) -> None:
+def test_burst_runs_newly_enqueued_jobs_but_not_delayed_ones(store: rota.Store) -> None:
     app, seen = rota.App(store), list[int]()
 
     @app.task

@@ -229,7 +229,7 @@ def test_jobs_flow_through_a_transaction_pooler(postgres_url: str) -> None:
         with store.transaction() as tx:
             queue.enqueue(group * 21 + 20, tx=tx)
 
-    with pooler(postgres_url) as front, rota.open(front.url) as store, ThreadPoolExecutor(2) as threads:
+    with pooler(postgres_url) as pooled, rota.open(pooled.url) as store, ThreadPoolExecutor(2) as threads:
         queue = store.queue("mail")
         list(threads.map(produce, range(2)))
         first, second = threads.map(drain, [queue] * 2)

@@ -49,7 +49,7 @@ def test_transaction_pooler_is_reported_once(
     postgres_url: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("rota.engines.postgres.notifier.PROBE_TIMEOUT", 0.1)
-    with pooler(postgres_url) as front, rota.open(front.url) as store:
+    with pooler(postgres_url) as pooled, rota.open(pooled.url) as store:
         for _ in range(2):
             with pytest.raises(rota.EngineUnavailable, match="listen_url"):
                 store.listen("news")
@@ -61,7 +61,7 @@ def test_transaction_pooler_is_reported_once(
 
 @pytest.mark.parametrize("notify", [True, False])
 def test_listen_url_bypasses_the_pooler(postgres_url: str, notify: bool) -> None:
-    with pooler(postgres_url) as front, rota.open(front.url, listen_url=postgres_url, notify=notify) as store:
+    with pooler(postgres_url) as pooled, rota.open(pooled.url, listen_url=postgres_url, notify=notify) as store:
         listener = store.listen("news", timeout=WAIT_TIMEOUT)
         store.notify("news", "hello")
 

@@ -163,7 +163,25 @@ CREATE TABLE rota.queues (
     group_rate_burst bigint,
     limit_keys text[] COLLATE pg_catalog."C"
 );
-CREATE FUNCTION rota._apply_changes(p_options rota.queues, p_state rota.groups, p_changes rota.dirty_groups[]) RETURNS rota.groups LANGUAGE plpgsql IMMUTABLE AS '';
+CREATE FUNCTION rota._apply_changes(p_options rota.queues, p_state rota.groups, p_changes rota.dirty_groups[]) RETURNS rota.groups LANGUAGE plpgsql IMMUTABLE
+    AS $$
+DECLARE
+    v_change dirty_groups;
+BEGIN
+    FOREACH v_change IN ARRAY p_changes LOOP
+        p_state.blocked_from := least(p_state.blocked_from, v_change.blocked_from);
+        IF v_change.was_empty THEN
+            p_state.last_claims := NULL;
+        ELSIF v_change.last_claims IS NOT NULL THEN
+            p_state.last_claims := coalesce(p_state.last_claims, '{}') || v_change.last_claims;
+        END IF;
+        IF v_change.claimed_at IS NOT NULL THEN
+            p_state.rate_full_at := p_options.group_rate_interval + _rate_full_at(v_change.claimed_at,
+                coalesce(p_state.rate_full_at, 0), p_options.group_rate_interval, p_options.group_rate_burst);
+        END IF;
+    END LOOP;
+    RETURN p_state;
+END $$;
 CREATE TABLE rota.limits (
     key text NOT NULL COLLATE pg_catalog."C",
     max_running integer,
@@ -174,7 +192,12 @@ CREATE TABLE rota.limits (
     queues text[] DEFAULT '{}'::text[] NOT NULL
 )
 WITH (fillfactor='10');
-CREATE FUNCTION rota._available_starts(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._available_starts(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (p_now + l.rate_burst * l.rate_interval
+        - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst))
+        / l.rate_interval
+$$;
 CREATE FUNCTION rota._await_group_lock(p_queue text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._can_settle(j rota.jobs, p_now bigint, p_options rota.queues) RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._cancel_callback(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
@@ -183,7 +206,12 @@ CREATE FUNCTION rota._cap_group_waits(p_now bigint, p_options rota.queues) RETUR
 CREATE FUNCTION rota._causes(p_queue text, f rota.job_filter) RETURNS SETOF text LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._check_batch(p_now bigint, p_batch bigint, p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._choose_jobs(p_now bigint, p_options rota.queues, p_n bigint, p_required bigint, p_min_priority bigint, OUT o_rows tid[], OUT o_has_successors boolean) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._close_gaps(p_keys nummultirange) RETURNS SETOF numrange LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._close_gaps(p_keys nummultirange) RETURNS SETOF numrange LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT unnest(multirange(range_merge(p_keys)) - coalesce(range_agg(gap), '{}'))
+    FROM (SELECT gap FROM unnest(multirange(range_merge(p_keys)) - p_keys) AS gap
+        ORDER BY upper(gap) - lower(gap) DESC LIMIT 3) widest
+$$;
 CREATE FUNCTION rota._compact_ranges(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._compact_ranges_after_delete(p_queue text, p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._compact_ranges_if_needed(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -226,9 +254,16 @@ CREATE TABLE rota.finished_jobs (
     reason text
 )
 WITH (autovacuum_vacuum_scale_factor='0.05', autovacuum_vacuum_cost_delay='0');
-CREATE FUNCTION rota._died_of(j rota.finished_jobs, p_queue text, p_cause text, f rota.job_filter) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._died_of(j rota.finished_jobs, p_queue text, p_cause text, f rota.job_filter) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT j.queue = p_queue AND j.cause = p_cause AND (f."group" IS NULL OR j."group" = f."group")
+        AND (f.since IS NULL OR j.finished_at >= f.since) AND (f.until IS NULL OR j.finished_at < f.until)
+$$;
 CREATE FUNCTION rota._dirty_chunk(p_queue text) RETURNS TABLE(row_id tid, group_key text) LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota._due_key(p_now bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._due_key(p_now bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT sort_key(0, p_now + 1, 0)
+$$;
 CREATE TABLE rota.batches (
     id bigint NOT NULL,
     name text COLLATE pg_catalog."C",
@@ -247,27 +282,75 @@ CREATE FUNCTION rota._fail_jobs(p_now bigint, p_queue text, p_ids bigint[], p_re
 CREATE FUNCTION rota._finish_jobs(p_now bigint, p_queue text, p_ids bigint[], p_state text, p_details text[], p_in_transaction boolean DEFAULT false) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._first_key(r rota.key_range) RETURNS numeric LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._group_jobs(p_group_key text, p_stage text, p_from numeric DEFAULT '-Infinity'::numeric) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota._group_key(p_queue text, p_group text) RETURNS text LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._group_keys_end(p_queue text) RETURNS text LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_key(p_queue text, p_group text) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_queue || chr(31) || p_group
+$$;
+CREATE FUNCTION rota._group_keys_end(p_queue text) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_queue || chr(32)
+$$;
 CREATE FUNCTION rota._group_members(p_group_key text, p_limit_per_stage bigint) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota._group_name(p_group_key text) RETURNS text LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._group_order(j rota.jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_name(p_group_key text) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT split_part(p_group_key, chr(31), 2)
+$$;
+CREATE FUNCTION rota._group_order(j rota.jobs, p_ordered boolean) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT _waiting_key('blocked', p_ordered, j.priority, j.run_at, j.id)
+$$;
 CREATE FUNCTION rota._group_priority(p_group_key text, p_from numeric DEFAULT NULL::numeric) RETURNS integer LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota._group_starts_at(p_now bigint, p_options rota.queues, p_state rota.groups) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._group_starts_at(p_now bigint, p_options rota.queues, p_state rota.groups) RETURNS bigint LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT nullif(greatest(p_now, _next_start(
+        p_now, coalesce(p_state.rate_full_at, 0), p_options.group_rate_interval, p_options.group_rate_burst)), p_now)
+$$;
 CREATE FUNCTION rota._group_state(p_group_key text) RETURNS SETOF rota.groups LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota._head_order(j rota.jobs, p_transport boolean, p_last_claims jsonb) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._head_order(j rota.jobs, p_transport boolean, p_last_claims jsonb) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN p_transport AND p_last_claims -> '0' IS NULL THEN sort_key(j.priority, 0, j.id)
+        WHEN p_transport THEN sort_key(j.priority, 60000000, (p_last_claims -> '0' -> 1)::bigint)
+        ELSE greatest(
+            sort_key(j.priority, greatest(j.run_at, j.enqueued_at), j.id),
+            sort_key(j.priority, (p_last_claims -> j.priority::text -> 0)::bigint,
+                (p_last_claims -> j.priority::text -> 1)::bigint))
+    END
+$$;
 CREATE FUNCTION rota._head_position(p_now bigint, p_options rota.queues, p_state rota.groups, j rota.jobs, OUT o_stage text, OUT o_key numeric) RETURNS record LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota._in_expiring_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._in_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._in_expiring_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT j.queue = r.queue AND j.expires_at IS NOT NULL AND j.stage NOT IN ('running', 'parked', 'expired')
+        AND sort_key(0, j.expires_at, j.id) BETWEEN r.low AND r.high
+$$;
+CREATE FUNCTION rota._in_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT j.queue = r.queue AND j.stage = r.kind AND j.sort_key BETWEEN r.low AND r.high
+$$;
 CREATE FUNCTION rota._insert_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_redriven(p_now bigint, p_options rota.queues, f rota.finished_jobs) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_unique_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._invalidate_head(p_queue text, p_group text) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._is_exhausted(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._is_expired(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._is_last_attempt(j rota.jobs) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._is_leased(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_run_at > greatest(p_now, p_enqueued_at)
+$$;
+CREATE FUNCTION rota._is_exhausted(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (j.worker_id IS NOT NULL AND j.attempts >= j.max_attempts AND j.claim_expires_at < p_now) IS TRUE
+$$;
+CREATE FUNCTION rota._is_expired(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (j.expires_at <= p_now) IS TRUE
+$$;
+CREATE FUNCTION rota._is_last_attempt(j rota.jobs) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (j.attempts + 1 >= j.max_attempts) IS TRUE
+$$;
+CREATE FUNCTION rota._is_leased(j rota.jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT j.stage = 'running' AND j.claim_expires_at >= p_now AND NOT j.is_lease_revoked
+$$;
 CREATE FUNCTION rota._is_read_committed() RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._job(p_queue text, p_id bigint) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._job_row(p_queue text, p_id bigint) RETURNS TABLE(row_id tid) LANGUAGE sql STABLE AS '';
@@ -279,8 +362,14 @@ CREATE TABLE rota.unique_keys (
 );
 CREATE FUNCTION rota._key_has_job(k rota.unique_keys) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._key_holder(p_now bigint, k rota.unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota._key_time(p_key numeric) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._lease_key(p_deadline bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._key_time(p_key numeric) RETURNS bigint LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT div(p_key, 1e20)::bigint
+$$;
+CREATE FUNCTION rota._lease_key(p_deadline bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT sort_key(0, p_deadline + 1, p_id)
+$$;
 CREATE FUNCTION rota._limits(p_keys text[]) RETURNS SETOF rota.limits LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._listing_query(p_view text, p_queue text, p_ids bigint[], p_condition text, p_after bigint, p_descending boolean) RETURNS text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._lock_expiring(p_now bigint, p_ranges rota.key_range[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
@@ -439,12 +528,36 @@ UNION ALL
     finished_job_rows.cause,
     finished_job_rows.finished_at
    FROM rota.finished_job_rows;
-CREATE FUNCTION rota._matches(j rota.all_jobs, f rota.job_filter, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._matches_details(j rota.finished_jobs, f rota.job_filter) RETURNS boolean LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._matches(j rota.all_jobs, f rota.job_filter, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (f.state IS NULL OR j.state = f.state)
+        AND (f."group" IS NULL OR j."group" = f."group")
+        AND (f.name IS NULL OR j.name = f.name)
+        AND (f.batch IS NULL OR j.batch = f.batch)
+        AND (f.reason IS NULL OR j.reason = f.reason)
+        AND (f.cause IS NULL OR j.cause = f.cause)
+        AND (f.since IS NULL OR j.finished_at >= f.since)
+        AND (f.until IS NULL OR j.finished_at < f.until)
+        AND (f.error IS NULL OR strpos(j.last_error, f.error) > 0 OR strpos(j.cause, f.error) > 0)
+        AND CASE f.waiting WHEN 'scheduled' THEN j.attempts = 0 AND j.run_at > p_now
+            WHEN 'retrying' THEN j.attempts > 0 ELSE true END
+$$;
+CREATE FUNCTION rota._matches_details(j rota.finished_jobs, f rota.job_filter) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (f.name IS NULL OR j.name = f.name) AND (f.reason IS NULL OR j.reason = f.reason)
+        AND (f.error IS NULL OR strpos(j.last_error, f.error) > 0 OR strpos(j.cause, f.error) > 0)
+$$;
 CREATE FUNCTION rota._merge_histograms(p_left jsonb, p_right jsonb) RETURNS jsonb LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota._metric_intervals(p_now bigint) RETURNS TABLE(resolution text, at bigint, keep_from bigint) LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._metric_intervals(p_now bigint) RETURNS TABLE(resolution text, at bigint, keep_from bigint) LANGUAGE sql IMMUTABLE
+    AS $$
+    VALUES ('minute', p_now - p_now % 60000000, p_now - 7200000000),
+        ('hour', p_now - p_now % 3600000000, p_now - 604800000000)
+$$;
 CREATE FUNCTION rota._next_dirty_group_start(p_now bigint, p_options rota.queues) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT least(p_full_at, p_now + p_burst * p_interval) - (p_burst - 1) * p_interval
+$$;
 CREATE FUNCTION rota._next_timer(p_queue text, p_since bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
@@ -452,7 +565,10 @@ CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason t
 CREATE FUNCTION rota._pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._plan_group(p_now bigint, p_options rota.queues, p_group_key text, p_changes rota.dirty_groups[], p_ranges rota.key_range[]) RETURNS rota.group_plan LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._prepare_claim(p_now bigint, p_options rota.queues, OUT o_status text, OUT o_dead_ids bigint[]) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._priority_end(p_priority bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._priority_end(p_priority bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT (0.5 - p_priority) * 1e40
+$$;
 CREATE FUNCTION rota._processing_ids(p_queue text) RETURNS TABLE(id bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._put_checkpoint(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._queue_options(p_queue text) RETURNS rota.queues LANGUAGE plpgsql STABLE AS '';
@@ -466,7 +582,10 @@ CREATE TABLE rota.scan_cursors (
 WITH (autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
 CREATE FUNCTION rota._range_rows(p_cursor rota.scan_cursors) RETURNS TABLE(row_id tid, kind text, low numeric, high numeric, new_entries bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._ranges(p_queue text, VARIADIC p_kinds text[]) RETURNS SETOF rota.key_range LANGUAGE plpgsql STABLE ROWS 4 AS '';
-CREATE FUNCTION rota._rate_full_at(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._rate_full_at(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT greatest(least(p_full_at, p_now + p_burst * p_interval), p_now - least(p_interval / 2, 100000))
+$$;
 CREATE FUNCTION rota._refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._release_dead_members(p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
@@ -480,30 +599,49 @@ CREATE FUNCTION rota._scan_jobs(p_queue text, p_stages text[], p_max_key numeric
 CREATE FUNCTION rota._settle(p_now bigint, p_queue text, p_settlements rota.settlement[], p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._settle_unsuccessful(p_now bigint, p_options rota.queues, p_settlements rota.settlement[], p_in_transaction boolean) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._start_wait(p_now bigint, p_queue text, s rota.settlement) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._timed_stages() RETURNS text[] LANGUAGE sql IMMUTABLE AS '';
+CREATE FUNCTION rota._timed_stages() RETURNS text[] LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT ARRAY['running', 'scheduled', 'held', 'throttled', 'parked']
+$$;
 CREATE FUNCTION rota._try_fail_exhausted(p_now bigint, p_queue text, p_ids bigint[]) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._try_group_lock(p_queue text) RETURNS boolean LANGUAGE sql AS '';
 CREATE FUNCTION rota._try_lock_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
-CREATE FUNCTION rota._waiting_key(p_stage text, p_ordered boolean, p_priority integer, p_run_at bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota._waiting_stage(p_now bigint, p_ordered boolean, p_group text, p_run_at bigint, p_enqueued_at bigint, p_expires_at bigint) RETURNS text LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[]) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota._waiting_key(p_stage text, p_ordered boolean, p_priority integer, p_run_at bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN p_stage = 'expired' OR p_stage = 'blocked' AND p_ordered THEN p_id
+        WHEN p_stage = 'scheduled' THEN sort_key(0, p_run_at, p_id)
+        ELSE sort_key(p_priority, p_run_at, p_id)
+    END
+$$;
+CREATE FUNCTION rota._waiting_stage(p_now bigint, p_ordered boolean, p_group text, p_run_at bigint, p_enqueued_at bigint, p_expires_at bigint) RETURNS text LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT CASE
+        WHEN p_expires_at <= p_now THEN 'expired'
+        WHEN p_ordered AND p_group IS NOT NULL THEN 'blocked'
+        WHEN _is_delayed(p_now, p_run_at, p_enqueued_at) THEN 'scheduled'
+        WHEN p_group IS NOT NULL THEN 'blocked'
+        ELSE 'ready'
+    END
+$$;
+CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
-CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.forget(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.get_job(p_queue text, p_id bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.limit_usage(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
+CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.forget(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.get_job(p_queue text, p_id bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.limit_usage(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE TABLE rota.checkpoints (
     job_id bigint NOT NULL,
     at bigint NOT NULL,
@@ -511,46 +649,49 @@ CREATE TABLE rota.checkpoints (
     name text NOT NULL COLLATE pg_catalog."C",
     value text NOT NULL
 );
-CREATE FUNCTION rota.list_checkpoints(p_queue text, p_ids bigint[], p_prefix text) RETURNS SETOF rota.checkpoints LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_only_paused boolean) RETURNS TABLE(o_name text, o_jobs bigint, o_running bigint, o_priority integer, o_oldest_at bigint, o_last_claimed_at bigint, o_pause text, o_starts_at bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.list_jobs(p_now bigint, p_queue text, p_filter json, p_limit bigint, p_after bigint, p_descending boolean) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.load_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.load_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.load_rates(p_rates json) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text) RETURNS void LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.maintain_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_running_limit boolean) RETURNS record LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.overview(p_now bigint) RETURNS TABLE(o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean, o_pause text, o_retrying bigint) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[] LANGUAGE plpgsql SECURITY DEFINER, 'pg_temp' AS '';
-CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue text, o_now bigint, o_due_at bigint, o_has_running_limit boolean) LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER, 'pg_temp' AS '';
-CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[]) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.list_checkpoints(p_queue text, p_ids bigint[], p_prefix text) RETURNS SETOF rota.checkpoints LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.list_groups(p_now bigint, p_queue text, p_limit bigint, p_after text, p_only_paused boolean) RETURNS TABLE(o_name text, o_jobs bigint, o_running bigint, o_priority integer, o_oldest_at bigint, o_last_claimed_at bigint, o_pause text, o_starts_at bigint) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.list_jobs(p_now bigint, p_queue text, p_filter json, p_limit bigint, p_after bigint, p_descending boolean) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.load_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.load_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.load_rates(p_rates json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.maintain_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_running_limit boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.overview(p_now bigint) RETURNS TABLE(o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean, o_pause text, o_retrying bigint) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[] LANGUAGE plpgsql SECURITY DEFINER AS '';
+CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue text, o_now bigint, o_due_at bigint, o_has_running_limit boolean) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
+CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[]) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE TABLE rota.ready_samples (
     resolution text NOT NULL COLLATE pg_catalog."C",
     at bigint NOT NULL,
     queue text NOT NULL COLLATE pg_catalog."C",
     ready bigint NOT NULL
 );
-CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues json, p_metrics json) RETURNS SETOF rota.ready_samples LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE AS '';
-CREATE FUNCTION rota.stats(p_now bigint, p_queue text, OUT o_now bigint, OUT o_counts bigint[], OUT o_ready bigint, OUT o_oldest_at bigint, OUT o_retrying bigint, OUT o_due_at bigint, OUT o_pause text) RETURNS record LANGUAGE plpgsql STABLE, 'pg_temp' AS '';
-CREATE FUNCTION rota.store_options(p_now bigint, p_expected text, p_options json, p_own_limit json, p_requires_empty boolean) RETURNS text LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.sweep(p_now bigint, p_queue text, OUT o_expired bigint, OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.sweep_keys(p_now bigint, p_queue text, INOUT p_until bigint, INOUT p_key text) RETURNS record LANGUAGE plpgsql, 'pg_temp' AS '';
-CREATE FUNCTION rota.watch_job(p_queue text, p_id bigint, p_channel text) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql, 'pg_temp' AS '';
+CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues json, p_metrics json) RETURNS SETOF rota.ready_samples LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
+    AS $$
+    SELECT p_priority * -1e40 + p_time * 1e20 + p_sequence
+$$;
+CREATE FUNCTION rota.stats(p_now bigint, p_queue text, OUT o_now bigint, OUT o_counts bigint[], OUT o_ready bigint, OUT o_oldest_at bigint, OUT o_retrying bigint, OUT o_due_at bigint, OUT o_pause text) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.store_options(p_now bigint, p_expected text, p_options json, p_own_limit json, p_requires_empty boolean) RETURNS text LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.sweep(p_now bigint, p_queue text, OUT o_expired bigint, OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.sweep_keys(p_now bigint, p_queue text, INOUT p_until bigint, INOUT p_key text) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.watch_job(p_queue text, p_id bigint, p_channel text) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
 CREATE TABLE rota.audit_log (
     id bigint NOT NULL,
     at bigint NOT NULL,
@@ -719,7 +860,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-slot":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '194e7d0bab0d6f67', '2026-12-25 03:40:29.489789+00', false, '2026-12-25 03:40:28.250526+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '69c286e2a7111d44', '2026-12-25 03:45:53.296363+00', false, '2026-12-25 03:45:52.366987+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -879,3 +1020,6 @@ CREATE TRIGGER record_update AFTER UPDATE ON rota.groups REFERENCING NEW TABLE A
 ALTER TABLE rota.groups ENABLE ALWAYS TRIGGER record_update;
 CREATE TRIGGER record_update AFTER UPDATE ON rota.jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_job_ranges();
 ALTER TABLE rota.jobs ENABLE ALWAYS TRIGGER record_update;
+UPDATE rota.meta SET functions_hash = '';
+UPDATE rota.meta SET server_started = pg_postmaster_start_time();
+UPDATE rota.meta SET table_file = pg_relation_filenode('rota.meta');

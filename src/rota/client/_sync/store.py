@@ -400,7 +400,7 @@ class Store(StoreView):
         return state.job is not None or state.group_pause is not None
 
     def diagnostics(self) -> dict[str, Any]:
-        """Collect the facts that `rota doctor` shows.
+        """Collect the diagnostics that `rota doctor` shows.
 
         Returns:
             JSON-compatible values, such as the server's version and durability settings. Keys vary by engine.
