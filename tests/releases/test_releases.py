@@ -56,7 +56,7 @@ def exercise(url: str, *, populate: bool) -> list[Any]:
 def transcript(url: str, *, populate: bool) -> list[str]:
     """Exercise a store, and split the results into short pieces for a readable diff.
 
-    IDs are replaced by their rank, because even empty claims can leave gaps in the sequence.
+    IDs are replaced by their rank, because restores and empty claims leave gaps in the sequence.
     """
     text = repr(exercise(url, populate=populate))
     ids = {int(id) for _, id in _ID.findall(text)}

@@ -63,9 +63,6 @@ def _dump(program: Path, url: str) -> Iterable[str]:
             yield line
     # Have the next migration reinstall the functions.
     yield "UPDATE rota.meta SET functions_hash = '';"
-    # Hide the restore from Rota, which would otherwise advance the ID sequence.
-    yield "UPDATE rota.meta SET server_started = pg_postmaster_start_time();"
-    yield "UPDATE rota.meta SET table_file = pg_relation_filenode('rota.meta');"
 
 
 def _save(path: Path, lines: Iterable[str]) -> None:

@@ -860,7 +860,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-slot":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '69c286e2a7111d44', '2026-12-25 03:45:53.296363+00', false, '2026-12-25 03:45:52.366987+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '69c286e2a7111d44', '2026-12-25 03:46:58.623961+00', false, '2026-12-25 03:46:57.9198+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -1021,5 +1021,3 @@ ALTER TABLE rota.groups ENABLE ALWAYS TRIGGER record_update;
 CREATE TRIGGER record_update AFTER UPDATE ON rota.jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_job_ranges();
 ALTER TABLE rota.jobs ENABLE ALWAYS TRIGGER record_update;
 UPDATE rota.meta SET functions_hash = '';
-UPDATE rota.meta SET server_started = pg_postmaster_start_time();
-UPDATE rota.meta SET table_file = pg_relation_filenode('rota.meta');
