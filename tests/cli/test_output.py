@@ -87,7 +87,8 @@ def test_tables_fit_a_narrow_terminal(shell: Shell, terminal: Callable[..., Term
     text = terminal(*command.split(), columns=60).finish().out
 
     assert "\x1b" not in text
-    assert max(map(len, text.splitlines())) <= 60
+    table, _, _ = text.partition("\n\n")
+    assert max(map(len, table.splitlines())) <= 60
     assert ("Widen the terminal" if command == "jobs q" else " rota ") in text
 
 

@@ -19,7 +19,7 @@ from support.cli import Cli
 def test_missing_database_is_not_created(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(uvicorn.Server, "worker", lambda server, sockets: None)
+    monkeypatch.setattr(uvicorn.Server, "run", lambda server, sockets: None)
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ROTA_URL", raising=False)
     args = "web", "--port", "0"
@@ -34,7 +34,7 @@ def test_missing_database_is_not_created(
 
 
 def test_token_stays_out_of_logs(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(uvicorn.Server, "worker", lambda server, sockets: None)
+    monkeypatch.setattr(uvicorn.Server, "run", lambda server, sockets: None)
     monkeypatch.delenv("ROTA_WEB_TOKEN", raising=False)
     open_to_all = "web", "--port", "0", "--host", "0.0.0.0"
 

@@ -84,7 +84,8 @@ def _create_app(ctx: CliContext) -> rota.App:
             raise
         output.warn(str(error))
     target, store_options = ctx.address
-    return rota.App(target, **store_options | {"create": False})
+    store_options = {**store_options, "create": False}
+    return rota.App(target, **store_options)
 
 
 def _listen(host: str, port: int) -> socket.socket:

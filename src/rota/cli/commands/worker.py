@@ -41,6 +41,7 @@ _CLEANUP_SECONDS = 10
 @click.pass_obj
 def worker(
     ctx: CliContext,
+    /,
     target: str | None,
     queues: tuple[str, ...],
     reload: bool,
