@@ -14,7 +14,7 @@ from rota.core.units import DAY
 from rota.testing import ManualClock
 from support.sqlite import count_steps
 
-THOUSANDS = max(int(os.environ.get("ROTA_TEST_SCALE", "1")) ** 2, 5)
+THOUSANDS = max(int(os.environ.get("ROTA_TEST_SCALE", "1")) ** 2, 8)
 
 
 def add_sleepers(queue: rota.Queue, thousands: int) -> None:
@@ -48,12 +48,12 @@ def test_sleeping_workflows_do_not_slow_claims_or_sweeps(engine: str, url: str) 
             return count_steps(store, action) if engine == "sqlite" else count_commands(url, action)
 
         costs = []
-        for thousands in (1, THOUSANDS - 1):
+        for thousands in (1, 1, THOUSANDS - 2):  # The first round warms the store up.
             add_sleepers(queue, thousands)
             # The minimum leaves out one-off work, such as an autovacuum.
             costs.append([min(measure(action) for _ in range(5)) for action in (cycle, queue.sweep_expired)])
         print("claim and sweep", costs)
-        for few, many in zip(*costs, strict=True):
+        for few, many in zip(*costs[1:], strict=True):
             assert many <= 2 * few  # B-trees get deeper.
 
         assert queue.purge() == 1000 * THOUSANDS

@@ -1,4 +1,7 @@
-"""Workflows under crashes, races and volume. `ROTA_TEST_SCALE=10` runs them at full size."""
+"""Workflows under crashes, races and volume.
+
+For the full size, set `ROTA_TEST_SCALE=10` and pass `-o faulthandler_timeout=0`.
+"""
 
 import os
 import random
