@@ -73,17 +73,18 @@ def test_jobs_rerun_after_an_outage_longer_than_their_leases(
 ) -> None:
     faults, seen, queue = Faults(store), list[Any](), store.queue("q", max_attempts=50)
     ids = queue.enqueue_many(range(30))
-    end = time.monotonic() + 2 * VISIBILITY
     for operation in ("settle", "heartbeat"):
-        faults.fails[operation] = lambda args: DOWN if time.monotonic() < end else None
+        faults.fails[operation] = lambda args: DOWN
     worker = worker_for(store, "result", seen, VISIBILITY)
     running(worker)
+    until(lambda: logged(caplog, "settlement_failed"))
+    faults.fails.clear()
     until(lambda: is_empty(queue))
     assert queue.stats().dead == 0
     assert {payload for payload, _ in seen} == set(range(30))
     until(lambda: worker.health().store_failing_since is None)
-    logged = {job_id for log in caplog.records for job_id in getattr(log, "job_ids", [])}
-    assert set() < logged <= {ids[payload] for payload, attempts in seen if attempts > 1}
+    unsettled = {job_id for log in caplog.records for job_id in getattr(log, "job_ids", [])}
+    assert set() < unsettled <= {ids[payload] for payload, attempts in seen if attempts > 1}
 
 
 def test_ack_with_a_lost_reply_counts_as_stored(store: rota.Store, running: Any) -> None:

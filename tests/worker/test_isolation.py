@@ -152,7 +152,10 @@ def test_busy_worker_does_not_claim_a_suspect(
     enqueue_suspects(queue, clock, ["suspect"])
     queue.enqueue("next")
     manual_store.queue("slow").enqueue(1)
+    queue.pause()
     running(app)
+    until(lambda: manual_store.queue("slow").stats().processing)
+    queue.resume()
     until(lambda: logged(caplog, "isolation_pending"))
     assert seen == []
 
