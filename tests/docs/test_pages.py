@@ -39,7 +39,14 @@ def has_examples(page: Path) -> bool:
     return any(block.kind in EXECUTED for block in read_blocks(page.read_text(encoding="utf-8")))
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if has_examples(page)], ids=path_of)
+def marks_of(page: Path) -> list[pytest.MarkDecorator]:
+    """Examples start many processes, so only the introductory ones run by default."""
+    return [] if path_of(page).startswith(("README", "docs/getting-started")) else [pytest.mark.long]
+
+
+@pytest.mark.parametrize(
+    "page", [pytest.param(page, marks=marks_of(page)) for page in PAGES if has_examples(page)], ids=path_of
+)
 def test_examples(page: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ROTA_", "PYTEST_"))}
     path = f"{Path(sys.executable).parent}{os.pathsep}{environment['PATH']}"

@@ -24,6 +24,7 @@ def test_the_projects_own_tests_pass(example: Callable[[str], Example]) -> None:
     assert "Ran 3 tests" in example("django").run("python manage.py test")
 
 
+@pytest.mark.long
 def test_one_worker_runs_everything_that_views_commit(example: Callable[[str], Example]) -> None:
     django = example("django")
     with (django.folder / "settings.py").open("a") as settings:

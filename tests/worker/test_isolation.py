@@ -210,6 +210,7 @@ while (stats := app.store.queue().stats()).pending or stats.processing:
 
 
 @SQLITE
+@pytest.mark.long
 def test_task_that_holds_the_gil_is_named_and_dies_alone(store: rota.Store, url: str, tmp_path: Path) -> None:
     """Contract: K2, K3."""
     log = run_script(tmp_path, GIL_APP, url).stderr

@@ -36,7 +36,7 @@ MAX_ATTEMPTS: Reason = "max attempts exceeded"
 
 DEAD_JOB_PAUSE_PATTERN = re.compile(r"job (\d+) died: ")
 """Matches the reason of a pause caused by `on_dead="pause"`."""
-REQUESTED_PAUSE_REASON = "job {} asked for it"
+REQUESTED_PAUSE_REASON = "job {} requested a pause"
 """The reason of a pause requested by a retry or release."""
 NO_SUCH_JOB = "the queue has no such job: it has finished, or it was never enqueued"
 WAITING_CHECKPOINT = "waiting"

@@ -23,7 +23,7 @@ def test_job_can_pause_its_group(store: Any, clock: ManualClock, end: str) -> No
 
     assert claimed(queue) == ["other"]
     (group,) = [group for group in queue.groups() if group.paused]
-    assert (group.name, group.reason, group.until) == ("a", f"job {job.id} asked for it", 1020)
+    assert (group.name, group.reason, group.until) == ("a", f"job {job.id} requested a pause", 1020)
     clock.advance(20)
     first = queue.claim_batch("worker", 9)
     assert sorted(job.payload for job in first) == [0, 1, 2]

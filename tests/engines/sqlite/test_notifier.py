@@ -142,3 +142,15 @@ def test_the_listener_exits_when_idle_and_restarts(
     open_store().queue("mail").enqueue("job")
 
     assert waiter.wait(WAIT_TIMEOUT)
+
+
+@pytest.mark.usefixtures("no_polling")
+def test_polling_does_not_repeat_an_announced_wake_up(store: rota.Store, open_store: OpenStore) -> None:
+    producer, waiter = open_store(), Waiter(store)
+    producer.queue("mail").enqueue("job")
+    assert waiter.wait(WAIT_TIMEOUT)
+    waiter.clear()
+
+    store.session.notifier._poll(wake_job_waiters=False)
+
+    assert not waiter.is_set()

@@ -110,12 +110,13 @@ class SqliteNotifier(Notifier):
                 last_poll_at = monotonic()
 
     def _dispatch(self, message: str) -> None:
-        if message == IGNORE_COMMIT:
+        if message == IGNORE_COMMIT or message in self._waiters:
+            # Keep `_poll` from reporting this commit: a worker takes a fruitless wake-up for contention, and backs off.
             # This can hide a concurrent commit, which waiting calls then find by their own polling.
             self._seen_version = self._data_version() or self._seen_version
-        elif message.startswith(JOBS_CHANGED):
+        if message.startswith(JOBS_CHANGED):
             self.wake_local_jobs(message.removeprefix(JOBS_CHANGED))
-        else:
+        elif message != IGNORE_COMMIT:
             self.wake_local(message)
 
     def _poll(self, *, wake_job_waiters: bool) -> bool:

@@ -62,7 +62,7 @@ end
 local function apply_requested_pause(queue, job, settlement)
     local name = settlement.pause == 'queue' and pauses.QUEUE or settlement.pause == 'group' and job.group
     if name and (settlement.delay or 0) > 0 then
-        pauses.extend(queue, name, 'job ' .. util.format_int(job.id) .. ' asked for it', now + settlement.delay)
+        pauses.extend(queue, name, 'job ' .. util.format_int(job.id) .. ' requested a pause', now + settlement.delay)
     end
 end
 
