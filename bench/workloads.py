@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import quantiles
@@ -23,7 +23,9 @@ TRICKLE_JOBS = 120
 class Deployment:
     """A producer and a worker that share an empty database."""
 
-    def __init__(self, producer: subprocess.Popen, start_worker, started_at: memoryview) -> None:
+    def __init__(
+        self, producer: subprocess.Popen, start_worker: Callable[[], subprocess.Popen], started_at: memoryview
+    ) -> None:
         self.started_at = started_at
         self.worker: subprocess.Popen | None = None
         self.enqueued = 0

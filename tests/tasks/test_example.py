@@ -15,7 +15,7 @@ from tasks import example
 
 HERE = Path(__file__).parent
 PROGRAMS = Path(sys.executable).parent
-CHECKERS = [[PROGRAMS / "mypy", "--strict", "--config-file="], [PROGRAMS / "pyright"]]
+CHECKERS = [[PROGRAMS / "mypy", "--strict", "--config-file="], [PROGRAMS / "pyright", "--pythonpath", sys.executable]]
 TESTS = [function for name, function in vars(example).items() if name.startswith("test_")]
 
 
