@@ -153,7 +153,7 @@ class PoolExecutor(ABC):
         except RotaError:
             raise
         except BaseException:
-            # An exception from a signal handler can make the driver's pool lose a connection for good.
+            # An exception from a signal handler can make the driver's pool lose a connection permanently.
             self.reset()
             raise
 

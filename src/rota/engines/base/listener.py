@@ -90,7 +90,7 @@ class Listener:
             time.sleep(0.005)
 
     def stop(self) -> None:
-        """Stop listening for good."""
+        """Stop listening permanently."""
         self._thread.stop()
         self._resumed.set()
         if (subscriber := self._subscriber) is not None:

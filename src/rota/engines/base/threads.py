@@ -144,7 +144,7 @@ class BackgroundThread:
         self._stopping.get().wait(seconds)
 
     def stop(self) -> None:
-        """Ask the thread to exit for good."""
+        """Ask the thread to exit permanently."""
         self._stopping.get().set()
 
     def join(self, timeout: float) -> None:

@@ -223,7 +223,7 @@ class TransactionManager:
         except RotaError:
             raise
         except BaseException:
-            # An exception from a signal handler can make the pool lose a connection for good.
+            # An exception from a signal handler can make the pool lose a connection permanently.
             self._pool.reset()
             raise
 

@@ -200,7 +200,7 @@ BEGIN
     o_group_pause := _pause_json(o_now, p_queue, v_group);
     o_running_ids := ARRAY(SELECT id FROM _group_jobs(v_group_key, 'running', _due_key(o_now))
         LIMIT coalesce(v_options.max_running_per_group, 1));
-    -- Stages only change when somebody claims, so work out the next job from the times.
+    -- Stages only change during claims, so work out the next job from the times.
     o_next_id := coalesce(
         (SELECT id FROM _group_jobs(v_group_key, 'parked', _due_key(o_now)) LIMIT 1),
         (SELECT id FROM _group_members(v_group_key, {GROUP_COUNT_LIMIT}) j

@@ -95,7 +95,7 @@ BEGIN
     RETURN v_count;
 END $$;
 
--- Dead-letters jobs that failed for good, and pauses their groups if the queue has on_dead="pause".
+-- Dead-letters jobs that failed permanently, and pauses their groups if the queue has on_dead="pause".
 CREATE OR REPLACE FUNCTION _fail_jobs(
     p_now bigint, p_queue text, p_ids bigint[], p_reasons text[], p_in_transaction boolean DEFAULT false
 ) RETURNS void LANGUAGE plpgsql STRICT AS $$
