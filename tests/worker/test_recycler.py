@@ -58,7 +58,6 @@ def test_recycling_waits_for_running_jobs_beyond_the_grace_period(store: rota.St
 
 @SQLITE
 @pytest.mark.parametrize("executor", ["thread", "process"])
-@pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("count", [60, pytest.param(500, marks=pytest.mark.long)])
 def test_max_memory_bounds_a_leak(store: rota.Store, url: str, tmp_path: Path, executor: str, count: int) -> None:
     queue = store.queue(keep_done=FOREVER)
