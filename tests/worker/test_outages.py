@@ -75,9 +75,10 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(url: str, postgres_
 
     run = running(worker)
     storming = threading.Thread(target=storm)
+    store = rota.open(url)  # Before the storm, because opening fails fast if its connection is terminated.
     storming.start()
     try:
-        with rota.open(url) as store:
+        with store:
             queue = store.queue("q", max_attempts=50)
             for number in range(400):
                 # The unique key makes it safe to retry after `OutcomeUnknown`.
