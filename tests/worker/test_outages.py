@@ -34,15 +34,14 @@ def tracking_app(target: str | rota.Store) -> tuple[HandlerApp, list[Any]]:
     return worker, starts
 
 
-@POSTGRES
-def test_worker_survives_terminated_sessions(url: str, postgres_server: Server, running: Any) -> None:
-    worker, starts = tracking_app(url)
+def test_worker_survives_terminated_sessions(postgres_url: str, postgres_server: Server, running: Any) -> None:
+    worker, starts = tracking_app(postgres_url)
     running(worker)
     for payload in ("first", "second"):
-        with rota.open(url) as store:
+        with rota.open(postgres_url) as store:
             store.queue("q").enqueue(payload)
         until(lambda payload=payload: payload in starts)
-        postgres_server.terminate_sessions(urlsplit(url).path.lstrip("/"))
+        postgres_server.terminate_sessions(urlsplit(postgres_url).path.lstrip("/"))
 
 
 @POSTGRES
@@ -64,10 +63,11 @@ def test_worker_survives_dropped_traffic_and_reset_connections(url: str) -> None
         run.stop()
 
 
-@POSTGRES
-def test_no_job_is_lost_while_sessions_keep_being_terminated(url: str, postgres_server: Server, running: Any) -> None:
-    worker, starts = tracking_app(url)
-    over, database = threading.Event(), urlsplit(url).path.lstrip("/")
+def test_no_job_is_lost_while_sessions_keep_being_terminated(
+    postgres_url: str, postgres_server: Server, running: Any
+) -> None:
+    worker, starts = tracking_app(postgres_url)
+    over, database = threading.Event(), urlsplit(postgres_url).path.lstrip("/")
 
     def storm() -> None:
         while not over.wait(0.7):
@@ -75,7 +75,7 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(url: str, postgres_
 
     run = running(worker)
     storming = threading.Thread(target=storm)
-    store = rota.open(url)  # Before the storm, because opening fails fast if its connection is terminated.
+    store = rota.open(postgres_url)  # Before the storm, because opening fails fast if its connection is terminated.
     storming.start()
     try:
         with store:
@@ -92,7 +92,7 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(url: str, postgres_
     finally:
         over.set()
         storming.join()
-    with rota.open(url) as store:
+    with rota.open(postgres_url) as store:
         until(lambda: is_empty(store.queue("q")))
         assert store.queue("q").stats().dead == 0
     assert run.is_alive()
