@@ -79,18 +79,26 @@ class WarmSessions:
             for entry in reversed(idle):
                 if entry[0] == parameters:
                     idle.remove(entry)
-                    return entry[1]
+                    # A session that is returned while its database is being cleaned up gets terminated.
+                    if _execute(entry[1], b"RESET ALL"):
+                        return entry[1]
+                    entry[1].finish()
         return None
 
     def _keep(self, parameters: dict[str, Any], pgconn: Any) -> bool:
         if not self._is_enabled or os.getpid() != self._pid or pgconn.transaction_status != pq.TransactionStatus.IDLE:
             return False
-        try:
-            if pgconn.exec_(RESET).status != pq.ExecStatus.COMMAND_OK:
-                return False
-        except OperationalError:
+        if not _execute(pgconn, RESET):
             return False
         while pgconn.notifies():
             pass
         self._idle[parameters["dbname"]].append((parameters, pgconn))
         return True
+
+
+def _execute(pgconn: Any, command: bytes) -> bool:
+    """Run a command, and return whether it succeeded."""
+    try:
+        return bool(pgconn.exec_(command).status == pq.ExecStatus.COMMAND_OK)
+    except OperationalError:
+        return False
