@@ -66,9 +66,9 @@ class TransactionAborted(RotaError):
 class EngineUnavailable(RotaError):
     """The store cannot be reached or opened. Nothing was changed, so the call is safe to retry."""
 
-    def __init__(self, *args: object, lasting: bool = False) -> None:
+    def __init__(self, *args: object, permanent: bool = False) -> None:
         super().__init__(*args)
-        self.lasting = lasting
+        self.permanent = permanent
         """Whether retrying is known to be futile, for example because the driver is not installed."""
 
 
@@ -82,9 +82,9 @@ class OutcomeUnknown(RotaError):
 class EngineBusy(RotaError):
     """Waiting for a lock or connection timed out. Nothing was changed, so the call is safe to retry."""
 
-    def __init__(self, *args: object, pinned: bool = False) -> None:
+    def __init__(self, *args: object, job_locked: bool = False) -> None:
         super().__init__(*args)
-        self.pinned = pinned
+        self.job_locked = job_locked
         """Whether only one job is locked by an open transaction, so that others can still be settled."""
 
 

@@ -26,7 +26,7 @@ def test_errors_survive_pickling_and_copying() -> None:
         errors = [
             raised(queue.enqueue, 1, unique_key="k", on_conflict="raise"),
             raised(queue.enqueue, {1}),
-            rota.EngineUnavailable("gone", lasting=True),
+            rota.EngineUnavailable("gone", permanent=True),
             rota.Retry(3, "busy", pause="queue"),
             rota.Retry(),
             rota.Fail(),

@@ -72,7 +72,7 @@ def test_permanent_open_errors_are_raised_at_once(tmp_path: Path) -> None:
         worker, _ = handled(f"sqlite:///{tmp_path}/{path}")
         with pytest.raises(rota.EngineUnavailable) as caught:
             worker.run()
-        assert caught.value.lasting, path
+        assert caught.value.permanent, path
 
 
 def test_deleted_database_ends_the_run(sqlite_file: Path) -> None:

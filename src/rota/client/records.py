@@ -237,7 +237,7 @@ class ErrorGroup:
     """The group's fingerprint, for `DeadLetterFilter(cause=…)`."""
     error: str
     """The exception type, or else the message with its variable parts removed."""
-    place: str | None
+    location: str | None
     """The innermost frame in application code, such as `deliver, shop/mail.py:41`."""
     message: str
     """The most recent error message."""
@@ -580,11 +580,11 @@ def explanation(explain_input: ExplainInput) -> Explanation:
 
 
 def error_group(row: ErrorGroupRow, *, retrying: bool = False) -> ErrorGroup:
-    error, place = tracebacks.parse_cause(row.cause)
+    error, location = tracebacks.parse_cause(row.cause)
     return ErrorGroup(
         cause=row.cause,
         error=error,
-        place=place,
+        location=location,
         message=tracebacks.error_message(row.last_error),
         count=row.jobs,
         capped=row.capped,

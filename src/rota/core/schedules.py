@@ -17,7 +17,7 @@ from rota.core.units import HOUR, MICROSECONDS, Duration
 Missed = Literal["latest", "all"]
 Overlap = Literal["allow", "skip"]
 
-FIRE_TIME_HEADER = "rota-slot"
+FIRE_TIME_HEADER = "rota-fire-time"
 CLOCK_STEP = HOUR
 """How far the clock can go back without a fire time being repeated."""
 _MAX_JOBS_PER_COMMIT = 100

@@ -108,4 +108,4 @@ def _requires(advice: str) -> Iterator[None]:
     except ImportError as error:
         if (error.name or "").startswith("rota"):
             raise
-        raise EngineUnavailable(advice, lasting=True) from error
+        raise EngineUnavailable(advice, permanent=True) from error

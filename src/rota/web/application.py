@@ -42,7 +42,7 @@ async def _dispatch(dashboard: Dashboard, view: View, request: Request) -> Respo
         await dashboard.binding.open()
         result = await view(context)
     except RotaError as error:
-        if isinstance(error, EngineUnavailable) and error.lasting:
+        if isinstance(error, EngineUnavailable) and error.permanent:
             # For example, the SQLite file was replaced. The next request reopens the store.
             await asyncio.to_thread(dashboard.binding.close)
         result = _unavailable_page(error, auto_refresh=request.method == "GET")

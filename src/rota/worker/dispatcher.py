@@ -19,8 +19,8 @@ class Dispatcher:
     """One queue's prefetch buffer and slots, which all executors share.
 
     A slot passes directly from a finished job to the next buffered one. That hand-over uses only atomic deque and dict
-    operations, because a lock taken for every job would make the threads convoy behind the GIL. Whoever removes a job
-    from `buffer` or `running` is responsible for completing it.
+    operations, because a lock taken for every job would make the threads convoy behind the GIL. The thread that pops
+    a job from `buffer` or `running` is responsible for completing it.
 
     Args:
         consumer: The queue.

@@ -87,8 +87,12 @@ class Fetcher(Service):
 
     def on_error(self, error: Exception) -> None:
         """Stop the worker if retrying cannot help."""
-        is_lasting = isinstance(error, EngineUnavailable) and error.lasting
-        if is_lasting or isinstance(error, StoreClosed | SchemaMismatch) or not isinstance(error, RotaError | OSError):
+        is_permanent = isinstance(error, EngineUnavailable) and error.permanent
+        if (
+            is_permanent
+            or isinstance(error, StoreClosed | SchemaMismatch)
+            or not isinstance(error, RotaError | OSError)
+        ):
             raise error
         super().on_error(error)
 

@@ -205,7 +205,7 @@ async def _open_store(binding: Binding) -> Store:
         try:
             store = await asyncio.wrap_future(call_in_daemon_thread("rota-connect", lambda: binding.store))
         except (EngineUnavailable, EngineBusy) as error:
-            if isinstance(error, EngineUnavailable) and error.lasting:
+            if isinstance(error, EngineUnavailable) and error.permanent:
                 raise
             failures += 1
             if policy.should_log(failures):

@@ -48,10 +48,10 @@ def test_failures_groups_dead_letters_by_cause(queue: Any, clock: ManualClock) -
 
     first, second = queue.failures()
 
-    assert (first.error, first.place, first.message) == ("SMTPTimeout", "deliver, shop/mails.py:41", "")
+    assert (first.error, first.location, first.message) == ("SMTPTimeout", "deliver, shop/mails.py:41", "")
     assert (first.count, first.capped, first.first_at, first.last_at, first.example) == (4, False, 1000, 1061, ids[4])
     assert (len(first.minutes), first.minutes[-3:], sum(first.minutes)) == (60, [0, 3, 1], 4)
-    assert (second.count, second.place, second.message) == (1, "deliver, shop/mails.py:50", "no answer")
+    assert (second.count, second.location, second.message) == (1, "deliver, shop/mails.py:50", "no answer")
     assert {queue.get_job(job_id).cause for job_id in (ids[0], ids[4])} == {first.cause}
     assert queue.failures(limit=1) == [first]
 
@@ -86,7 +86,7 @@ def test_plain_error_is_grouped_without_its_values(queue: Any, error: str, cause
     fail_jobs(queue, {"x": error})
 
     (result,) = queue.failures()
-    assert (result.cause, result.place) == (cause, None)
+    assert (result.cause, result.location) == (cause, None)
     assert queue.failures(DeadLetterFilter(cause=result.cause)) == [result]
 
 

@@ -23,7 +23,7 @@ PRAGUE = ZoneInfo("Europe/Prague")
 
 def fire_times_of(queue: Any) -> list[str]:
     """Claim all jobs and return their fire_times."""
-    return [job.headers["rota-slot"] for job in queue.claim_batch("worker", 10_000)]
+    return [job.headers["rota-fire-time"] for job in queue.claim_batch("worker", 10_000)]
 
 
 # Fire times
@@ -40,7 +40,7 @@ def test_schedule_enqueues_one_job_at_each_fire_time(store: Any, queue: Any, clo
     tick()
     tick()
     (job,) = queue.claim_batch("worker", 10)
-    assert (job.payload, job.headers) == ("digest", {"rota-slot": "1970-01-01T00:17:40Z"})
+    assert (job.payload, job.headers) == ("digest", {"rota-fire-time": "1970-01-01T00:17:40Z"})
     assert store.schedules.get("digest").next_at == 1120
 
 
@@ -60,7 +60,7 @@ def test_workers_that_race_enqueue_each_fire_time_once(
         worker.store.close()
 
     jobs = queue.claim_batch("worker", 1000)
-    assert len({(job.payload, job.headers["rota-slot"]) for job in jobs}) == len(jobs) == 5 * 30
+    assert len({(job.payload, job.headers["rota-fire-time"]) for job in jobs}) == len(jobs) == 5 * 30
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_retried_job_keeps_its_fire_time(store: Any, queue: Any, clock: ManualCl
     clock.set(1065)
     tick()
     queue.claim_one().retry(delay=0)
-    assert queue.claim_one().headers == {"lang": "cs", "rota-slot": "1970-01-01T00:17:40Z"}
+    assert queue.claim_one().headers == {"lang": "cs", "rota-fire-time": "1970-01-01T00:17:40Z"}
 
 
 def test_manual_clock_drives_schedules_across_years(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
@@ -328,7 +328,9 @@ def test_runs_due_before_a_pause_fire_after_resume(
     clock.set(1480)
     tick()
     jobs = queue.claim_batch("worker", 10)
-    assert [job.headers["rota-slot"] for job in jobs] == [f"1970-01-01T00:{fire_time}Z" for fire_time in fire_times]
+    assert [job.headers["rota-fire-time"] for job in jobs] == [
+        f"1970-01-01T00:{fire_time}Z" for fire_time in fire_times
+    ]
     assert {job.payload for job in jobs} == {"digest"}
     assert schedules.get("digest").next_at == 1540
 
@@ -385,7 +387,7 @@ def test_jitter_delays_the_job_but_not_its_fire_time(store: Any, queue: Any, clo
     assert len(records) == 50
     assert len(delays) > 10
     assert 0 <= min(delays) <= max(delays) <= 30
-    assert records[0].headers == {"rota-slot": "1970-01-01T00:17:40Z"}
+    assert records[0].headers == {"rota-fire-time": "1970-01-01T00:17:40Z"}
 
 
 def test_deleted_schedule_enqueues_nothing_more(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:

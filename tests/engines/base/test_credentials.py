@@ -61,12 +61,12 @@ def test_ways_to_pass_a_password(account: Account) -> None:
     rota.open(account.url, password="p@ss:#1").close()
 
 
-def test_wrong_password_at_startup_is_a_lasting_error(account: Account) -> None:
+def test_wrong_password_at_startup_is_a_permanent_error(account: Account) -> None:
     account.set_password("right")
     with pytest.raises(rota.EngineUnavailable, match="password") as caught:
         rota.open(account.url, password="wrong")
 
-    assert caught.value.lasting
+    assert caught.value.permanent
 
 
 def test_password_function_is_called_for_each_connection(account: Account, caplog: pytest.LogCaptureFixture) -> None:
@@ -76,7 +76,7 @@ def test_password_function_is_called_for_each_connection(account: Account, caplo
         account.set_password("token-2")
         with pytest.raises(rota.EngineUnavailable) as caught:
             store.queue("mail").enqueue("job")
-        assert not caught.value.lasting
+        assert not caught.value.permanent
 
         token = "token-2"
         listener = store.listen("news", timeout=WAIT_TIMEOUT)

@@ -65,7 +65,7 @@ def test_first_call_after_an_outage_succeeds(url: str, network: Proxy, caplog: p
         for _ in range(3):
             with pytest.raises(rota.EngineUnavailable, match=r"refused.*nothing was changed") as caught:
                 queue.enqueue("during")
-            assert not caught.value.lasting
+            assert not caught.value.permanent
         with proxy(url, network.port):
             queue.enqueue("after")
             assert payloads(queue) == ["after"]

@@ -76,7 +76,7 @@ def test_the_documented_user_is_denied_nothing(valkey_server: Server, grant: Gra
 def test_opening_names_the_missing_commands(grant: Grant) -> None:
     with pytest.raises(rota.EngineUnavailable, match=r"\+hdel \+zadd") as caught:
         rota.open(grant("~* &* +@all -zadd -hdel"))
-    assert caught.value.lasting
+    assert caught.value.permanent
 
 
 @pytest.mark.parametrize("functions", [True, False], ids=["functions", "scripts"])

@@ -61,7 +61,7 @@ def test_missing_channel_permission_is_logged_once(server: Server, caplog: pytes
             with pytest.raises(rota.EngineUnavailable, match="NOPERM") as caught:
                 store.listen("news")
 
-    assert caught.value.lasting
+    assert caught.value.permanent
     assert caplog.text.count("&rota:events") == 1
 
 

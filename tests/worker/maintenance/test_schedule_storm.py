@@ -56,7 +56,7 @@ def test_each_fire_time_yields_exactly_one_job(url: str, days: int) -> None:
                 process.kill()
             for process in workers:
                 process.join(WAIT_TIMEOUT)
-        collected = [job.headers["rota-slot"] for job in store.queue("default").jobs(limit=100_000)]
+        collected = [job.headers["rota-fire-time"] for job in store.queue("default").jobs(limit=100_000)]
 
     slots = [START + timedelta(minutes=MINUTES * number) for number in range(1, days * 24 * 60 // MINUTES + 1)]
     assert sorted(collected) == [f"{slot:%Y-%m-%dT%H:%M:%SZ}" for slot in slots]

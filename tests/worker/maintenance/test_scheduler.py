@@ -25,7 +25,7 @@ def make_worker(store: rota.Store, done: list[str], name: str = "digest", *, dec
 
     @worker.task
     def digest() -> None:
-        done.append(rota.current_job().headers["rota-slot"])
+        done.append(rota.current_job().headers["rota-fire-time"])
 
     if declares:
         worker.schedule(EVERY, digest.item(), name=name, missed="all")

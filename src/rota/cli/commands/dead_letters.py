@@ -69,8 +69,8 @@ def _format_failure(failure: _Failure, now: float) -> str:
         lines.append(style(group.message[:_MAX_MESSAGE_LENGTH]))
     if failure.worker_lost:
         lines.append(f"Job {group.example}: {WORKER_LOST}")
-    if group.place:
-        lines.append(style(f"in {group.place}", dim=True))
+    if group.location:
+        lines.append(style(f"in {group.location}", dim=True))
     first, last = format_relative(group.first_at, now), format_relative(group.last_at, now)
     lines.append(style(f"first seen {first}, last seen {last} (job {group.example})", dim=True))
     return "\n  ".join(lines)

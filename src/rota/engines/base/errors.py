@@ -39,7 +39,7 @@ class ErrorTranslator(ABC):
             ) from error
         if not isinstance(password, str):
             raise EngineUnavailable(
-                f"{self.url}: the password function must return a str, got {type(password).__name__}", lasting=True
+                f"{self.url}: the password function must return a str, got {type(password).__name__}", permanent=True
             )
         if password:
             self._tokens.append(password)
@@ -57,8 +57,8 @@ class ErrorTranslator(ABC):
 
     def unavailable(self, error: BaseException) -> EngineUnavailable:
         """Report a statement that certainly had no effect."""
-        lasting = not self.has_logged_in and self.is_login_failure(error)
-        return EngineUnavailable(f"{self.describe(error)}: nothing was changed", lasting=lasting)
+        permanent = not self.has_logged_in and self.is_login_failure(error)
+        return EngineUnavailable(f"{self.describe(error)}: nothing was changed", permanent=permanent)
 
     def unknown(self, error: BaseException) -> OutcomeUnknown:
         """Report a write that may have taken effect."""

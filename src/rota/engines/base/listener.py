@@ -29,7 +29,7 @@ class Subscriber(Protocol):
     """A connection that passes the notifications it receives to a callback."""
 
     def subscribe(self, timeout: float) -> None:
-        """Subscribe. Raises a lasting `EngineUnavailable` if the server will not deliver notifications."""
+        """Subscribe. Raises a permanent `EngineUnavailable` if the server will not deliver notifications."""
 
     def receive(self, timeout: float) -> object:
         """Wait for a notification."""
@@ -86,7 +86,7 @@ class Listener:
             if self._thread.is_stopping:
                 raise self._errors.closed()
             if (failure := self._failure) is not None:
-                raise EngineUnavailable(str(failure), lasting=failure.lasting)
+                raise EngineUnavailable(str(failure), permanent=failure.permanent)
             time.sleep(0.005)
 
     def stop(self) -> None:
@@ -120,10 +120,10 @@ class Listener:
 
     def _record_failure(self, error: Exception) -> None:
         failure = error if isinstance(error, EngineUnavailable) else self._errors.unavailable(error)
-        if failure.lasting and not self._has_warned:
+        if failure.permanent and not self._has_warned:
             self._has_warned = True
             logger.warning("Falling back to polling: %s", failure)
-        self.state = "refused" if failure.lasting else "disconnected"
+        self.state = "refused" if failure.permanent else "disconnected"
         self._failure = failure
 
     def _listen(self) -> None:

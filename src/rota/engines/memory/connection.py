@@ -81,7 +81,7 @@ class Connection:
             except EngineBusy as error:
                 deadline = deadline or monotonic() + BUSY_TIMEOUT
                 # The transaction may belong to another task on this event loop, so leave the wait to `call_async`.
-                if not error.pinned or _is_on_event_loop() or monotonic() >= deadline:
+                if not error.job_locked or _is_on_event_loop() or monotonic() >= deadline:
                     raise
             time.sleep(RETRY_INTERVAL)
 

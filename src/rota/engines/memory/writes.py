@@ -98,7 +98,7 @@ def check_unlocked(store: StoreState, resource: Resource) -> None:
         kind, queue, name = resource
         subject = f"{kind} {name!r} of queue {queue!r}" if queue else f"{kind} {name!r}"
         raise EngineBusy(
-            f"an open transaction has locked {subject}, so nothing was changed: try again later", pinned=True
+            f"an open transaction has locked {subject}, so nothing was changed: try again later", job_locked=True
         )
 
 

@@ -80,7 +80,7 @@ def check_server(connection: Connection, config: Config) -> None:
     """Raise `EngineUnavailable` if Rota cannot use this server."""
     (row,) = connection.run(SERVER, timeout=config.pool.socket_timeout)
     if problem := find_problem(*row):
-        raise EngineUnavailable(f"{config.url}: {problem}", lasting=True)
+        raise EngineUnavailable(f"{config.url}: {problem}", permanent=True)
 
 
 def find_problem(version: str, encoding: str) -> str | None:

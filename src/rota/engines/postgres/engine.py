@@ -89,7 +89,7 @@ class PostgresEngine(ServerEngine):
             raise EngineUnavailable(
                 f"{self._errors.describe(error)}: this role may not change the schema; have its owner run "
                 "`rota migrate`, or the SQL that `rota migrate --sql` prints",
-                lasting=True,
+                permanent=True,
             ) from None
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:

@@ -77,7 +77,7 @@ class PostgresErrors(ErrorTranslator):
             return EngineBusy(
                 f"{text}: another transaction has locked these rows, so nothing was changed; "
                 "rota doctor lists long-running transactions",
-                pinned=True,
+                job_locked=True,
             )
         if code == QUERY_CANCELED:
             return EngineBusy(f"{text}: nothing was changed")
@@ -89,7 +89,7 @@ class PostgresErrors(ErrorTranslator):
             )
         if code == INSUFFICIENT_PRIVILEGE:
             return EngineUnavailable(
-                f"{text}: the role lacks a privilege (see the PostgreSQL guide), so nothing was changed", lasting=True
+                f"{text}: the role lacks a privilege (see the PostgreSQL guide), so nothing was changed", permanent=True
             )
         return self.unavailable(error)
 

@@ -113,7 +113,7 @@ def read_version(connection: psycopg.Connection[Any], schema: str) -> Version:
         raise EngineUnavailable(
             f"row-level security hides all rows of {', '.join(name for (name,) in hidden)} from role "
             f"{connection.info.user}: run ALTER TABLE … DISABLE ROW LEVEL SECURITY, or grant access with CREATE POLICY",
-            lasting=True,
+            permanent=True,
         )
     return Version(*connection.execute(_VERSION.format(sql.Identifier(schema)), (schema,)).fetchone() or ())
 

@@ -46,7 +46,7 @@ MAX_IDENTIFIER_LENGTH = 63
 # another thread were running at that moment, so the first wake-ups of the main thread are sent without one.
 INLINE_WAKEUPS = 10
 
-# Listeners share this advisory lock, so a sender that can take it knows that nobody listens.
+# Listeners share this advisory lock, so a sender that can take it knows that there are none.
 LISTENER_LOCK = int.from_bytes(b"rotb", "big")
 # Notifications are not stored, so there is no need to wait for the disk or a standby.
 ASYNC_COMMIT = "set_config('synchronous_commit', 'off', true)"
@@ -146,7 +146,7 @@ class PostgresSubscriber:
                 raise EngineUnavailable(
                     "notifications do not arrive, probably because of a pooler in transaction mode: "
                     "set listen_url= to the server's direct address, or open the store with notify=False",
-                    lasting=True,
+                    permanent=True,
                 )
         self._connection.run(REGISTER_LISTENER, (self._sender.lock_key,), timeout=timeout)
 

@@ -69,7 +69,7 @@ class Connector:
             if waited > limits.busy_timeout:
                 raise self._errors.pool_exhausted(limits.busy_timeout)
         elif self._failure is not None and self._failed_at >= requested_at:
-            raise EngineUnavailable(str(self._failure), lasting=self._failure.lasting) from self._failure.__cause__
+            raise EngineUnavailable(str(self._failure), permanent=self._failure.permanent) from self._failure.__cause__
         elif waited > limits.connect_timeout + limits.socket_timeout:
             # libpq's timeout covers neither DNS nor the password function.
             raise self._errors.unavailable(TimeoutError("timed out while connecting"))

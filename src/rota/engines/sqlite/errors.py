@@ -50,12 +50,12 @@ def translate(error: sqlite3.Error, path: str, *, committing: bool = False) -> R
     if committing:
         return OutcomeUnknown(f"{summary}: the commit may or may not have succeeded: use a unique_key to retry safely")
     if code == sqlite3.SQLITE_NOTADB:
-        return EngineUnavailable(f"{summary}: use the path of a SQLite database or of a new file", lasting=True)
+        return EngineUnavailable(f"{summary}: use the path of a SQLite database or of a new file", permanent=True)
     # SQLite reports a temporary lack of file descriptors with the same code.
     if code == sqlite3.SQLITE_CANTOPEN and os.path.exists(path) and not os.access(path, os.R_OK | os.W_OK):
         return EngineUnavailable(
-            f"{summary}: this user needs read and write permission (Rota creates files with mode 0600)", lasting=True
+            f"{summary}: this user needs read and write permission (Rota creates files with mode 0600)", permanent=True
         )
     if code == sqlite3.SQLITE_READONLY:
         return EngineUnavailable(f"{summary}: this user needs write permission for the file and its directory")
-    return EngineUnavailable(f"{summary}: nothing was changed", lasting=code in PERMANENT_CODES)
+    return EngineUnavailable(f"{summary}: nothing was changed", permanent=code in PERMANENT_CODES)

@@ -41,7 +41,7 @@ class DatabaseFile:
         if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
             required = ".".join(map(str, MIN_SQLITE_VERSION))
             raise EngineUnavailable(
-                f"SQLite {sqlite3.sqlite_version} is too old: Rota needs {required} or newer", lasting=True
+                f"SQLite {sqlite3.sqlite_version} is too old: Rota needs {required} or newer", permanent=True
             )
         self.path = os.path.realpath(path)
         self.durability = durability
@@ -57,7 +57,7 @@ class DatabaseFile:
     def _ensure_exists(self) -> None:
         path, directory = self.path, os.path.dirname(self.path)
         if os.path.isdir(path):
-            raise EngineUnavailable(f"{path} is a directory: use the path of a file", lasting=True)
+            raise EngineUnavailable(f"{path} is a directory: use the path of a file", permanent=True)
         if os.path.exists(path):
             return
         if not self._create:
@@ -65,7 +65,7 @@ class DatabaseFile:
             raise EngineUnavailable(message) from FileNotFoundError(path)
         if not os.path.isdir(directory):
             raise EngineUnavailable(
-                f"the directory {directory} does not exist: create it, or use a path other than {path}", lasting=True
+                f"the directory {directory} does not exist: create it, or use a path other than {path}", permanent=True
             )
         try:
             # SQLite would make the file world-readable.
@@ -74,12 +74,12 @@ class DatabaseFile:
             pass  # Another process created it first.
         except OSError as error:
             message = f"{path} cannot be created: {error.strerror}"
-            raise EngineUnavailable(message, lasting=error.errno not in TRANSIENT_ERRNOS) from error
+            raise EngineUnavailable(message, permanent=error.errno not in TRANSIENT_ERRNOS) from error
 
     def connect(self, *, read_only: bool) -> sqlite3.Connection:
         """Open a connection in WAL mode, with an up-to-date schema. Never waits for other writers."""
         if self.id in _unusable_files:
-            raise EngineUnavailable(f"this process cannot use {self.path}: {_unusable_files[self.id]}", lasting=True)
+            raise EngineUnavailable(f"this process cannot use {self.path}: {_unusable_files[self.id]}", permanent=True)
         connection = _creation_mutex.get().run(self.busy_timeout, self._open, "rw")
         try:
             self._configure(connection, read_only)
@@ -119,7 +119,9 @@ class DatabaseFile:
             return
         try:
             if connection.execute("PRAGMA journal_mode = WAL").fetchone()[0] != "wal":
-                raise EngineUnavailable(f"{self.path} does not support WAL mode: use a local file system", lasting=True)
+                raise EngineUnavailable(
+                    f"{self.path} does not support WAL mode: use a local file system", permanent=True
+                )
             migrations.migrate(connection, self.path)
         except sqlite3.Error as error:
             if is_new and is_busy(error):
@@ -145,7 +147,7 @@ class DatabaseFile:
         raise EngineUnavailable(
             f"{self.path} or its WAL was deleted or replaced while the store was open, so nothing was changed: "
             "restart the process, or close and reopen the store",
-            lasting=True,
+            permanent=True,
         )
 
     def disconnect(self, connection: sqlite3.Connection) -> None:

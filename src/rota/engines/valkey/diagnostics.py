@@ -80,13 +80,13 @@ def check_server(send: Callable[..., Any], config: Config) -> None:
     if info.get("role") == "slave" and config.endpoint.topology in ("tcp", "unix"):
         raise EngineUnavailable(f"{config.url}: the server is a read-only replica: connect to its primary")
     if problem := find_problem(info):
-        raise EngineUnavailable(f"{config.url}: {problem}", lasting=True)
+        raise EngineUnavailable(f"{config.url}: {problem}", permanent=True)
     policy = run_steps(_read_fsync_policy(info), execute)
     if config.durability == "full" and policy != "always":
         raise EngineUnavailable(
             f"{config.url}: durability=full needs an fsync after every write, but the server has {policy}: run "
             "CONFIG SET appendonly yes, CONFIG SET appendfsync always, CONFIG REWRITE, and allow INFO and CONFIG GET",
-            lasting=True,
+            permanent=True,
         )
     if policy == SNAPSHOTS_ONLY and config.durability is None and config.url not in _warned_urls:
         _warned_urls.add(config.url)
@@ -129,6 +129,6 @@ def _if_allowed(command: Statement, *arguments: str) -> Steps[Any]:
     try:
         return (yield command, arguments)
     except EngineUnavailable as error:
-        if error.lasting or isinstance(error.__cause__, redis.ResponseError):
+        if error.permanent or isinstance(error.__cause__, redis.ResponseError):
             return None
         raise

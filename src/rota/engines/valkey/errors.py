@@ -85,7 +85,7 @@ class ValkeyErrors(ErrorTranslator):
             )
         if code == LOCKED:
             reason = str(error).removeprefix(f"{LOCKED} ").partition(" script: ")[0]
-            return EngineBusy(f"{self.url}: {reason}, so nothing was changed", pinned=True)
+            return EngineBusy(f"{self.url}: {reason}, so nothing was changed", job_locked=True)
         if code == FORMAT:
             return SchemaMismatch(f"{text}; use the version of Rota that wrote this store")
         if code in TRANSIENT:
@@ -96,4 +96,4 @@ class ValkeyErrors(ErrorTranslator):
             advice = "Rota needs Valkey 7.2 or Redis 7.0, and functions=false if the server only allows scripts"
         else:
             return self.unavailable(error)
-        return EngineUnavailable(f"{text}: nothing was changed; {advice}", lasting=True)
+        return EngineUnavailable(f"{text}: nothing was changed; {advice}", permanent=True)

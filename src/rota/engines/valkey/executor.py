@@ -74,7 +74,7 @@ class ValkeyExecutor(PoolExecutor):
                     raise self._errors.unknown(error) from self._errors.cause(error)
                 if error_code(error) == "MOVED" and not self._config.is_cluster:
                     raise EngineUnavailable(
-                        f"{self._config.url} is a cluster node: use redis+cluster://", lasting=True
+                        f"{self._config.url} is a cluster node: use redis+cluster://", permanent=True
                     ) from error
                 if attempt >= _max_attempts(error):
                     raise self._errors.refused(error) from self._errors.cause(error)

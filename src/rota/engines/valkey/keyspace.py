@@ -76,7 +76,7 @@ class Keyspace:
             rules = " ".join(f"+{command.decode().lower()}" for command in denied)
             raise EngineUnavailable(
                 f"{url}: the user lacks permissions that Rota needs: add ~{self.namespace}* {rules} to its ACL",
-                lasting=True,
+                permanent=True,
             )
         if (yield Statement("EXISTS"), [self.store_prefix + name for name in FORMAT_1_KEYS]):
             raise SchemaMismatch(

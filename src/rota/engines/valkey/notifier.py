@@ -49,7 +49,7 @@ class ValkeySubscriber:
             raise EngineUnavailable(
                 f"the user may not subscribe to the channel {self._channel} (NOPERM): "
                 f"add &{self._channel} +subscribe +publish to its ACL",
-                lasting=True,
+                permanent=True,
             ) from error
 
     def receive(self, timeout: float) -> bytes | None:

@@ -17,7 +17,7 @@ from typing import Any
 from rota.worker.errors import RemoteError
 from rota.worker.executors.messages import Log, LoggerConfig
 
-# A child's copy of these would lose records: nobody reads its queue or buffer, and file rotation races.
+# A child's copy of these would lose records: its queue or buffer is never read, and file rotation races.
 _SINGLE_PROCESS_HANDLERS = (
     logging.handlers.QueueHandler,
     logging.handlers.BufferingHandler,

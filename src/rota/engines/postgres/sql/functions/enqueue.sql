@@ -1,4 +1,4 @@
--- Enqueueing. Apart from unique keys, it only inserts rows, so an open transaction blocks nobody.
+-- Enqueueing. Apart from unique keys, it only inserts rows, so an open transaction blocks no other session.
 
 -- Inserts jobs without checking their unique keys, and returns their IDs.
 CREATE OR REPLACE FUNCTION _insert_jobs(p_now bigint, p_options queues, p_jobs new_job[], p_batch bigint)

@@ -312,7 +312,7 @@ BEGIN
     IF NOT _execute_plans(v_options, v_plans) THEN
         RETURN 'done';
     END IF;
-    -- New groups make room for themselves, so that the table stays bounded even if nobody sweeps.
+    -- New groups make room for themselves, so that the table stays bounded even without a sweeper.
     IF EXISTS (SELECT FROM unnest(v_plans) WHERE state_row IS NULL) THEN
         PERFORM _delete_idle_groups(v_now, p_queue);
     END IF;

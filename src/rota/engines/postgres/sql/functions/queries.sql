@@ -52,7 +52,7 @@ CREATE OR REPLACE FUNCTION _matches(j all_jobs, f job_filter, p_now bigint) RETU
 $$;
 
 -- A superset of the matching jobs, from an index that is not in ID order. NULL if no such index applies, or if it has
--- so many of them that a scan by ID will soon find some.
+-- enough matches for a scan by ID to be cheaper.
 CREATE OR REPLACE FUNCTION _candidate_ids(p_now bigint, p_queue text, f job_filter) RETURNS bigint[]
 LANGUAGE plpgsql STABLE AS $$
 DECLARE

@@ -84,7 +84,7 @@ RETURNS TABLE (row_id tid, kind text, low numeric, high numeric, new_entries big
 $$;
 
 -- The disjoint ranges of the given kinds, in ascending order within each kind. If too many await compaction, which
--- happens when nobody claims from the queue, each kind gets one unbounded range instead.
+-- happens when the queue has no consumers, each kind gets one unbounded range instead.
 CREATE OR REPLACE FUNCTION _ranges(p_queue text, VARIADIC p_kinds text[]) RETURNS SETOF key_range
 LANGUAGE plpgsql STABLE ROWS 4 AS $$
 DECLARE

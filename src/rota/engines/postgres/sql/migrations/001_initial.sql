@@ -19,7 +19,7 @@ CREATE TABLE meta (
 
 INSERT INTO meta (server_started, table_file) VALUES (pg_postmaster_start_time(), pg_relation_filenode('meta'));
 
--- Job IDs, batch IDs and lease tokens share one sequence, so that they order events while the clock stands still.
+-- Job IDs, batch IDs and lease tokens share one sequence, so that they order events with equal timestamps.
 CREATE SEQUENCE id_sequence;
 
 -- Numbers internal rows. A frequently rewritten row has a version in its primary key, so that a backward index scan
