@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from rota.core.clock import ControllableClock, microseconds_of, wall_clock
+from rota.core.clock import ControllableClock, clock_reader, wall_clock
 from rota.testing import ManualClock
 
 
@@ -89,16 +89,16 @@ def test_manual_clock_is_thread_safe() -> None:
 
 
 def test_any_clock_can_be_read_in_microseconds() -> None:
-    assert abs(microseconds_of(None)() - time.time() * 10**6) < 5 * 10**6
+    assert abs(clock_reader(None)() - time.time() * 10**6) < 5 * 10**6
     assert abs(wall_clock() - time.time() * 10**6) < 5 * 10**6
     clock = ManualClock(7)
     assert isinstance(clock, ControllableClock)
-    assert microseconds_of(clock)() == 7_000_000
+    assert clock_reader(clock)() == 7_000_000
 
     class Plain:
         def now(self) -> float:
             return 1.0000005
 
-    assert microseconds_of(Plain())() in (1_000_000, 1_000_001)
+    assert clock_reader(Plain())() in (1_000_000, 1_000_001)
     with pytest.raises(TypeError, match="now"):
-        microseconds_of(5)  # type: ignore[arg-type]
+        clock_reader(5)  # type: ignore[arg-type]

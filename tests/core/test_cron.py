@@ -145,7 +145,9 @@ def test_interval_counts_from_creation() -> None:
 
 
 def test_fire_time_is_formatted_in_utc() -> None:
-    assert cron.text_of(instant(datetime(2026, 10, 25, 0, 30, tzinfo=UTC), "fire_time")) == "2026-10-25T00:30:00Z"
+    assert (
+        cron.format_fire_time(instant(datetime(2026, 10, 25, 0, 30, tzinfo=UTC), "fire_time")) == "2026-10-25T00:30:00Z"
+    )
 
 
 TEN_MINUTES = cron.every(600, since=0)

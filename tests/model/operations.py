@@ -45,11 +45,11 @@ class Operations(QueueState):
             enqueued_at=now,
             expires_at=None if new.expires is None else now + new.expires,
             unique_key=new.unique_key,
-            key_until=None if new.unique_for is None else now + new.unique_for,
+            unique_until=None if new.unique_for is None else now + new.unique_for,
             **new.options._asdict(),
         )
         if job.unique_key is not None:
-            self.keys[job.unique_key] = job.id, job.key_until
+            self.keys[job.unique_key] = job.id, job.unique_until
         self.insert(job)
         return EnqueueResult(job.id)
 
@@ -129,7 +129,7 @@ class Operations(QueueState):
 
     def lease(self, job: Job, worker_id: str, visibility: int | None) -> Claim:
         now = self.clock()
-        if job.unique_key is not None and job.key_until is None:
+        if job.unique_key is not None and job.unique_until is None:
             self.free_key(job)
             job.unique_key = None
         job.token = self.next_id()
@@ -248,7 +248,7 @@ class Operations(QueueState):
         if position == "tail":
             job.id = self.next_id()
         if job.unique_key is not None and self.holder(job.unique_key) in (None, old_id):
-            self.keys[job.unique_key] = job.id, job.key_until
+            self.keys[job.unique_key] = job.id, job.unique_until
         else:
             job.unique_key = None  # another job took it meanwhile
         job.state, job.attempts, job.run_at = "pending", 0, self.clock()

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, NamedTuple, NoReturn, Protocol
 
 from rota.core import units, validation
-from rota.core.clock import Clock, ControllableClock, microseconds_of
+from rota.core.clock import Clock, ControllableClock, clock_reader
 from rota.core.codecs import JSON, Codec
 from rota.core.notifier import Address
 from rota.engines import open_engine
@@ -89,7 +89,7 @@ class Session:
         self._url = StoreUrl(url or _default_url())
         self._engine_options = engine_options
 
-        self.engine = open_engine(*self.address, None if clock is None else microseconds_of(clock))
+        self.engine = open_engine(*self.address, None if clock is None else clock_reader(clock))
         try:
             check_complete(self.engine)
         except BaseException:

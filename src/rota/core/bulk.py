@@ -7,7 +7,7 @@ from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
 
 
 @contextmanager
-def next_step(operation: str, *, has_changes: bool) -> Iterator[None]:
+def bulk_step(operation: str, *, has_changes: bool) -> Iterator[None]:
     """Wrap one call of a multi-step operation, so that its failure does not deny what earlier steps have changed."""
     try:
         yield

@@ -46,7 +46,7 @@ def wall_clock() -> int:
     return time.time_ns() // 1_000
 
 
-def microseconds_of(clock: Clock | None) -> Callable[[], int]:
+def clock_reader(clock: Clock | None) -> Callable[[], int]:
     """Validate a `clock=` argument and return a function that reads it in microseconds."""
     if clock is None:
         return wall_clock

@@ -72,7 +72,7 @@ def cron(expression: str, zone_name: str) -> Trigger:
     return lambda after: _to_microseconds(find(parsed, zone, _EPOCH + after * _MICROSECOND))
 
 
-def text_of(fire_time: int) -> str:
+def format_fire_time(fire_time: int) -> str:
     """Format a fire time as ISO 8601 in UTC."""
     return (_EPOCH + fire_time * _MICROSECOND).isoformat().replace("+00:00", "Z")
 

@@ -31,7 +31,7 @@ class DumpedJob(NamedTuple):
 
     queue: str
     row: JobRow
-    key_until: int | None
+    unique_until: int | None
     """The end of the job's `unique_for` period."""
     parked_until: int | None
     """In a transport, when the delay of the job's last nack ends."""

@@ -68,7 +68,7 @@ def watch(resource: ForkAware) -> None:
     _watched.add(resource)
 
 
-def forget(resource: ForkAware) -> None:
+def unwatch(resource: ForkAware) -> None:
     """Stop calling an object's fork hooks."""
     _watched.discard(resource)
 
@@ -78,7 +78,7 @@ def in_child(hook: Callable[[], None]) -> None:
     _child_hooks.append(hook)
 
 
-def left(deadline: float) -> float:
+def lock_timeout(deadline: float) -> float:
     """Return how many seconds `before_fork` may wait for its next lock."""
     return max(deadline - time.monotonic(), MIN_LOCK_TIMEOUT)
 

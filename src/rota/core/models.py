@@ -207,7 +207,7 @@ class JobFilter(NamedTuple):
     error: str | None = None
     """A substring of the last error or the cause."""
     ids: Sequence[int] | None = None
-    """From 1 to `rules.CLEANUP_LIMIT` distinct, ascending IDs, which are looked up directly. Not for `failures`."""
+    """From 1 to `rules.CHUNK_SIZE` distinct, ascending IDs, which are looked up directly. Not for `failures`."""
     batch: int | None = None
     """Only for `list_jobs`."""
     waiting: Waiting | None = None

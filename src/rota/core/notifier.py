@@ -121,7 +121,7 @@ class Notifier:
         """Wake every waiter in this process, for example after a reconnect."""
         self.wake_local(*self._waiters)
 
-    def forked(self) -> None:
+    def drop_waiters(self) -> None:
         """Drop the waiters in a forked child, where their threads do not exist."""
         self._waiters.clear()
 

@@ -10,7 +10,7 @@ from rota.core.units import MICROSECONDS, Duration
 
 _PERIODS = {"s": MICROSECONDS, "m": units.MINUTE, "h": units.HOUR, "d": units.DAY}
 _PATTERN = re.compile(r"(\d{1,10})/(\d{0,9}\.?\d{0,6})([smhd])(?: burst (\d{1,10}))?", re.ASCII)
-_MIN_GAP = 100
+_MIN_INTERVAL = 100
 _HINT = "write it like '60/m', with s, m, h or d, or as rota.Rate(60, per=60, burst=5)"
 
 
@@ -26,18 +26,18 @@ class Rate:
         ValueError: If an argument is not positive, or the rate exceeds 10,000 jobs per second.
     """
 
-    __slots__ = ("burst", "count", "gap", "per")
+    __slots__ = ("burst", "count", "interval", "per")
 
     def __init__(self, count: int, per: Duration = 1, burst: int = 1) -> None:
         self.count = units.integer(count, "count", 1, units.MAX_INT32)
         self.burst = units.integer(burst, "burst", 1, units.MAX_INT32)
         period = units.positive(per, "per")
         self.per = units.seconds(period)
-        self.gap = -(-period // count)
+        self.interval = -(-period // count)
         """The interval between starts in microseconds, rounded up."""
-        if period < _MIN_GAP * count:
+        if period < _MIN_INTERVAL * count:
             raise ValueError(f"a rate must be at most 10,000 jobs per second, got {count} in {self.per:g} s")
-        if self.gap * self.burst > units.LIMIT:
+        if self.interval * self.burst > units.MAX_TIME:
             raise ValueError(f"burst is too large for such a slow rate, got {burst}")
 
     def __str__(self) -> str:

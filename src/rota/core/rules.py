@@ -27,7 +27,7 @@ from rota.core.models import (
 )
 from rota.core.rates import Rate
 from rota.core.tracebacks import clean_error, error_cause
-from rota.core.units import DAY, HOUR, LIMIT, MICROSECONDS
+from rota.core.units import DAY, HOUR, MAX_TIME, MICROSECONDS
 from rota.core.units import MINUTE as MINUTE
 
 FAILED: Reason = "failed"
@@ -55,13 +55,13 @@ MAX_AUDIT_ENTRIES = 10_000
 MAX_LATENESS = 100_000  # How late a rate-limited claim can be without delaying the next.
 
 # Bounds that keep an operation's cost independent of the backlog.
-CLEANUP_LIMIT = 1_000  # Jobs per transaction in bulk operations.
+CHUNK_SIZE = 1_000  # Jobs per transaction in bulk operations.
 COUNT_LIMIT = 10_000  # Jobs counted per state or error group.
 GROUP_COUNT_LIMIT = 1_000  # Jobs counted per group.
 CAUSE_LIMIT = 1_000  # Error groups examined.
 SEARCH_LIMIT = 20_000  # Jobs examined per page when no index covers the filter.
-SHOWN_MINUTES = 60  # Length of an error group's history.
-MINUTE_COUNT_LIMIT = COUNT_LIMIT // SHOWN_MINUTES
+HISTORY_MINUTES = 60  # Length of an error group's history.
+MINUTE_COUNT_LIMIT = COUNT_LIMIT // HISTORY_MINUTES
 
 BATCH_RETENTION = 7 * DAY
 BATCH_CHECK_INTERVAL = MICROSECONDS // 2  # For engines where concurrent settlements can leave a batch undecided.
@@ -128,7 +128,7 @@ def redrive_times(start: int, rate: Rate | None, offset: int, count: int) -> lis
     if rate is None:
         return []
     period = round(rate.per * MICROSECONDS)
-    return [min(start + index * period // rate.count, LIMIT) for index in range(offset, offset + count)]
+    return [min(start + index * period // rate.count, MAX_TIME) for index in range(offset, offset + count)]
 
 
 def requested_pause(settlement: Settlement, now: int) -> tuple[str | None, int] | None:
@@ -242,7 +242,7 @@ def unknown_limit(queue: str, names: Iterable[str]) -> ValueError:
 
 
 # Limits. Rates use the generic cell rate algorithm (GCRA, ITU-T I.371), a token bucket stored as a single instant:
-# the time at which the bucket is full again. Each claim advances it by `rate.gap`.
+# the time at which the bucket is full again. Each claim advances it by `rate.interval`.
 
 
 def full_at(stored: int, rate: Rate, now: int) -> int:
@@ -251,17 +251,17 @@ def full_at(stored: int, rate: Rate, now: int) -> int:
     The upper bound discards debt left by a slower rate or a clock that went back. The lower bound lets a slightly late
     claim keep its place in the cadence.
     """
-    return max(min(stored, now + rate.burst * rate.gap), now - min(rate.gap // 2, MAX_LATENESS))
+    return max(min(stored, now + rate.burst * rate.interval), now - min(rate.interval // 2, MAX_LATENESS))
 
 
 def available_starts(stored: int, rate: Rate, now: int) -> int:
     """Return how many claims a rate allows now."""
-    return (now + rate.burst * rate.gap - full_at(stored, rate, now)) // rate.gap
+    return (now + rate.burst * rate.interval - full_at(stored, rate, now)) // rate.interval
 
 
 def next_start(stored: int, rate: Rate, now: int) -> int:
     """Return when a rate allows the next claim, which may be in the past."""
-    return min(stored, now + rate.burst * rate.gap) - (rate.burst - 1) * rate.gap
+    return min(stored, now + rate.burst * rate.interval) - (rate.burst - 1) * rate.interval
 
 
 def next_allowed_start(limits: Iterable[tuple[int, Rate | None]], now: int, since: int) -> int | None:
@@ -276,7 +276,7 @@ def available_capacity(limits: Iterable[LimitRow], now: int, n: int) -> int:
         if limit.max_running is not None:
             n = min(n, limit.max_running - limit.running)
         if limit.rate is not None and limit.next_start_at is not None:
-            n = min(n, (now - limit.next_start_at) // rates.parse(limit.rate).gap + 1)
+            n = min(n, (now - limit.next_start_at) // rates.parse(limit.rate).interval + 1)
     return max(n, 0)
 
 
@@ -354,12 +354,12 @@ def first_minute(now: int, minutes: int) -> int:
 
 
 def count_minutes(times: Iterable[int], now: int, *, capped: bool) -> list[int]:
-    """Count events per minute over the last `SHOWN_MINUTES`. With `capped`, stop at `MINUTE_COUNT_LIMIT` for each."""
-    counts = [0] * SHOWN_MINUTES
-    start = first_minute(now, SHOWN_MINUTES)
+    """Count events per minute over the last `HISTORY_MINUTES`. With `capped`, stop at `MINUTE_COUNT_LIMIT` for each."""
+    counts = [0] * HISTORY_MINUTES
+    start = first_minute(now, HISTORY_MINUTES)
     for time in times:
         index = (time - start) // MINUTE
-        if 0 <= index < SHOWN_MINUTES:
+        if 0 <= index < HISTORY_MINUTES:
             counts[index] += 1
     return [min(count, MINUTE_COUNT_LIMIT) for count in counts] if capped else counts
 

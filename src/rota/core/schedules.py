@@ -51,7 +51,7 @@ class ScheduleSpec(NamedTuple):
 
     def job_at(self, fire_time: int, random: float = 0.0) -> NewJob:
         """Build the job for a fire time. `random`, from `[0, 1)`, scales the jitter."""
-        headers = json.loads(self.job.headers or "{}") | {FIRE_TIME_HEADER: cron.text_of(fire_time)}
+        headers = json.loads(self.job.headers or "{}") | {FIRE_TIME_HEADER: cron.format_fire_time(fire_time)}
         job = self.job._replace(headers=JSON.encode(headers))
         if self.jitter:
             # Shift the expiry too, so that jitter does not shorten the job's lifetime.

@@ -14,11 +14,11 @@ MINUTE = 60 * MICROSECONDS
 HOUR = 60 * MINUTE
 DAY = 24 * HOUR
 # An instant plus a duration must fit in a signed 64-bit column.
-LIMIT = 4_000_000_000_000 * MICROSECONDS
+MAX_TIME = 4_000_000_000_000 * MICROSECONDS
 MAX_INT32 = 2**31 - 1
-PRIORITY_MAX = MAX_INT32
+MAX_PRIORITY = MAX_INT32
 # Symmetric, because engines sort by the negated priority.
-PRIORITY_MIN = -PRIORITY_MAX
+MIN_PRIORITY = -MAX_PRIORITY
 
 Duration = int | float | timedelta
 Instant = int | float | datetime
@@ -84,7 +84,7 @@ def integer(value: object, name: str, low: int | None = None, high: int | None =
 
 def priority(value: int, name: str = "priority") -> int:
     """Validate a priority."""
-    return integer(value, name, PRIORITY_MIN, PRIORITY_MAX)
+    return integer(value, name, MIN_PRIORITY, MAX_PRIORITY)
 
 
 def _from_number(value: object, name: str, accepted: str) -> int:
@@ -97,13 +97,13 @@ def _from_number(value: object, name: str, accepted: str) -> int:
     microseconds = value * MICROSECONDS
     if math.isinf(microseconds):
         # The multiplication overflowed, so the value is out of range.
-        return LIMIT + 1 if value > 0 else -LIMIT - 1
+        return MAX_TIME + 1 if value > 0 else -MAX_TIME - 1
     return round(microseconds)
 
 
 def _check_range(microseconds: int, name: str, value: object) -> int:
-    if not -LIMIT <= microseconds <= LIMIT:
-        limit = LIMIT // MICROSECONDS
+    if not -MAX_TIME <= microseconds <= MAX_TIME:
+        limit = MAX_TIME // MICROSECONDS
         raise ValueError(f"{name} must lie within -{limit} … {limit} seconds, got {_safe_repr(value)}")
     return microseconds
 

@@ -184,8 +184,8 @@ class QueueEngine(Protocol):
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         """Return the checkpoints of these jobs whose names start with `prefix`, in any order."""
 
-    def forget(self, job_ids: Sequence[int]) -> list[int]:
-        """Delete the checkpoints of these orphans, and return up to `rules.CLEANUP_LIMIT` other orphans.
+    def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
+        """Delete the checkpoints of these orphans, and return up to `rules.CHUNK_SIZE` other orphans.
 
         An orphan is a job that is gone but still has checkpoints. Engines record them on deletion instead of scanning.
         """
@@ -394,8 +394,8 @@ class EngineTransaction(Protocol):
     def rollback_to(self, name: str) -> None:
         """Roll back to a savepoint and release it."""
 
-    def commit(self, then: Callable[[], None]) -> None:
-        """Commit and call `then`, or raise `TransactionAborted` or `OutcomeUnknown`."""
+    def commit(self, on_success: Callable[[], None]) -> None:
+        """Commit and call `on_success`, or raise `TransactionAborted` or `OutcomeUnknown`."""
 
     def rollback(self) -> None:
         """Roll back, unless the transaction has already finished."""

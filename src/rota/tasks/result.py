@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from rota.client._sync.queue import Queue
-from rota.client.awaited import Awaited
+from rota.client.await_guard import AwaitGuard
 from rota.client.records import JobRecord
 from rota.core.models import EnqueueResult
 from rota.core.units import Duration
@@ -23,7 +23,7 @@ R = TypeVar("R", covariant=True)
 T = TypeVar("T")
 
 
-class Result(Awaited, Generic[R]):
+class Result(AwaitGuard, Generic[R]):
     """A handle for an enqueued job, returned by `Task.enqueue`.
 
     Example:
@@ -191,7 +191,7 @@ class Result(Awaited, Generic[R]):
         return f"<Result of job {self.id}{task}>" if self._enqueued else f"<Result of an uncommitted job{task}>"
 
 
-class Results(list[Result[R]], Awaited):
+class Results(list[Result[R]], AwaitGuard):
     """The list that `App.enqueue_many` returns."""
 
     __slots__ = ()

@@ -55,7 +55,7 @@ class ManualClock:
         """
         step = units.duration(seconds, "seconds")
         with self._lock:
-            if abs(self._now + step) > units.LIMIT:
+            if abs(self._now + step) > units.MAX_TIME:
                 raise ValueError(
                     f"the clock at {self.now()!r} cannot move by {seconds!r} seconds: engines cannot store that time"
                 )

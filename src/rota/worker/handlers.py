@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Literal
 
 from rota.client._sync import workflows
-from rota.client.awaited import Awaited
+from rota.client.await_guard import AwaitGuard
 from rota.core.checkpoints import NO_VALUE, WAKE_TASK
 from rota.core.clock import monotonic
 from rota.core.codecs import Codec
@@ -106,7 +106,7 @@ class Handler:
         kind = type(value).__name__
         if inspect.iscoroutine(value):
             value.close()
-        if inspect.isawaitable(value) and not isinstance(value, asyncio.Future | Awaited):
+        if inspect.isawaitable(value) and not isinstance(value, asyncio.Future | AwaitGuard):
             raise TypeError(
                 f"{self.label} returned a {kind} that was never awaited: define it and its decorators with async def, "
                 "and await what they call"

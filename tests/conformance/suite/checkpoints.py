@@ -195,7 +195,7 @@ def test_checkpoints_survive_a_redrive(queue: Any) -> None:
 
     assert stored(queue, job.id)
     queue.claim_one().ack()
-    assert queue.context.engine.forget([]) == [job.id]
+    assert queue.context.engine.delete_orphans([]) == [job.id]
 
 
 @pytest.mark.parametrize("removal", ["ack", "cancel", "purge"])
@@ -212,8 +212,8 @@ def test_only_deleted_jobs_with_checkpoints_become_orphans(queue: Any, removal: 
         else:
             assert queue.cancel(job.id) if removal == "cancel" else queue.purge(ids=[job.id])
 
-    assert sorted(queue.context.engine.forget([])) == [saved.id, signalled.id]
-    assert queue.context.engine.forget([saved.id]) == [signalled.id]
+    assert sorted(queue.context.engine.delete_orphans([])) == [saved.id, signalled.id]
+    assert queue.context.engine.delete_orphans([saved.id]) == [signalled.id]
     assert [bool(stored(queue, job.id)) for job in (saved, signalled, running)] == [False, True, True]
 
 
@@ -248,7 +248,7 @@ def test_checkpoints_in_partitions_survive_a_dump_and_load(rota_url: str, clock:
         engine.transfer.clear()
         transfer.copy(other.session.engine, engine)
 
-        assert queue.context.engine.forget([]) == [gone.id]
+        assert queue.context.engine.delete_orphans([]) == [gone.id]
         for job in jobs:
             assert stored(queue, job.id, "step:") == {"step:a": "1"}
             assert queue.signal(job.id, "go", 1)

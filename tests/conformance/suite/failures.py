@@ -229,7 +229,7 @@ def test_redrive_supports_dry_run_limit_and_rate(queue: Any, clock: ManualClock)
 
 def test_large_redrive_keeps_its_rate_across_chunks(large_queue: Any) -> None:
     """Contract: D3."""
-    count = rules.CLEANUP_LIMIT + 5
+    count = rules.CHUNK_SIZE + 5
     ids = large_queue.enqueue_many([JobSpec("x", expires=0)] * count)
     large_queue.sweep_expired()
 

@@ -181,7 +181,7 @@ def test_batched_claims_and_acks_take_a_fixed_number_of_statements(store: rota.S
 
 @pytest.mark.parametrize("backlog", ["expired", "exhausted"])
 def test_timers_run_in_short_transactions(store: rota.Store, queue: Any, clock: ManualClock, backlog: str) -> None:
-    fill(queue, clock, backlog, 3 * rules.CLEANUP_LIMIT)
+    fill(queue, clock, backlog, 3 * rules.CHUNK_SIZE)
     queue.enqueue_many(range(10))
 
     with traced_writes(store) as statements:

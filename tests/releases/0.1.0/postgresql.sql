@@ -123,7 +123,7 @@ CREATE TABLE rota.jobs (
     keep_dead bigint,
     batch bigint,
     unique_key text COLLATE pg_catalog."C",
-    key_until bigint,
+    unique_until bigint,
     name text COLLATE pg_catalog."C",
     headers text,
     payload text NOT NULL,
@@ -242,7 +242,7 @@ CREATE TABLE rota.finished_jobs (
     keep_dead bigint,
     batch bigint,
     unique_key text COLLATE pg_catalog."C",
-    key_until bigint,
+    unique_until bigint,
     name text COLLATE pg_catalog."C",
     headers text,
     payload text NOT NULL,
@@ -399,7 +399,7 @@ CREATE VIEW rota.finished_job_rows AS
     finished_jobs.keep_done,
     finished_jobs.keep_dead,
     finished_jobs.unique_key,
-    finished_jobs.key_until,
+    finished_jobs.unique_until,
     finished_jobs.batch,
     finished_jobs.last_error,
     finished_jobs.failures,
@@ -437,7 +437,7 @@ CREATE VIEW rota.live_job_rows AS
     jobs.keep_done,
     jobs.keep_dead,
     jobs.unique_key,
-    jobs.key_until,
+    jobs.unique_until,
     jobs.batch,
     jobs.last_error,
     jobs.failures,
@@ -480,7 +480,7 @@ CREATE VIEW rota.all_jobs AS
     live_job_rows.keep_done,
     live_job_rows.keep_dead,
     live_job_rows.unique_key,
-    live_job_rows.key_until,
+    live_job_rows.unique_until,
     live_job_rows.batch,
     live_job_rows.last_error,
     live_job_rows.failures,
@@ -514,7 +514,7 @@ UNION ALL
     finished_job_rows.keep_done,
     finished_job_rows.keep_dead,
     finished_job_rows.unique_key,
-    finished_job_rows.key_until,
+    finished_job_rows.unique_until,
     finished_job_rows.batch,
     finished_job_rows.last_error,
     finished_job_rows.failures,
@@ -630,6 +630,7 @@ CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint L
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
 CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
@@ -638,7 +639,6 @@ CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_gr
 CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.forget(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.get_job(p_queue text, p_id bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.limit_usage(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql STABLE AS '';
@@ -860,7 +860,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '237942b817721261', '2026-12-25 05:46:39.233325+00', false, '2026-12-25 05:46:38.371605+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '4956a12c273d7ad2', '2026-12-25 05:52:45.919436+00', false, '2026-12-25 05:52:45.409809+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

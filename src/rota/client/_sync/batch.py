@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from rota.client import records
 from rota.client._sync import runtime
-from rota.client.awaited import Awaited
+from rota.client.await_guard import AwaitGuard
 from rota.client.records import BatchStats
 from rota.client.session import Session
 from rota.core.notifier import queue_address
 
 
-class Batch(Awaited):
+class Batch(AwaitGuard):
     """A handle on a batch, returned by `enqueue_batch` and `store.batch()`.
 
     Attributes:

@@ -18,7 +18,7 @@ from rota.client.options import DeadLetterFilter, JobSpec
 from rota.client.records import ErrorGroup, Explanation, Group, JobPage, JobRecord, QueueStats, RedriveResult, Step
 from rota.client.session import Tx
 from rota.core import rules, units, validation
-from rota.core.bulk import next_step
+from rota.core.bulk import bulk_step
 from rota.core.checkpoints import NO_VALUE
 from rota.core.clock import monotonic
 from rota.core.codecs import to_text
@@ -512,7 +512,7 @@ class Queue:
             return self._write(self._engine.purge, selection)
         deleted = 0
         for chunk in _chunks(options.job_ids(ids)):
-            with next_step("purge", has_changes=deleted > 0):
+            with bulk_step("purge", has_changes=deleted > 0):
                 deleted += self._write(self._engine.purge, selection._replace(ids=chunk))
         return deleted
 
@@ -606,8 +606,8 @@ class Queue:
             if dry_run:
                 rows += self._preview_redrive(chunk)
             else:
-                times = rules.redrive_times(start, pace, index * rules.CLEANUP_LIMIT, len(chunk))
-                with next_step("redrive", has_changes=bool(rows)):
+                times = rules.redrive_times(start, pace, index * rules.CHUNK_SIZE, len(chunk))
+                with bulk_step("redrive", has_changes=bool(rows)):
                     rows += self._write(self._engine.redrive, chunk, position, times)
         return records.redrive_result(rows)
 
@@ -986,4 +986,4 @@ class Queue:
 
 
 def _chunks(ids: list[int]) -> list[list[int]]:
-    return [ids[start : start + rules.CLEANUP_LIMIT] for start in range(0, len(ids), rules.CLEANUP_LIMIT)]
+    return [ids[start : start + rules.CHUNK_SIZE] for start in range(0, len(ids), rules.CHUNK_SIZE)]

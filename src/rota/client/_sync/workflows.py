@@ -54,7 +54,7 @@ def list_children(session: Session, batch: ChildBatch) -> list[JobRow]:
     children: list[JobRow] = []
     after: int | None = batch.id  # A batch gets its ID before its members do.
     while after is not None and len(children) < batch.size:
-        limit = min(batch.size - len(children), rules.CLEANUP_LIMIT)
+        limit = min(batch.size - len(children), rules.CHUNK_SIZE)
         page, after = runtime.call(session.engine, queue.list_jobs, JobFilter(batch=batch.id), limit, after)
         children += page
     return children
@@ -64,7 +64,7 @@ def clean_up(context: QueueContext) -> None:
     """Delete the children of workflows that are gone, and only then the checkpoints that lead to them."""
     engine = context.session.engine
     orphans: list[int] = []
-    while orphans := runtime.call(engine, context.engine.forget, orphans):
+    while orphans := runtime.call(engine, context.engine.delete_orphans, orphans):
         for row in runtime.call(engine, context.engine.checkpoints, orphans, "children:"):
             for batch in Children.decode(row.value).batches:
                 _delete_children(context.session, batch)
@@ -75,8 +75,8 @@ def _delete_children(session: Session, batch: ChildBatch) -> None:
     queue = session.engine.queue(batch.queue, {})
     runtime.call(session.engine, session.engine.batches.cancel, batch.id)
     ids = [child.id for child in list_children(session, batch) if child.state != "dead"]
-    for start in range(0, len(ids), rules.CLEANUP_LIMIT):
-        runtime.call(session.engine, queue.purge, JobFilter(ids=ids[start : start + rules.CLEANUP_LIMIT]))
+    for start in range(0, len(ids), rules.CHUNK_SIZE):
+        runtime.call(session.engine, queue.purge, JobFilter(ids=ids[start : start + rules.CHUNK_SIZE]))
     session.notifier.wake(queue_address(batch.queue))
 
 

@@ -55,7 +55,7 @@ class Mutex:
 
     def before_fork(self, deadline: float) -> None:
         """Hold the lock across a fork, so that the child does not inherit a half-finished operation."""
-        self._lock.acquire(timeout=forks.left(deadline))
+        self._lock.acquire(timeout=forks.lock_timeout(deadline))
 
     def after_fork(self, *, child: bool) -> None:
         """Release the lock in the parent, and replace it in the child."""

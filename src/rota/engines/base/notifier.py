@@ -84,7 +84,7 @@ class ServerNotifier(Notifier, ABC):
     def after_fork(self, *, child: bool) -> None:
         """Drop the parent's waiters and subscriptions in a child."""
         if child:
-            self.forked()
+            self.drop_waiters()
             self._subscriptions.clear()
 
     def _may_pause(self) -> bool:

@@ -63,9 +63,9 @@ def load(store: StoreState, queue: QueueState, job_ids: Sequence[int], prefix: s
     return [row for row in rows if row.name.startswith(prefix)]
 
 
-def forget(store: StoreState, queue: QueueState, job_ids: Sequence[int]) -> list[int]:
+def delete_orphans(store: StoreState, queue: QueueState, job_ids: Sequence[int]) -> list[int]:
     """Delete the checkpoints of these orphans, and return the next ones."""
     for job_id in job_ids:
         queue.checkpoints.pop(job_id, None)
         queue.orphans.discard(job_id)
-    return list(islice(queue.orphans, rules.CLEANUP_LIMIT))
+    return list(islice(queue.orphans, rules.CHUNK_SIZE))

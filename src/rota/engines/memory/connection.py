@@ -58,7 +58,7 @@ class Database:
         """Release the lock. A child also drops its parent's waiters and open transactions."""
         self.mutex.after_fork(child=child)
         if child:
-            self.notifier.forked()
+            self.notifier.drop_waiters()
             unlock(self.state, self.state.locks)
 
 

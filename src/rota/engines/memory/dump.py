@@ -82,7 +82,7 @@ def _load_job(store: StoreState, dumped: DumpedJob) -> None:
     row = dumped.row._asdict()
     job = Job(
         options=JobOptions(*(row[name] for name in JobOptions._fields)),
-        unique_until=dumped.key_until,
+        unique_until=dumped.unique_until,
         parked_until=dumped.parked_until,
         **{field.name: row[field.name] for field in fields(Job) if field.name in row},
     )

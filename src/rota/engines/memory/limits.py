@@ -26,7 +26,7 @@ def consume(queue: QueueState, n: int) -> None:
     """Charge `n` claims, which `capacity` has just allowed, to the queue's rate limits."""
     for limit in queue.limits:
         if limit.rate is not None:
-            limit.full_at += n * limit.rate.gap
+            limit.full_at += n * limit.rate.interval
 
 
 def consume_group_rate(queue: QueueState, group: str) -> None:
@@ -34,7 +34,7 @@ def consume_group_rate(queue: QueueState, group: str) -> None:
     if queue.group_rate is None:
         return
     full_at = rules.full_at(queue.group_full_at.get(group, 0), queue.group_rate, queue.now)
-    queue.group_full_at.push(group, full_at + queue.group_rate.gap)
+    queue.group_full_at.push(group, full_at + queue.group_rate.interval)
     queue.refresh(group)
     # A limiter that has fully recovered is equivalent to none.
     queue.group_full_at.pop_until(queue.now - rules.MAX_LATENESS)

@@ -75,8 +75,8 @@ class MemoryQueue:
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         return self._read(checkpoints.load, job_ids, prefix)
 
-    def forget(self, job_ids: Sequence[int]) -> list[int]:
-        return self._write(checkpoints.forget, job_ids)
+    def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
+        return self._write(checkpoints.delete_orphans, job_ids)
 
     def cancel(self, job_id: int) -> bool:
         return self._write(admin.cancel, job_id)

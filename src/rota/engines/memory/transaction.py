@@ -42,10 +42,10 @@ class MemoryTransaction:
     def rollback_to(self, name: str) -> None:
         self._connection.run(self._pop, WriteSet.rollback)
 
-    def commit(self, then: Callable[[], None]) -> None:
+    def commit(self, on_success: Callable[[], None]) -> None:
         while self._connection.transaction:
             self._connection.run(self._pop, WriteSet.commit)
-        then()
+        on_success()
 
     def rollback(self) -> None:
         # This must work after the engine is closed, because other engines may be waiting for the locks.

@@ -23,7 +23,7 @@ NEXT_ID = Statement("SELECT nextval('{schema}.id_sequence')")
 PURGE_CHUNK = Statement(
     f"""SELECT {{schema}}.purge(%s, %s, array_agg(id) FILTER (WHERE state IS NOT NULL), %s),
         max(id) FILTER (WHERE state IS NULL)
-    FROM {{schema}}.list_jobs(%s, %s, {JSON}, {rules.CLEANUP_LIMIT}, %s, false) WHERE id < %s"""
+    FROM {{schema}}.list_jobs(%s, %s, {JSON}, {rules.CHUNK_SIZE}, %s, false) WHERE id < %s"""
 )
 SWEEP = Statement("SELECT * FROM {schema}.sweep(%s, %s)")
 SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s, %s)")

@@ -11,7 +11,7 @@ from rota.engines.postgres.parameters import BIGINTS, to_bigints
 SAVE = Statement("SELECT {schema}.save_checkpoint(%s, %s, %s, %s, %s, %s, %s)")
 SIGNAL = Statement("SELECT {schema}.signal(%s, %s, %s, %s, %s)")
 LOAD = Statement(f"SELECT job_id, name, at, value FROM {{schema}}.list_checkpoints(%s, {BIGINTS}, %s)")
-FORGET = Statement(f"SELECT {{schema}}.forget(%s, {BIGINTS})")
+DELETE_ORPHANS = Statement(f"SELECT {{schema}}.delete_orphans(%s, {BIGINTS})")
 
 
 def save(now: int | None, queue: str, claim: Claim, name: str, value: str) -> Steps[bool]:
@@ -32,7 +32,7 @@ def load(queue: str, job_ids: Sequence[int], prefix: str) -> Steps[list[Checkpoi
     return [CheckpointRow._make(row) for row in rows]
 
 
-def forget(queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
+def delete_orphans(queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
     """Delete the checkpoints of these orphans, and return the next ones."""
-    ((orphans,),) = yield FORGET._replace(slow=bool(job_ids)), (queue, to_bigints(job_ids))
+    ((orphans,),) = yield DELETE_ORPHANS._replace(slow=bool(job_ids)), (queue, to_bigints(job_ids))
     return list(orphans)

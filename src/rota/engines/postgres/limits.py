@@ -53,7 +53,7 @@ def rate_columns(prefix: str, rate: str | None) -> dict[str, int]:
     if rate is None:
         return {}
     parsed = rates.parse(rate)
-    return {f"{prefix}_interval": parsed.gap, f"{prefix}_burst": parsed.burst}
+    return {f"{prefix}_interval": parsed.interval, f"{prefix}_burst": parsed.burst}
 
 
 def _decode(rows: Sequence[Any]) -> list[LimitRow]:

@@ -116,8 +116,8 @@ class PostgresQueue:
         return checkpoints.load(self.name, job_ids, prefix)
 
     @operation
-    def forget(self, job_ids: Sequence[int]) -> Steps[list[int]]:
-        return checkpoints.forget(self.name, job_ids)
+    def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:
+        return checkpoints.delete_orphans(self.name, job_ids)
 
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:

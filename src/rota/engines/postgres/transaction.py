@@ -138,12 +138,12 @@ class PostgresTransaction(BaseTransaction):
         async with self.connection.lock:
             return await self._context.executor.threads.run_shielded(partial(operation, *args, **kwargs))
 
-    def commit(self, then: Callable[[], None]) -> None:
-        """Commit, then call `then`."""
+    def commit(self, on_success: Callable[[], None]) -> None:
+        """Commit, then call `on_success`."""
         with self._lock:
             try:
                 self._execute(COMMIT, ())
-                then()
+                on_success()
             finally:
                 self._release()
 

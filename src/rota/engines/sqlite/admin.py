@@ -31,7 +31,7 @@ def cancel_batch(db: Database, batch_id: int) -> int:
     job_ids = db.column(
         "SELECT id FROM rota_jobs WHERE batch_id = :batch_id AND token IS NULL LIMIT :limit",
         batch_id=batch_id,
-        limit=rules.CLEANUP_LIMIT,
+        limit=rules.CHUNK_SIZE,
     )
     finish.discard(db, read_queue(db, queue_name), job_ids)
     return len(job_ids)
@@ -48,7 +48,7 @@ def run_now(db: Database, queue: StoredQueue, job_id: int) -> bool:
 
 def purge(db: Database, queue: StoredQueue, where: JobFilter, after: int, max_id: int) -> tuple[int, int | None]:
     """Delete one page of matching jobs, up to `max_id`. Returns their number and the next page's cursor."""
-    job_ids, cursor = search.find_ids(db, queue, where, rules.CLEANUP_LIMIT, after)
+    job_ids, cursor = search.find_ids(db, queue, where, rules.CHUNK_SIZE, after)
     job_ids = [job_id for job_id in job_ids if job_id <= max_id]
     deleted = db.all(
         f"DELETE FROM rota_finished_jobs WHERE id IN {IDS} RETURNING state, batch_id", ids=to_json(job_ids)
@@ -92,7 +92,7 @@ def dead_letter_expired(db: Database, queue: StoredQueue) -> int:
     job_ids = db.column(
         "SELECT id FROM rota_jobs WHERE queue_id = :queue_id AND expires_at <= :now ORDER BY expires_at LIMIT :limit",
         queue_id=queue.id,
-        limit=rules.CLEANUP_LIMIT,
+        limit=rules.CHUNK_SIZE,
     )
     for job_id in job_ids:
         finish.dead_letter(db, queue, job_id, rules.EXPIRED)
@@ -110,7 +110,7 @@ def prune(db: Database, queue: StoredQueue) -> int:
     job_ids = db.column(
         "SELECT id FROM rota_finished_jobs WHERE queue_id = :queue_id AND kept_until <= :now LIMIT :limit",
         queue_id=queue.id,
-        limit=rules.CLEANUP_LIMIT,
+        limit=rules.CHUNK_SIZE,
     )
     batches.retain_dead_members(db, job_ids)
     db.execute(f"DELETE FROM rota_finished_jobs WHERE id IN {IDS} AND kept_until <= :now", ids=to_json(job_ids))

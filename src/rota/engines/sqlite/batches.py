@@ -130,7 +130,7 @@ def prune(db: Database) -> int:
     batch_ids = db.column(
         "SELECT id FROM rota_batches WHERE finished_at <= :cutoff LIMIT :limit",
         cutoff=db.now - rules.BATCH_RETENTION,
-        limit=rules.CLEANUP_LIMIT,
+        limit=rules.CHUNK_SIZE,
     )
     for batch_id in batch_ids:
         db.execute("DELETE FROM rota_batches WHERE id = :id", id=batch_id)

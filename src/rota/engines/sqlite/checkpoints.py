@@ -96,7 +96,7 @@ def list_orphans(db: Database, queue: StoredQueue) -> list[int]:
     return db.column(
         "SELECT job_id FROM rota_orphans WHERE queue_id = :queue_id LIMIT :limit",
         queue_id=queue.id,
-        limit=rules.CLEANUP_LIMIT,
+        limit=rules.CHUNK_SIZE,
     )
 
 

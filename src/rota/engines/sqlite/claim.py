@@ -61,7 +61,7 @@ def claim(db: Database, queue: StoredQueue, request: ClaimRequest) -> tuple[list
     """
     limits.clamp_group_rates(db, queue)
     processed, dead_ids = _run_timers(db, queue, DUE_TIMERS)
-    if processed >= rules.CLEANUP_LIMIT:
+    if processed >= rules.CHUNK_SIZE:
         return None, dead_ids
     if pauses.get_pause(db, queue):
         return [], dead_ids
@@ -87,7 +87,7 @@ def peek(db: Database, queue: StoredQueue, n: int) -> tuple[list[JobRow], bool]:
 
 def peek_by_dry_run(db: Database, queue: StoredQueue, n: int) -> list[JobRow] | None:
     """Run a real claim and roll it back. Returns `None` after working off a backlog of timers, like `claim`."""
-    if db.count(DUE_TIMERS_EXCEPT_LEASES, rules.CLEANUP_LIMIT, queue_id=queue.id) == rules.CLEANUP_LIMIT:
+    if db.count(DUE_TIMERS_EXCEPT_LEASES, rules.CHUNK_SIZE, queue_id=queue.id) == rules.CHUNK_SIZE:
         _run_timers(db, queue, DUE_TIMERS_EXCEPT_LEASES)  # Safe to commit, since it has no visible effect.
         return None
     db.execute("SAVEPOINT rota_peek")
@@ -190,11 +190,11 @@ def _run_timers(db: Database, queue: StoredQueue, timers: str) -> tuple[int, lis
     """Process one chunk of due timers. Returns the number of jobs touched and the IDs of those dead-lettered."""
     processed = 0
     dead_ids = []
-    while processed < rules.CLEANUP_LIMIT:
+    while processed < rules.CHUNK_SIZE:
         rows = db.all(
             f"SELECT {LIVE_JOB_COLUMNS} FROM {timers} LIMIT :limit",
             queue_id=queue.id,
-            limit=rules.CLEANUP_LIMIT - processed,
+            limit=rules.CHUNK_SIZE - processed,
         )
         if not rows:
             break

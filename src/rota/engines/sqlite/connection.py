@@ -105,7 +105,7 @@ class Connection:
         # The open transaction may belong to the forking thread, so waiting for it could be futile.
         if not self.is_reserved:
             with suppress(EngineBusy):
-                self.when_free(forks.left(deadline), prepare)
+                self.when_free(forks.lock_timeout(deadline), prepare)
 
     def after_fork(self, *, child: bool) -> None:
         """Resume operations. A child first disposes of any connection it inherited."""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from rota.core import rules
-from rota.core.bulk import next_step
+from rota.core.bulk import bulk_step
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -96,10 +96,10 @@ def write_in_chunks(executor: Executor, operation: Callable[[Database, *Ts], int
     """
     total = 0
     while True:
-        with next_step("the operation", has_changes=total > 0):
+        with bulk_step("the operation", has_changes=total > 0):
             count = executor.write(operation, *args)
         total += count
-        if count < rules.CLEANUP_LIMIT:
+        if count < rules.CHUNK_SIZE:
             return total
 
 

@@ -153,7 +153,7 @@ def _load_job(db: Database, job: DumpedJob) -> None:
         _load_finished_job(db, queue, job)
         return
     if row.group is None:
-        enqueue.restore(db, queue, row, job.key_until, None)
+        enqueue.restore(db, queue, row, job.unique_until, None)
         return
     group_id = groups.get_or_create(db, queue, [row.group], row.priority)[row.group]
     for token, claimed_at, priority in job.group_claims:
@@ -164,7 +164,7 @@ def _load_job(db: Database, job: DumpedJob) -> None:
             claimed_at=claimed_at,
             token=token,
         )
-    enqueue.restore(db, queue, row, job.key_until, group_id)
+    enqueue.restore(db, queue, row, job.unique_until, group_id)
     if job.parked_until is not None:
         placement.park(db, queue, row.id, group_id, job.parked_until)
 
@@ -176,7 +176,7 @@ def _load_finished_job(db: Database, queue: StoredQueue, job: DumpedJob) -> None
         queue_id=queue.id,
         group_name=job.row.group,
         batch_id=job.row.batch,
-        unique_until=job.key_until,
+        unique_until=job.unique_until,
         kept_until=job.kept_until,
         **{field: value for field, value in job.row._asdict().items() if field not in not_columns},
     )

@@ -100,7 +100,7 @@ def after_claim(db: Database, queue: StoredQueue, job_ids: list[int]) -> None:
     )
     if queue.options.max_running_per_group != 1:  # Otherwise they have no head until these jobs are settled.
         for group_id in group_ids:
-            update_head(db, queue, group_id, max_expired=rules.CLEANUP_LIMIT)
+            update_head(db, queue, group_id, max_expired=rules.CHUNK_SIZE)
 
 
 def after_delete(db: Database, queue: StoredQueue, group_ids: Iterable[int]) -> None:

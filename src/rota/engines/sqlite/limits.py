@@ -55,14 +55,16 @@ def record_claims(db: Database, queue: StoredQueue, claims: Sequence[Claim]) -> 
     """Charge new claims to the queue's limits and to their groups' rates."""
     for limit in load(db, queue.limit_keys):
         if limit.rate is not None:
-            set_full_at(db, limit.key, rules.full_at(limit.full_at, limit.rate, db.now) + len(claims) * limit.rate.gap)
+            set_full_at(
+                db, limit.key, rules.full_at(limit.full_at, limit.rate, db.now) + len(claims) * limit.rate.interval
+            )
         if limit.max_running is not None:
             slots = [(limit.id, claim.id) for claim in claims]
             db.execute_many("INSERT OR IGNORE INTO rota_limit_slots VALUES (?, ?)", slots)
     if (rate := queue.group_rate) is not None:
         for group in (claim.group for claim in claims if claim.group is not None):
             full_at = rules.full_at(_group_full_at(db, queue, group), rate, db.now)
-            set_group_full_at(db, queue, group, full_at + rate.gap)
+            set_group_full_at(db, queue, group, full_at + rate.interval)
 
 
 def set_full_at(db: Database, key: str, full_at: int) -> None:
@@ -126,7 +128,7 @@ def next_group_start(db: Database, queue: StoredQueue) -> int | None:
     full_at = db.scalar(
         "SELECT min(full_at) FROM rota_group_rates WHERE queue_id = :queue_id AND full_at > :threshold",
         queue_id=queue.id,
-        threshold=_latest_full_at(rate, db.now) - rate.gap,
+        threshold=_latest_full_at(rate, db.now) - rate.interval,
     )
     return None if full_at is None else rules.next_start(full_at, rate, db.now)
 
@@ -169,7 +171,7 @@ def has_clock_moved_back(db: Database, queue: StoredQueue) -> bool:
 
 
 def _latest_full_at(rate: Rate, now: int) -> int:
-    return now + rate.burst * rate.gap
+    return now + rate.burst * rate.interval
 
 
 def _group_full_at(db: Database, queue: StoredQueue, group: str) -> int:

@@ -65,7 +65,7 @@ class SqliteNotifier(Notifier):
     def close(self) -> None:
         """Wake all local waiters and stop the listener."""
         forks.check()
-        forks.forget(self)
+        forks.unwatch(self)
         self.wake_all()
         self._listener.stop()
         if self._mailbox is not None:
@@ -80,7 +80,7 @@ class SqliteNotifier(Notifier):
     def after_fork(self, *, child: bool) -> None:
         """In the child, drop the parent's waiters and socket."""
         if child:
-            self.forked()
+            self.drop_waiters()
             if self._mailbox is not None:
                 self._mailbox.close(unlink=False)
                 self._mailbox = self._open_mailbox()

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, TypeVarTuple
 
-from rota.core.bulk import next_step
+from rota.core.bulk import bulk_step
 from rota.core.models import (
     BatchRow,
     CheckpointRow,
@@ -100,7 +100,7 @@ class SqliteQueue:
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         return self._read(checkpoints.load, job_ids, prefix)
 
-    def forget(self, job_ids: Sequence[int]) -> list[int]:
+    def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
         if job_ids:
             self._write(checkpoints.delete, job_ids)
         return self._read(checkpoints.list_orphans)
@@ -119,7 +119,7 @@ class SqliteQueue:
 
     def sweep(self) -> int:
         expired = write_in_chunks(self._executor, lambda db: admin.dead_letter_expired(db, self._handle.open(db)))
-        with next_step("sweep", has_changes=expired > 0):
+        with bulk_step("sweep", has_changes=expired > 0):
             write_in_chunks(self._executor, lambda db: admin.prune(db, self._handle.open(db)))
             # Stop at a page without free keys. The next sweep resumes from there.
             while True:
@@ -136,7 +136,7 @@ class SqliteQueue:
         total = 0
         cursor: int | None = 0
         while cursor is not None and cursor < max_id:
-            with next_step("purge", has_changes=total > 0):
+            with bulk_step("purge", has_changes=total > 0):
                 deleted, cursor = self._write(admin.purge, where, cursor, max_id)
             total += deleted
         return total

@@ -209,7 +209,7 @@ def _add_details(db: Database, scan: _Scan, params: Params, group: ErrorGroupRow
             cap=rules.MINUTE_COUNT_LIMIT if group.capped else rules.COUNT_LIMIT,
             **params | {"since": max(start, params["since"]), "until": min(start + MINUTE, params["until"])},
         )
-        for start in range(rules.first_minute(db.now, rules.SHOWN_MINUTES), db.now + 1, MINUTE)
+        for start in range(rules.first_minute(db.now, rules.HISTORY_MINUTES), db.now + 1, MINUTE)
     ]
     first_at = oldest_at if oldest_matches else group.first_at
     return group._replace(first_at=first_at, example=example, last_error=last_error, minutes=minutes)

@@ -117,9 +117,9 @@ class SqliteTransaction(BaseTransaction):
             # Do not mask the exception that caused the rollback. The commit will fail instead.
             self._is_aborted = True
 
-    def commit(self, then: Callable[[], None]) -> None:
+    def commit(self, on_success: Callable[[], None]) -> None:
         self._call(self._commit)
-        then()
+        on_success()
 
     def rollback(self) -> None:
         if self._is_open and os.getpid() == self._pid:

@@ -64,8 +64,8 @@ def prune(db: Database, queue: StoredQueue, after: str) -> tuple[int, str]:
         WHERE k.queue_id = :queue_id AND k.unique_key > :after ORDER BY k.unique_key LIMIT :limit""",
         queue_id=queue.id,
         after=after,
-        limit=rules.CLEANUP_LIMIT,
+        limit=rules.CHUNK_SIZE,
     )
     free_keys = [(queue.id, unique_key) for unique_key, is_retained in rows if not is_retained]
     db.execute_many("DELETE FROM rota_unique_keys WHERE queue_id = ? AND unique_key = ?", free_keys)
-    return len(free_keys), rows[-1][0] if len(rows) == rules.CLEANUP_LIMIT else ""
+    return len(free_keys), rows[-1][0] if len(rows) == rules.CHUNK_SIZE else ""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.core.bulk import next_step
+from rota.core.bulk import bulk_step
 from rota.core.models import JobFilter, Position, QueueOptions, RedriveRow
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
@@ -25,7 +25,7 @@ def pause(
     """Pause a group or the whole queue. Return False if it was already paused."""
     changed = False
     for prefix in prefixes if group is None else [partitions.for_name(prefixes, group)]:
-        with next_step("pause", has_changes=changed):
+        with bulk_step("pause", has_changes=changed):
             reply = yield keyspace.call("pause", prefix, group=group, reason=reason, ends_at=until)
         changed |= bool(check_reply(queue, reply))
     return changed
@@ -35,7 +35,7 @@ def resume(keyspace: Keyspace, prefixes: list[str], group: str | None) -> Steps[
     """Resume a group or the whole queue. Return whether it was paused."""
     changed = False
     for prefix in prefixes if group is None else [partitions.for_name(prefixes, group)]:
-        with next_step("resume", has_changes=changed):
+        with bulk_step("resume", has_changes=changed):
             changed |= bool((yield keyspace.call("resume", prefix, group=group)))
     return changed
 
@@ -46,7 +46,7 @@ def purge(keyspace: Keyspace, prefixes: list[str], where: JobFilter) -> Steps[in
     for prefix in prefixes:
         after, max_id = 0, None
         while after is not None:
-            with next_step("purge", has_changes=total > 0):
+            with bulk_step("purge", has_changes=total > 0):
                 count, after, max_id = yield keyspace.call(
                     "purge", prefix, filter=encode_filter(where), after=after, max_id=max_id
                 )
@@ -60,7 +60,7 @@ def sweep(keyspace: Keyspace, prefixes: list[str]) -> Steps[int]:
     for prefix in prefixes:
         has_more = True
         while has_more:
-            with next_step("the sweep", has_changes=total > 0):
+            with bulk_step("the sweep", has_changes=total > 0):
                 count, has_more = yield keyspace.call("sweep", prefix)
             total += count
     return total
@@ -72,7 +72,7 @@ def redrive(
     """Requeue the dead jobs among `ids`."""
     rows: list[RedriveRow] = []
     for prefix, indexes in partitions.split_ids(prefixes, ids).items():
-        with next_step("redrive", has_changes=bool(rows)):
+        with bulk_step("redrive", has_changes=bool(rows)):
             reply = yield keyspace.call(
                 "redrive",
                 prefix,
@@ -116,7 +116,7 @@ def _update_options(
             break
     prefixes = keyspace.partition_prefixes(queue, options.partitions)
     if options.partitions > 1:
-        with next_step("changing the queue's options", has_changes=wanted != json.loads(stored or "{}")):
+        with bulk_step("changing the queue's options", has_changes=wanted != json.loads(stored or "{}")):
             for index, prefix in enumerate(prefixes):
                 yield from _copy_options(keyspace, queue, prefix, index)
     keyspace.known_queues[queue] = prefixes
@@ -173,7 +173,7 @@ def _swap_options(
         case [b"unknown limit", name]:
             raise rules.unknown_limit(queue, [name.decode()])
     if expected is not None:
-        with next_step("changing the queue's options", has_changes=True):
+        with bulk_step("changing the queue's options", has_changes=True):
             yield from _refresh_groups(keyspace, prefix)
     return True
 

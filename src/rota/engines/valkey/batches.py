@@ -32,7 +32,7 @@ class ValkeyBatches:
     def find(self, name: str | None, limit: int, before: int | None) -> Steps[list[BatchRow]]:
         matches: list[BatchRow] = []
         max_id = None if before is None else before - 1
-        page_size = rules.CLEANUP_LIMIT if name else min(limit, rules.CLEANUP_LIMIT)
+        page_size = rules.CHUNK_SIZE if name else min(limit, rules.CHUNK_SIZE)
         while len(matches) < limit and (rows := (yield from self._list(max_id, page_size))):
             matches += (row for row in rows if name in (None, row.name))
             max_id = rows[-1].id - 1

@@ -26,11 +26,13 @@ def load(keyspace: Keyspace, queue: str, job_ids: Sequence[int], name_prefix: st
     return [CheckpointRow(job_id, name.decode(), at, value.decode()) for job_id, name, at, value in rows]
 
 
-def forget(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
+def delete_orphans(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
     """Delete the checkpoints of these orphans, and return the next ones."""
     prefixes = yield from keyspace.partitions(queue)
     split = partitions.split_ids(prefixes, job_ids)
     orphans: list[int] = []
     for prefix in prefixes:
-        orphans += yield keyspace.call("forget", prefix, ids=[job_ids[index] for index in split.get(prefix, ())])
-    return orphans[: rules.CLEANUP_LIMIT]
+        orphans += yield keyspace.call(
+            "delete_orphans", prefix, ids=[job_ids[index] for index in split.get(prefix, ())]
+        )
+    return orphans[: rules.CHUNK_SIZE]

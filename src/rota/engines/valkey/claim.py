@@ -30,7 +30,7 @@ def claim(
     errors: list[RotaError] = []
     slots = keyspace.group_by_slot(prefixes)
     for slot in slots:
-        while (wanted := min(n + prefetch - len(claims), rules.CLEANUP_LIMIT)) > 0:
+        while (wanted := min(n + prefetch - len(claims), rules.CHUNK_SIZE)) > 0:
             required = min(max(n - len(claims), 0), wanted)
             try:
                 records, payloads, last_errors, dead, has_more = yield keyspace.call(

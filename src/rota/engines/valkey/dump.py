@@ -155,7 +155,7 @@ def _encode_job(keyspace: Keyspace, job: DumpedJob) -> RoutedRecords:
         run_at=row.run_at,
         expires_at=row.expires_at,
         deadline=row.finished_at,
-        unique_until=job.key_until,
+        unique_until=job.unique_until,
     )
     details = without_none(
         error=row.last_error,

@@ -36,7 +36,7 @@ def list_jobs(
     """Return a page of matching jobs in ID order, and the next page's cursor."""
     direction = -1 if newest_first else 1
     jobs: list[JobRow] = []
-    max_steps = (rules.SEARCH_LIMIT + limit) // rules.CLEANUP_LIMIT // len(prefixes)
+    max_steps = (rules.SEARCH_LIMIT + limit) // rules.CHUNK_SIZE // len(prefixes)
     for _ in range(max(max_steps, 1)):
         request = {"filter": encode_filter(where), "limit": limit - len(jobs), "descending": newest_first}
         replies = yield from keyspace.read_many(
@@ -158,10 +158,10 @@ def _describe_groups(keyspace: Keyspace, prefix: str, names: list[str]) -> Steps
 def _sample_groups(keyspace: Keyspace, prefix: str, names: list[str], size: int) -> Steps[dict[str, list[GroupMember]]]:
     """Search the queue's oldest jobs for the `size` members of some groups."""
     samples: dict[str, list[GroupMember]] = {name: [] for name in names}
-    for offset in range(0, rules.COUNT_LIMIT, rules.CLEANUP_LIMIT):
+    for offset in range(0, rules.COUNT_LIMIT, rules.CHUNK_SIZE):
         if size <= 0:
             break
-        rows = yield keyspace.call("sample_groups", prefix, names=names, offset=offset, limit=rules.CLEANUP_LIMIT)
+        rows = yield keyspace.call("sample_groups", prefix, names=names, offset=offset, limit=rules.CHUNK_SIZE)
         for name, priority, enqueued_at, is_parked in rows:
             samples[name.decode()].append(GroupMember(priority, enqueued_at, bool(is_parked)))
         size -= len(rows)

@@ -123,8 +123,8 @@ class ValkeyQueue:
         return checkpoints.load(self._keyspace, self.name, job_ids, prefix)
 
     @operation
-    def forget(self, job_ids: Sequence[int]) -> Steps[list[int]]:
-        return checkpoints.forget(self._keyspace, self.name, job_ids)
+    def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:
+        return checkpoints.delete_orphans(self._keyspace, self.name, job_ids)
 
     # Administration
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal
 
-from rota.core.bulk import next_step
+from rota.core.bulk import bulk_step
 from rota.core.models import Claim, Settlement
 from rota.core.tracebacks import error_cause
 from rota.engines.base.statements import Steps
@@ -24,7 +24,7 @@ def settle(keyspace: Keyspace, queue: str, settlements: Sequence[Settlement], *,
     valid: list[bool] = []
     for slot in keyspace.group_by_slot(split):
         parts = [_encode_partition(prefix, [settlements[index] for index in split[prefix]]) for prefix in slot]
-        with next_step("settling these jobs", has_changes=any(valid)):
+        with bulk_step("settling these jobs", has_changes=any(valid)):
             valid += map(bool, (yield keyspace.call("settle", slot[0], partitions=parts, strict=strict)))
     if strict and not all(valid):
         raise lease_lost(queue, len(settlements))
@@ -63,7 +63,7 @@ def heartbeat(
     split = partitions.split_ids((yield from keyspace.partitions(queue)), [claim.id for claim in claims])
     deadlines: list[int | None] = []
     for prefix, indexes in split.items():
-        with next_step("the heartbeat", has_changes=any(deadlines)):
+        with bulk_step("the heartbeat", has_changes=any(deadlines)):
             deadlines += yield keyspace.call("heartbeat", prefix, renewals=[renewals[index] for index in indexes])
     return partitions.restore_order(split, deadlines)
 

@@ -156,7 +156,7 @@ class ValkeyTransaction:
         return self._revert_to(self._savepoints.pop(name))
 
     @operation
-    def commit(self, then: Callable[[], None]) -> Steps[None]:
+    def commit(self, on_success: Callable[[], None]) -> Steps[None]:
         try:
             yield from self._apply()
         except RotaError:
@@ -166,7 +166,7 @@ class ValkeyTransaction:
         finally:
             self._renewer.discard(self)
         self.changes = Changes()
-        then()
+        on_success()
 
     @operation
     def rollback(self) -> Steps[None]:

@@ -66,7 +66,7 @@ class ConnectionAdapter:
 class ApplicationOwned:
     """The part of `EngineTransaction` that does not apply when the application owns the transaction."""
 
-    def commit(self, then: Callable[[], None]) -> None:
+    def commit(self, on_success: Callable[[], None]) -> None:
         raise AssertionError("only the application commits an external transaction")
 
     def rollback(self) -> None:

@@ -129,7 +129,7 @@ function api.sweep(queue)
     if timers.run(queue) then
         return {0, true}
     end
-    local expired, count = jobs.load_many(queue, db.call('ZRANGE', queue.keys.expired, 0, CLEANUP_LIMIT - 1)), 0
+    local expired, count = jobs.load_many(queue, db.call('ZRANGE', queue.keys.expired, 0, CHUNK_SIZE - 1)), 0
     table.sort(expired, function(job, other) return job.id < other.id end)
     for _, job in ipairs(expired) do
         if not job.is_locked then
@@ -137,15 +137,15 @@ function api.sweep(queue)
             count = count + 1
         end
     end
-    if #expired == CLEANUP_LIMIT and count > 0 then
+    if #expired == CHUNK_SIZE and count > 0 then
         return {count, true}
     end
-    local due = db.pop_by_score(queue.keys.retention, '-inf', now, CLEANUP_LIMIT)
+    local due = db.pop_by_score(queue.keys.retention, '-inf', now, CHUNK_SIZE)
     for _, member in ipairs(due) do
         local kind, subject = timers.parse(member)
         RETENTION_HANDLERS[kind](queue, subject)
     end
-    return {count, #due == CLEANUP_LIMIT}
+    return {count, #due == CHUNK_SIZE}
 end
 
 -- Redriving

@@ -111,9 +111,9 @@ end
 
 -- Deletes the checkpoints of these orphans, and returns the next ones.
 -- Request: ids
-function api.forget(queue, request)
+function api.delete_orphans(queue, request)
     for _, id in ipairs(request.ids) do
         checkpoints.delete(queue, id)
     end
-    return util.map(db.call('ZRANGE', queue.keys.orphans, 0, CLEANUP_LIMIT - 1), util.to_id)
+    return util.map(db.call('ZRANGE', queue.keys.orphans, 0, CHUNK_SIZE - 1), util.to_id)
 end

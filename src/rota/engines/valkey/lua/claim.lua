@@ -93,12 +93,12 @@ end
 -- Claims from one partition. Returns whether the claim may continue with the next one.
 local function claim_from(queue, request, claim)
     local has_more_timers = timers.run(queue)
-    local exhausted = list_exhausted(queue, CLEANUP_LIMIT)
+    local exhausted = list_exhausted(queue, CHUNK_SIZE)
     for _, job in ipairs(exhausted) do
         lifecycle.dead_letter(queue, job, EXHAUSTED)
         table.insert(claim.dead_ids, job.id)
     end
-    claim.has_more = has_more_timers or #exhausted == CLEANUP_LIMIT
+    claim.has_more = has_more_timers or #exhausted == CHUNK_SIZE
     if claim.has_more and (db.exists(queue.keys.exhausted) or db.lowest_score(queue.keys.leases) < now) then
         -- Dead-lettering can pause groups, so it has to finish before any job is leased.
         return false

@@ -21,7 +21,7 @@ local NEVER = 2 ^ 62
 
 -- A call blocks the whole server, so long operations work in chunks of this many jobs.
 local SCAN_LIMIT = 1000
-local CLEANUP_LIMIT = 500
+local CHUNK_SIZE = 500
 
 -- Job states, mirrored in records.py. PARKED is a transport message that was nacked with a delay: it is reported as
 -- pending, but blocks its group like a running job. The last three are dead letters.

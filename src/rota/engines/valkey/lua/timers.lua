@@ -107,14 +107,14 @@ function timers.has_stale_throttle(queue)
     return rate and db.call('ZCOUNT', queue.keys.throttled, now + rate.interval + 1, '+inf') > 0
 end
 
--- Runs up to CLEANUP_LIMIT due timers, and returns whether more may be due.
+-- Runs up to CHUNK_SIZE due timers, and returns whether more may be due.
 function timers.run(queue)
     locks.release_expired(queue)
     local has_stale_throttle = timers.has_stale_throttle(queue)
     if queue.next_timer_at > now and not has_stale_throttle then
         return false
     end
-    local keys, budget = queue.keys, CLEANUP_LIMIT
+    local keys, budget = queue.keys, CHUNK_SIZE
     local function run(key, min, max, handler)
         for _, member in ipairs(db.pop_by_score(key, min, max, budget)) do
             handler(queue, member)

@@ -139,7 +139,7 @@ def _next_check(now: int, expiries: list[int]) -> int:
 
 def _wake_job(parent_id: int, key: str) -> JobSpec[None]:
     payload = {"id": parent_id, "key": key}
-    return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.PRIORITY_MAX, max_attempts=math.inf)
+    return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.MAX_PRIORITY, max_attempts=math.inf)
 
 
 async def _plan_batches(

@@ -138,7 +138,7 @@ def _next_check(now: int, expiries: list[int]) -> int:
 
 def _wake_job(parent_id: int, key: str) -> JobSpec[None]:
     payload = {"id": parent_id, "key": key}
-    return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.PRIORITY_MAX, max_attempts=math.inf)
+    return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.MAX_PRIORITY, max_attempts=math.inf)
 
 
 def _plan_batches(run: Run, registry: Registry, name: str, items: Items) -> list[tuple[QueueContext, list[NewJob]]]:

@@ -129,14 +129,14 @@ DECLARE
 BEGIN
     FOR v_batch IN
         DELETE FROM batch_checks
-        WHERE ctid = ANY (ARRAY(SELECT ctid FROM batch_checks LIMIT {CLEANUP_LIMIT} FOR UPDATE SKIP LOCKED))
+        WHERE ctid = ANY (ARRAY(SELECT ctid FROM batch_checks LIMIT {CHUNK_SIZE} FOR UPDATE SKIP LOCKED))
         RETURNING batch
     LOOP
         PERFORM _check_batch(v_now, v_batch, false);
     END LOOP;
     FOR v_batch IN
         DELETE FROM batches WHERE ctid = ANY (ARRAY(SELECT ctid FROM batches
-            WHERE finished_at <= v_now - {BATCH_RETENTION} LIMIT {CLEANUP_LIMIT} FOR UPDATE SKIP LOCKED))
+            WHERE finished_at <= v_now - {BATCH_RETENTION} LIMIT {CHUNK_SIZE} FOR UPDATE SKIP LOCKED))
         RETURNING id
     LOOP
         PERFORM _release_dead_members(v_batch);

@@ -91,10 +91,10 @@ BEGIN
 END $$;
 
 -- Deletes the checkpoints of these orphans, and returns the next ones.
-CREATE OR REPLACE FUNCTION forget(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     DELETE FROM checkpoints WHERE job_id = ANY (p_ids) AND queue = p_queue;
     DELETE FROM orphans WHERE ctid = ANY (ARRAY(
         SELECT (SELECT ctid FROM orphans WHERE queue = p_queue AND job_id = id) FROM unnest(p_ids) AS id));
-    RETURN ARRAY(SELECT job_id FROM orphans WHERE queue = p_queue ORDER BY job_id LIMIT {CLEANUP_LIMIT});
+    RETURN ARRAY(SELECT job_id FROM orphans WHERE queue = p_queue ORDER BY job_id LIMIT {CHUNK_SIZE});
 END $$;

@@ -18,7 +18,7 @@ BEGIN
         SELECT id FROM unnest(p_ranges) r, LATERAL (
             SELECT id FROM jobs j WHERE _in_expiring_range(j, r) AND sort_key(0, expires_at, id) < _due_key(p_now)
             ORDER BY sort_key(0, expires_at, id) FOR UPDATE SKIP LOCKED) due
-        WHERE r.kind = 'expiring' LIMIT {CLEANUP_LIMIT});
+        WHERE r.kind = 'expiring' LIMIT {CHUNK_SIZE});
 END $$;
 
 -- Handles a chunk of the jobs whose lease, delay or lifetime has ended.
@@ -33,8 +33,8 @@ BEGIN
         SELECT id FROM unnest(p_ranges) r, LATERAL (
             SELECT id FROM jobs j WHERE _in_range(j, r) AND sort_key < _due_key(p_now)
             ORDER BY sort_key FOR UPDATE SKIP LOCKED) due
-        LIMIT {CLEANUP_LIMIT} - cardinality(v_ids));
-    o_has_more := cardinality(v_ids) = {CLEANUP_LIMIT};
+        LIMIT {CHUNK_SIZE} - cardinality(v_ids));
+    o_has_more := cardinality(v_ids) = {CHUNK_SIZE};
 
     SELECT array_agg(id ORDER BY id) FILTER (WHERE is_dead), array_agg(id) FILTER (WHERE NOT is_dead)
     INTO o_dead_ids, v_requeued
@@ -207,7 +207,7 @@ BEGIN
                 attempts = attempts + 1, claimed_at = v_now, is_lease_revoked = false,
                 claim_expires_at = v_now + coalesce(p_visibility, visibility),
                 sort_key = _lease_key(v_now + coalesce(p_visibility, visibility), id),
-                unique_key = CASE WHEN key_until IS NOT NULL THEN unique_key END
+                unique_key = CASE WHEN unique_until IS NOT NULL THEN unique_key END
             FROM (SELECT row_id, nextval('id_sequence') AS token FROM unnest(v_chosen.o_rows) AS row_id) chosen
             WHERE j.ctid = chosen.row_id
             RETURNING j.*

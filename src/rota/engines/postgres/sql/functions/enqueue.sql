@@ -34,7 +34,8 @@ BEGIN
     ), inserted AS (
         INSERT INTO jobs (
             id, "group", name, payload, headers, visibility, max_attempts, backoff, keep_done, keep_dead, unique_key,
-            queue, group_key, priority, run_at, enqueued_at, expires_at, key_until, batch, is_sentinel, stage, sort_key)
+            queue, group_key, priority, run_at, enqueued_at, expires_at, unique_until, batch, is_sentinel, stage,
+            sort_key)
         SELECT
             id, "group", name, payload, headers, visibility, max_attempts, backoff, keep_done, keep_dead, unique_key,
             p_options.name, _group_key(p_options.name, "group"), job_priority, ready_at, v_now, v_now + expires,

@@ -55,7 +55,7 @@ BEGIN
                 WHERE _died_of(j, p_queue, c.cause, f)
                     AND finished_at >= minute * {MINUTE} AND finished_at < (minute + 1) * {MINUTE}
                 ORDER BY finished_at LIMIT CASE WHEN capped THEN {MINUTE_COUNT_LIMIT} END) died)
-            FROM generate_series(v_this_minute - {SHOWN_MINUTES} + 1, v_this_minute) AS minute)
+            FROM generate_series(v_this_minute - {HISTORY_MINUTES} + 1, v_this_minute) AS minute)
     FROM frequent c,
         LATERAL (SELECT CASE WHEN _matches_details(j, f) THEN finished_at END AS matched_at FROM finished_jobs j
             WHERE _died_of(j, p_queue, c.cause, f) ORDER BY finished_at LIMIT 1) oldest,

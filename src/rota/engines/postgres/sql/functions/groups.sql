@@ -102,7 +102,7 @@ LANGUAGE sql STABLE AS $$
     SELECT dirty.* FROM _ranges(p_queue, 'dirty_groups') r, LATERAL (
         SELECT ctid, group_key FROM dirty_groups WHERE queue = p_queue AND sort_key BETWEEN r.low AND r.high
         ORDER BY sort_key) dirty
-    LIMIT {CLEANUP_LIMIT}
+    LIMIT {CHUNK_SIZE}
 $$;
 
 -- Folds rows of dirty_groups, oldest first, into a group's state.
@@ -277,10 +277,10 @@ DECLARE
         SELECT idle.ctid FROM _ranges(p_queue, 'groups') r, LATERAL (
             SELECT ctid FROM groups WHERE queue = p_queue AND sort_key BETWEEN r.low AND least(r.high, _due_key(p_now))
             ORDER BY sort_key) idle
-        LIMIT {CLEANUP_LIMIT});
+        LIMIT {CHUNK_SIZE});
 BEGIN
     DELETE FROM groups WHERE ctid = ANY (v_rows);
-    RETURN cardinality(v_rows) = {CLEANUP_LIMIT};
+    RETURN cardinality(v_rows) = {CHUNK_SIZE};
 END $$;
 
 -- Refreshes one chunk of dirty groups without waiting for any lock. Returns 'done', 'again' if there may be more, or
@@ -316,14 +316,14 @@ BEGIN
     IF EXISTS (SELECT FROM unnest(v_plans) WHERE state_row IS NULL) THEN
         PERFORM _delete_idle_groups(v_now, p_queue);
     END IF;
-    RETURN CASE WHEN cardinality(v_changes) = {CLEANUP_LIMIT} THEN 'again' ELSE 'done' END;
+    RETURN CASE WHEN cardinality(v_changes) = {CHUNK_SIZE} THEN 'again' ELSE 'done' END;
 END $$;
 
 -- Does the bookkeeping for p_count new jobs, which would otherwise pile up for the next claim.
 CREATE OR REPLACE FUNCTION _refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    FOR chunk IN 0 .. p_count / {CLEANUP_LIMIT} LOOP
+    FOR chunk IN 0 .. p_count / {CHUNK_SIZE} LOOP
         PERFORM _compact_ranges_if_needed(p_queue);
         EXIT WHEN _refresh_groups(p_now, p_queue) <> 'again';
     END LOOP;

@@ -36,7 +36,7 @@ BEGIN
         SELECT id FROM jobs
         WHERE queue = p_options.name AND stage = 'throttled'
             AND sort_key > _due_key(p_now + p_options.group_rate_interval)
-        ORDER BY sort_key LIMIT {CLEANUP_LIMIT} FOR UPDATE SKIP LOCKED) overdue;
+        ORDER BY sort_key LIMIT {CHUNK_SIZE} FOR UPDATE SKIP LOCKED) overdue;
 END $$;
 
 -- Existing limits by key. The inequality forces a backward scan, which tends to reach the newest row version first.

@@ -8,7 +8,7 @@ BEGIN
             FROM _ranges(p_queue, VARIADIC _timed_stages() || ARRAY['expiring'])),
         -- Overdue jobs get their next timer only when a claim requeues them.
         (SELECT min(instant)
-            FROM (SELECT * FROM _scan_jobs(p_queue, _timed_stages(), _due_key(p_since)) LIMIT {CLEANUP_LIMIT}) overdue,
+            FROM (SELECT * FROM _scan_jobs(p_queue, _timed_stages(), _due_key(p_since)) LIMIT {CHUNK_SIZE}) overdue,
                 unnest(ARRAY[run_at, expires_at]) AS instant
             WHERE instant > p_since),
         -- These get their timer only when a claim makes them the head of their group.

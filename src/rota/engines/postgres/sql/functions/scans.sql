@@ -89,7 +89,7 @@ CREATE OR REPLACE FUNCTION _ranges(p_queue text, VARIADIC p_kinds text[]) RETURN
 LANGUAGE plpgsql STABLE ROWS 4 AS $$
 DECLARE
     v_cursor scan_cursors := _scan_cursor(p_queue);
-    v_limit bigint := v_cursor.range_count + {CLEANUP_LIMIT};
+    v_limit bigint := v_cursor.range_count + {CHUNK_SIZE};
     v_count bigint;
     v_ranges key_range[];
 BEGIN
@@ -160,7 +160,7 @@ BEGIN
         RETURN false;
     END IF;
     v_cursor := _scan_cursor(p_queue);
-    v_limit := 2 * v_cursor.range_count + 10 * {CLEANUP_LIMIT};
+    v_limit := 2 * v_cursor.range_count + 10 * {CHUNK_SIZE};
     SELECT pg_current_snapshot(), ARRAY(SELECT row_id FROM _range_rows(v_cursor) LIMIT v_limit) INTO v_snapshot, v_rows;
     IF v_rows = '{}' THEN
         RETURN false;

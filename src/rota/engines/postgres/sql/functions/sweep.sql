@@ -12,7 +12,7 @@ BEGIN
         SELECT id FROM _ranges(p_queue, 'expired', 'running', 'parked') r, LATERAL (
             SELECT id FROM jobs j WHERE _in_range(j, r) AND _is_expired(j, v_now)
             ORDER BY sort_key FOR UPDATE SKIP LOCKED) expired
-        LIMIT {CLEANUP_LIMIT} - cardinality(v_ids));
+        LIMIT {CHUNK_SIZE} - cardinality(v_ids));
     o_expired := cardinality(v_ids);
     IF o_expired > 0 THEN
         PERFORM _finish_jobs(v_now, p_queue, v_ids, 'dead', array_fill({EXPIRED}::text, ARRAY[cardinality(v_ids)]));
@@ -24,13 +24,13 @@ BEGIN
                 SELECT ctid FROM finished_jobs
                 WHERE queue = p_queue AND sort_key BETWEEN r.low AND least(r.high, _due_key(v_now))
                 ORDER BY sort_key FOR UPDATE SKIP LOCKED) stale
-            LIMIT {CLEANUP_LIMIT}))
+            LIMIT {CHUNK_SIZE}))
         RETURNING id, has_checkpoints
     ), orphaned AS (
         INSERT INTO orphans SELECT p_queue, id FROM deleted WHERE has_checkpoints
     )
     SELECT count(*) INTO v_deleted FROM deleted;
-    o_has_more := {CLEANUP_LIMIT} IN (o_expired, v_deleted);
+    o_has_more := {CHUNK_SIZE} IN (o_expired, v_deleted);
 
     IF NOT o_has_more THEN
         DELETE FROM pauses WHERE ctid = ANY (ARRAY(
@@ -55,11 +55,11 @@ DECLARE
     v_now bigint := clock(p_now);
     v_rows tid[];
 BEGIN
-    SELECT array_agg(ctid), (array_agg(until))[{CLEANUP_LIMIT}], (array_agg(unique_key))[{CLEANUP_LIMIT}]
+    SELECT array_agg(ctid), (array_agg(until))[{CHUNK_SIZE}], (array_agg(unique_key))[{CHUNK_SIZE}]
     INTO v_rows, p_until, p_key FROM (
         SELECT ctid, until, unique_key FROM unique_keys
         WHERE queue = p_queue AND (until, unique_key) > (p_until, p_key) AND until <= v_now
-        ORDER BY until, unique_key LIMIT {CLEANUP_LIMIT}) chunk;
+        ORDER BY until, unique_key LIMIT {CHUNK_SIZE}) chunk;
     -- Locking writes to the row, so leave alone the keys in use, which every sweep passes.
     v_rows := ARRAY(SELECT ctid FROM unique_keys k WHERE ctid = ANY (v_rows) AND NOT _key_has_job(k)
         FOR UPDATE SKIP LOCKED);

@@ -7,7 +7,7 @@ from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
 
-class Awaited:
+class AwaitGuard:
     """A result that warns and returns itself if it is awaited by mistake.
 
     Python's `TypeError` would come after the jobs were stored, so a caller that retries would enqueue them twice.
