@@ -169,6 +169,17 @@ def warm_postgres_url(postgres_server: Server, postgres_databases: Databases) ->
 
 
 @pytest.fixture
+def quiet_postgres_url(postgres_server: Server, postgres_databases: Databases) -> Iterator[str]:
+    """Like `postgres_url`, for tests that read statistics: no autovacuum, other sessions or earlier dead rows."""
+    name = postgres_server.create_database(postgres_databases.template)
+    tables = postgres_server.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'rota'", name)
+    changes = [f"ALTER TABLE rota.{table} SET (autovacuum_enabled = off)" for (table,) in tables]
+    postgres_server.execute("; ".join(changes), name)
+    yield postgres_server.dsn(name)
+    postgres_server.drop_database(name)
+
+
+@pytest.fixture
 def empty_postgres_url(postgres_server: Server) -> Iterator[str]:
     """The URL of a new database without Rota's schema."""
     name = postgres_server.create_database()

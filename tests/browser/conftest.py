@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -67,7 +66,7 @@ def page(new_context: Callable[..., BrowserContext]) -> Page:
 @pytest.fixture
 def clock() -> ManualClock:
     """A frozen clock, so that pages can be compared."""
-    return ManualClock(time.time())
+    return ManualClock(1_700_000_050)
 
 
 @pytest.fixture

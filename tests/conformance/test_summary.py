@@ -26,7 +26,7 @@ def run(*arguments: str, folder: Path = HERE.parent.parent) -> subprocess.Comple
     [((), ENGINES), pytest.param(("--long",), ["cluster", "redis"], marks=pytest.mark.long)],
     ids=["always", "long"],
 )
-def test_every_engine_runs_all_tests_in_both_forms(options: tuple[str, ...], engines: list[str]) -> None:
+def test_every_engine_runs_all_tests_with_both_apis(options: tuple[str, ...], engines: list[str]) -> None:
     collected: dict[str, list[str]] = {engine: [] for engine in engines}
     for line in run("--collect-only", *options, str(HERE)).stdout.splitlines():
         file, _, test = line.partition("::")

@@ -19,7 +19,7 @@ calls: list[Any] = []
 
 
 class Refused(Exception):
-    """An exception with a path of its own."""
+    """A custom, importable exception."""
 
 
 @task

@@ -1,8 +1,8 @@
-"""Disable Hypothesis's timing checks, which are flaky on a loaded machine."""
+"""Make Hypothesis reproducible: the same examples on every run, and no timing checks."""
 
 from __future__ import annotations
 
 from hypothesis import HealthCheck, settings
 
-settings.register_profile("busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("busy machine")
+settings.register_profile("reproducible", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("reproducible")

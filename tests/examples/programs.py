@@ -6,7 +6,6 @@ import os
 import shlex
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -96,14 +95,6 @@ class Example:
     def outputs(self) -> str:
         """Return the output of all processes, to diagnose a failed test."""
         return "\n".join(f"-- {program.process.args}\n{program.output}" for program in self._programs)
-
-
-def free_port() -> int:
-    """Return a port that is free at this moment."""
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        number: int = listener.getsockname()[1]
-        return number
 
 
 def http(url: str, *, body: bytes | dict[str, str] | None = None, headers: dict[str, str] | None = None) -> Response:

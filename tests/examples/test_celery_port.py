@@ -16,7 +16,7 @@ WEEK = 7 * 86400
 
 
 class Services:
-    """The services of the shop. The first payment fails."""
+    """Fake external services. The first payment fails."""
 
     def __init__(self) -> None:
         self.requests: list[tuple[str, Any]] = []
@@ -24,7 +24,7 @@ class Services:
     def post(self, path: str, **fields: Any) -> dict[str, int]:
         self.requests.append((path, fields.get("text")))
         if len(self.requests) == 1:
-            raise ConnectionError("the bank does not answer")
+            raise ConnectionError("the payment gateway timed out")
         return {"orders": 3}
 
 

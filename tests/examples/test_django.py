@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
-from .programs import Example, free_port, http, until
+from support.ports import reserve_port
+
+from .programs import Example, http, until
 
 PRINT_SENTRY_EVENTS = """
 sentry_sdk.init(
@@ -30,7 +32,7 @@ def test_one_worker_runs_everything_that_views_commit(example: Callable[[str], E
     with (django.folder / "settings.py").open("a") as settings:
         settings.write(PRINT_SENTRY_EVENTS)
     django.run("python manage.py migrate --run-syncdb")
-    port = free_port()
+    port = reserve_port()
     site = f"http://127.0.0.1:{port}/signups"
     django.start("python manage.py runserver 8000", "--noreload", instead=str(port))
 

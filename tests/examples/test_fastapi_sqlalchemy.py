@@ -12,8 +12,9 @@ import psycopg
 import pytest
 
 import rota
+from support.ports import reserve_port
 
-from .programs import Example, Response, free_port, http, until
+from .programs import Example, Response, http, until
 
 APP = "uvicorn shop:app --port 8000"
 WORKER = "rota worker shop"
@@ -54,7 +55,7 @@ class Shop:
         self.url = f"sqlite:///{example.folder}/rota.db"
         if engine == "postgresql":
             self.url = example.environment["ROTA_URL"] = request.getfixturevalue("postgres_url")
-        port = free_port()
+        port = reserve_port()
         self.site = f"http://127.0.0.1:{port}/orders"
         self.app = example.start(APP, "--log-level", "warning", instead=str(port))
         until(lambda: http(f"{self.site}/1").status == 404)

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
-from .programs import Example, Response, free_port, http, until
+from support.ports import reserve_port
+
+from .programs import Example, Response, http, until
 
 APP = "uvicorn app:app --port 8000"
 WORKER = "rota worker app"
@@ -21,7 +23,7 @@ def test_the_worker_builds_requested_reports(
     web = example("web")
     if engine == "postgresql":
         web.environment["ROTA_URL"] = request.getfixturevalue("postgres_url")
-    port = free_port()
+    port = reserve_port()
     site = f"http://127.0.0.1:{port}/reports"
     app = web.start(APP, "--log-level", "warning", instead=str(port))
 

@@ -164,7 +164,7 @@ class QueueState:
         return job.state == "processing" and job.claim_expires_at >= self.clock()
 
     def occupies_slot(self, job: Job) -> bool:
-        """Return whether the job counts for the limit of its group (L3, T4)."""
+        """Return whether the job counts against its group's limit (L3, T4)."""
         return self.is_running(job) or (job.parked_until is not None and job.parked_until >= self.clock())
 
     def is_expired(self, job: Job) -> bool:

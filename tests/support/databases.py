@@ -37,7 +37,7 @@ _REWIND = """
 SELECT setval(oid::regclass, 1, false) FROM pg_class WHERE relnamespace = '{schema}'::regnamespace AND relkind = 'S'
 """
 _END_SESSIONS = """
-SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
+SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
 WHERE datname = current_database() AND pid <> pg_backend_pid() AND pid <> ALL (%s::int[])
 """
 # DELETE is faster than TRUNCATE for small tables, but many dead rows would slow down later tests.
@@ -88,9 +88,7 @@ class Databases:
 
     def _empty(self, name: str) -> None:
         if name not in self._sessions:
-            self._sessions[name] = psycopg.connect(
-                self._server.dsn(name), autocommit=True, application_name=Server.KEEPER
-            )
+            self._sessions[name] = psycopg.connect(self._server.dsn(name), autocommit=True)
         session = self._sessions[name]
         session.execute(_END_SESSIONS, [self.warm_sessions.backend_pids(name)])
         if session.execute(self._text(_FINGERPRINT)).fetchall() != self._fingerprint:

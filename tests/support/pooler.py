@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import queue
 import socket
 import struct
@@ -31,44 +32,45 @@ class Pooler:
             for name in ("server_version", "client_encoding", "standard_conforming_strings", "integer_datetimes")
             if (value := self._connections[0].info.parameter_status(name)) is not None
         }
-        for connection in self._connections:
-            session = socket.socket(fileno=connection.fileno())
+        self._sockets = [socket.socket(fileno=os.dup(connection.fileno())) for connection in self._connections]
+        for session in self._sockets:
             session.setblocking(True)
             self._sessions.put(session)
         self._numbers = itertools.count(1)
-        self._clients: list[socket.socket] = []
+        self._threads: list[threading.Thread] = []
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = url.replace(f":{urlsplit(url).port}/", f":{self._listener.getsockname()[1]}/")
-        threading.Thread(target=self._accept, daemon=True).start()
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._acceptor.start()
 
     def close(self) -> None:
         with contextlib.suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
-        self._listener.close()
-        for client in self._clients:
+        self._acceptor.join()
+        for end in self._sockets:
             with contextlib.suppress(OSError):
-                client.shutdown(socket.SHUT_RDWR)
-        for _ in self._connections:
-            with contextlib.suppress(queue.Empty):
-                self._sessions.get(timeout=2).detach()
-        for connection in self._connections:
-            with contextlib.suppress(psycopg.Error):
-                connection.close()
+                end.shutdown(socket.SHUT_RDWR)
+        for thread in self._threads:
+            thread.join()
+        for resource in (self._listener, *self._sockets, *self._connections):
+            resource.close()
 
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                self._clients.append(client)
-                threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+                self._sockets.append(client)
+                self._threads.append(threading.Thread(target=self._serve, args=(client,), daemon=True))
+                self._threads[-1].start()
 
     def _serve(self, client: socket.socket) -> None:
         with contextlib.suppress(OSError, EOFError):
             if self._handshake(client):
                 while self._transaction(client):
                     pass
-        client.close()
+        with contextlib.suppress(OSError):
+            client.shutdown(socket.SHUT_RDWR)
 
     def _handshake(self, client: socket.socket) -> bool:
         while True:

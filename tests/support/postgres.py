@@ -13,7 +13,6 @@ import os
 import pwd
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -23,11 +22,12 @@ from typing import Any
 import psycopg
 
 from support import conda_forge
+from support.ports import reserve_port
+from support.wait import WAIT_TIMEOUT
 
 _numbers = itertools.count(1)
 # The tests create hundreds of databases, so keep them in memory if possible.
 RAM_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
-STARTUP_TIMEOUT = 30.0
 
 
 def find_binaries() -> Path:
@@ -50,9 +50,6 @@ def find_binaries() -> Path:
 
 class Server:
     """A temporary or external server. `durable` enables fsync, for crash tests."""
-
-    # The application name of the session that `Databases` keeps in each database.
-    KEEPER = "keeper"
 
     def __init__(self, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
         self.process: subprocess.Popen[bytes] | None = None
@@ -84,9 +81,7 @@ class Server:
         done = self._run([*initdb, "--no-sync"])
         if done.returncode:
             raise RuntimeError(f"initdb failed: {done.stderr.decode(errors='replace')}")
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
+        self.port = reserve_port()
         self.start()
 
     def start(self) -> None:
@@ -102,7 +97,7 @@ class Server:
                 preexec_fn=die_with_parent,
                 **self._identity(),
             )
-        deadline = time.monotonic() + STARTUP_TIMEOUT
+        deadline = time.monotonic() + WAIT_TIMEOUT
         while True:
             try:
                 psycopg.connect(self.dsn()).close()
@@ -116,7 +111,7 @@ class Server:
         """Stop the server. SIGINT is a fast shutdown, and SIGQUIT an immediate one."""
         if self.process is not None:
             self.process.send_signal(how)
-            self.process.wait(STARTUP_TIMEOUT)
+            self.process.wait(WAIT_TIMEOUT)
             self.process = None
 
     def crash(self) -> None:
@@ -158,18 +153,10 @@ class Server:
         with contextlib.suppress(psycopg.Error):
             self.execute(f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
 
-    def sessions(self, database: str) -> list[Any]:
-        """Return the PID and last statement of each session that the test has opened."""
-        return self.execute(
-            "SELECT pid, query FROM pg_stat_activity"
-            f" WHERE datname = '{database}' AND application_name <> '{self.KEEPER}'"
-        )
-
-    def terminate_sessions(self, database: str, keep: tuple[int, ...] = ()) -> int:
+    def terminate_sessions(self, database: str) -> int:
         """Terminate a database's sessions, wait until they have exited, and return their number."""
         rows = self.execute(
-            f"SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE datname = '{database}'"
-            f" AND pid <> ALL ('{{{','.join(map(str, keep))}}}'::int[])"
+            f"SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = '{database}'"
         )
         return len(rows)
 
@@ -180,6 +167,12 @@ class Server:
 
     def _run(self, command: list[Any]) -> subprocess.CompletedProcess[bytes]:
         return subprocess.run(command, capture_output=True, cwd=self.folder, check=False, **self._identity())
+
+
+def is_blocking(connection: psycopg.Connection[Any]) -> bool:
+    """Return whether another session is waiting for one of this connection's locks."""
+    sql = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
+    return connection.execute(sql).rowcount > 0
 
 
 def _unprivileged_user() -> pwd.struct_passwd | None:

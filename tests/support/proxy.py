@@ -6,8 +6,10 @@ import socket
 import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import urlsplit
+
+from support.ports import reserve_port
 
 
 @dataclass
@@ -19,6 +21,7 @@ class Link:
     is_frozen: bool = False
     drops_reply: bool = False
     is_open: bool = True
+    threads: list[threading.Thread] = field(default_factory=list)
 
     def shut_down(self) -> None:
         self.is_open = False
@@ -32,7 +35,7 @@ class Proxy:
 
     def __init__(self, url: str, port: int = 0) -> None:
         self._target = (str(urlsplit(url).hostname), int(urlsplit(url).port or 5432))
-        self._listener = socket.create_server(("127.0.0.1", port))
+        self._listener = socket.create_server(("127.0.0.1", port or reserve_port()))
         self.port = self._listener.getsockname()[1]
         self.url = url.replace(f":{self._target[1]}/", f":{self.port}/")
         self.silent = False
@@ -40,6 +43,7 @@ class Proxy:
         self.cut_reply_to: Callable[[bytes], bool] | None = None
         """Selects one request. The server runs it, but the connection is cut instead of delivering the reply."""
         self._links: list[Link] = []
+        self._lock = threading.Lock()
         self._acceptor = threading.Thread(target=self._accept, daemon=True)
         self._acceptor.start()
 
@@ -60,9 +64,14 @@ class Proxy:
 
     def cut(self) -> None:
         """Close the existing connections."""
-        links, self._links = self._links, []
+        with self._lock:
+            links, self._links = self._links, []
         for link in links:
             link.shut_down()
+        for link in links:
+            # A thread that is about to read could otherwise get another socket with the same descriptor.
+            for thread in link.threads:
+                thread.join()
             link.client.close()
             link.server.close()
 
@@ -70,8 +79,8 @@ class Proxy:
         """Close the existing connections and refuse new ones."""
         with suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
-        self._listener.close()
         self._acceptor.join()
+        self._listener.close()
         self.cut()
 
     def _accept(self) -> None:
@@ -85,9 +94,11 @@ class Proxy:
             except OSError:
                 client.close()
                 continue
-            self._links.append(link)
-            for source, sink in (link.client, link.server), (link.server, link.client):
-                threading.Thread(target=self._forward, args=(link, source, sink), daemon=True).start()
+            with self._lock:
+                self._links.append(link)
+                for source, sink in (link.client, link.server), (link.server, link.client):
+                    link.threads.append(threading.Thread(target=self._forward, args=(link, source, sink), daemon=True))
+                    link.threads[-1].start()
 
     def _forward(self, link: Link, source: socket.socket, sink: socket.socket) -> None:
         with suppress(OSError):

@@ -19,8 +19,11 @@ from typing import Any
 import hiredis
 
 from support import conda_forge
+from support.ports import reserve_port
 from support.postgres import RAM_DISK, die_with_parent
-from support.wait import until
+from support.wait import WAIT_TIMEOUT, until
+
+_SYNC_IMMEDIATELY = ("--repl-diskless-sync-delay", "0")
 
 
 def find_program() -> Path:
@@ -29,23 +32,15 @@ def find_program() -> Path:
     return Path(given) if given else conda_forge.find_binaries("valkey-server", 9) / "valkey-server"
 
 
-def find_port() -> int:
-    """Return a port that is free at this moment."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
-
-
 class Server:
     """A temporary server. `durable` enables fsync after every write, for crash tests."""
 
-    _common: tuple[str, ...] = ("--save", "", "--databases", "1001", "--repl-diskless-sync-delay", "0")
+    _common: tuple[str, ...] = ("--save", "", "--databases", "1001", *_SYNC_IMMEDIATELY)
 
     def __init__(self, program: Path | None = None, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
         self.program = program or find_program()
         self.folder = Path(tempfile.mkdtemp(prefix="rota-valkey-", dir=None if durable else RAM_DISK))
-        self.port = find_port()
+        self.port = reserve_port()
         log = ("--appendonly", "yes", "--appendfsync", "always") if durable else ()
         self._settings = (*self._common, *log, *settings)
         self.start()
@@ -97,7 +92,7 @@ class Server:
     def execute(self, *command: str | int | bytes, database: int = 0) -> Any:
         """Run a command and return its raw reply. An error reply is returned, not raised."""
         reader = hiredis.Reader()
-        with socket.create_connection(("127.0.0.1", self.port), 10) as connection:
+        with socket.create_connection(("127.0.0.1", self.port), WAIT_TIMEOUT) as connection:
             connection.sendall(hiredis.pack_command(("SELECT", database)) + hiredis.pack_command(command))
             replies: list[Any] = []
             while len(replies) < 2:
@@ -123,10 +118,10 @@ class Server:
 class ClusterServer(Server):
     """One server of a cluster."""
 
-    _common = ("--save", "", "--cluster-enabled", "yes", "--cluster-node-timeout", "60000")
+    _common = ("--save", "", "--cluster-enabled", "yes", "--cluster-node-timeout", "60000", *_SYNC_IMMEDIATELY)
 
     def __init__(self, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
-        self.bus = find_port()
+        self.bus = reserve_port()
         super().__init__(durable=durable, settings=("--cluster-port", str(self.bus), *settings))
         self.name: str = self.execute("CLUSTER", "MYID").decode()
 
@@ -136,11 +131,11 @@ class Cluster:
 
     def __init__(self, *, durable: bool = False) -> None:
         self.servers = [ClusterServer(durable=durable) for _ in range(3)]
-        first = self.servers[0]
         for number, server in enumerate(self.servers):
             server.execute("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
             server.execute("CLUSTER", "ADDSLOTSRANGE", number * 5461, 16383 if number == 2 else number * 5461 + 5460)
-            server.execute("CLUSTER", "MEET", "127.0.0.1", first.port, first.bus)
+            for other in self.servers[:number]:
+                server.execute("CLUSTER", "MEET", "127.0.0.1", other.port, other.bus)
         until(lambda: all(self._is_ready(server) for server in self.servers))
 
     def _is_ready(self, server: Server) -> bool:
@@ -152,9 +147,9 @@ class Cluster:
         nodes = ",".join(f"127.0.0.1:{server.port}" for server in self.servers)
         return f"valkey+cluster://{nodes}?{self.servers[0].url().partition('?')[2]}"
 
-    def owner(self, slot: int) -> ClusterServer:
+    def owner(self, slot: int, according_to: Server | None = None) -> ClusterServer:
         """Return the node that owns a slot."""
-        for first, last, (_, port, *_), *_ in self.servers[0].execute("CLUSTER", "SLOTS"):
+        for first, last, (_, port, *_), *_ in (according_to or self.servers[0]).execute("CLUSTER", "SLOTS"):
             if first <= slot <= last:
                 return next(server for server in self.servers if server.port == port)
         raise LookupError(slot)
@@ -183,12 +178,15 @@ class Cluster:
             self.move(slot)
             return
         assert reply == b"OK", reply
-        until(lambda: self.owner(slot) is target)
+        until(lambda: all(self.owner(slot, server) is target for server in self.servers))
 
     def add_replica(self, primary: ClusterServer) -> ClusterServer:
         """Start a replica and wait for its initial sync."""
         replica = ClusterServer()
-        replica.execute("CLUSTER", "MEET", "127.0.0.1", primary.port, primary.bus)
+        # Gossip is too slow: nodes that have not heard of the replica would ignore its promotion.
+        for server in self.servers:
+            replica.execute("CLUSTER", "MEET", "127.0.0.1", server.port, server.bus)
+        until(lambda: all(replica.name.encode() in server.execute("CLUSTER", "NODES") for server in self.servers))
         until(lambda: replica.execute("CLUSTER", "REPLICATE", primary.name) == b"OK")
         until(lambda: b"master_link_status:up" in replica.execute("INFO", "replication"))
         self.servers.append(replica)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 import subprocess
 import sys
 import tempfile
@@ -134,7 +135,7 @@ class WorkerProcess:
         return self.process.returncode
 
     def kill(self) -> None:
-        if self.process.poll() is None:
+        if not self._stderr.closed:
             self.process.kill()
             self.wait()
 
@@ -179,12 +180,10 @@ def record(queue: rota.Queue, job_id: int) -> rota.JobRecord:
     return job
 
 
-def worker_threads() -> list[str]:
-    """Return the names of live worker threads, excluding those of the engines."""
-    names = [thread.name for thread in threading.enumerate() if thread.name.startswith("rota-")]
-    return sorted(
-        name for name in names if not name.startswith(("rota-sqlite", "rota-postgres", "rota-valkey", "rota-listener"))
-    )
+def worker_threads() -> set[threading.Thread]:
+    """Return the live worker threads, excluding those of the engines."""
+    pattern = re.compile("rota-(?!sqlite|postgres|valkey|listener)")
+    return {thread for thread in threading.enumerate() if pattern.match(thread.name)}
 
 
 def as_style(style: str, function: Callable[[Any], Any]) -> Callable[[Any], Any]:

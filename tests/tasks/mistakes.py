@@ -1,5 +1,5 @@
 # pyright: strict, reportUnnecessaryTypeIgnoreComment=true
-"""Lines that mypy and pyright must refuse.
+"""Lines that mypy and pyright must reject.
 
 Each ignored line is an error in both: a checker that finds nothing there reports the comment as unnecessary. So this
 file passes exactly when both checkers find all mistakes. The messages are those of mypy.

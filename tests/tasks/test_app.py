@@ -82,7 +82,7 @@ def test_a_task_can_be_enqueued_by_name_without_importing_it(app: rota.App, jobs
     assert [result.get(wait=0) for result in results] == [2030, 2031]
 
 
-def test_a_renamed_task_answers_to_its_old_name(app: rota.App) -> None:
+def test_a_renamed_task_runs_jobs_with_its_old_name(app: rota.App) -> None:
     old = app.by_name("twice", keep_done=60).enqueue(number=4)
 
     @app.task(aliases=["twice"])

@@ -1,4 +1,4 @@
-"""The example of the docs, on every engine and for both type checkers."""
+"""The task API example, on every engine and for both type checkers."""
 
 from __future__ import annotations
 

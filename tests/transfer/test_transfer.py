@@ -156,7 +156,10 @@ def test_passing_time_is_not_a_change(open_store: OpenStore, url: str, clock: Ma
     source, target = open_store(url), open_store()
     fill(source, clock, int(seed), steps=100)
 
+    started_at = clock.now()
     copy(source, target, lambda counts: clock.advance(50_000))
+    assert clock.now() > started_at
+    assert target.queues() == source.queues() != []
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)

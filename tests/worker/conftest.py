@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,8 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
-from rota.worker import heartbeat
+from rota.worker import heartbeat, watchdog
+from support.wait import FOREVER
 from support.workers import WorkerProcess, WorkerThread
 
 
@@ -63,6 +65,26 @@ def start(url: str, tmp_path: Path) -> Iterator[Callable[..., WorkerProcess]]:
 def style(request: pytest.FixtureRequest) -> str:
     """Whether the handler is a `def` or an `async def`."""
     return str(request.param)
+
+
+@pytest.fixture
+def collect_garbage() -> Iterator[None]:
+    """Finalize abandoned coroutines now, so that their warnings cannot fail a later test."""
+    yield
+    gc.collect()
+
+
+@pytest.fixture
+def releases_waiting_jobs() -> None:
+    """Opt out of `keep_waiting_jobs`."""
+
+
+@pytest.fixture(autouse=True)
+def keep_waiting_jobs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Workers release claimed jobs that do not start promptly. On a busy machine, that would change their counters."""
+    if "releases_waiting_jobs" not in request.fixturenames:
+        monkeypatch.setattr(watchdog, "MAX_BUFFER_WAIT", FOREVER)
+        monkeypatch.setattr(watchdog, "MAX_START_WAIT", FOREVER)
 
 
 @pytest.fixture

@@ -1,6 +1,6 @@
 """One process of the limit storm.
 
-It claims jobs until it is killed or its standard input is closed, and appends what it did to a log of its own.
+It claims jobs until it is killed or its standard input is closed, and logs each lease.
 """
 
 from __future__ import annotations

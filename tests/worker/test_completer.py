@@ -59,7 +59,7 @@ def test_unstorable_outcome_does_not_block_others(store: rota.Store, running: An
     faults.fails["settle"] = failing_for(bad)
     worker = worker_for(store, "result", seen, visibility=4)
     running(worker)
-    until(lambda: counts(worker) == {"acked": 20})
+    until(lambda: counts(worker).get("acked") == 20)
     later = queue.enqueue("later")
     until(lambda: record(queue, later).state == "done")
     until(lambda: ("bad", 2) in seen)
@@ -121,7 +121,6 @@ def test_slow_settlements_apply_backpressure(store: rota.Store, running: Any, mo
     faults.fails["settle"] = slow
     ids = queue.enqueue_many(range(jobs))
     running(worker)
-    # On a busy machine, the worker may also release prefetched jobs.
     until(lambda: counts(worker).get("acked") == jobs)
     assert max(unrecorded) <= limit + 2 * CONCURRENCY + policy.MAX_PREFETCH_JOBS
     # Any two consecutive calls settle more than the limit.
@@ -192,13 +191,13 @@ def test_hung_store_is_reported_and_does_not_block_shutdown(
     worker.handles("q", visibility=VISIBILITY)(lambda payload: None)
     run = running(worker)
     until(lambda: faults.calls["claim"])
-    assert worker.health().store_failing_since is None
+    until(lambda: worker.health().store_failing_since is None)
     try:
         faults.fails["poll"] = hang
         until(lambda: worker.health().store_failing_since is not None)
         proceed.set()
         until(lambda: "store_recovered" in caplog.text)
-        assert worker.health().store_failing_since is None
+        until(lambda: worker.health().store_failing_since is None)
 
         proceed.clear()
         del faults.fails["poll"]

@@ -23,13 +23,13 @@ from support.workers import (
 
 def test_idle_queues_share_one_poll_and_need_no_threads(store: rota.Store, running: Any) -> None:
     """Contract: X8."""
-    faults, app, threads = Faults(store), HandlerApp(store), len(worker_threads())
+    faults, app, threads = Faults(store), HandlerApp(store), worker_threads()
     for number in range(50):
         app.handles(f"q{number}")(lambda payload: time.sleep(0.01))
         store.queue(f"q{number}").enqueue_many(range(3))
     running(app)
     until(lambda: counts(app).get("acked") == 150 and faults.calls["sweep"] >= 50)
-    until(lambda: len(worker_threads()) - threads <= 10)
+    until(lambda: len(worker_threads() - threads) <= 10)
 
     faults.calls.clear()
     started_at = time.monotonic()

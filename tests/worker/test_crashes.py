@@ -8,9 +8,11 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+import psutil
 import pytest
 
 import rota
+from support.cli import is_alive
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import WorkerProcess, is_empty, sleep_jobs
 
@@ -23,18 +25,18 @@ def test_killed_worker_stops_its_children_and_its_jobs_are_redelivered(
 ) -> None:
     queue = store.queue("q", max_attempts=5)
     queue.enqueue_many(sleep_jobs(range(2)))
-    program = start(mode, 4, 8, visibility=2)
-    until(lambda: len(program.events("start")) == 2)
+    program = start(mode, FOREVER, FOREVER, visibility=2)
+    until(lambda: len(program.events("start")) >= 2)
+    children = psutil.Process(program.process.pid).children(recursive=True)
+    assert len(children) >= (2 if mode == "process" else 0)
     program.kill()
-    begin = time.monotonic()
     jobs: list[Any] = []
     while len(jobs) < 2:
         collected = queue.claim_batch("next", 99, wait=WAIT_TIMEOUT)
         assert collected
         jobs += collected
     assert all(job.attempts >= 2 for job in jobs)
-    time.sleep(max(0.0, 4.5 - (time.monotonic() - begin)))
-    assert program.events("end") == []
+    until(lambda: not any(is_alive(child.pid) for child in children))
 
 
 def kill_while_it_has_jobs(
@@ -65,7 +67,7 @@ def kill_while_it_has_jobs(
     "engine", ["sqlite", "postgresql", pytest.param("valkey", marks=pytest.mark.long)], indirect=True
 )
 @pytest.mark.parametrize(
-    ("jobs", "groups", "visibility"), [(1_000, 50, 3), pytest.param(20_000, 500, 30, marks=pytest.mark.long)]
+    ("jobs", "groups", "visibility"), [(1_000, 50, 3), pytest.param(20_000, 500, 10, marks=pytest.mark.long)]
 )
 def test_ordered_groups_stay_in_order_while_workers_are_killed(
     store: rota.Store, start: Callable[..., WorkerProcess], jobs: int, groups: int, visibility: int

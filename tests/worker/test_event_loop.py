@@ -129,28 +129,33 @@ def test_handler_cannot_stop_the_event_loop(store: rota.Store, running: Any) -> 
 
 @MEMORY
 def test_exception_from_a_signal_handler_ends_the_run(store: rota.Store) -> None:
-    worker, before = HandlerApp(store), signal.getsignal(signal.SIGUSR1)
+    worker, raised, before = HandlerApp(store), threading.Event(), signal.getsignal(signal.SIGUSR1)
 
     @worker.handles("q")
     async def handle(payload: int) -> None:
         pass
 
     def send() -> None:
-        # The signal has to interrupt the loop, and not a handler.
         until(lambda: counts(worker) == {"acked": 1})
-        os.kill(os.getpid(), signal.SIGUSR1)
+        until(lambda: raised.is_set() or os.kill(os.getpid(), signal.SIGUSR1))
 
     def reload(number: int, frame: Any) -> None:
+        # The signal has to interrupt the idle loop. In a callback, asyncio would only log the exception.
+        if raised.is_set() or frame.f_code.co_name != "select":
+            return
+        raised.set()
         worker.stop()
         raise RuntimeError("reload")
 
     store.queue("q").enqueue(1)
     signal.signal(signal.SIGUSR1, reload)
-    threading.Thread(target=send).start()
+    sender = threading.Thread(target=send)
+    sender.start()
     try:
         with pytest.raises(RuntimeError, match="reload"):
             worker.run()
     finally:
+        sender.join()
         signal.signal(signal.SIGUSR1, before)
 
 
@@ -182,6 +187,7 @@ def test_eager_task_factory_does_not_nest_handlers(store: rota.Store) -> None:
 
 
 @MEMORY
+@pytest.mark.usefixtures("collect_garbage")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_closing_the_event_loop_releases_jobs(store: rota.Store) -> None:
     worker, queue = HandlerApp(store), store.queue("q")

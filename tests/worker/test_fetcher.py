@@ -1,4 +1,4 @@
-"""When a worker claims, how much it prefetches, and when it gives jobs back."""
+"""When a worker claims, how much it prefetches, and when it releases jobs."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.testing import ManualClock
 from support.faults import Faults
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import ANY_ENGINE, MEMORY, SQLITE, HandlerApp, counts, is_empty, logged, record
@@ -41,7 +42,7 @@ def test_jobs_start_when_due(store: rota.Store, running: Any, monkeypatch: pytes
     queue, transport = store.queue("q", max_attempts=9), store.transport("t")
     claimed: dict[str, Any] = {}
     begins = {"expired": time.monotonic()}
-    for name in ("retried", "expired", "released"):
+    for name in ("retried", "released", "expired"):
         queue.enqueue(name)
         claimed[name] = queue.claim_one("other", visibility=LATER if name == "expired" else 600)
     transport.publish("g", "parked")
@@ -57,13 +58,16 @@ def test_jobs_start_when_due(store: rota.Store, running: Any, monkeypatch: pytes
 
 
 @SQLITE
-def test_due_job_waits_for_another_sqlite_writer(store: rota.Store, sqlite_file: Path, running: Any) -> None:
-    worker, starts = tracking_app(store)
+def test_due_job_waits_for_another_sqlite_writer(
+    manual_store: rota.Store, clock: ManualClock, running: Any, sqlite_file: Path
+) -> None:
+    worker, starts = tracking_app(manual_store)
     running(worker)
-    store.queue("q").enqueue("work", delay=4)
+    manual_store.queue("q").enqueue("work", delay=4)
     with closing(sqlite3.connect(sqlite_file, isolation_level=None, timeout=WAIT_TIMEOUT)) as writer:
         writer.execute("BEGIN IMMEDIATE")
-        time.sleep(5)
+        clock.advance(5)
+        time.sleep(0.5)
         assert not starts
         writer.execute("COMMIT")
     until(lambda: starts)
@@ -126,11 +130,11 @@ def test_unrunnable_job_does_not_block_others(store: rota.Store, running: Any, b
     workers = [HandlerApp(store), HandlerApp(store)]
     for worker in workers:
 
-        @worker.handles("q", name="known", concurrency=1, visibility=4, codec=Fragile())
+        @worker.handles("q", name="known", concurrency=1, codec=Fragile())
         def handle(payload: Any) -> None:
             with lock:
                 starts.append(payload)
-            time.sleep(0.8)
+            time.sleep(0.1)
 
         running(worker)
     until(lambda: sum(counts(worker).get("acked", 0) for worker in workers) == 4)
@@ -146,18 +150,19 @@ def test_unrunnable_job_does_not_block_others(store: rota.Store, running: Any, b
 
 
 @ANY_ENGINE
+@pytest.mark.usefixtures("releases_waiting_jobs")
 def test_prefetched_jobs_move_to_idle_workers_without_losing_an_attempt(store: rota.Store, running: Any) -> None:
     lock, started = threading.Lock(), list[Any]()
 
     def start(name: str) -> HandlerApp:
         worker = HandlerApp(store)
 
-        @worker.handles("q", concurrency=1, visibility=6)
+        @worker.handles("q", concurrency=1)
         def handle(job: rota.Job) -> None:
             if job.payload != "fast":
                 with lock:
                     started.append((name, job.payload, job.attempts))
-                time.sleep(2)
+                until(lambda: name == "two" or len(started) == 6)
 
         running(worker)
         return worker
@@ -175,6 +180,7 @@ def test_prefetched_jobs_move_to_idle_workers_without_losing_an_attempt(store: r
 
 
 @MEMORY
+@pytest.mark.usefixtures("releases_waiting_jobs")
 def test_jobs_behind_a_blocked_event_loop_move_to_idle_workers(store: rota.Store, running: Any) -> None:
     worker, proceed, done = HandlerApp(store), threading.Event(), list[Any]()
 

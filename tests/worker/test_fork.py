@@ -36,12 +36,12 @@ def test_forked_child_can_run_its_own_worker(store: rota.Store, url: str, runnin
 
     process = multiprocessing.get_context("fork").Process(target=child, args=(there,))
     process.start()
-    assert here.poll(10)
+    assert here.poll(WAIT_TIMEOUT)
     assert here.recv() == "idle"
     assert worker.health().state == "working"
     run.stop()
     store.queue("q").enqueue("work")
-    assert [here.recv() for _ in range(2) if here.poll(15)] == [(process.pid, "work"), "ended"]
+    assert [here.recv() for _ in range(2) if here.poll(WAIT_TIMEOUT)] == [(process.pid, "work"), "ended"]
     process.join(WAIT_TIMEOUT)
     assert process.exitcode == 0
     assert worker.health().state == "idle"

@@ -57,6 +57,7 @@ def test_group_limit_holds_across_workers(store: rota.Store, running: Any) -> No
         with lock:
             active[job.group] += 1
             peak[job.group] = max(peak[job.group], active[job.group])
+        until(lambda: job.group == "small" or peak["large"] >= 2)
         time.sleep(0.005)
         with lock:
             active[job.group] -= 1

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker import watchdog
 from support.faults import Faults
 from support.wait import FOREVER, until
 from support.workers import MEMORY, HandlerApp, as_style, counts, record
@@ -89,10 +88,7 @@ def test_lost_lease_interrupts_the_handler_and_discards_its_outcome(store: rota.
 
 @MEMORY
 @pytest.mark.usefixtures("frequent_renewals")
-def test_prefetched_job_never_starts_after_losing_its_lease(
-    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, style: str
-) -> None:
-    monkeypatch.setattr(watchdog, "MAX_BUFFER_WAIT", FOREVER)
+def test_prefetched_job_never_starts_after_losing_its_lease(store: rota.Store, running: Any, style: str) -> None:
     app, queue, after_purge = HandlerApp(store), store.queue("q"), list[int]()
     faults = Faults(store)
 

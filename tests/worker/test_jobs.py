@@ -175,7 +175,7 @@ class TestTransactions:
         else:
             run = running(worker)
             until(lambda: (job := record(queue, job_id)).state == state and job.attempts and not busy(worker))
-            assert counts(worker) == expected
+            assert until(lambda: counts(worker)) == expected
             run.stop()
         assert record(queue, job_id).state == state
         assert [job.payload for job in effects.jobs()] == ["work"] * has_effect

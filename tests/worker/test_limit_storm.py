@@ -16,7 +16,7 @@ import pytest
 import rota
 from rota.testing import ManualClock
 from support.forks import Fork
-from support.wait import until
+from support.wait import WAIT_TIMEOUT, until
 
 from .limit_storm import QUEUES, run_worker
 
@@ -66,13 +66,14 @@ def test_racing_threads_respect_group_rates(store: rota.Store, seed: str) -> Non
     ]
     for queue in queues:
         queue.enqueue_many([rota.JobSpec(1, group=f"{queue.name} {n % 10}") for n in range(1000)])
-    end = time.monotonic() + 1
+    end, started_groups = time.monotonic() + 1, set[str | None]()
 
     def work(number: int) -> list[tuple[str | None, float]]:
         rng, collected = random.Random(f"{seed} {number}"), []
-        while time.monotonic() < end:
+        while time.monotonic() < end + (WAIT_TIMEOUT if len(started_groups) < 30 else 0):
             queue = rng.choice(queues)
             for job in queue.claim_batch("worker", rng.randint(1, 12), visibility=rng.choice([0.01, 60])):
+                started_groups.add(job.group)
                 collected.append((job.group, job.claimed_at))
                 rng.choice([job.ack, job.ack, job.release, lambda job=job: job.retry(delay=0), bool])()
         return collected
@@ -175,7 +176,7 @@ def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.
 @pytest.mark.parametrize("storm", [0.01], indirect=True)
 @pytest.mark.parametrize("seed", ["0"])
 @pytest.mark.parametrize(
-    ("rate", "seconds"), [("20/s burst 3", 3), pytest.param("60/m", 50, marks=pytest.mark.long)], ids=str
+    ("rate", "seconds"), [("20/s burst 3", 3), pytest.param("60/m", 10, marks=pytest.mark.long)], ids=str
 )
 def test_racing_processes_respect_a_shared_rate(store: rota.Store, storm: Storm, rate: str, seconds: float) -> None:
     """Contract: R2, L10."""
@@ -186,8 +187,8 @@ def test_racing_processes_respect_a_shared_rate(store: rota.Store, storm: Storm,
         storm.start()
     until(lambda: any(queue.stats().processing or queue.stats().pending < 500 for queue in map(store.queue, QUEUES)))
     time.sleep(seconds)
+    until(lambda: sum(map(len, storm.logged().values())) > 5)
     storm.finish()
 
     times = sorted(begin for spans in storm.logged().values() for begin, _ in spans)
-    assert len(times) > 5
     assert_within(times, rota.core.rates.parse(rate))

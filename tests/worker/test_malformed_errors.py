@@ -68,7 +68,7 @@ def test_malformed_retry_fail_and_snooze_still_settle_the_job(
 @pytest.mark.parametrize("style", ["sync", "async"])
 @MEMORY
 def test_handler_locals_are_freed_before_a_memory_error_is_logged(
-    store: rota.Store, running: Any, style: str, caplog: Any
+    store: rota.Store, running: Any, style: str, caplog: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     held: list[Any] = []
 
@@ -86,7 +86,7 @@ def test_handler_locals_are_freed_before_a_memory_error_is_logged(
 
     worker, queue = HandlerApp(store), store.queue("q", max_attempts=1)
     worker.handles("q")(as_style(style, fill))
-    caplog.handler.addFilter(track)
+    monkeypatch.setattr(caplog.handler, "filters", [track])
     job_id = queue.enqueue(1)
     running(worker)
     until(lambda: record(queue, job_id).state == "dead")

@@ -142,7 +142,7 @@ def test_worker_survives_locks_longer_than_the_busy_timeout(url: str, sqlite_fil
 
 @pytest.fixture(params=["postgresql", "valkey"])
 def replace_password(request: pytest.FixtureRequest) -> Iterator[tuple[str, Callable[[str], None]]]:
-    """The URL of a user whose password is `right`, and a function that gives the user another one."""
+    """The URL of a user whose password is `right`, and a function that changes the password."""
     if request.param == "valkey":
         valkey = ValkeyServer()
 

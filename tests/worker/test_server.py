@@ -19,6 +19,13 @@ from support.workers import MEMORY, HandlerApp, WorkerThread
 Start = Callable[..., WorkerThread]
 
 
+@pytest.fixture(autouse=True)
+def patient_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a busy machine from looking like a store outage."""
+    monkeypatch.setattr(server, "PROBE_TIMEOUT", WAIT_TIMEOUT)
+    monkeypatch.setattr(server, "SCRAPE_TIMEOUT", WAIT_TIMEOUT)
+
+
 def test_metrics_describe_the_worker_and_its_queues(store: rota.Store, running: Start) -> None:
     worker, proceed = HandlerApp(store, worker_id="w1"), threading.Event()
 

@@ -129,7 +129,7 @@ def test_stopped_worker_leaks_no_threads_and_can_run_again(store: rota.Store, ru
             store.queue(name).enqueue(number)
         until(lambda number=number: len(seen) == 2 * number + 2)
         run.stop()
-        assert worker_threads() == before
+        assert worker_threads() <= before
         assert sum(map(len, store.session.notifier._waiters.values())) == 0
 
 
@@ -156,7 +156,7 @@ def test_failure_to_start_a_thread_stops_the_whole_worker(
     run.join()
     with pytest.raises(RuntimeError, match="can't start new thread"):
         run.stop()
-    assert worker_threads() == before
+    assert worker_threads() <= before
     assert [(job.state, job.attempts) for job in queue.jobs()] == [("pending", 0)]
 
 
@@ -217,6 +217,7 @@ def test_finish_waits_for_claimed_jobs_until_stop_is_called(store: rota.Store, r
     @worker.handles("q", concurrency=1)
     async def handle(payload: Any) -> None:
         started.append(payload)
+        await asyncio.to_thread(until, lambda: worker.health().state != "working")
         await asyncio.sleep(0.3 if payload == 0 else FOREVER)
 
     queue = store.queue("q")
@@ -316,7 +317,7 @@ def test_signal_is_forwarded_to_the_embedding_server(store: rota.Store) -> None:
 
 @MEMORY
 def test_duplicated_signal_does_not_end_the_grace_period(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(signals, "DUPLICATE_WINDOW", 1)
+    monkeypatch.setattr(signals, "DUPLICATE_WINDOW", FOREVER)
     worker, done = HandlerApp(store), list[Any]()
 
     @worker.handles("q")

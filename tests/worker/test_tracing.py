@@ -75,7 +75,7 @@ def test_jobs_enqueued_by_a_handler_are_children_of_its_span(
 
 
 class Odd(Exception):
-    """An error of the application."""
+    """An application error."""
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ def configure(server: Server) -> Iterator[Callable[..., None]]:
     yield change
     server.execute("ALTER SYSTEM RESET ALL")
     reload()
-    until(lambda: server.execute("SHOW autovacuum") == [("on",)])
+    until(lambda: not server.execute("SELECT 1 FROM pg_settings WHERE sourcefile LIKE '%.auto.conf'"))
 
 
 @pytest.fixture
@@ -58,14 +58,22 @@ def database(server: Server) -> Iterator[str]:
 def warnings(database: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Doctor:
 
     def run(url: str = database) -> list[str]:
-        cli = Cli(url, capsys, monkeypatch)
-        reported: list[str] = cli.ok("doctor", "--json").json["warnings"]
-        text = " ".join(cli.ok("doctor").out.split())
-        assert text.count("Warning: ") == len(reported)
-        assert bool(reported) != ("No problems found." in text)
-        return reported
+        return list(Cli(url, capsys, monkeypatch).ok("doctor", "--json").json["warnings"])
 
     return run
+
+
+def test_text_output(
+    database: str, configure: Callable[..., None], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli = Cli(database, capsys, monkeypatch)
+    text = cli.ok("doctor").out
+    assert (text.count("Warning: "), "No problems found." in text) == (0, True)
+
+    configure(autovacuum="off", synchronous_commit="off")
+
+    text = cli.ok("doctor").out
+    assert (text.count("Warning: "), "No problems found." in text) == (2, False)
 
 
 def test_readable_sqlite_file(tmp_path: Path, warnings: Doctor) -> None:

@@ -81,7 +81,7 @@ def test_saving_renews_a_lease_after_a_third_of_its_time(queue: Any, clock: Manu
         assert queue.get_job(job.id).claim_expires_at == deadline
 
 
-def test_saving_restarts_the_count_of_attempts(queue: Any) -> None:
+def test_saving_resets_the_attempt_count(queue: Any) -> None:
     """Contract: F5."""
     start(queue, max_attempts=2).retry(delay=0)
     job = queue.claim_one()

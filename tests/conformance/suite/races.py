@@ -54,7 +54,7 @@ class Workers:
 @pytest.mark.parametrize(
     ("options", "limit"), [({}, 100), ({"max_running_per_group": 2}, 2), ({"ordered": True}, 1)], ids=str
 )
-def test_racing_workers_get_each_job_once_and_keep_to_the_limit(
+def test_racing_workers_get_each_job_once_and_respect_the_limit(
     store: Any, in_thread: Callable[..., Any], options: Any, limit: int
 ) -> None:
     """Contract: L10, Q13."""

@@ -65,7 +65,7 @@ def test_late_starts_lose_no_capacity(store: Any, clock: ManualClock) -> None:
 
 
 @pytest.mark.parametrize("end", ["retry", "release", "crash"])
-def test_every_claim_counts_for_the_rate(store: Any, clock: ManualClock, end: str) -> None:
+def test_every_claim_counts_against_the_rate_limit(store: Any, clock: ManualClock, end: str) -> None:
     """Contract: R2."""
     queue = store.queue("jobs", rate="6/m")
     queue.enqueue(1)

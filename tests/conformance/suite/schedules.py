@@ -22,7 +22,7 @@ PRAGUE = ZoneInfo("Europe/Prague")
 
 
 def fire_times_of(queue: Any) -> list[str]:
-    """Claim all jobs and return their fire_times."""
+    """Claim all jobs and return their fire times."""
     return [job.headers["rota-fire-time"] for job in queue.claim_batch("worker", 10_000)]
 
 

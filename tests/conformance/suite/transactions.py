@@ -280,7 +280,7 @@ def test_heartbeat_skips_locked_jobs(store: Any, queue: Any, in_thread: Callable
         tx.rollback()
 
     assert lost_before_the_end == []
-    assert beats.exception(TIMEOUT) or beats.result() == []
+    assert isinstance(beats.exception(TIMEOUT), EngineBusy) or beats.result() == []
     assert locked.ack()
     assert free.ack()
 

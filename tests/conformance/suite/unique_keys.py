@@ -203,7 +203,7 @@ def test_deduplicated_job_is_locked_until_commit(store: Any, queue: Any, in_thre
         claim = in_thread(queue.claim_one)
         wait([claim], timeout=0.05)
         # Either the claim skipped the job, or it waits for the transaction.
-        assert not claim.done() or claim.exception() or claim.result() is None
+        assert not claim.done() or isinstance(claim.exception(), EngineBusy) or claim.result() is None
 
     try:
         job = claim.result(TIMEOUT)

@@ -14,6 +14,8 @@ from sqlalchemy.orm import Session
 
 import rota
 from rota.errors import TransactionAborted
+from support.postgres import is_blocking
+from support.wait import WAIT_TIMEOUT, until
 
 
 @pytest.fixture
@@ -126,7 +128,8 @@ def test_enqueue_waits_for_an_uncommitted_unique_key(queue: Any, postgres_url: s
         queue.enqueue("rolled back", unique_key="k", tx=connection)
         waiting = threading.Thread(target=queue.enqueue, args=("stored",), kwargs={"unique_key": "k"})
         waiting.start()
+        until(lambda: is_blocking(connection))
         connection.rollback()
-        waiting.join(30)
+        waiting.join(WAIT_TIMEOUT)
 
     assert payloads(queue) == ["stored"]

@@ -154,6 +154,8 @@ class Storm:
                 # If the claim did commit, its leases will expire.
                 continue
             if not claims:
+                if not self._publishing and is_drained(queue):
+                    return
                 time.sleep(0.005)
                 continue
             started = time.monotonic()
@@ -260,3 +262,10 @@ def connect(url: str) -> Iterator[Engine]:
         yield engine
     finally:
         engine.close()
+
+
+def is_drained(queue: Any) -> bool:
+    with contextlib.suppress(EngineUnavailable):
+        stats = queue.stats()
+        return not (stats.pending or stats.processing)
+    return False

@@ -104,6 +104,7 @@ def test_options_first_used_in_a_transaction_do_not_stay_locked(
     with store.transaction() as tx:
         store.queue("mail", ordered=True).enqueue(1, group="ada", tx=tx)
         thread.submit(other.queue("mail", ordered=True).enqueue, 2, group="ada").result(WAIT_TIMEOUT)
+    assert [job.payload for job in other.queue("mail").jobs()] == [1, 2]
 
 
 def test_enqueue_from_an_old_snapshot_follows_the_current_options(

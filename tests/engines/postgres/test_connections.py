@@ -14,7 +14,7 @@ import pytest
 
 import rota
 from support.pooler import pooler
-from support.postgres import Server
+from support.postgres import Server, is_blocking
 from support.proxy import proxy
 from support.wait import until
 
@@ -25,11 +25,6 @@ def database(url: str) -> str:
 
 def payloads(store: Any) -> list[Any]:
     return [job.payload for job in store.queue("mail").jobs()]
-
-
-def is_blocking(connection: psycopg.Connection[Any]) -> bool:
-    sql = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
-    return connection.execute(sql).rowcount > 0
 
 
 def drain(queue: Any) -> list[Any]:

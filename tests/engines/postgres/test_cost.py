@@ -30,11 +30,13 @@ def clock() -> ManualClock:
 
 
 @pytest.fixture
+def postgres_url(quiet_postgres_url: str) -> str:
+    return quiet_postgres_url
+
+
+@pytest.fixture
 def engine(postgres_url: str, clock: ManualClock) -> Iterator[Any]:
-    """An engine with one connection and no autovacuum, so that the server's statistics are all its own."""
-    with psycopg.connect(postgres_url) as connection:
-        for (table,) in connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'rota'").fetchall():
-            connection.execute(f"ALTER TABLE rota.{table} SET (autovacuum_enabled = off)")
+    """An engine with one connection, so that the server's statistics are all its own."""
     options = {"pool_size": 1, "notify": False}
     with closing(open_engine(postgres_url, options, lambda: round(clock.now() * 1e6))) as engine:
         yield engine

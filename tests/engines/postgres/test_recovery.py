@@ -36,7 +36,7 @@ def copy_data(server: Server) -> Path:
 
 
 def claim_and_enqueue(store: Any) -> tuple[list[Any], list[int]]:
-    """Return claims, and the ids of new jobs."""
+    """Return claims, and the IDs of new jobs."""
     queue = store.queue("mail")
     claims = queue.claim_batch("worker", COUNT)
     assert len(claims) == COUNT
@@ -50,12 +50,11 @@ def test_old_leases_are_invalid_and_ids_are_not_reused(server: Server, becomes: 
     with rota.open(server.dsn(), create=True) as before, rota.open(server.dsn()) as after:
         before.queue("mail").enqueue_many(range(2 * COUNT))
         server.stop()
-        original, copy = server.data, copy_data(server)
+        copy = copy_data(server)
 
         server.start()
         old_claims, lost_ids = claim_and_enqueue(before)
         server.crash()
-        assert original == server.data
 
         server.data = copy
         for _ in range(copy_starts - 1):

@@ -16,8 +16,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import rota
+from support.ports import reserve_port
 from support.proxy import proxy
-from support.valkey import ClusterServer, Server, find_port
+from support.valkey import ClusterServer, Server
 from support.wait import WAIT_TIMEOUT, until
 
 
@@ -38,7 +39,7 @@ def tls_settings(port: int, certificate: Path) -> tuple[str, ...]:
 @pytest.fixture(scope="module")
 def server(certificate: Path) -> Iterator[dict[str, Any]]:
     """Placeholders for URLs of a server that listens on TCP, TLS and a Unix socket."""
-    tls_port = find_port()
+    tls_port = reserve_port()
     with closing(Server(settings=(*tls_settings(tls_port, certificate), "--unixsocket", "socket"))) as server:
         server.execute("ACL", "SETUSER", "shop", "on", ">s3cret", "~*", "&*", "+@all")
         yield {"port": server.port, "tls": tls_port, "socket": server.folder / "socket", "ca": certificate}
@@ -82,7 +83,7 @@ def test_certificate_is_verified_by_default(server: dict[str, Any], scheme: str,
 
 @pytest.mark.long
 def test_cluster_with_tls_and_a_password_function(certificate: Path) -> None:
-    port = find_port()
+    port = reserve_port()
     with closing(ClusterServer(settings=(*tls_settings(port, certificate), "--tls-cluster", "yes"))) as node:
         node.execute("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         until(lambda: b"cluster_state:ok" in node.execute("CLUSTER", "INFO"))

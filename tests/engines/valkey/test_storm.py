@@ -6,7 +6,6 @@ import json
 import random
 import subprocess
 import sys
-import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
@@ -18,6 +17,7 @@ import pytest
 import rota
 from support.valkey import Cluster, Server
 from support.wait import WAIT_TIMEOUT, until
+from support.workers import is_empty
 
 from .storm import Event
 
@@ -52,6 +52,11 @@ class Processes:
     def count_acks(self) -> int:
         """Return how many acks were confirmed."""
         return sum(log.read_text().count("acked") for log in self._logs if log.exists())
+
+    def wait_for_acks(self, count: int) -> None:
+        """Wait until this many more acks are confirmed."""
+        target = self.count_acks() + count
+        until(lambda: self.count_acks() >= target)
 
     def events(self) -> list[Event]:
         """Return the events from all logs."""
@@ -101,22 +106,22 @@ def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, topology: str, pa
     processes = Processes(url, partitions, tmp_path)
     try:
         for number in range(kills):
-            time.sleep(1)
+            processes.wait_for_acks(50)
             server = random.Random(number).choice(servers)
             server.crash()
             server.start()
             processes.kill_one()
-        until(lambda: processes.count_acks() > 100)
+        processes.wait_for_acks(50)
         processes.stop()
         events = processes.events()
         with rota.open(url) as store:
             queue = store.queue("storm")
             remaining = set[int]()
-            time.sleep(2.1)
-            while jobs := queue.claim_batch("last", 1000, wait=3):
+            while not is_empty(queue):
+                jobs = queue.claim_batch("last", 1000, wait=WAIT_TIMEOUT)
+                assert jobs, "stranded"
                 remaining.update(job.id for job in jobs)
                 assert queue.ack_batch(jobs, "last") == len(jobs)
-            assert queue.stats().pending == queue.stats().processing == 0
     finally:
         processes.close()
         deployment.close()

@@ -33,7 +33,8 @@ def count_commands(url: str, action: Callable[[], object]) -> int:
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
-def test_sleeping_workflows_do_not_slow_claims_or_sweeps(engine: str, url: str) -> None:
+def test_sleeping_workflows_do_not_slow_claims_or_sweeps(engine: str, request: pytest.FixtureRequest) -> None:
+    url = request.getfixturevalue("quiet_postgres_url" if engine == "postgresql" else "url")
     options = {"pool_size": 1, "notify": False} if engine == "postgresql" else {}
     with rota.open(url, clock=ManualClock(), **options) as store:
         queue = store.queue("default")
@@ -50,7 +51,7 @@ def test_sleeping_workflows_do_not_slow_claims_or_sweeps(engine: str, url: str) 
         costs = []
         for thousands in (1, 1, THOUSANDS - 2):  # The first round warms the store up.
             add_sleepers(queue, thousands)
-            # The minimum leaves out one-off work, such as an autovacuum.
+            # The minimum leaves out one-off work, such as pruning dead rows.
             costs.append([min(measure(action) for _ in range(5)) for action in (cycle, queue.sweep_expired)])
         print("claim and sweep", costs)
         for few, many in zip(*costs[1:], strict=True):

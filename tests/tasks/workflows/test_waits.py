@@ -142,7 +142,7 @@ def test_a_wait_blocks_only_an_ordered_group(app: rota.App, jobs: Any, review: A
     assert app.drain() == started
 
 
-def test_resuming_counts_for_the_rate_limit(app: rota.App, jobs: Any, review: Any) -> None:
+def test_resuming_counts_against_the_rate_limit(app: rota.App, jobs: Any, review: Any) -> None:
     """Contract: F10."""
     app.queue("default", rate="1/m")
     result = review.enqueue()

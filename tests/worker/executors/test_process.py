@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import rota
+from support.cli import is_alive
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import WorkerThread, counts, run_script
 from worker import results
@@ -38,8 +39,7 @@ def test_every_outcome_crosses_the_process_boundary(
     calls |= {"result that cannot be sent": 1, "result that cannot be received": 1, "snooze without delay": None}
     jobs = {mode: act.using(group=mode).enqueue(mode, value) for mode, value in calls.items()}
     running(app)
-    # Prefetched jobs may also be released while the first children start.
-    until(lambda: counts(app) | {"released": 1} == {"acked": 3, "retried": 5, "failed": 1, "released": 1})
+    until(lambda: counts(app) == {"acked": 3, "retried": 5, "failed": 1, "released": 1})
     until(lambda: {group.name for group in app.store.queue("q").groups(paused=True)} == {"retry", "snooze"})
     number, pid = jobs["return"].get(wait=0)  # type: ignore[misc]
     assert (number, pid != os.getpid()) == (5, True)
@@ -79,24 +79,24 @@ def test_unfinished_work_is_an_error(running: Callable[..., WorkerThread]) -> No
 
 
 @pytest.mark.parametrize("end", ["timeout", "lost"])
+@pytest.mark.usefixtures("frequent_renewals")
 def test_interrupted_child_is_killed_with_its_subprocesses(
     running: Callable[..., WorkerThread], tmp_path: Path, end: str
 ) -> None:
-    app.queue("slow", concurrency=1, visibility=1 if end == "lost" else 30)
+    app.queue("slow", concurrency=1, visibility=60)
     mark = tmp_path / "process"
     result = sleep.enqueue(str(mark))
     running(app)
     until(lambda: mark.exists() and mark.read_text())
-    processes = [Path("/proc", number, "cmdline") for number in mark.read_text().split()]
-    assert all(process.read_text() for process in processes)
+    processes = [int(number) for number in mark.read_text().split()]
+    assert all(map(is_alive, processes))
     if end == "lost":
         assert result.cancel()
         until(lambda: counts(app) == {"lost": 1})
     else:
         until(lambda: counts(app) == {"retried": 1, "timed_out": 1})
         assert record(result).last_error == "timed out after 3 s"
-    # An orphan may linger as a zombie, which has no command line.
-    until(lambda: not any(process.exists() and process.read_text() for process in processes))
+    until(lambda: not any(map(is_alive, processes)))
 
 
 def test_import_error_in_a_child_stops_the_worker_without_consuming_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
