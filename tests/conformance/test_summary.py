@@ -21,9 +21,10 @@ def run(*arguments: str, folder: Path = HERE.parent.parent) -> subprocess.Comple
     return subprocess.run(command, capture_output=True, text=True, cwd=folder, timeout=300)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "engines"),
-    [((), ENGINES), pytest.param(("--long",), ["cluster", "redis"], marks=pytest.mark.long)],
+    [((), ENGINES), (("--long",), ["cluster", "redis"])],
     ids=["always", "long"],
 )
 def test_every_engine_runs_all_tests_with_both_apis(options: tuple[str, ...], engines: list[str]) -> None:

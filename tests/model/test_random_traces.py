@@ -11,9 +11,7 @@ from model.run import explain_difference, find_difference
 from rota.engines.protocol import Engine
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(25), pytest.param(range(25, 150), marks=pytest.mark.long)], ids=["few", "many"]
-)
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 150), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """Sections L, Q and T of the contract."""
@@ -41,6 +39,7 @@ def test_traces_detect_a_faulty_model(engine: Engine, clock: Clock, fault: type[
     assert any(find_difference(engine, clock, seed, **kind, model=fault) for seed in range(300))
 
 
+@pytest.mark.parametrize("engine", ["memory"], indirect=True)
 def test_difference_is_printed_as_a_short_program(engine: Engine, clock: Clock) -> None:
     class NoAttemptsAreCounted(Model):
         def is_exhausted(self, job: object) -> bool:

@@ -61,8 +61,9 @@ def test_broken_log_filter_does_not_affect_jobs(
     logger = logging.getLogger("rota.worker")
     logger.addFilter(refuse)
     try:
-        running(worker)
+        run = running(worker)
         until(lambda: queue.stats().dead == 20)
+        run.stop()
     finally:
         logger.removeFilter(refuse)
 
