@@ -179,9 +179,13 @@ def work(n: int) -> int:
     return n
 
 
+def run_worker() -> None:
+    app.run()
+
+
 if __name__ == "__main__":
     result = work.enqueue(7)
-    START(target=app.run, daemon=True).start()
+    START(target=run_worker, daemon=True).start()
     print(result.get(wait=50))
 """
 IN_DAEMON = BACKGROUND_WORKER.replace("URL", "sqlite:///jobs.db?durability=normal").replace(
@@ -218,7 +222,7 @@ if __name__ == "__main__":
     result = work.enqueue(7)
     os.mkdir("other")
     os.chdir("other")
-    threading.Thread(target=app.run, daemon=True).start()
+    threading.Thread(target=run_worker, daemon=True).start()
     print(app.store.queue().result(result.get(wait=50), wait=50))
 """
 
