@@ -21,7 +21,6 @@ from rota.tasks import hints, producer
 from rota.tasks.binding import Binding
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference
-from rota.tasks.hooks import Hook, HookName
 from rota.tasks.options import ExceptionTypes, TaskOptions, timeout_seconds
 from rota.tasks.registry import Registry
 from rota.tasks.resources import Resource
@@ -418,7 +417,7 @@ class App:
                 spec.headers["request-id"] = request_id.get()
             ```
         """
-        self._add_hook("on_enqueue", hook)
+        self._registry.add_hook("on_enqueue", hook)
         return hook
 
     def on_success(self, hook: OutcomeHook, /) -> OutcomeHook:
@@ -436,7 +435,7 @@ class App:
         Raises:
             TypeError: If the hook's signature is wrong.
         """
-        self._add_hook("on_success", hook)
+        self._registry.add_hook("on_success", hook)
         return hook
 
     def on_retry(self, hook: OutcomeHook, /) -> OutcomeHook:
@@ -451,7 +450,7 @@ class App:
         Raises:
             TypeError: If the hook's signature is wrong.
         """
-        self._add_hook("on_retry", hook)
+        self._registry.add_hook("on_retry", hook)
         return hook
 
     def on_dead(self, hook: OutcomeHook, /) -> OutcomeHook:
@@ -467,11 +466,8 @@ class App:
         Raises:
             TypeError: If the hook's signature is wrong.
         """
-        self._add_hook("on_dead", hook)
+        self._registry.add_hook("on_dead", hook)
         return hook
-
-    def _add_hook(self, name: HookName, hook: Hook) -> None:
-        self._registry.add_hook(name, hook)
 
     # Enqueueing
 

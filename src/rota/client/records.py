@@ -19,13 +19,11 @@ from rota.core.models import (
     BatchRow,
     ErrorGroupRow,
     ExplainInput,
-    ExplanationRow,
     GroupRow,
     JobRow,
     LimitRow,
     MetricRow,
     OverviewRow,
-    Pause,
     Reason,
     RedriveRow,
     ScheduleRow,
@@ -515,7 +513,7 @@ def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
 
 
 def group(row: GroupRow) -> Group:
-    paused, reason, until = _blocker(row.pause, row.limited_by)
+    blocker = row.pause or row.limited_by
     return Group(
         name=row.name,
         jobs=row.jobs,
@@ -523,15 +521,15 @@ def group(row: GroupRow) -> Group:
         priority=row.priority,
         oldest_at=optional_seconds(row.oldest_at),
         last_claimed_at=optional_seconds(row.last_claimed_at),
-        paused=paused,
+        paused=row.pause is not None,
         since=None if row.pause is None else seconds(row.pause.since),
-        reason=reason,
-        until=until,
+        reason=None if blocker is None else blocker.reason,
+        until=None if blocker is None else optional_seconds(blocker.until),
     )
 
 
 def queue_stats(row: StatsRow) -> QueueStats:
-    paused, reason, until = _blocker(row.pause, explain.explain_limits(row.limits, row.now))
+    blocker = row.pause or explain.explain_limits(row.limits, row.now)
     ready_since = row.oldest_ready_at
     return QueueStats(
         pending=row.pending,
@@ -543,9 +541,9 @@ def queue_stats(row: StatsRow) -> QueueStats:
         retrying=row.retrying,
         oldest_ready_age=None if ready_since is None else seconds(max(row.now - ready_since, 0)),
         next_due_at=optional_seconds(row.next_due_at),
-        paused=paused,
-        reason=reason,
-        until=until,
+        paused=row.pause is not None,
+        reason=None if blocker is None else blocker.reason,
+        until=None if blocker is None else optional_seconds(blocker.until),
     )
 
 
@@ -669,11 +667,3 @@ def redrive_result(rows: Sequence[RedriveRow]) -> RedriveResult:
         paused_groups=sorted({row.group for row in rows if row.group is not None and row.group_paused}),
         keys_taken=len(keyed) - len(kept_keys),
     )
-
-
-def _blocker(pause: Pause | None, limit: ExplanationRow | None) -> tuple[bool, str | None, float | None]:
-    """Return `(paused, reason, until)`. A pause takes precedence over a limit."""
-    blocker = pause or limit
-    if blocker is None:
-        return False, None, None
-    return pause is not None, blocker.reason, optional_seconds(blocker.until)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from types import FunctionType
 from typing import Protocol, runtime_checkable
@@ -59,17 +60,11 @@ def clock_reader(clock: Clock | None) -> Callable[[], int]:
     return _ClockReader(clock.now)
 
 
+@dataclass(frozen=True)
 class _ClockReader:
     """Reads a clock. Readers of the same clock compare equal, which a shared memory store relies on."""
 
-    def __init__(self, now: Callable[[], float]) -> None:
-        self._now = now
+    now: Callable[[], float]
 
     def __call__(self) -> int:
-        return round(self._now() * MICROSECONDS)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _ClockReader) and other._now == self._now
-
-    def __hash__(self) -> int:
-        return hash(self._now)
+        return round(self.now() * MICROSECONDS)

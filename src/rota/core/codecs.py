@@ -12,7 +12,8 @@ from rota.errors import PayloadError, PayloadTooLarge
 MAX_PAYLOAD_BYTES = 1024 * 1024
 MAX_DEPTH = 200  # Deeper payloads could exceed the recursion limit when a worker decodes them.
 
-_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":"))
+to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":")).encode
+"""Serializes trusted data compactly, without the checks of `JsonCodec`."""
 
 
 @runtime_checkable
@@ -63,7 +64,7 @@ class JsonCodec:
                 f"payload{problem}. Accepted: dict with str keys, list, str, int, finite float, bool, None"
             )
         try:
-            return _ENCODER.encode(obj)
+            return to_json(obj)
         except ValueError as error:  # An integer beyond Python's limit on digits.
             raise PayloadError(f"payload: {error}") from None
 

@@ -27,7 +27,9 @@ _ALIASES = {
 }
 _FIELD_SIZES = 60, 24, 31, 12, 7
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_DAY, _SECOND, _MICROSECOND = timedelta(days=1), timedelta(seconds=1), timedelta.resolution
+_DAY = timedelta(days=1)
+_SECOND = timedelta(seconds=1)
+_MICROSECOND = timedelta(microseconds=1)
 
 Trigger = Callable[[int], int]
 """Maps an instant to the first fire time after it."""
@@ -68,7 +70,8 @@ def cron(expression: str, zone_name: str) -> Trigger:
             f"the schedule {expression!r} cannot be used ({error}): write minute, hour, day of the month, month and "
             f'day of the week, such as "0 7 * * mon-fri", or one of {", ".join(_ALIASES)}'
         ) from None
-    find = _find_real_time if fields[0].startswith("*") or fields[1].startswith("*") else _find_time_of_day
+    minute, hour = fields[:2]
+    find = _find_wildcard_match if minute.startswith("*") or hour.startswith("*") else _find_fixed_time
     return lambda after: _to_microseconds(find(parsed, zone, _EPOCH + after * _MICROSECOND))
 
 
@@ -84,21 +87,20 @@ def _matches(parsed: CronSim, local: datetime) -> CronSim:
     return matches
 
 
-def _find_time_of_day(parsed: CronSim, zone: tzinfo, after: datetime) -> datetime:
+def _find_fixed_time(parsed: CronSim, zone: tzinfo, after: datetime) -> datetime:
     """Find the next match. A repeated time fires on its first occurrence, and a skipped time at the transition."""
     for local in _matches(parsed, after.astimezone(zone).replace(tzinfo=None)):
         candidate = local.replace(tzinfo=zone).astimezone(UTC)
         if candidate.astimezone(zone).replace(tzinfo=None) != local:
             # This local time falls in a DST gap. Its two interpretations bracket the transition.
-            candidate = (
-                _next_transition(zone, local.replace(tzinfo=zone, fold=1).astimezone(UTC), candidate) or candidate
-            )
+            earlier = local.replace(tzinfo=zone, fold=1).astimezone(UTC)
+            candidate = _next_transition(zone, earlier, candidate) or candidate
         if candidate > after:
             return candidate
     raise _no_match_error(parsed)
 
 
-def _find_real_time(parsed: CronSim, zone: tzinfo, after: datetime) -> datetime:
+def _find_wildcard_match(parsed: CronSim, zone: tzinfo, after: datetime) -> datetime:
     """Find the next instant at which the local time matches, even if that time is repeated."""
     local = after.astimezone(zone).replace(tzinfo=None)
     offset = local - after.replace(tzinfo=None)

@@ -26,6 +26,14 @@ class DumpedQueue(NamedTuple):
     options: dict[str, Any]
 
 
+class GroupClaim(NamedTuple):
+    """A group's latest claim at one priority, which determines its position in the round robin."""
+
+    token: int
+    at: int
+    priority: int
+
+
 class DumpedJob(NamedTuple):
     """A job and the state that determines its position in the queue."""
 
@@ -35,11 +43,8 @@ class DumpedJob(NamedTuple):
     """The end of the job's `unique_for` period."""
     parked_until: int | None
     """In a transport, when the delay of the job's last nack ends."""
-    group_claims: Sequence[tuple[int, int, int]]
-    """For a group's next job: `(token, time, priority)` of the group's latest claim per priority, newest first.
-
-    This preserves the round robin. A transport has at most one entry, with priority 0.
-    """
+    group_claims: Sequence[GroupClaim]
+    """Only for a group's next job, newest first. A transport has at most one entry, with priority 0."""
 
     @property
     def kept_until(self) -> int | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from rota.core import rules
-from rota.core.models import ExplainInput, ExplanationRow, JobRow, LimitRow, QueueOptions
+from rota.core.models import ExplainInput, ExplanationRow, JobRow, LimitRow, Pause, QueueOptions
 
 
 def explain(state: ExplainInput) -> ExplanationRow:
@@ -53,20 +53,22 @@ def _explain_state(job: JobRow, now: int) -> ExplanationRow | None:
 
 
 def _explain_pause(state: ExplainInput) -> ExplanationRow | None:
-    group = state.job and state.job.group
-    for name, call, pause in (
-        ("the queue", "resume()", state.queue_pause),
-        ("its group", f"resume({group!r})" if group else "resume(group)", state.group_pause),
-    ):
-        if pause is not None:
-            reason = f"{name} is paused" + (f": {pause.reason}" if pause.reason else "")
-            advice = f"resume it with {call}"
-            culprit = state.culprit
-            if pause is not state.group_pause or culprit is None or culprit.state != "dead":
-                return ExplanationRow(False, reason, since=pause.since, until=pause.until, advice=advice)
-            advice = f"run the dead job again with redrive([{culprit.id}]), unless it can be skipped, then {advice}"
-            return ExplanationRow(False, reason, pause.since, pause.until, (culprit.id,), advice)
-    return None
+    if state.queue_pause is not None:
+        return _paused("the queue", state.queue_pause, "resume it with resume()")
+    if state.group_pause is None:
+        return None
+    group = repr(state.job.group) if state.job and state.job.group else "group"
+    advice = f"resume it with resume({group})"
+    culprit = state.culprit
+    if culprit is None or culprit.state != "dead":
+        return _paused("its group", state.group_pause, advice)
+    advice = f"run the dead job again with redrive([{culprit.id}]), unless it can be skipped, then {advice}"
+    return _paused("its group", state.group_pause, advice)._replace(jobs=(culprit.id,))
+
+
+def _paused(subject: str, pause: Pause, advice: str) -> ExplanationRow:
+    reason = f"{subject} is paused: {pause.reason}" if pause.reason else f"{subject} is paused"
+    return ExplanationRow(False, reason, since=pause.since, until=pause.until, advice=advice)
 
 
 def _explain_delay(job: JobRow, now: int) -> ExplanationRow | None:

@@ -20,7 +20,7 @@ class Rate:
     Args:
         count: Number of jobs that may start per period, evenly spaced.
         per: The period in seconds.
-        burst: Number of jobs that may start at once after an idle spell.
+        burst: Number of jobs that may start at once after an idle period.
 
     Raises:
         ValueError: If an argument is not positive, or the rate exceeds 10,000 jobs per second.
@@ -42,9 +42,8 @@ class Rate:
 
     def __str__(self) -> str:
         period = round(self.per * MICROSECONDS)
-        unit = next((unit for unit, length in _PERIODS.items() if length == period), None)
-        per = unit or f"{period // MICROSECONDS}.{period % MICROSECONDS:06}".rstrip("0").rstrip(".") + "s"
-        return f"{self.count}/{per}" + (f" burst {self.burst}" if self.burst > 1 else "")
+        text = f"{self.count}/{_format_period(period)}"
+        return f"{text} burst {self.burst}" if self.burst > 1 else text
 
     def __repr__(self) -> str:
         return f"Rate({self.count}, per={self.per:g}, burst={self.burst})"
@@ -56,14 +55,23 @@ class Rate:
         return hash(str(self))
 
 
+def _format_period(period: int) -> str:
+    """Format microseconds exactly, as a bare unit such as `m` or in seconds such as `1.5s`."""
+    for unit, length in _PERIODS.items():
+        if period == length:
+            return unit
+    seconds, fraction = divmod(period, MICROSECONDS)
+    return f"{seconds}.{fraction:06}".rstrip("0").rstrip(".") + "s"
+
+
 @lru_cache(1_000)
 def parse(text: str) -> Rate:
     """Parse a rate such as `60/m`, `10/30s` or `500/m burst 50`."""
     match = _PATTERN.fullmatch(text)
     if match is None or match[2] == ".":
         raise ValueError(f"{text[:40]!r} is not a rate: {_HINT}")
-    period = float(match[2] or 1) * _PERIODS[match[3]] / MICROSECONDS
-    return Rate(int(match[1]), period, int(match[4] or 1))
+    count, length, unit, burst = match.groups()
+    return Rate(int(count), per=float(length or 1) * _PERIODS[unit] / MICROSECONDS, burst=int(burst or 1))
 
 
 def to_text(value: Rate | str, name: str) -> str:

@@ -12,6 +12,7 @@ from functools import cache
 from typing import Any, get_args
 
 from rota.core import rates
+from rota.core.metrics import interval_start
 from rota.core.models import (
     ErrorGroupRow,
     JobFilter,
@@ -27,15 +28,15 @@ from rota.core.models import (
 )
 from rota.core.rates import Rate
 from rota.core.tracebacks import clean_error, error_cause
-from rota.core.units import DAY, HOUR, MAX_TIME, MICROSECONDS
-from rota.core.units import MINUTE as MINUTE
+from rota.core.units import DAY, HOUR, MAX_TIME, MICROSECONDS, MINUTE
 
 FAILED: Reason = "failed"
 EXPIRED: Reason = "expired"
 MAX_ATTEMPTS: Reason = "max attempts exceeded"
 
-DEAD_JOB_PAUSE_PATTERN = re.compile(r"job (\d+) died: ")
-"""Matches the reason of a pause caused by `on_dead="pause"`."""
+DEAD_JOB_PAUSE_REASON = "job {} died: {}"
+"""The reason of a pause caused by `on_dead="pause"`."""
+DEAD_JOB_PAUSE_PATTERN = re.compile(DEAD_JOB_PAUSE_REASON.format(r"(\d+)", ""))
 REQUESTED_PAUSE_REASON = "job {} requested a pause"
 """The reason of a pause requested by a retry or release."""
 NO_SUCH_JOB = "the queue has no such job: it has finished, or it was never enqueued"
@@ -245,23 +246,28 @@ def unknown_limit(queue: str, names: Iterable[str]) -> ValueError:
 # the time at which the bucket is full again. Each claim advances it by `rate.interval`.
 
 
+def max_full_at(rate: Rate, now: int) -> int:
+    """Return when a bucket that is empty now is full again."""
+    return now + rate.burst * rate.interval
+
+
 def full_at(stored: int, rate: Rate, now: int) -> int:
     """Clamp a rate's stored instant before advancing it.
 
     The upper bound discards debt left by a slower rate or a clock that went back. The lower bound lets a slightly late
     claim keep its place in the cadence.
     """
-    return max(min(stored, now + rate.burst * rate.interval), now - min(rate.interval // 2, MAX_LATENESS))
+    return max(min(stored, max_full_at(rate, now)), now - min(rate.interval // 2, MAX_LATENESS))
 
 
 def available_starts(stored: int, rate: Rate, now: int) -> int:
     """Return how many claims a rate allows now."""
-    return (now + rate.burst * rate.interval - full_at(stored, rate, now)) // rate.interval
+    return (max_full_at(rate, now) - full_at(stored, rate, now)) // rate.interval
 
 
 def next_start(stored: int, rate: Rate, now: int) -> int:
     """Return when a rate allows the next claim, which may be in the past."""
-    return min(stored, now + rate.burst * rate.interval) - (rate.burst - 1) * rate.interval
+    return min(stored, max_full_at(rate, now)) - (rate.burst - 1) * rate.interval
 
 
 def next_allowed_start(limits: Iterable[tuple[int, Rate | None]], now: int, since: int) -> int | None:
@@ -283,10 +289,11 @@ def available_capacity(limits: Iterable[LimitRow], now: int, n: int) -> int:
 def next_due(
     now: int,
     due_at: int | None,
+    *,
     has_ready: bool,
-    group_starts_at: int | None,
     starts_at: int | None,
     has_running_limit: bool,
+    group_starts_at: int | None = None,
 ) -> NextDue:
     """Work out when a rate-limited queue may next have a claimable job.
 
@@ -294,9 +301,9 @@ def next_due(
         now: The current time.
         due_at: When the next job is due, ignoring limits.
         has_ready: Whether any job is ready now, ignoring limits.
-        group_starts_at: When the first rate-limited group may continue.
         starts_at: When the queue's rates allow a claim, from `next_allowed_start`.
         has_running_limit: Whether a concurrency limit applies.
+        group_starts_at: When the first rate-limited group may continue, unless `due_at` covers that.
     """
     if has_ready and group_starts_at is not None:
         due_at = min(group_starts_at, due_at or group_starts_at)
@@ -343,14 +350,9 @@ def cap_counts(counts: Iterable[int]) -> tuple[tuple[int, int, int, int], tuple[
     return (pending, processing, done, dead), capped
 
 
-def minute_of(instant: int) -> int:
-    """Round an instant down to the start of its minute."""
-    return instant // MINUTE * MINUTE
-
-
 def first_minute(now: int, minutes: int) -> int:
     """Return the start of a window of whole minutes that ends with the current one."""
-    return minute_of(now) - (minutes - 1) * MINUTE
+    return interval_start(now, "minute") - (minutes - 1) * MINUTE
 
 
 def count_minutes(times: Iterable[int], now: int, *, capped: bool) -> list[int]:

@@ -121,7 +121,7 @@ class Engine(Protocol):
         """Run `claim(*args)` like `call_async`. If the caller is cancelled, pass the result to `release`."""
 
     def diagnostics(self) -> dict[str, Any]:
-        """Return JSON-compatible facts for `rota doctor` and the dashboard.
+        """Return JSON-compatible values for `rota doctor` and the dashboard.
 
         An engine with a memory limit includes `"memory_usage"`: `used` and `limit` in bytes, and `full_in_seconds`,
         the projected time until the limit is reached (`None` if usage is not growing).
@@ -242,7 +242,7 @@ class QueueEngine(Protocol):
         """Group the matching dead jobs by cause, sorted by descending count and then by cause."""
 
     def groups(self, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
-        """Return a page of groups, or of paused groups, by name. Beyond 10,000 groups, any stable order will do."""
+        """Return a page of groups, or of paused groups, sorted by name."""
 
     def explain_input(self, job_id: int | None, group: str | None) -> ExplainInput:
         """Return the state that decides whether a job, or a group's next job, can be claimed."""

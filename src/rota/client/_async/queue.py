@@ -883,7 +883,7 @@ class AsyncQueue:
             after: The last name of the previous page.
 
         Returns:
-            Groups sorted by name. Beyond 10,000 groups, PostgreSQL uses another stable order.
+            Groups sorted by name.
         """
         after = validation.optional_name(after, "after")
         return [

@@ -884,7 +884,7 @@ class Queue:
             after: The last name of the previous page.
 
         Returns:
-            Groups sorted by name. Beyond 10,000 groups, PostgreSQL uses another stable order.
+            Groups sorted by name.
         """
         after = validation.optional_name(after, "after")
         return [records.group(row) for row in self._read(self._engine.groups, options.count(limit), after, paused)]

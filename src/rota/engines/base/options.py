@@ -91,7 +91,8 @@ class Options:
 
     def reject_unknown(self) -> None:
         """Raise `ValueError` if an option was not consumed."""
-        for name in self._values:
+        if self._values:
+            name = next(iter(self._values))
             raise ValueError(f"{self.url!r} takes no option {name!r}, only: {', '.join(sorted(self._known))}")
 
     def _number(self, name: str, default: float) -> Any:

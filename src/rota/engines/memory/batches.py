@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import heapq
-import json
 from collections.abc import Sequence
 
-from rota.core import rules
+from rota.core import deferred, rules
 from rota.core.models import BatchRow, NewBatch, NewJob
 from rota.engines.memory import options
 from rota.engines.memory.connection import Connection
@@ -89,10 +88,8 @@ def _check_completion(store: StoreState, batch: Batch) -> None:
     if batch.when == "done" and _members(store, batch, dead=True):
         return
     queue = store.queue(batch.callback_queue, create=True)
-    job = create_job(store.next_id(), batch.callback, store.now)
-    job.headers = json.dumps(json.loads(job.headers or "{}") | {rules.BATCH_HEADER: str(batch.id)})
-    if queue.options.transport and job.group is None:
-        job.group = str(batch.id)
+    callback = deferred.callback_job(batch.callback, batch.id, needs_group=queue.options.transport)
+    job = create_job(store.next_id(), callback, store.now)
     queue.insert(job)
     batch.callback_id = job.id
     _finish(store, batch)

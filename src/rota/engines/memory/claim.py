@@ -114,7 +114,9 @@ def next_due(store: StoreState, queue: QueueState, elapsed: int = 0) -> NextDue:
     rates = [(limit.full_at, limit.rate) for limit in queue.limits]
     starts_at = rules.next_allowed_start(rates, queue.now, queue.now - elapsed)
     has_running_limit = any(limit.max_running is not None for limit in queue.limits)
-    return rules.next_due(queue.now, due_at, has_ready, None, starts_at, has_running_limit)
+    return rules.next_due(
+        queue.now, due_at, has_ready=has_ready, starts_at=starts_at, has_running_limit=has_running_limit
+    )
 
 
 def poll(store: StoreState, names: Sequence[str]) -> dict[str, NextDue]:

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, fields
 from typing import Any
 
 from rota.core import deferred, rules
-from rota.core.dump import DumpedBatch, DumpedCheckpoint, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
+from rota.core.dump import (
+    DumpedBatch,
+    DumpedCheckpoint,
+    DumpedJob,
+    DumpedKey,
+    DumpedPause,
+    DumpedRate,
+    DumpKind,
+    GroupClaim,
+)
 from rota.core.models import CheckpointRow, JobOptions
 from rota.engines.memory import batches
 from rota.engines.memory.connection import Connection
@@ -67,12 +75,12 @@ def _dump_jobs(store: StoreState) -> Iterator[DumpedJob]:
             yield DumpedJob(queue.name, job.to_row(), job.unique_until, job.parked_until, _group_claims(queue, job))
 
 
-def _group_claims(queue: QueueState, job: Job) -> list[tuple[int, int, int]]:
+def _group_claims(queue: QueueState, job: Job) -> list[GroupClaim]:
     group = queue.group_of(job)
     if group is None or group.next_job is not job:
         return []
     claims = [
-        (claim.token, claim.at, 0 if queue.options.transport else priority)
+        GroupClaim(claim.token, claim.at, 0 if queue.options.transport else priority)
         for priority, claim in group.last_claims.items()
     ]
     return sorted(claims, reverse=True)
@@ -146,14 +154,14 @@ def _dump_batches(store: StoreState) -> Iterator[DumpedBatch]:
     for batch in store.batches.values():
         values = asdict(batch)
         if batch.callback is not None:
-            values["callback"] = json.dumps(deferred.to_document(batch.callback))
+            values["callback"] = deferred.encode(batch.callback)
         yield DumpedBatch(**values)
 
 
 def _load_batch(store: StoreState, dumped: DumpedBatch) -> None:
     values = dumped._asdict()
     if dumped.callback is not None:
-        values["callback"] = deferred.from_document(json.loads(dumped.callback))
+        values["callback"] = deferred.decode(dumped.callback)
     batches.insert(store, Batch(**values))
 
 

@@ -111,7 +111,7 @@ def dead_letter(store: StoreState, queue: QueueState, job: Job, reason: Reason, 
     queue.finish(job, "dead", at)
     batches.member_finished(store, job)
     if queue.options.on_dead == "pause" and job.group is not None and reason != rules.EXPIRED:
-        queue.pause(job.group, f"job {job.id} died: {reason}", None, at)
+        queue.pause(job.group, rules.DEAD_JOB_PAUSE_REASON.format(job.id, reason), None, at)
 
 
 def heartbeat(

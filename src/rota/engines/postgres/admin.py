@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from rota.core import rules
+from rota.core.bulk import bulk_step
 from rota.core.models import JobFilter, Position, RedriveRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits, queries
 from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, to_bigints, to_json, without_nulls
-from rota.errors import EngineBusy, OutcomeUnknown, RotaError
 
 CANCEL = Statement(f"SELECT {{schema}}.cancel(%s, %s, {BIGINTS})")
 RUN_NOW = Statement("SELECT {schema}.run_now(%s, %s, %s)")
@@ -68,7 +67,7 @@ def purge(now: int | None, queue: str, where: JobFilter) -> Steps[int]:
     encoded = queries.encode_filter(where)
     total, cursor = 0, -1
     while cursor is not None:
-        with _report_partial("purge", total):
+        with bulk_step("purge", has_changes=total > 0):
             ((count, cursor),) = yield PURGE_CHUNK, (now, queue, where.state, now, queue, encoded, cursor, end_id)
         total += count
     return total
@@ -78,28 +77,14 @@ def sweep(now: int | None, queue: str) -> Steps[int]:
     """Clean up in chunks, and return the number of expired jobs that were dead-lettered."""
     total, has_more = 0, True
     while has_more:
-        with _report_partial("sweep", total):
+        with bulk_step("sweep", has_changes=total > 0):
             ((expired, has_more),) = yield SWEEP, (now, queue)
         total += expired
     cursor: Sequence[Any] = (-1, "")
     while cursor[0] is not None:
-        with _report_partial("sweep", total):
+        with bulk_step("sweep", has_changes=total > 0):
             (cursor,) = yield SWEEP_KEYS, (now, queue, *cursor)
     return total
-
-
-@contextmanager
-def _report_partial(action: str, count: int) -> Iterator[None]:
-    """Keep a chunk's error from claiming that nothing changed, once earlier chunks have committed."""
-    try:
-        yield
-    except RotaError as error:
-        if not count:
-            raise
-        kind = EngineBusy if isinstance(error, EngineBusy) else OutcomeUnknown
-        raise kind(
-            f"the {action} stopped after {count} jobs and can be repeated. Its next chunk failed: {error}"
-        ) from error
 
 
 def store_options(now: int | None, queue: str, options: dict[str, Any]) -> Steps[None]:

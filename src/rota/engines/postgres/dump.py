@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rules, tracebacks
-from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedRate, DumpKind
+from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedRate, DumpKind, GroupClaim
 from rota.core.models import AuditRow, JobRow
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
@@ -137,7 +137,7 @@ class PostgresDump:
 def _decode_job(
     queue: str, unique_until: int | None, parked_until: int | None, last_claims: str | None, *fields: Any
 ) -> DumpedJob:
-    claims = [(token, at, int(priority)) for priority, (at, token) in json.loads(last_claims or "{}").items()]
+    claims = [GroupClaim(token, at, int(priority)) for priority, (at, token) in json.loads(last_claims or "{}").items()]
     return DumpedJob(queue, JobRow._make(fields), unique_until, parked_until, sorted(claims, reverse=True))
 
 

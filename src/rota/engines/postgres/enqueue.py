@@ -36,7 +36,7 @@ def enqueue_batch(
         "name": batch.name,
         "when": batch.when,
         "callback_queue": batch.queue,
-        "callback": to_json(deferred.to_document(batch.callback)),
+        "callback": deferred.encode(batch.callback),
     }
     statement = ENQUEUE_BATCH._replace(slow=len(jobs) > BULK_SIZE)
     (row,) = yield statement, (now, queue, encode_jobs(jobs), to_json(columns), in_transaction)

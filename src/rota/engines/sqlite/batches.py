@@ -1,6 +1,5 @@
 """Batches. SQLite has a single writer, so the transaction that finishes the last member enqueues the callback."""
 
-import json
 from collections.abc import Sequence
 
 from rota.core import deferred, rules
@@ -35,7 +34,7 @@ def enqueue_batch(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batc
         enqueued_at=db.now,
         total=len(jobs),
         callback_queue=batch.queue,
-        callback=json.dumps(deferred.to_document(batch.callback)),
+        callback=deferred.encode(batch.callback),
     )
     enqueue_callback_if_due(db, batch_id)
     return batch_id
@@ -53,11 +52,7 @@ def enqueue_callback_if_due(db: Database, batch_id: int) -> None:
         return
     queue_name, document = row
     queue = QueueHandle(queue_name).open(db)
-    callback = deferred.from_document(json.loads(document))
-    headers = json.loads(callback.headers or "{}") | {rules.BATCH_HEADER: str(batch_id)}
-    callback = callback._replace(headers=to_json(headers))
-    if callback.group is None and queue.options.transport:
-        callback = callback._replace(group=str(batch_id))
+    callback = deferred.callback_job(deferred.decode(document), batch_id, needs_group=queue.options.transport)
     (result,) = enqueue(db, queue, [callback])
     db.execute(
         "UPDATE rota_batches SET finished_at = :now, callback = NULL, callback_id = :callback_id WHERE id = :id",

@@ -13,6 +13,7 @@ from rota.core.dump import (
     DumpedPause,
     DumpedRate,
     DumpKind,
+    GroupClaim,
 )
 from rota.core.models import AuditRow, CheckpointRow, JobRow, Pause
 from rota.engines.sqlite import batches, checkpoints, enqueue, groups, limits, pauses, placement, unique_keys
@@ -130,7 +131,7 @@ def _dump_job(
             group_id=group_id,
             is_transport=read_queue(db, queue).options.transport,
         )
-    return DumpedJob(queue, JobRow(*fields), unique_until, parked_until, group_claims)
+    return DumpedJob(queue, JobRow(*fields), unique_until, parked_until, [GroupClaim(*row) for row in group_claims])
 
 
 def _dump_limit_rates(db: Database) -> list[DumpedRate]:

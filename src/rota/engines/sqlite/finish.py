@@ -32,7 +32,7 @@ def dead_letter(db: Database, queue: StoredQueue, job_id: int, reason: Reason) -
     """Move a job to the dead-letter queue."""
     group, last_error = db.first(f"SELECT {GROUP_NAME}, last_error FROM rota_jobs WHERE id = :id", id=job_id)
     if queue.options.on_dead == "pause" and group is not None and reason != rules.EXPIRED:
-        pauses.pause(db, queue, group, f"job {job_id} died: {reason}", None)
+        pauses.pause(db, queue, group, rules.DEAD_JOB_PAUSE_REASON.format(job_id, reason), None)
     cause = tracebacks.error_cause(last_error or reason)
     db.execute(ARCHIVE_JOB, id=job_id, state="dead", reason=reason, cause=cause, result=None)
     for batch_id in _delete(db, queue, to_json([job_id])):

@@ -43,7 +43,7 @@ def available_capacity(db: Database, queue: StoredQueue, wanted: int) -> int:
     for limit in load(db, queue.limit_keys):
         if limit.rate is not None:
             wanted = min(wanted, rules.available_starts(limit.full_at, limit.rate, db.now))
-            if limit.full_at > (latest := _latest_full_at(limit.rate, db.now)):
+            if limit.full_at > (latest := rules.max_full_at(limit.rate, db.now)):
                 set_full_at(db, limit.key, latest)
         if limit.max_running is not None and wanted > 0:
             db.execute(f"DELETE FROM rota_limit_slots WHERE limit_id = :id AND NOT {SLOT_IS_USED}", id=limit.id)
@@ -128,7 +128,7 @@ def next_group_start(db: Database, queue: StoredQueue) -> int | None:
     full_at = db.scalar(
         "SELECT min(full_at) FROM rota_group_rates WHERE queue_id = :queue_id AND full_at > :threshold",
         queue_id=queue.id,
-        threshold=_latest_full_at(rate, db.now) - rate.interval,
+        threshold=rules.max_full_at(rate, db.now) - rate.interval,
     )
     return None if full_at is None else rules.next_start(full_at, rate, db.now)
 
@@ -156,7 +156,7 @@ def clamp_group_rates(db: Database, queue: StoredQueue) -> None:
     if queue.group_rate is not None and db.execute(
         "UPDATE rota_group_rates SET full_at = :latest WHERE queue_id = :queue_id AND full_at > :latest",
         queue_id=queue.id,
-        latest=_latest_full_at(queue.group_rate, db.now),
+        latest=rules.max_full_at(queue.group_rate, db.now),
     ):
         _recheck_blocked_groups(db, queue)
 
@@ -167,11 +167,7 @@ def has_clock_moved_back(db: Database, queue: StoredQueue) -> bool:
     if queue.group_rate is not None:
         full_at = db.scalar("SELECT max(full_at) FROM rota_group_rates WHERE queue_id = :queue_id", queue_id=queue.id)
         states.append((full_at or 0, queue.group_rate))
-    return any(rate is not None and full_at > _latest_full_at(rate, db.now) for full_at, rate in states)
-
-
-def _latest_full_at(rate: Rate, now: int) -> int:
-    return now + rate.burst * rate.interval
+    return any(rate is not None and full_at > rules.max_full_at(rate, db.now) for full_at, rate in states)
 
 
 def _group_full_at(db: Database, queue: StoredQueue, group: str) -> int:

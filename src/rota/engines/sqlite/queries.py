@@ -109,13 +109,14 @@ def _next_timer(db: Database, queue: StoredQueue) -> int | None:
 def _next_due(db: Database, queue: StoredQueue, timer_at: int | None, elapsed: int) -> NextDue:
     pause = get_pause(db, queue)
     queue_limits = limits.load(db, queue.limit_keys)
+    rates = [(limit.full_at, limit.rate) for limit in queue_limits]
     return rules.next_due(
         db.now,
         pause.until if pause else timer_at,
-        pause is None and db.count(CLAIMABLE_JOBS, 1, queue_id=queue.id) > 0,
-        limits.next_group_start(db, queue),
-        rules.next_allowed_start([(limit.full_at, limit.rate) for limit in queue_limits], db.now, db.now - elapsed),
-        any(limit.max_running is not None for limit in queue_limits),
+        has_ready=pause is None and db.count(CLAIMABLE_JOBS, 1, queue_id=queue.id) > 0,
+        group_starts_at=limits.next_group_start(db, queue),
+        starts_at=rules.next_allowed_start(rates, db.now, db.now - elapsed),
+        has_running_limit=any(limit.max_running is not None for limit in queue_limits),
     )
 
 

@@ -7,7 +7,16 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from rota.core import deferred, rules
-from rota.core.dump import DumpedBatch, DumpedCheckpoint, DumpedJob, DumpedKey, DumpedPause, DumpedRate, DumpKind
+from rota.core.dump import (
+    DumpedBatch,
+    DumpedCheckpoint,
+    DumpedJob,
+    DumpedKey,
+    DumpedPause,
+    DumpedRate,
+    DumpKind,
+    GroupClaim,
+)
 from rota.core.models import JobOptions, NewJob
 from rota.core.tracebacks import error_cause
 from rota.engines.base.operations import Executor, operation, read_operation
@@ -136,7 +145,7 @@ class ValkeyDump:
 def _decode_job(
     queue: str, job: list[Any], unique_until: int | None, parked_until: int | None, history: list[list[int]]
 ) -> DumpedJob:
-    group_claims = [(token, at, priority) for priority, at, token in history]
+    group_claims = [GroupClaim(token, at, priority) for priority, at, token in history]
     return DumpedJob(queue, decode_job(job), unique_until, parked_until, group_claims)
 
 
@@ -239,7 +248,7 @@ def _encode_pause(keyspace: Keyspace, pause: DumpedPause) -> RoutedRecords:
 def _decode_batch(_queue: str, batch: list[Any], callback: list[Any] | None) -> DumpedBatch:
     fields = decode_named(batch)
     if callback is not None:
-        fields["callback"] = json.dumps(deferred.to_document(decode_spec(callback)))
+        fields["callback"] = deferred.encode(decode_spec(callback))
     return DumpedBatch._make(map(fields.get, DumpedBatch._fields))
 
 
@@ -249,7 +258,7 @@ def _encode_batch(keyspace: Keyspace, batch: DumpedBatch) -> RoutedRecords:
     if batch.callback is None:
         spec, callback_prefix = None, partitions.for_id(callback_prefixes, batch.callback_id or 0)
     else:
-        callback = deferred.from_document(json.loads(batch.callback))
+        callback = deferred.decode(batch.callback)
         spec, callback_prefix = encode_spec(callback), partitions.for_job(callback_prefixes, callback)
     keyspace.require_same_slot([keyspace.store_prefix, prefix, callback_prefix], f"batch {batch.id}")
     fields = without_none(**batch._replace(callback=None)._asdict(), prefix=prefix, callback_prefix=callback_prefix)

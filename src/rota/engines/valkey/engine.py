@@ -51,6 +51,10 @@ class ValkeyEngine(ServerEngine):
         functions = Functions(as_scripts=not config.functions, is_cluster=config.is_cluster)
         self.executor = ValkeyExecutor(config, errors, functions)
         self.notifier = ValkeyNotifier(config, errors, self.executor)
+        self.batches = cast(BatchEngine, ValkeyBatches(self.executor, self.keyspace))
+        self.schedules = cast(ScheduleEngine, ValkeySchedules(self.executor, self.keyspace))
+        self.monitoring = cast(MonitoringEngine, ValkeyMonitoring(self.executor, self.keyspace))
+        self.transfer = cast(DumpEngine, ValkeyDump(self.executor, self.keyspace))
         self._renewer = LockRenewer()
         try:
             self.executor.connect()
@@ -70,22 +74,6 @@ class ValkeyEngine(ServerEngine):
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
         return cast(QueueEngine, ValkeyQueue(self.executor, self.keyspace, name, options))
-
-    @property
-    def batches(self) -> BatchEngine:
-        return cast(BatchEngine, ValkeyBatches(self.executor, self.keyspace))
-
-    @property
-    def schedules(self) -> ScheduleEngine:
-        return cast(ScheduleEngine, ValkeySchedules(self.executor, self.keyspace))
-
-    @property
-    def monitoring(self) -> MonitoringEngine:
-        return cast(MonitoringEngine, ValkeyMonitoring(self.executor, self.keyspace))
-
-    @property
-    def transfer(self) -> DumpEngine:
-        return cast(DumpEngine, ValkeyDump(self.executor, self.keyspace))
 
     @read_operation
     def queues(self) -> Steps[list[str]]:

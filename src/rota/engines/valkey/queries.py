@@ -106,7 +106,9 @@ def _decode_next_due(reply: Sequence[Any], elapsed: int) -> NextDue:
     starts = [limit.next_start_at for limit in limits if limit.next_start_at is not None]
     starts_at = max((start for start in starts if start > now - elapsed), default=None)
     has_running_limit = any(limit.max_running is not None for limit in limits)
-    return rules.next_due(now, due_at, bool(has_ready), None, starts_at, has_running_limit)
+    return rules.next_due(
+        now, due_at, has_ready=bool(has_ready), starts_at=starts_at, has_running_limit=has_running_limit
+    )
 
 
 # Groups

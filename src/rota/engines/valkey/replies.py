@@ -1,4 +1,4 @@
-"""Errors for rejected and partly applied operations."""
+"""Errors for requests that a Lua function rejects."""
 
 from __future__ import annotations
 
