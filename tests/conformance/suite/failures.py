@@ -210,6 +210,15 @@ def test_invalid_filter_is_rejected(queue: Any) -> None:
         queue.redrive(where=DeadLetterFilter(), rate=0)
 
 
+def test_redrive_limit_and_rate_count_only_dead_letters(queue: Any) -> None:
+    """Contract: D3."""
+    ids = fail_jobs(queue, dict.fromkeys(range(5), "busy"))
+
+    assert queue.redrive(ids, limit=2).ids == ids[:2]
+    assert queue.redrive(ids, limit=2, rate=1).ids == ids[2:4]
+    assert [queue.get_job(job_id).run_at for job_id in ids[2:4]] == [1000, 1001]
+
+
 def test_redrive_supports_dry_run_limit_and_rate(queue: Any, clock: ManualClock) -> None:
     """Contract: D3."""
     ids = fail_jobs(queue, {n: "SMTPTimeout: busy" if n % 2 else "KeyError: 'x'" for n in range(10)})

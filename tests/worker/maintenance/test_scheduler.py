@@ -44,6 +44,41 @@ def test_schedule_fires_as_the_clock_advances(
     assert done == sorted(set(done))
 
 
+def test_schedule_fired_by_another_queues_worker_keeps_the_queue_ordered(
+    manual_store: rota.Store, clock: ManualClock
+) -> None:
+    app = rota.App(manual_store)
+    app.queue("default")
+    app.queue("ledger", ordered=True)
+
+    @app.task(queue="ledger")
+    def post() -> None: ...
+
+    app.schedule(EVERY, post.item())
+    app.run(queues=["default"], burst=True, signals=False)
+    clock.advance(EVERY)
+    app.run(queues=["default"], burst=True, signals=False)
+
+    assert manual_store.queue("ledger").stats().pending == 1
+    assert app.drain() == 1
+
+
+@MEMORY
+def test_schedule_that_cannot_be_stored_does_not_block_the_others(manual_store: rota.Store, clock: ManualClock) -> None:
+    manual_store.transport("events").publish("order", "paid")
+    app = rota.App(manual_store)
+
+    @app.task
+    def digest() -> None: ...
+
+    app.schedule(EVERY, rota.JobSpec("lacks a group", queue="events"))
+    app.schedule(EVERY, digest.item())
+    app.drain()
+    clock.advance(EVERY)
+
+    assert app.drain() == 1
+
+
 def test_schedule_added_at_run_time_is_picked_up(
     manual_store: rota.Store, clock: ManualClock, running: Callable[..., WorkerThread]
 ) -> None:

@@ -392,7 +392,7 @@ class AsyncQueue:
         jobs = list(jobs_by_token.values())
 
         ids -= {job.id for job in jobs}
-        rows = [row for row in await self._lookup("processing", options.job_ids(ids)) if row.worker_id == worker_id]
+        rows = [row async for row in self._lookup("processing", options.job_ids(ids)) if row.worker_id == worker_id]
         if tx is not None and len(rows) < len(ids):
             raise claims.lease_lost()
         jobs += [claims.ClaimedJob(self.context, claims.claim_of(row)) for row in rows]
@@ -590,12 +590,14 @@ class AsyncQueue:
             )
         validation.one_of(position, "position", get_args(Position))
         max_jobs = units.MAX_INT32 if limit is None else options.count(limit)
-        pace = None if rate is None else options.redrive_rate(rate)
+        redrive_rate = None if rate is None else options.redrive_rate(rate)
+        # Select up front, because a requeued job may die again while this call is running.
         if ids is None:
-            # Select up front, because a requeued job may die again while this call is running.
-            ids = [row.id async for row in self._scan(options.dead_filter(where), max_jobs)]
-
-        chunks = _chunks(options.job_ids(ids)[:max_jobs])
+            selected = self._scan(options.dead_filter(where), max_jobs)
+        else:
+            selected = self._lookup("dead", options.job_ids(ids))
+        dead_ids = [row.id async for row in selected]
+        chunks = _chunks(dead_ids[:max_jobs])
         if position == "tail":
             await self._check_no_checkpoints(chunks)
 
@@ -605,24 +607,24 @@ class AsyncQueue:
             if dry_run:
                 rows += await self._preview_redrive(chunk)
             else:
-                times = rules.redrive_times(start, pace, index * rules.CHUNK_SIZE, len(chunk))
+                times = rules.redrive_times(start, redrive_rate, index * rules.CHUNK_SIZE, len(chunk))
                 with bulk_step("redrive", has_changes=bool(rows)):
                     rows += await self._write(self._engine.redrive, chunk, position, times)
         return records.redrive_result(rows)
 
     async def _check_no_checkpoints(self, chunks: list[list[int]]) -> None:
         for chunk in chunks:
-            ids = {row.job_id for row in await self._read(self._engine.checkpoints, chunk)}
-            if dead := await self._lookup("dead", sorted(ids)):
+            if checkpoints := await self._read(self._engine.checkpoints, chunk):
+                job_id = min(row.job_id for row in checkpoints)
                 raise ValueError(
-                    f'position="tail" assigns new IDs, but the checkpoints of job {dead[0].id} belong to its ID: omit '
+                    f'position="tail" assigns new IDs, but the checkpoints of job {job_id} belong to its ID: omit '
                     "position= to resume it, or enqueue a new job to start over"
                 )
 
     async def _preview_redrive(self, ids: list[int]) -> list[RedriveRow]:
         paused = {group.name for group in await self.groups(paused=True, limit=units.MAX_INT32)}
         rows = []
-        for job in await self._lookup("dead", ids):
+        async for job in self._lookup("dead", ids):
             key_taken = job.unique_key is not None and await self.find_key(job.unique_key) not in (None, job.id)
             rows.append(RedriveRow(job.id, job.id, job.group, job.group in paused, job.unique_key, key_taken))
         return rows
@@ -982,11 +984,11 @@ class AsyncQueue:
                 break
         return sample, after
 
-    async def _lookup(self, state: State, ids: list[int]) -> list[JobRow]:
-        rows: list[JobRow] = []
+    async def _lookup(self, state: State, ids: list[int]) -> AsyncIterator[JobRow]:
+        """Yield those of the jobs that are in a state."""
         for chunk in _chunks(ids):
-            rows += [row async for row in self._scan(JobFilter(state, ids=chunk), len(chunk))]
-        return rows
+            async for row in self._scan(JobFilter(state, ids=chunk), len(chunk)):
+                yield row
 
 
 def _chunks(ids: list[int]) -> list[list[int]]:

@@ -591,12 +591,14 @@ class Queue:
             )
         validation.one_of(position, "position", get_args(Position))
         max_jobs = units.MAX_INT32 if limit is None else options.count(limit)
-        pace = None if rate is None else options.redrive_rate(rate)
+        redrive_rate = None if rate is None else options.redrive_rate(rate)
+        # Select up front, because a requeued job may die again while this call is running.
         if ids is None:
-            # Select up front, because a requeued job may die again while this call is running.
-            ids = [row.id for row in self._scan(options.dead_filter(where), max_jobs)]
-
-        chunks = _chunks(options.job_ids(ids)[:max_jobs])
+            selected = self._scan(options.dead_filter(where), max_jobs)
+        else:
+            selected = self._lookup("dead", options.job_ids(ids))
+        dead_ids = [row.id for row in selected]
+        chunks = _chunks(dead_ids[:max_jobs])
         if position == "tail":
             self._check_no_checkpoints(chunks)
 
@@ -606,17 +608,17 @@ class Queue:
             if dry_run:
                 rows += self._preview_redrive(chunk)
             else:
-                times = rules.redrive_times(start, pace, index * rules.CHUNK_SIZE, len(chunk))
+                times = rules.redrive_times(start, redrive_rate, index * rules.CHUNK_SIZE, len(chunk))
                 with bulk_step("redrive", has_changes=bool(rows)):
                     rows += self._write(self._engine.redrive, chunk, position, times)
         return records.redrive_result(rows)
 
     def _check_no_checkpoints(self, chunks: list[list[int]]) -> None:
         for chunk in chunks:
-            ids = {row.job_id for row in self._read(self._engine.checkpoints, chunk)}
-            if dead := self._lookup("dead", sorted(ids)):
+            if checkpoints := self._read(self._engine.checkpoints, chunk):
+                job_id = min(row.job_id for row in checkpoints)
                 raise ValueError(
-                    f'position="tail" assigns new IDs, but the checkpoints of job {dead[0].id} belong to its ID: omit '
+                    f'position="tail" assigns new IDs, but the checkpoints of job {job_id} belong to its ID: omit '
                     "position= to resume it, or enqueue a new job to start over"
                 )
 
@@ -978,11 +980,10 @@ class Queue:
                 break
         return sample, after
 
-    def _lookup(self, state: State, ids: list[int]) -> list[JobRow]:
-        rows: list[JobRow] = []
+    def _lookup(self, state: State, ids: list[int]) -> Iterator[JobRow]:
+        """Yield those of the jobs that are in a state."""
         for chunk in _chunks(ids):
-            rows += list(self._scan(JobFilter(state, ids=chunk), len(chunk)))
-        return rows
+            yield from self._scan(JobFilter(state, ids=chunk), len(chunk))
 
 
 def _chunks(ids: list[int]) -> list[list[int]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from rota.client._sync.store import Store
+from rota.client.options import JobSpec
 from rota.core import rules, schedules, units
 from rota.core.models import ScheduleRow
 from rota.core.notifier import queue_address
@@ -68,11 +69,18 @@ class Scheduler(MaintenanceService):
                 log(WARNING, "schedule_failed", error, schedule=definition.name, error=error)
                 continue
             try:
+                self._store_fixed_options(spec)
                 self._store.schedules.put(definition.name, definition.when, spec, **definition.options, declared=True)
-            except PayloadError as error:
+            except (PayloadError, ValueError) as error:
                 log(WARNING, "schedule_failed", schedule=definition.name, error=error)
         self._declared = [definition.name for definition in definitions]
         self._registry_version = version
+
+    def _store_fixed_options(self, spec: JobSpec) -> None:
+        """Store options such as `ordered` before a schedule's first job. This worker may not consume that queue."""
+        queue = self._registry.queue_for(spec).context
+        if queue.queue_options:
+            queue.engine.configure({})  # Any write stores the handle's options.
 
     def _rewind(self) -> None:
         """Reset schedules that a wrong clock pushed far into the future."""
