@@ -21,6 +21,7 @@ from rota.tasks import hints, producer
 from rota.tasks.binding import Binding
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference
+from rota.tasks.hooks import Hook, HookName
 from rota.tasks.options import ExceptionTypes, TaskOptions, timeout_seconds
 from rota.tasks.registry import Registry
 from rota.tasks.resources import Resource
@@ -417,7 +418,7 @@ class App:
                 spec.headers["request-id"] = request_id.get()
             ```
         """
-        self._registry.add_hook("on_enqueue", hook)
+        self._add_hook("on_enqueue", hook)
         return hook
 
     def on_success(self, hook: OutcomeHook, /) -> OutcomeHook:
@@ -435,7 +436,7 @@ class App:
         Raises:
             TypeError: If the hook's signature is wrong.
         """
-        self._registry.add_hook("on_success", hook)
+        self._add_hook("on_success", hook)
         return hook
 
     def on_retry(self, hook: OutcomeHook, /) -> OutcomeHook:
@@ -450,7 +451,7 @@ class App:
         Raises:
             TypeError: If the hook's signature is wrong.
         """
-        self._registry.add_hook("on_retry", hook)
+        self._add_hook("on_retry", hook)
         return hook
 
     def on_dead(self, hook: OutcomeHook, /) -> OutcomeHook:
@@ -466,8 +467,12 @@ class App:
         Raises:
             TypeError: If the hook's signature is wrong.
         """
-        self._registry.add_hook("on_dead", hook)
+        self._add_hook("on_dead", hook)
         return hook
+
+    def _add_hook(self, name: HookName, hook: Hook) -> None:
+        """Register a hook. The Django app overrides this."""
+        self._registry.add_hook(name, hook)
 
     # Enqueueing
 
@@ -610,7 +615,8 @@ class App:
 
     def close(self) -> None:
         """Close the store, unless it was passed in already open. The next use opens it again."""
-        self._runner.close()
+        if self._runners:
+            self._runner.close()
         self._registry.binding.close()
 
     # Worker

@@ -7,9 +7,8 @@ provider, and Rota never imports OpenTelemetry before then.
 from __future__ import annotations
 
 import json
-import operator
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
@@ -27,35 +26,6 @@ def is_enabled() -> bool:
     if not hasattr(trace, "get_tracer_provider"):
         return False
     return not isinstance(trace.get_tracer_provider(), (trace.ProxyTracerProvider, trace.NoOpTracerProvider))
-
-
-@contextmanager
-def process(
-    queue: str,
-    claim: Claim,
-    error_type: Callable[[BaseException | None], str | None],
-    run: Callable[..., Any] | None = None,
-) -> Iterator[None]:
-    """Trace one attempt. Call this only if `is_enabled()`.
-
-    Args:
-        queue: The queue name.
-        claim: The job being run.
-        error_type: Maps the block's exception, or `None`, to the span's `error.type`. It returns `None` for success.
-        run: The `run` method of the handler's `contextvars.Context`, if that is not the current context.
-    """
-    run = run or operator.call
-    span = _ConsumerSpan()
-    run(span.start, queue, claim)
-    try:
-        yield
-    except GeneratorExit:
-        # An abandoned coroutine is being finalized on an arbitrary thread, where its context cannot be detached.
-        raise
-    except BaseException as error:
-        run(span.end, error, error_type(error))
-        raise
-    run(span.end, None, error_type(None))
 
 
 @contextmanager
@@ -144,11 +114,12 @@ class ProducerSpan(_JobSpan):
             self._span.set_attribute("messaging.message.id", str(results[0].id))
 
 
-class _ConsumerSpan(_JobSpan):
+class ConsumerSpan(_JobSpan):
     """The span around an attempt. It starts a new trace that links to the producer and inherits its baggage."""
 
     @_log_errors()
     def start(self, queue: str, claim: Claim) -> None:
+        """Start the span and make it current. Call this only if `is_enabled()`."""
         from opentelemetry import context, propagate, trace
 
         extracted = propagate.extract(json.loads(claim.headers or "{}"), context.Context())

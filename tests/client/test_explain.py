@@ -83,7 +83,7 @@ def test_full_group_lists_its_running_jobs(store: Any) -> None:
 
     explanation = queue.explain(third)
 
-    assert why(explanation) == ("its group already runs 2 of 2 jobs", 1000.0, None)
+    assert why(explanation) == ("its group is at capacity (2 of 2 running)", 1000.0, None)
     assert explanation.jobs == (first, second)
 
 

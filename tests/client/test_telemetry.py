@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -123,15 +124,19 @@ def claim(**options: Any) -> Claim:
         return job.claim
 
 
-def type_name(error: BaseException | None) -> str | None:
-    return None if error is None else type(error).__name__
+@contextmanager
+def processing(job: Claim, error: BaseException | None = None, error_type: str | None = None) -> Iterator[None]:
+    span = telemetry.ConsumerSpan()
+    span.start("mail", job)
+    yield
+    span.end(error, error_type)
 
 
 def test_process_span_links_to_the_producer(spans: Spans) -> None:
     from opentelemetry import trace
 
     job = claim(group="ada", name="welcome")
-    with trace.get_tracer("app").start_as_current_span("worker"), telemetry.process("mail", job, type_name):
+    with trace.get_tracer("app").start_as_current_span("worker"), processing(job):
         current = trace.get_current_span()
 
     span = spans.one("process mail")
@@ -151,12 +156,10 @@ def test_process_span_links_to_the_producer(spans: Spans) -> None:
 
 
 def test_worker_decides_the_error_type(spans: Spans) -> None:
-    with pytest.raises(ZeroDivisionError), telemetry.process("mail", claim(), type_name):
-        raise ZeroDivisionError("why")
-    with telemetry.process("mail", claim(), lambda error: "timeout"):
-        pass
-    with pytest.raises(ZeroDivisionError), telemetry.process("mail", claim(), lambda error: None):
-        raise ZeroDivisionError
+    error = ZeroDivisionError("why")
+    for outcome in [(error, "ZeroDivisionError"), (None, "timeout"), (error, None)]:
+        with processing(claim(), *outcome):
+            pass
 
     actual = [(span.attributes.get("error.type"), span.status.description) for span in spans.all("process mail")]
     assert actual == [("ZeroDivisionError", "ZeroDivisionError: why"), ("timeout", "timeout"), (None, None)]
@@ -165,7 +168,7 @@ def test_worker_decides_the_error_type(spans: Spans) -> None:
 def test_handler_inherits_baggage(spans: Spans) -> None:
     from opentelemetry import baggage
 
-    with telemetry.process("mail", claim(headers={"baggage": "tenant=ada"}), type_name):
+    with processing(claim(headers={"baggage": "tenant=ada"})):
         assert baggage.get_baggage("tenant") == "ada"
     assert baggage.get_baggage("tenant") is None
 

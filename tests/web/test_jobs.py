@@ -103,7 +103,7 @@ def test_job_page_explains_why_it_is_not_running(client: Client, store: rota.Sto
     job = queue.claim_one("blue-3")
 
     assert "This job is running on blue-3." in client.text(f"/jobs/{first}")
-    assert f"already runs 1 of 1 jobs. Blocked by resize #{first} on blue-3" in client.text(f"/jobs/{second}")
+    assert f"is at capacity (1 of 1 running). Blocked by resize #{first} on blue-3" in client.text(f"/jobs/{second}")
 
     job.retry('Traceback (most recent call last):\n  File "/srv/shop/images.py", line 58, in resize\nOSError: cut', 60)
     assert "waiting for its next attempt. It can run in 60s" in client.text(f"/jobs/{first}")

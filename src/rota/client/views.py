@@ -19,13 +19,21 @@ class StoreView:
         self.session = session
 
     def as_sync(self) -> Store:
-        """Return a blocking view that shares this store's connections. Closing either closes both."""
+        """Get a blocking view of this store.
+
+        Returns:
+            A `Store` that shares this store's connections. Closing either closes both.
+        """
         from rota.client._sync.store import Store
 
         return Store(self.session)
 
     def as_async(self) -> AsyncStore:
-        """Return an asyncio view that shares this store's connections. Closing either closes both."""
+        """Get an asyncio view of this store.
+
+        Returns:
+            An `AsyncStore` that shares this store's connections. Closing either closes both.
+        """
         from rota.client._async.store import AsyncStore
 
         return AsyncStore(self.session)

@@ -12,6 +12,9 @@
 | `gather:NAME`      | A `ChildOutcome` for each child                                                  |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
 
+A job that only waits for a time names a checkpoint that is never written: `pause:NAME` between the rounds of a loop,
+or `redriven:NAME:N` while it polls a redriven child.
+
 Application data is encoded with the store's codec. The structures around it are JSON arrays.
 """
 

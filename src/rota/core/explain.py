@@ -126,9 +126,9 @@ def explain_group_limits(options: QueueOptions, running: int, starts_at: int | N
     """Return the limit that is blocking a group, if any. `starts_at` is when its rate allows the next claim."""
     limit = options.max_running_per_group
     if limit is not None and running >= limit:
-        return ExplanationRow(False, f"its group already runs {running} of {limit} jobs")
+        return ExplanationRow(False, f"its group is at capacity ({running} of {limit} running)")
     if starts_at is not None:
-        return ExplanationRow(False, f"the rate of its group is {options.rate_per_group}", until=starts_at)
+        return ExplanationRow(False, f"its group is throttled to {options.rate_per_group}", until=starts_at)
     return None
 
 
@@ -138,9 +138,9 @@ def explain_limits(limits: Iterable[LimitRow], now: int) -> ExplanationRow | Non
     for limit in limits:
         subject = "the queue" if limit.name is None else f"the limit {limit.name!r}"
         if limit.max_running is not None and limit.running >= limit.max_running:
-            return ExplanationRow(False, f"{subject} allows {limit.max_running} running jobs, and {limit.running} run")
+            return ExplanationRow(False, f"{subject} is at capacity ({limit.running} of {limit.max_running} running)")
         if limit.next_start_at is not None and limit.next_start_at > now:
-            rate_limited.append((limit.next_start_at, f"the rate of {subject} is {limit.rate}"))
+            rate_limited.append((limit.next_start_at, f"{subject} is throttled to {limit.rate}"))
     if not rate_limited:
         return None
     until, reason = max(rate_limited)

@@ -42,11 +42,6 @@ def import_task(module: str, name: str) -> TaskDefinition:
     raise LookupError(f"importing {module} did not register the task {name!r}: define it at the top level of a module")
 
 
-def first_options(options: dict[str, Any]) -> dict[str, Any]:
-    """Select the queue options that must be stored with the first job, because a non-empty queue cannot change them."""
-    return {name: options[name] for name in ("ordered", "partitions") if name in options}
-
-
 class Registry:
     """The tasks, handlers, queues, schedules, resources and hooks of an app.
 
@@ -95,7 +90,8 @@ class Registry:
         """Register a queue handler. Raise ValueError if both it and another one accept every job."""
         for root in self.roots():
             for other in root.find_handlers(queue):
-                if handler.accepts is other.accepts is None and not is_same_function(handler.function, other.function):
+                both_accept_all = handler.accepts is None and other.accepts is None
+                if both_accept_all and not is_same_function(handler.function, other.function):
                     raise ValueError(
                         f"queue {queue!r} already has the handler {other.function!r}, got {handler.function!r}: use "
                         "one handler per queue"
@@ -286,14 +282,15 @@ class Registry:
                 return registry._queue_options[queue]
         return {}
 
-    def first_options(self, queue: str) -> dict[str, Any]:
-        """Return the options that must be stored with a queue's first job."""
-        return first_options(self.queue_options(queue))
+    def fixed_options(self, queue: str) -> dict[str, Any]:
+        """Return the options that must be stored with a queue's first job, because they cannot change afterwards."""
+        options = self.queue_options(queue)
+        return {name: options[name] for name in ("ordered", "partitions") if name in options}
 
     def queue_for(self, spec: JobSpec[Any]) -> Queue:
         """Return the queue that a job goes to."""
         name = spec.queue or "default"
-        return self.binding.queue(name, **self.first_options(name))
+        return self.binding.queue(name, **self.fixed_options(name))
 
     def limits(self) -> set[str]:
         """Return the names of the shared limits that the queues use."""

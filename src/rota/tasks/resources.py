@@ -82,9 +82,9 @@ class Resource(Generic[T]):
             self._job_value.set(value)
         else:
             self._worker_value = value
-            stack.callback(self._forget)
+            stack.callback(self._clear_worker_value)
 
-    def _forget(self) -> None:
+    def _clear_worker_value(self) -> None:
         self._worker_value = _CLOSED
 
     @contextmanager

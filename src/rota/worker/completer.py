@@ -27,7 +27,7 @@ class _Batch:
 class Completer(Service):
     """Settles finished jobs. The next batch accumulates while one is in flight.
 
-    While the worker has more jobs to get on with, a batch may also linger for `MAX_LINGER` seconds, because a store
+    While the worker has buffered jobs, a batch may also linger for `MAX_LINGER` seconds, because a store
     call costs far more than a short job.
 
     A failed batch is retried for one lease duration. After that its leases are left to expire, and the jobs run again.
@@ -101,4 +101,4 @@ class Completer(Service):
 def _give_up(batch: _Batch) -> None:
     job_ids = [execution.claim.id for execution in batch.executions]
     log(ERROR, "settlement_failed", queue=batch.consumer.name, count=len(job_ids), job_ids=job_ids)
-    batch.consumer.forget(batch.executions)
+    batch.consumer.untrack(batch.executions)

@@ -160,6 +160,6 @@ def _configure_queue(
         max_processes=concurrency or cpu_count(),
         visibility=declared.get("visibility", DEFAULT_VISIBILITY),
         min_priority=declared.get("min_priority"),
-        fixed_options=registry.first_options(name),
+        fixed_options=registry.fixed_options(name),
         mutable_options={option: declared[option] for option in _MUTABLE_QUEUE_OPTIONS if option in declared},
     )

@@ -130,9 +130,9 @@ class Consumer:
             self._notify(leased)
         for execution in executions:
             execution.outcome = execution.outcome or execution.job.settled_as
-        self.forget(executions)
+        self.untrack(executions)
 
-    def forget(self, executions: Sequence[Execution]) -> None:
+    def untrack(self, executions: Sequence[Execution]) -> None:
         """Emit the final event for these jobs and stop tracking their leases."""
         self._events.jobs_settled.emit(self.name, executions)
         self.leases.difference_update(executions)

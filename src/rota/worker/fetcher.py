@@ -87,12 +87,7 @@ class Fetcher(Service):
 
     def on_error(self, error: Exception) -> None:
         """Stop the worker if retrying cannot help."""
-        is_permanent = isinstance(error, EngineUnavailable) and error.permanent
-        if (
-            is_permanent
-            or isinstance(error, StoreClosed | SchemaMismatch)
-            or not isinstance(error, RotaError | OSError)
-        ):
+        if not _is_transient(error):
             raise error
         super().on_error(error)
 
@@ -143,7 +138,7 @@ class Fetcher(Service):
         return (
             suspect in self._dispatchers[suspect.queue].consumer.leases
             and policy.is_last_attempt(suspect.job.claim)  # A checkpoint gives a workflow its attempts back.
-            and not _is_overlong(suspect)
+            and not _exceeds_max_isolation(suspect)
         )
 
     def _capacity(self, dispatcher: Dispatcher) -> tuple[int, int]:
@@ -237,7 +232,7 @@ class Fetcher(Service):
         at_risk = self._jobs_at_risk()
         if dispatcher.free_slots and not at_risk:
             self._accept(dispatcher, consumer.claim(self._context, 1), is_alone=True)
-        elif any(map(_is_overlong, at_risk)):
+        elif any(map(_exceeds_max_isolation, at_risk)):
             for execution in consumer.claim(self._context, 1):
                 dispatcher.release(execution, policy.Decision("release", delay=ISOLATION_TIMEOUT))
             consumer.report_dead(self._context)
@@ -260,7 +255,13 @@ class Fetcher(Service):
         ]
 
 
-def _is_overlong(execution: Execution) -> bool:
+def _is_transient(error: Exception) -> bool:
+    if isinstance(error, EngineUnavailable):
+        return not error.permanent
+    return isinstance(error, RotaError | OSError) and not isinstance(error, StoreClosed | SchemaMismatch)
+
+
+def _exceeds_max_isolation(execution: Execution) -> bool:
     return monotonic() - execution.claimed_at > MAX_ISOLATION
 
 

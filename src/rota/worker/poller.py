@@ -43,7 +43,7 @@ class Poller:
         self._backoff_until: dict[str, float] = {}
         self._waiters: dict[str, CallbackWaiter] = {}
         self._muted_until: dict[str, float] = {}
-        self._fruitless_polls = 0
+        self._empty_polls = 0
         self._next_partial_poll = 0.0
         self._next_full_poll = monotonic() + POLL_INTERVAL
 
@@ -85,7 +85,7 @@ class Poller:
         if count:
             self._empty_claims[queue] = 0
             # Recover gradually: one lucky claim does not mean that the other workers are gone.
-            self._fruitless_polls = max(min(self._fruitless_polls, len(CONTENTION_BACKOFF)) - 2, 0)
+            self._empty_polls = max(min(self._empty_polls, len(CONTENTION_BACKOFF)) - 2, 0)
             self._next_partial_poll = 0.0
         elif is_drained:
             self._empty_claims[queue] += 1
@@ -103,7 +103,7 @@ class Poller:
 
     def _update_muted(self, notified: list[str]) -> None:
         now = monotonic()
-        if self._fruitless_polls >= MUTE_AFTER_POLLS and now < self._next_partial_poll:
+        if self._empty_polls >= MUTE_AFTER_POLLS and now < self._next_partial_poll:
             for queue in notified:
                 self._muted_until[queue] = now + MUTE_SECONDS
                 self._engine.notifier.remove(self._waiters[queue])
@@ -119,8 +119,8 @@ class Poller:
                 self._poll(self._queues)
         elif self._stale and now >= self._next_partial_poll:
             self._poll(list(self._stale))
-            self._next_partial_poll = now + contention_backoff(self._fruitless_polls)
-            self._fruitless_polls += 1
+            self._next_partial_poll = now + contention_backoff(self._empty_polls)
+            self._empty_polls += 1
 
     def _poll(self, queues: Sequence[str]) -> None:
         answers = self._engine.poll(queues)

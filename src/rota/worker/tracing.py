@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
-from functools import partial
 
 from rota import telemetry
 from rota.worker.events import Events
@@ -13,10 +11,10 @@ from rota.worker.policy import Decision
 
 
 class Tracer:
-    """Opens and closes spans, once the application has imported OpenTelemetry."""
+    """Opens and closes spans, once the application has configured OpenTelemetry."""
 
     def __init__(self, events: Events) -> None:
-        self._spans: dict[Execution, AbstractContextManager[object]] = {}
+        self._spans: dict[Execution, telemetry.ConsumerSpan] = {}
         self._events = events
         self._is_tracing = False
         events.jobs_claimed.subscribe(self._on_claimed)
@@ -28,18 +26,17 @@ class Tracer:
             self._events.job_started.subscribe(self._on_started)
 
     def _on_started(self, execution: Execution) -> None:
-        span = telemetry.process(execution.queue, execution.claim, partial(_error_type, execution))
-        self._spans[execution] = span
-        span.__enter__()
+        span = self._spans[execution] = telemetry.ConsumerSpan()
+        span.start(execution.queue, execution.claim)
 
     def _on_returned(self, execution: Execution, decision: Decision) -> None:
-        span, error = self._spans.pop(execution, None), decision.exception
+        span = self._spans.pop(execution, None)
         if span is None:
             return  # The job started before tracing did.
-        if error is None or decision.outcome == "release":
-            span.__exit__(None, None, None)
-        else:
-            span.__exit__(type(error), error, error.__traceback__)
+        error = None if decision.outcome == "release" else decision.exception
+        # An abandoned coroutine is closed on an arbitrary thread, where its context cannot be detached.
+        if not isinstance(error, GeneratorExit):
+            span.end(error, _error_type(execution, error))
 
 
 def _error_type(execution: Execution, error: BaseException | None) -> str | None:

@@ -118,7 +118,8 @@ class Watchdog(Service):
 
     def _check_queue(self, dispatcher: Dispatcher, now: float) -> None:
         # Give jobs that are stuck behind slow ones, or behind a blocked event loop, to other workers.
-        if any(now - oldest.claimed_at > MAX_BUFFER_WAIT for oldest in list(dispatcher.buffer)[:1]):
+        buffered = list(dispatcher.buffer)
+        if buffered and now - buffered[0].claimed_at > MAX_BUFFER_WAIT:
             dispatcher.release_buffer()
         for execution in list(dispatcher.running):
             if execution.started_at is None:

@@ -225,7 +225,7 @@ class Worker:
     def _end_burst(self) -> None:
         """Exit unless maintenance, or a last claim on every queue, turns up another job."""
         for service in self._maintenance:
-            service.catch_up()
+            service.run_pending()
         # The second claim finds jobs enqueued by the `on_dead` hooks that the first one triggered.
         queues = list(self._dispatchers)
         if not self._fetcher.fetch(queues) and not self._hooks.pending and not self._fetcher.fetch(queues):

@@ -69,7 +69,7 @@ def test_stats_shows_rate_limiting(cli: Cli, store: rota.Store) -> None:
     queue.enqueue_many([1, 2])
     assert queue.claim_one() is not None
 
-    assert "the rate of the queue is 1/h (next job in " in cli.ok("stats", "q").out
+    assert "the queue is throttled to 1/h (next job in " in cli.ok("stats", "q").out
     assert cli.ok("jobs", "q", "--next").out == "No jobs are ready.\n"
 
 

@@ -36,7 +36,7 @@ def test_groups_show_what_blocks_them(cli: Cli, store: rota.Store) -> None:
     orders.nack(failed, delay=864_000)
 
     _, ada, bob, cid = cli.ok("groups", "orders").out.splitlines()
-    assert ada.endswith("its group already runs 1 of 1 jobs, behind job 1")
+    assert ada.endswith("its group is at capacity (1 of 1 running), behind job 1")
     assert bob.endswith("it is waiting for its next attempt (next job in 10d)")
     assert "it" not in cid
 

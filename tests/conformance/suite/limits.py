@@ -192,7 +192,7 @@ def test_explain_and_stats_report_the_blocking_limit(store: Any, clock: ManualCl
 
     explanation = queue.explain(waiting)
     assert not explanation.claimable
-    assert explanation.reason == "the limit 'api' allows 2 running jobs, and 2 run"
+    assert explanation.reason == "the limit 'api' is at capacity (2 of 2 running)"
     assert (queue.stats().paused, queue.stats().reason) == (False, explanation.reason)
     assert [(limit.name, limit.max_running, limit.rate, limit.running) for limit in store.limits()] == [
         ("api", 2, "6/m burst 2", 2)
@@ -200,7 +200,7 @@ def test_explain_and_stats_report_the_blocking_limit(store: Any, clock: ManualCl
 
     assert all(job.ack() for job in jobs)
     explanation = queue.explain(waiting)
-    assert (explanation.claimable, explanation.reason) == (False, "the rate of the limit 'api' is 6/m burst 2")
+    assert (explanation.claimable, explanation.reason) == (False, "the limit 'api' is throttled to 6/m burst 2")
     assert explanation.until == queue.stats().until == queue.stats().next_due_at == store.limits()[0].next_start_at
     assert explanation.until == 1009.9
     assert queue.peek() == []
@@ -216,12 +216,12 @@ def test_explain_and_groups_report_the_blocking_group_limit(store: Any, clock: M
     queue.enqueue_many([JobSpec(n, group="a") for n in range(2)])
     job = queue.claim_one()
     (group,) = queue.groups()
-    assert (group.paused, group.reason, group.until) == (False, "its group already runs 1 of 1 jobs", None)
+    assert (group.paused, group.reason, group.until) == (False, "its group is at capacity (1 of 1 running)", None)
 
     assert job.ack()
     (group,) = queue.groups()
     explanation = queue.explain(group="a")
-    assert (group.reason, group.until) == ("the rate of its group is 6/m", 1009.9)
+    assert (group.reason, group.until) == ("its group is throttled to 6/m", 1009.9)
     assert (explanation.reason, explanation.until) == (group.reason, group.until)
     assert queue.stats().next_due_at == 1009.9
 

@@ -69,6 +69,10 @@ class WorkflowMethods:
             function: Takes the cursor and returns the next one, or None to end the loop. Each call is like a `step`.
             start: The first cursor.
             pause: Seconds to wait between rounds, without occupying a worker slot.
+
+        Raises:
+            Fail: If the name was already used in this run, or a cursor cannot be stored.
+            RuntimeError: If no job is running.
         """
         from rota.tasks.workflows._sync import steps
 
@@ -88,6 +92,10 @@ class WorkflowMethods:
         Args:
             name: Identifies the sleep within the job.
             duration: Seconds to sleep, counted from when the job first gets here.
+
+        Raises:
+            Fail: If the name was already used in this run, or the call is inside a step or a parallel branch.
+            RuntimeError: If no job is running.
         """
         from rota.tasks.workflows._sync import steps
 
@@ -108,6 +116,10 @@ class WorkflowMethods:
 
         Returns:
             The signal's value, or None after the timeout.
+
+        Raises:
+            Fail: If the name was already used in this run, or the call is inside a step or a parallel branch.
+            RuntimeError: If no job is running.
         """
         from rota.tasks.workflows._sync import steps
 

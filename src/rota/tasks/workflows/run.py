@@ -189,11 +189,8 @@ class Run:
         subject = label(key)
         self._check_outside_step(subject)
         if self._failed and (failed := self._failed.get(caller_id())):
-            fix = (
-                'pass errors="return"'
-                if failed.startswith("gather:")
-                else "catch it inside the step and return a value"
-            )
+            is_gather = failed.startswith("gather:")
+            fix = 'pass errors="return"' if is_gather else "catch it inside the step and return a value"
             raise Fail(f"{subject} follows an error of {label(failed)}, which the next run may not repeat: {fix}")
         if key in self._used:
             raise Fail(f"{subject} is used twice in one run: put the item's ID in the name, or use loop()")

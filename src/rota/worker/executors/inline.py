@@ -138,7 +138,7 @@ class InlineExecutor:
             for name in self._consumers:
                 sweep(self.store, name)
             for service in self._maintenance:
-                service.catch_up()
+                service.run_pending()
             return self._claim_round_robin()
 
     def _claim_round_robin(self) -> Execution | None:

@@ -27,11 +27,11 @@ class MaintenanceService(Service):
         """Do a bounded amount of work. Return the seconds until more is due, or 0 to continue at once."""
 
     def step(self) -> float:
-        """Run `maintain`, taking turns with the other services."""
+        """Run `maintain`, serialized with the other services."""
         with self._turnstile.turn():
             return self.maintain()
 
-    def catch_up(self) -> None:
+    def run_pending(self) -> None:
         """Do all the work that is due, in the calling thread."""
         while not self.maintain() and not self._stopping.is_set():
             pass

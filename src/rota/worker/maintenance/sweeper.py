@@ -25,13 +25,13 @@ class Sweeper(MaintenanceService):
         super().__init__(turnstile)
         self._store = store
         self._queue_count = len(queues)
-        self._turns = enumerate(itertools.cycle(queues), start=1)
+        self._rotation = enumerate(itertools.cycle(queues), start=1)
 
     def maintain(self) -> float:
         """Sweep the next queue."""
-        turn, queue = next(self._turns)
+        sweeps, queue = next(self._rotation)
         sweep(self._store, queue)
-        if turn < self._queue_count:
+        if sweeps < self._queue_count:
             return 0
         return max(random.uniform(MIN_CYCLE, MAX_CYCLE) / self._queue_count, MIN_INTERVAL)
 
