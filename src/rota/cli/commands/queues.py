@@ -158,10 +158,10 @@ def _purge_dead(ctx: CliContext, queue: rota.Queue, where: rota.DeadLetterFilter
     if not yes:
         # Spare the jobs that die while the prompt is open, since the user has not seen them.
         where = replace(where, until=where.until or ctx.store.now())
-        matches = queue.failures(where, limit=rules.COUNT_LIMIT)
+        matches = queue.failures(where, limit=rules.CAUSE_LIMIT)
         if not matches:
             return 0
-        capped = len(matches) == rules.COUNT_LIMIT or any(match.capped for match in matches)
+        capped = len(matches) == rules.CAUSE_LIMIT or any(match.capped for match in matches)
         jobs = pluralize(sum(match.count for match in matches), "dead job", capped)
         ctx.confirm(f"delete {jobs} from {_describe(queue.name, where.group)}")
     with output.progress_bar() as progress:
