@@ -145,7 +145,11 @@ class CliContext:
         """On a terminal, print labelled `rota` commands that the user may want to run next."""
         if self.json or not steps or not sys.stdout.isatty():
             return
-        store = ["--app", self.app] if self.app else ["--url", redact_url(self.url)] if self.url else []
+        store = []
+        if self.app:
+            store = ["--app", self.app]
+        elif self.url:
+            store = ["--url", redact_url(self.url)]
         commands = {label: output.escape(output.shell_join("rota", *words, *store)) for label, words in steps.items()}
         output.echo()
         output.print_fields({f"{label}:": output.Colored(command, "cyan") for label, command in commands.items()})

@@ -152,5 +152,6 @@ def _describe_error(execution: Execution) -> tuple[str | None, BaseException | N
     if isinstance(error, Retry | Fail):
         # A requested retry is routine, so it gets a traceback only if another error caused it.
         has_traceback = execution.is_dead or error.__cause__ is not None
-        return f"{summary}: {error.reason}" if error.reason else summary, error if has_traceback else None
+        message = f"{summary}: {error.reason}" if error.reason else summary
+        return message, error if has_traceback else None
     return summary, error

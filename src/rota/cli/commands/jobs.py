@@ -66,7 +66,12 @@ def jobs(ctx: CliContext, queue: str, upcoming: bool, search: str | None, limit:
         records = handle.jobs(limit=limit + 1, **filters)
         page = rota.JobPage(records[:limit], records[limit - 1].id if len(records) > limit else None)
 
-    empty = "No jobs are ready." if upcoming else "No jobs." if page.next is None else "No matches on this page."
+    if upcoming:
+        empty = "No jobs are ready."
+    elif page.next is None:
+        empty = "No jobs."
+    else:
+        empty = "No matches on this page."
     ctx.print_list(page.jobs, lambda job: _job_row(job, ctx.store.now()), empty=empty)
     if page.next is not None:
         ctx.print_next_page("--after", page.next)

@@ -45,11 +45,10 @@ class DjangoTransactions:
         # `app.testing()` and `app.bind()` replace the configured store.
         target, _ = store.session.address
         try:
-            return (
-                connection if isinstance(target, str) and store_location(target) == store_location(config.url) else None
-            )
+            is_same_database = isinstance(target, str) and store_location(target) == store_location(config.url)
         except ImproperlyConfigured:
             return None
+        return connection if is_same_database else None
 
 
 def atomic_connection() -> Any:
