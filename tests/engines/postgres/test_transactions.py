@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 import rota
-from rota.errors import EngineBusy, TransactionAborted, TransactionError
+from rota.errors import EngineBusy, OutcomeUnknown, TransactionAborted, TransactionError
 from support.wait import WAIT_TIMEOUT
 
 
@@ -77,13 +77,13 @@ def test_ack_batch_changes_nothing_if_a_job_is_locked(store: Any, queue: Any) ->
     assert queue.ack_batch(jobs, "worker") == 1
 
 
-def test_interrupted_purge_reports_its_progress(store: Any, queue: Any) -> None:
+def test_interrupted_purge_reports_that_it_was_partly_applied(store: Any, queue: Any) -> None:
     """Contract: C8, Q14."""
     queue.enqueue_many(range(2500))
     last = queue.claim_batch("worker", 2500)[-1]
     with ThreadPoolExecutor(1) as other, store.transaction() as tx:
         assert last.ack(tx=tx)
-        with pytest.raises(EngineBusy, match="2000 jobs"):
+        with pytest.raises(OutcomeUnknown, match="purge was only partly applied"):
             other.submit(queue.purge, "processing").result(WAIT_TIMEOUT)
         tx.rollback()
 
