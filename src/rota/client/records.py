@@ -170,6 +170,8 @@ class QueueOverview:
     name: str
     ready: int
     """Pending jobs that are due, including those blocked by their group, a limit or a pause."""
+    ready_capped: bool
+    """Whether `ready` is a lower bound. Counting stops sooner, but not below 500, if many queues have a backlog."""
     running: int
     oldest_ready_age: float | None
     """How long the oldest ready job has been waiting."""
@@ -249,7 +251,7 @@ class ErrorGroup:
     minutes: list[int]
     """Failures per minute over the last hour: 60 counts, ending with the current minute."""
     retrying: bool = False
-    """Whether the jobs are waiting for a retry rather than dead."""
+    """Whether the jobs are being retried rather than dead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -613,11 +615,12 @@ def worker(row: WorkerRow, now: int) -> WorkerRecord:
     )
 
 
-def overview(row: OverviewRow, now: int) -> QueueOverview:
+def overview(row: OverviewRow, now: int, ready_limit: int) -> QueueOverview:
     pause, ready_since = row.pause, row.oldest_ready_at
     return QueueOverview(
         name=row.name,
         ready=row.ready,
+        ready_capped=row.ready in (ready_limit, rules.COUNT_LIMIT),
         retrying=row.retrying,
         running=row.running,
         oldest_ready_age=None if ready_since is None else seconds(max(now - ready_since, 0)),

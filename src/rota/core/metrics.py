@@ -6,21 +6,31 @@ Histograms use fixed logarithmic buckets, so those of different workers and inte
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from rota.core.models import Histogram, MetricRow, Resolution
 from rota.core.units import DAY, HOUR, MINUTE
 
-INTERVALS: dict[Resolution, int] = {"minute": MINUTE, "hour": HOUR}
-RETENTION: dict[Resolution, int] = {"minute": 2 * HOUR, "hour": 7 * DAY}
+INTERVALS: dict[Resolution, int] = {"minute": MINUTE, "hour": HOUR, "day": DAY}
+RETENTION: dict[Resolution, int] = {"minute": 2 * HOUR, "hour": 7 * DAY, "day": 7 * DAY}
 
 BUCKET_BOUNDS = tuple(round(100 * 10 ** (index / 8)) for index in range(73))
 """Inclusive upper bounds in microseconds: eight buckets per decade, from 0.1 ms to about 28 hours."""
 
 
 def interval_start(instant: int, resolution: Resolution) -> int:
-    """Round an instant down to the start of its minute or hour."""
+    """Round an instant down to the start of its minute, hour or day."""
     return instant - instant % INTERVALS[resolution]
+
+
+def cover(since: int, now: int) -> Iterator[tuple[Resolution, int, int]]:
+    """Cover the time from a whole minute until now with the fewest intervals, as `(resolution, start, end)` runs."""
+    end = now + DAY
+    for resolution, length in reversed(INTERVALS.items()):
+        start = interval_start(since + length - 1, resolution)
+        if start < end and start <= now:
+            yield resolution, start, end
+            end = start
 
 
 def bucket_of(duration: int) -> int:
@@ -42,6 +52,8 @@ def quantile(histogram: Histogram, fraction: float) -> int | None:
 
     Interpolates linearly within the bucket, like Prometheus's `histogram_quantile`.
     """
+    if not histogram:
+        return None
     rank = fraction * sum(histogram.values())
     for bucket, count in sorted(histogram.items()):
         if count and rank <= count:

@@ -18,7 +18,7 @@ OnDead = Literal["continue", "pause"]
 OnConflict = Literal["return", "replace", "raise"]
 PauseScope = Literal["group", "queue"]
 Position = Literal["original", "tail"]
-Resolution = Literal["minute", "hour"]
+Resolution = Literal["minute", "hour", "day"]
 When = Literal["done", "settled"]
 """When a batch's callback runs: once every job has succeeded, or once every job has finished in any way."""
 Histogram = Mapping[int, int]
@@ -399,7 +399,7 @@ class NewMetric(NamedTuple):
 
 
 class MetricRow(NamedTuple):
-    """The summed counts for the minute or hour that starts at `at`."""
+    """The summed counts for the minute, hour or day that starts at `at`."""
 
     at: int
     queue: str

@@ -303,7 +303,7 @@ class MonitoringEngine(Protocol):
     """Worker reports, metrics and the audit log."""
 
     def report(self, report: WorkerReport) -> dict[str, int]:
-        """Record that a worker is alive and add its metrics to the current minute and hour. Wakes no waiters.
+        """Record that a worker is alive and add its metrics to the current minute, hour and day. Wakes no waiters.
 
         Return the ready count of each queue that this report was the first to sample in the current minute.
         """
@@ -311,15 +311,26 @@ class MonitoringEngine(Protocol):
     def workers(self) -> tuple[int, list[WorkerRow]]:
         """Return the current time and the workers, sorted by ID."""
 
-    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> list[MetricRow]:
-        """Return the rows with `at >= since`, sorted by time, queue and task (`None` first).
+    def metrics(
+        self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
+    ) -> list[MetricRow]:
+        """Return the rows with `since <= at < until`, sorted by time, queue and task (`None` first).
 
         With `by_task`, rows have a `histogram` and no `ready`. Otherwise there is one row per interval and queue, with
         `ready` and an empty `histogram`; an interval that was only sampled has zero counts.
         """
 
-    def overview(self) -> tuple[int, list[OverviewRow]]:
-        """Return the current time and a summary of each of `Engine.queues`, sorted by name."""
+    def overview(self, ready_limit: int) -> tuple[int, list[OverviewRow]]:
+        """Return the current time and a summary of each of `Engine.queues`, sorted by name.
+
+        An engine that has to scan for ready jobs stops counting them at `ready_limit`.
+        """
+
+    def search(self, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
+        """Return `(queue, ID)` for the job with this ID and for the holders of the unique key `name`, in any order.
+
+        Add `(queue, None)` where the group `name` has live or dead jobs, or is paused.
+        """
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         """Append an entry to the audit log."""

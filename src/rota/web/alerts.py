@@ -17,6 +17,8 @@ from rota.web.status import Tone
 _MAX_ALERTS_PER_KIND = 3
 _MAX_SCHEDULES = 200
 _SHORT_PAUSE_SECONDS = 300
+_LOST_WORKER_ALERT_SECONDS = 900
+_TONES = ("danger", "warning", "info")
 
 
 class Alert(NamedTuple):
@@ -31,15 +33,17 @@ class Alert(NamedTuple):
 
 async def load_alerts(store: AsyncStore, health: StoreSnapshot, now: float) -> list[Alert]:
     """Find everything that needs attention, most urgent first."""
-    return [
+    alerts = [
         *await _failing_jobs(store, health),
         *await _dead_jobs(store, health, now),
         *_missing_workers(health),
         *_unknown_tasks(health),
+        *_lost_workers(health, now),
         *_collapse(list(_pauses(health, now)), "{} queues have paused jobs", "/queues"),
         *_backlogs(health),
         *_late_schedules(await store.schedules.list(limit=_MAX_SCHEDULES), health, now),
     ]
+    return sorted(alerts, key=lambda alert: _TONES.index(alert.tone))
 
 
 def _collapse(alerts: list[Alert], title: str, path: str) -> list[Alert]:
@@ -51,16 +55,20 @@ def _collapse(alerts: list[Alert], title: str, path: str) -> list[Alert]:
 
 
 async def _failing_jobs(store: AsyncStore, health: StoreSnapshot) -> list[Alert]:
-    queues = [queue.summary for queue in health.queues if queue.is_failing]
+    # Even a single retry is reported, because it may be the only job of a broken task.
+    queues = [queue for queue in health.queues if queue.is_failing or queue.summary.retrying]
     if not queues:
         return []
-    worst = max(queues, key=lambda queue: queue.retrying)
+    worst = max(queues, key=lambda queue: (queue.is_failing, queue.summary.retrying))
+    tone: Tone = "danger" if worst.is_failing else "info"
+    title = f"Jobs in {worst.name} are failing"
+    if worst.summary.retrying:
+        counts = [queue.summary.retrying for queue in queues]
+        title = f"{pluralize(sum(counts), 'job', max(counts) >= COUNT_LIMIT)} failed and will be retried"
     report = await load_errors(store, [worst.name], retrying=True, limit=1)
-    if not worst.retrying or not report.errors:
-        title = f"Jobs in {worst.name} are failing"
-        return [Alert("danger", title, "See the job list for their errors.", "/jobs", {"queue": worst.name})]
-    jobs = pluralize(sum(queue.retrying for queue in queues), "job", worst.retrying >= COUNT_LIMIT)
-    return [Alert("danger", f"{jobs} failed and will be retried", _describe_error(report.errors[0]), "/failures")]
+    if not report.errors:
+        return [Alert(tone, title, "See the job list for their errors.", "/jobs", {"queue": worst.name})]
+    return [Alert(tone, title, _describe_error(report.errors[0]), "/failures")]
 
 
 async def _dead_jobs(store: AsyncStore, health: StoreSnapshot, now: float) -> list[Alert]:
@@ -85,6 +93,15 @@ def _missing_workers(health: StoreSnapshot) -> list[Alert]:
     return _collapse(alerts, "{} queues have no worker", "/queues")
 
 
+def _lost_workers(health: StoreSnapshot, now: float) -> list[Alert]:
+    workers = [worker for worker in health.lost_workers if now - worker.seen_at < _LOST_WORKER_ALERT_SECONDS]
+    if not workers:
+        return []
+    latest = max(workers, key=lambda worker: worker.seen_at)
+    detail = f"{latest.id} was last seen {format_relative(latest.seen_at, now)}. It crashed, was killed or froze."
+    return [Alert("warning", f"{pluralize(len(workers), 'worker')} lost", detail, "/workers")]
+
+
 def _backlogs(health: StoreSnapshot) -> list[Alert]:
     alerts = [_queue_alert("warning", queue, "is falling behind") for queue in health.queues if queue.is_falling_behind]
     return _collapse(alerts, "{} queues are falling behind", "/queues")
@@ -96,8 +113,8 @@ def _queue_alert(tone: Tone, queue: QueueSnapshot, problem: str, reason: str | N
 
 
 def _describe_backlog(*queues: QueueSnapshot) -> str:
-    counts = [queue.summary.ready for queue in queues]
-    jobs = pluralize(sum(counts), "job", max(counts) >= COUNT_LIMIT)
+    count = sum(queue.summary.ready + (queue.summary.running if queue.abandoned else 0) for queue in queues)
+    jobs = pluralize(count, "job", any(queue.summary.ready_capped for queue in queues))
     latency = max(queue.latency for queue in queues)
     return f"{jobs} waiting, the oldest for {format_duration(latency)}." if latency else f"{jobs} waiting."
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import dropwhile
 
-from rota import AsyncStore, Group, MetricPoint, QueueOverview, WorkerRecord
+from rota import AsyncQueue, AsyncStore, Group, MetricPoint, QueueOverview, WorkerRecord
 from rota.core.formatting import format_duration, pluralize
 from rota.core.rules import COUNT_LIMIT
 from rota.web.series import LAST_HOUR, Series
@@ -19,6 +19,7 @@ _RECENT_MINUTES = 6  # Five full minutes and the current one.
 _WORKER_RESTART_SECONDS = 10
 _HIGH_LATENCY_SECONDS = 300
 _MAX_ROUTINE_RETRIES = 10
+_LEASE_SAMPLE_SIZE = 20
 
 
 @dataclass(frozen=True)
@@ -30,6 +31,8 @@ class QueueSnapshot:
     workers: int
     paused_groups: Sequence[Group]
     """Only groups that have jobs."""
+    abandoned: bool
+    """Whether its running jobs have lost their workers, and no other worker serves the queue."""
     now: float
 
     @property
@@ -52,7 +55,9 @@ class QueueSnapshot:
     def needs_worker(self) -> bool:
         """Whether jobs are waiting because no worker serves the queue."""
         is_served = self.workers or self.summary.running
-        return not is_served and not self.summary.paused and self.latency >= _WORKER_RESTART_SECONDS
+        return not self.summary.paused and (
+            self.abandoned or (not is_served and self.latency >= _WORKER_RESTART_SECONDS)
+        )
 
     @property
     def is_failing(self) -> bool:
@@ -66,9 +71,9 @@ class QueueSnapshot:
 
     @property
     def is_falling_behind(self) -> bool:
-        """Whether latency is high and the backlog is growing, although workers are processing it."""
+        """Whether latency is high and the backlog is growing or too large to count, although it has workers."""
         samples = self._backlog_samples()
-        is_growing = bool(samples) and self.summary.ready > samples[0][1]
+        is_growing = bool(samples) and (self._backlog > samples[0][1] or self._backlog >= COUNT_LIMIT)
         return is_growing and self.latency > _HIGH_LATENCY_SECONDS and not (self.summary.paused or self.needs_worker)
 
     @property
@@ -81,10 +86,10 @@ class QueueSnapshot:
         is_blocked = summary.paused or self.paused_groups or not self.workers or summary.oldest_ready_age is None
         if is_blocked or not samples or not any(self.series.succeeded[-2:]):
             return None
-        if any(summary.ready >= earlier for _, earlier in samples):
+        if any(self._backlog >= earlier for _, earlier in samples):
             return None
         sampled_at, earlier = samples[0]
-        estimate = format_duration(max(summary.ready * (self.now - sampled_at) / (earlier - summary.ready), 1))
+        estimate = format_duration(max(self._backlog * (self.now - sampled_at) / (earlier - self._backlog), 1))
         return f"<{estimate}" if earlier >= COUNT_LIMIT else estimate
 
     @property
@@ -100,6 +105,12 @@ class QueueSnapshot:
             return Status(pluralize(count, "paused group", count == MAX_PAUSED_GROUPS), "warning")
         return Status("Falling behind", "warning") if self.is_falling_behind else None
 
+    @property
+    def _backlog(self) -> int:
+        """The number of ready jobs. Where the summary stopped counting early, the workers' samples go further."""
+        samples = [ready for ready in self.series.ready if ready is not None] if self.summary.ready_capped else []
+        return max([self.summary.ready, *samples[-1:]])
+
     def _backlog_samples(self) -> list[tuple[float, int]]:
         """Return `(time, ready jobs)` for the recent full minutes, oldest first."""
         recent = slice(-_RECENT_MINUTES, -1)
@@ -109,16 +120,19 @@ class QueueSnapshot:
 
 @dataclass(frozen=True)
 class StoreSnapshot:
-    """Every queue's health, the live workers, and the last hour of metrics across all queues."""
+    """Every queue's health, the live and lost workers, and the last hour of metrics across all queues."""
 
     queues: Sequence[QueueSnapshot]
     workers: Sequence[WorkerRecord]
+    lost_workers: Sequence[WorkerRecord]
     series: Series
 
 
 async def load_health(store: AsyncStore, now: float) -> StoreSnapshot:
     """Read the health of all queues, sorted by name."""
-    workers = [worker for worker in await store.workers() if not worker.lost]
+    all_workers = await store.workers()
+    workers = [worker for worker in all_workers if not worker.lost]
+    lost_workers = [worker for worker in all_workers if worker.lost]
     worker_counts = Counter(name for worker in workers for name in worker.queues)
     points = await store.metrics()
     points_by_queue = defaultdict[str, list[MetricPoint]](list)
@@ -132,8 +146,21 @@ async def load_health(store: AsyncStore, now: float) -> StoreSnapshot:
             groups = await store.queue(summary.name).groups(paused=True, limit=MAX_PAUSED_GROUPS)
         series = Series(points_by_queue[summary.name], LAST_HOUR, now)
         groups = [group for group in groups if group.jobs]
-        queues.append(QueueSnapshot(summary, series, worker_counts[summary.name], groups, now))
-    return StoreSnapshot(queues, workers, Series(points, LAST_HOUR, now))
+        abandoned = bool(summary.running) and await is_abandoned(store.queue(summary.name), all_workers, now)
+        queues.append(QueueSnapshot(summary, series, worker_counts[summary.name], groups, abandoned, now))
+    return StoreSnapshot(queues, workers, lost_workers, Series(points, LAST_HOUR, now))
+
+
+async def is_abandoned(queue: AsyncQueue, workers: Sequence[WorkerRecord], now: float) -> bool:
+    """Return whether a queue has running jobs, but nobody to finish them.
+
+    Consumers that call `claim` themselves send no reports, so their leases are the only sign of life.
+    """
+    if any(queue.name in worker.queues and not worker.lost for worker in workers):
+        return False
+    lost = {worker.id for worker in workers if worker.lost}
+    jobs = await queue.jobs("processing", limit=_LEASE_SAMPLE_SIZE, newest_first=True)
+    return bool(jobs) and all(job.worker_id in lost or (job.claim_expires_at or now) < now for job in jobs)
 
 
 async def has_worker(store: AsyncStore, queue: str) -> bool:

@@ -16,6 +16,7 @@ from rota.testing.clock import ManualClock
 
 Report = Callable[..., None]
 HOURS = 3600
+END = 10**15
 
 
 def metric(
@@ -117,7 +118,7 @@ def test_metrics_are_deleted_after_their_retention(
         report(metric(done=done))
 
         for by_task in (False, True):
-            assert [row.done for row in engine.monitoring.metrics(None, 0, resolution, by_task)] == expected
+            assert [row.done for row in engine.monitoring.metrics(None, 0, END, resolution, by_task)] == expected
 
 
 def test_histograms_are_summed_per_minute_and_hour(engine: Engine, clock: ManualClock, report: Report) -> None:
@@ -127,12 +128,23 @@ def test_histograms_are_summed_per_minute_and_hour(engine: Engine, clock: Manual
         report(metric("digest", done=sum(histogram.values()))._replace(histogram=histogram))
 
     def read(resolution: Any, since: int = 0) -> list[Any]:
-        points = engine.monitoring.metrics("mail", since * MICROSECONDS, resolution, True)
+        points = engine.monitoring.metrics("mail", since * MICROSECONDS, END, resolution, True)
         return [(point.at // MICROSECONDS, point.done, point.histogram) for point in points]
 
     assert read("minute") == [(3480, 6, {0: 1, 9: 5}), (3540, 1, {72: 1}), (3600, 1, {5: 1})]
     assert read("hour") == [(0, 7, {0: 1, 9: 5, 72: 1}), (3600, 1, {5: 1})]
     assert read("hour", since=3600) == [(3600, 1, {5: 1})]
+
+
+def test_totals_equal_the_sum_of_the_series(store: Any, clock: ManualClock, report: Report) -> None:
+    """Totals combine minutes, hours and days. Contract: W2."""
+    for power, hours in enumerate((1, 2, 23.99, 24, 150, 167.5, 167.99, 168, 168.7, 169.2)):
+        clock.set(hours * HOURS)
+        report(metric(done=2**power))
+
+    for minutes in (1, 60, 90, 24 * 60, 7 * 24 * 60):
+        (total,) = store.metric_totals(minutes=minutes)
+        assert total.done == sum(point.done for point in store.metrics(minutes=minutes))
 
 
 def test_concurrent_reports_lose_no_counts(
@@ -170,7 +182,7 @@ def test_ready_count_is_sampled_once_a_minute(store: Any, engine: Engine, queue:
     assert engine.monitoring.report(report) == {"mail": 0}
 
     assert [(point.at, point.ready) for point in store.metrics()] == [(960, 2), (1020, 3), (1080, 0)]
-    assert [row.ready for row in engine.monitoring.metrics("mail", 0, "hour", False)] == [3]
+    assert [row.ready for row in engine.monitoring.metrics("mail", 0, END, "hour", False)] == [3]
     assert store.metrics(by_task=True) == []
 
 
@@ -203,6 +215,13 @@ def test_overview_summarizes_each_queue(store: Any, clock: ManualClock) -> None:
     assert (second.paused, second.since, second.until) == (True, 1002, 1100)
     assert second.reason == "the printer is out of paper"
     assert (first.has_paused_groups, second.has_paused_groups) == (False, True)
+
+
+def test_overview_counts_a_single_backlog_exactly(store: Any, queue: Any) -> None:
+    """Contract: W5."""
+    for added, total in ((500, 500), (1, 501)):
+        queue.enqueue_many(range(added))
+        assert [(summary.ready, summary.ready_capped) for summary in store.overview()] == [(total, False)]
 
 
 def test_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: ManualClock) -> None:

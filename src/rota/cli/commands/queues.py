@@ -33,7 +33,7 @@ def groups(ctx: CliContext, queue: str, paused: bool, limit: int, after: str | N
     def to_row(group: rota.Group) -> Row:
         return {
             "group": group.name,
-            "jobs": format_count(group.jobs),
+            "jobs": format_count(group.jobs, group.jobs >= rules.GROUP_COUNT_LIMIT),
             "running": format_count(group.running),
             "oldest": format_relative(group.oldest_at, now),
             "last run": format_relative(group.last_claimed_at, now),

@@ -81,8 +81,8 @@ def _describe_last_job(store: rota.Store, schedule: rota.Schedule) -> str:
     if schedule.last_job is None:
         return ""
     job = store.queue(schedule.item.queue or "default").get_job(schedule.last_job)
-    if job is None:  # It may have succeeded, or have been deleted.
-        return f"{schedule.last_job}: finished"
+    if job is None:
+        return f"{schedule.last_job}: done or deleted"
     text = f"{job.id}: {format_state(job, store.now()).value}"
     return f"{text}, {format_error(job)}" if job.state == "dead" else text
 

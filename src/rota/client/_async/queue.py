@@ -540,8 +540,8 @@ class AsyncQueue:
 
         Args:
             where: Only matching jobs. For retrying jobs, `since` and `until` refer to the latest failure.
-            retrying: Report the jobs that are waiting for a retry instead of the dead letters. Up to 1,000 of the
-                newest are examined.
+            retrying: Report the jobs whose retry is pending or running instead of the dead letters. The newest 1,000
+                of each kind are examined.
             limit: Maximum number of error groups.
 
         Returns:
@@ -552,7 +552,11 @@ class AsyncQueue:
             return [records.error_group(row) for row in await self._read(self._engine.failures, selection, limit)]
         waiting = options.job_filter("retrying", selection.group, selection.name)
         rows, cursor = await self._sample(waiting, _MAX_RETRYING_SAMPLE, after=None, newest_first=True)
-        groups = rules.group_retrying(rows, selection, self._session.engine.now(), capped=cursor is not None)
+        # Without a backoff, failing jobs spend nearly all of their time running.
+        running = options.job_filter("processing", selection.group, selection.name)
+        running_rows, _ = await self._sample(running, _MAX_RETRYING_SAMPLE, after=None, newest_first=True)
+        jobs = {row.id: row for row in rows} | {row.id: row for row in running_rows if row.attempts > 1}
+        groups = rules.group_retrying(jobs.values(), selection, self._session.engine.now(), capped=cursor is not None)
         return [records.error_group(row, retrying=True) for row in groups[:limit]]
 
     async def redrive(

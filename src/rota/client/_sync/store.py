@@ -23,16 +23,19 @@ from rota.client.session import OutboxHandler
 from rota.client.views import StoreView
 from rota.core import metrics, rules, units, validation
 from rota.core.codecs import Codec
-from rota.core.models import JobFilter, OnDead, OverviewRow, Resolution
+from rota.core.models import OnDead, OverviewRow, Resolution
 from rota.core.notifier import channel_address
 from rota.core.rates import Rate
 from rota.core.redaction import redact_text
 from rota.core.tracebacks import clean_error
-from rota.core.units import HOUR, MINUTE, Duration
+from rota.core.units import MINUTE, Duration
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
+# `overview` counts this many ready jobs in every queue. The queues that have more then share the budget.
+_MIN_READY_COUNT = 500
+_READY_COUNT_BUDGET = 40_000
 _MAX_AUDIT_IDS = 1_000
 _MAX_AUDIT_COMMAND_LENGTH = 4_000
 
@@ -272,21 +275,24 @@ class Store(StoreView):
         Returns:
             One summary for each of `queues`, sorted by name.
         """
-        now, rows = self._read(self.session.engine.monitoring.overview)
+        monitoring, limit = self.session.engine.monitoring, _MIN_READY_COUNT
+        now, rows = self._read(monitoring.overview, limit)
+        backlogs = sum(row.ready == limit for row in rows)
+        if backlogs and (share := _READY_COUNT_BUDGET // backlogs // limit * limit) > limit:
+            limit = min(share, rules.COUNT_LIMIT)
+            now, rows = self._read(monitoring.overview, limit)
         by_name = {row.name: row for row in rows}
         for name in self._active_queues() - by_name.keys():
             by_name[name] = OverviewRow(
                 name, ready=0, running=0, oldest_ready_at=None, has_dead=False, has_paused_groups=False, pause=None
             )
-        return [records.overview(by_name[name], now) for name in sorted(by_name)]
+        return [records.overview(by_name[name], now, limit) for name in sorted(by_name)]
 
     def _active_queues(self) -> set[str]:
         """Return the queues that have a live worker, or ran a job in this clock hour or the previous one."""
-        engine = self.session.engine
-        since = metrics.interval_start(engine.now(), "hour") - HOUR
-        rows = self._read(engine.monitoring.metrics, None, since, "hour", False)
+        points = self.metrics(minutes=120, resolution="hour")
         served = {name for worker in self.workers() if not worker.lost for name in worker.queues}
-        return served | {row.queue for row in rows if row.done or row.failed or row.retried}
+        return served | {point.queue for point in points if point.attempts}
 
     def workers(self) -> list[WorkerRecord]:
         """List the workers.
@@ -310,8 +316,8 @@ class Store(StoreView):
         Args:
             queue: Only this queue.
             minutes: How far to look back, rounded up to whole intervals. The current interval counts as one.
-            resolution: `"minute"` (kept for two hours) or `"hour"` (kept for seven days). Defaults to the finest that
-                covers the range.
+            resolution: `"minute"` (kept for two hours), `"hour"` or `"day"` (both kept for seven days). Defaults to
+                the finest that covers the range.
             by_task: Return a series per task, with duration percentiles, instead of per queue, with its backlog.
 
         Returns:
@@ -321,8 +327,8 @@ class Store(StoreView):
             ValueError: If `minutes` exceeds the retention.
         """
         queue = validation.optional_name(queue, "queue")
-        since, resolution = self._metric_range(minutes, resolution)
-        rows = self._read(self.session.engine.monitoring.metrics, queue, since, resolution, by_task)
+        since, until, resolution = self._metric_range(minutes, resolution)
+        rows = self._read(self.session.engine.monitoring.metrics, queue, since, until, resolution, by_task)
         return [records.metric_point(row) for row in rows]
 
     def metric_totals(self, queue: str | None = None, *, minutes: int = 60, by_task: bool = False) -> list[MetricPoint]:
@@ -340,21 +346,23 @@ class Store(StoreView):
             ValueError: If `minutes` exceeds the retention.
         """
         queue = validation.optional_name(queue, "queue")
-        since, resolution = self._metric_range(minutes, None)
-        rows = self._read(self.session.engine.monitoring.metrics, queue, since, resolution, True)
+        since, until, _ = self._metric_range(minutes, None)
+        rows = []
+        for resolution, start, end in metrics.cover(since, now=until - 1):
+            rows += self._read(self.session.engine.monitoring.metrics, queue, start, end, resolution, True)
         return [records.metric_point(row) for row in metrics.totals(rows, since, by_task=by_task)]
 
-    def _metric_range(self, minutes: int, resolution: Resolution | None) -> tuple[int, Resolution]:
+    def _metric_range(self, minutes: int, resolution: Resolution | None) -> tuple[int, int, Resolution]:
         length = units.integer(minutes, "minutes") * MINUTE
         if resolution is None:
             resolution = "minute" if length <= metrics.RETENTION["minute"] else "hour"
         validation.one_of(resolution, "resolution", get_args(Resolution))
         units.integer(minutes, "minutes", 1, metrics.RETENTION[resolution] // MINUTE)
         end = metrics.interval_start(self.session.engine.now(), resolution) + metrics.INTERVALS[resolution]
-        return metrics.interval_start(end - length, resolution), resolution
+        return metrics.interval_start(end - length, resolution), end, resolution
 
     def get_job(self, id: int) -> JobRecord | None:
-        """Look up a job without knowing its queue. This costs one lookup per queue.
+        """Look up a job without knowing its queue.
 
         Args:
             id: The job ID.
@@ -366,14 +374,14 @@ class Store(StoreView):
             ValueError: If several queues have this ID, which can happen on Redis.
         """
         job_id = options.job_id(id)
-        names = self._read(self.session.engine.queues)
-        jobs = [job for name in names if (job := self.queue(name).get_job(job_id))]
+        matches = self._read(self.session.engine.monitoring.search, job_id, None)
+        jobs = [job for name, _ in matches if (job := self.queue(name).get_job(job_id))]
         if len(jobs) > 1:
             raise ValueError(f"job {id} exists in the queues {[job.queue for job in jobs]}: specify the queue")
         return jobs[0] if jobs else None
 
     def search(self, text: str) -> list[SearchResult]:
-        """Find jobs and groups in all queues. This costs a few lookups per queue.
+        """Find jobs and groups in all queues.
 
         Args:
             text: An exact job ID, unique key or group name.
@@ -382,22 +390,11 @@ class Store(StoreView):
             The matches sorted by queue, with jobs before groups.
         """
         text = validation.name(text, "text")
-        job_id = int(text) if text.isascii() and text.isdigit() else None
-        results = []
-        for name in self._read(self.session.engine.queues):
-            queue = self.queue(name)
-            candidates = {id for id in (job_id, queue.find_key(text)) if id is not None}
-            results += [SearchResult(name, id) for id in sorted(candidates) if queue.get_job(id)]
-            if self._has_group(queue.context, text):
-                results.append(SearchResult(name, None))
-        return results
-
-    def _has_group(self, queue: QueueContext, group: str) -> bool:
-        rows, _ = self._read(queue.engine.list_jobs, JobFilter(group=group), 1, None)
-        if rows:
-            return True
-        state = self._read(queue.engine.explain_input, None, group)
-        return state.job is not None or state.group_pause is not None
+        job_id = options.job_id(int(text)) if text.isascii() and text.isdigit() else None
+        matches = set(self._read(self.session.engine.monitoring.search, job_id, text))
+        # A unique key can outlive its job.
+        results = [SearchResult(name, id) for name, id in matches if id is None or self.queue(name).get_job(id)]
+        return sorted(results, key=lambda result: (result.queue, result.job or math.inf))
 
     def diagnostics(self) -> dict[str, Any]:
         """Collect the diagnostics that `rota doctor` shows.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rota.core import metrics, rules
-from rota.core.models import AuditRow, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
+from rota.core.models import AuditRow, JobFilter, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
 from rota.engines.memory import queries
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.state import MetricInterval, QueueState, StoreState
@@ -21,11 +21,16 @@ class MemoryMonitoring:
     def workers(self) -> tuple[int, list[WorkerRow]]:
         return self._run(lambda store: (store.now, sorted(store.workers.values())))
 
-    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> list[MetricRow]:
-        return self._run(_read_metrics, queue, since, resolution, by_task)
+    def metrics(
+        self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
+    ) -> list[MetricRow]:
+        return self._run(_read_metrics, queue, since, until, resolution, by_task)
 
-    def overview(self) -> tuple[int, list[OverviewRow]]:
+    def overview(self, ready_limit: int) -> tuple[int, list[OverviewRow]]:
         return self._run(lambda store: (store.now, [_summarize(store, queue) for queue in store.queues_in_use()]))
+
+    def search(self, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
+        return self._run(_search, job_id, name)
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         def append(store: StoreState) -> None:
@@ -45,13 +50,14 @@ def _report(store: StoreState, report: WorkerReport) -> dict[str, int]:
         started_at = previous.started_at if previous else store.now
         store.workers[report.worker_id] = WorkerRow(report.worker_id, started_at, store.now, report.about)
 
-    minute, hour = _current_interval(store, "minute"), _current_interval(store, "hour")
+    minute = _current_interval(store, "minute")
     samples = {
         name: min(len(store.queue(name).backlog), rules.COUNT_LIMIT)
         for name in report.queues
         if name not in minute.ready
     }
-    for interval in (minute, hour):
+    for resolution in metrics.INTERVALS:
+        interval = _current_interval(store, resolution)
         for metric in report.metrics:
             _add_metric(interval, metric)
         for name, ready in samples.items():
@@ -86,11 +92,11 @@ def _prune(store: StoreState) -> None:
 
 
 def _read_metrics(
-    store: StoreState, queue: str | None, since: int, resolution: Resolution, by_task: bool
+    store: StoreState, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
 ) -> list[MetricRow]:
     rows: list[MetricRow] = []
     for (interval_resolution, at), interval in sorted(store.metrics.items()):
-        if interval_resolution == resolution and at >= since:
+        if interval_resolution == resolution and since <= at < until:
             rows += [MetricRow(at, *total) for _, total in sorted(interval.tasks.items())]
             if not by_task:
                 rows += [MetricRow(at, name, None, 0, 0, 0, 0, ready=ready) for name, ready in interval.ready.items()]
@@ -110,3 +116,18 @@ def _summarize(store: StoreState, queue: QueueState) -> OverviewRow:
         has_paused_groups=any(group is not None for group in queue.pauses),
         pause=stats.pause,
     )
+
+
+def _search(store: StoreState, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
+    matches: list[tuple[str, int | None]] = []
+    for queue in store.queues_in_use():
+        if job_id in queue.jobs:
+            matches.append((queue.name, job_id))
+        if name is None:
+            continue
+        if holder := queue.key_holder(name):
+            matches.append((queue.name, holder))
+        dead, _ = queries.list_jobs(store, queue, JobFilter("dead", group=name), 1, None, newest_first=True)
+        if dead or name in queue.groups or name in queue.pauses:
+            matches.append((queue.name, None))
+    return matches

@@ -73,8 +73,10 @@ def functions_script() -> str:
     constants = vars(rules) | {
         "MINUTE": metrics.INTERVALS["minute"],
         "HOUR": metrics.INTERVALS["hour"],
+        "DAY": metrics.INTERVALS["day"],
         "MINUTE_RETENTION": metrics.RETENTION["minute"],
         "HOUR_RETENTION": metrics.RETENTION["hour"],
+        "DAY_RETENTION": metrics.RETENTION["day"],
         "ENTRY_POINTS": "{" + ",".join(re.findall(r"REPLACE FUNCTION ([a-z]\w*)", text)) + "}",
     }
     return re.sub(r"\{([A-Z_]+)\}", lambda match: repr(constants[match[1]]), text)

@@ -16,9 +16,10 @@ WORKERS = Statement(
     f"""SELECT now, {column_list(WorkerRow._fields)}
     FROM {{schema}}.clock(%s) now LEFT JOIN {{schema}}.workers ON true ORDER BY id"""
 )
-OVERVIEW = Statement("SELECT * FROM {schema}.clock(%s) now LEFT JOIN {schema}.overview(now) ON true")
+OVERVIEW = Statement("SELECT * FROM {schema}.clock(%s) now LEFT JOIN {schema}.overview(now, %s) ON true")
+SEARCH = Statement("SELECT * FROM {schema}.search_queues(%s, %s, %s)")
 
-_SELECTED = "resolution = %s AND at >= %s AND queue = coalesce(%s, queue)"
+_SELECTED = "resolution = %s AND at >= %s AND at < %s AND queue = coalesce(%s, queue)"
 TASK_METRICS = Statement(
     f"""SELECT at, queue, nullif(name, ''), done, failed, retried, duration, histogram::text, NULL
     FROM {{schema}}.task_metrics WHERE {_SELECTED} ORDER BY at, queue, name"""
@@ -60,18 +61,24 @@ class PostgresMonitoring:
         return rows[0][0], [WorkerRow._make(row) for _, *row in rows if row[0] is not None]
 
     @read_operation
-    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> Steps[list[MetricRow]]:
-        rows = yield TASK_METRICS if by_task else QUEUE_METRICS, (resolution, since, queue)
+    def metrics(
+        self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
+    ) -> Steps[list[MetricRow]]:
+        rows = yield TASK_METRICS if by_task else QUEUE_METRICS, (resolution, since, until, queue)
         return [MetricRow._make([*totals, _decode_histogram(histogram), ready]) for *totals, histogram, ready in rows]
 
     @read_operation
-    def overview(self) -> Steps[tuple[int, list[OverviewRow]]]:
-        rows = yield OVERVIEW, (self._now(),)
+    def overview(self, ready_limit: int) -> Steps[tuple[int, list[OverviewRow]]]:
+        rows = yield OVERVIEW, (self._now(), ready_limit)
         return rows[0][0], [
             OverviewRow._make([name, *summary, decode_pause(pause), retrying])
             for _, name, *summary, pause, retrying in rows
             if name is not None
         ]
+
+    @read_operation
+    def search(self, job_id: int | None, name: str | None) -> Steps[list[tuple[str, int | None]]]:
+        return list((yield SEARCH, (self._now(), job_id, name)))
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:

@@ -5,11 +5,12 @@ from collections.abc import Callable, Sequence
 
 from rota.core import metrics, rules
 from rota.core.models import AuditRow, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
-from rota.engines.sqlite import queries
+from rota.engines.sqlite import queries, unique_keys
 from rota.engines.sqlite.database import MAX_INTEGER, Database, Executor, read_only, select_list, to_json
 from rota.engines.sqlite.options import read_queue
+from rota.engines.sqlite.pauses import IN_EFFECT
 
-IN_RANGE = "resolution = :resolution AND at >= :since AND (:queue IS NULL OR queue = :queue)"
+IN_RANGE = "resolution = :resolution AND at >= :since AND at < :until AND (:queue IS NULL OR queue = :queue)"
 
 
 class SqliteMonitoring:
@@ -31,12 +32,18 @@ class SqliteMonitoring:
         return self._executor.read(_list_workers)
 
     @read_only
-    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> list[MetricRow]:
-        return self._executor.read(_task_metrics if by_task else _queue_metrics, queue, since, resolution)
+    def metrics(
+        self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
+    ) -> list[MetricRow]:
+        return self._executor.read(_task_metrics if by_task else _queue_metrics, queue, since, until, resolution)
 
     @read_only
-    def overview(self) -> tuple[int, list[OverviewRow]]:
-        return self._executor.read(_overview)
+    def overview(self, ready_limit: int) -> tuple[int, list[OverviewRow]]:
+        return self._executor.read(_overview, ready_limit)
+
+    @read_only
+    def search(self, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
+        return self._executor.read(_search, job_id, name)
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         self._executor.write(_log_action, who, command, queue, outcome, ids)
@@ -105,18 +112,19 @@ def _prune(db: Database) -> None:
         db.execute_many(f"DELETE FROM {table} WHERE resolution = ? AND at < ?", cutoffs)
 
 
-def _task_metrics(db: Database, queue: str | None, since: int, resolution: Resolution) -> list[MetricRow]:
+def _task_metrics(db: Database, queue: str | None, since: int, until: int, resolution: Resolution) -> list[MetricRow]:
     rows = db.all(
         f"""SELECT at, queue, nullif(name, ''), done, failed, retried, duration, histogram
         FROM rota_task_metrics WHERE {IN_RANGE} ORDER BY at, queue, name""",
         queue=queue,
         since=since,
+        until=until,
         resolution=resolution,
     )
     return [MetricRow._make((*counts, dict(json.loads(histogram)), None)) for *counts, histogram in rows]
 
 
-def _queue_metrics(db: Database, queue: str | None, since: int, resolution: Resolution) -> list[MetricRow]:
+def _queue_metrics(db: Database, queue: str | None, since: int, until: int, resolution: Resolution) -> list[MetricRow]:
     rows = db.all(
         f"""SELECT at, queue, NULL, sum(done), sum(failed), sum(retried), sum(duration), max(ready) FROM (
             SELECT at, queue, done, failed, retried, duration, NULL AS ready FROM rota_task_metrics WHERE {IN_RANGE}
@@ -125,6 +133,7 @@ def _queue_metrics(db: Database, queue: str | None, since: int, resolution: Reso
         GROUP BY at, queue ORDER BY at, queue""",
         queue=queue,
         since=since,
+        until=until,
         resolution=resolution,
     )
     return [MetricRow._make((*counts, {}, ready)) for *counts, ready in rows]
@@ -135,8 +144,30 @@ def _list_workers(db: Database) -> tuple[int, list[WorkerRow]]:
     return db.now, [WorkerRow(*row) for row in rows]
 
 
-def _overview(db: Database) -> tuple[int, list[OverviewRow]]:
-    return db.now, [queries.overview(db, read_queue(db, name)) for name in queries.queue_names(db)]
+def _overview(db: Database, ready_limit: int) -> tuple[int, list[OverviewRow]]:
+    return db.now, [queries.overview(db, read_queue(db, name), ready_limit) for name in queries.queue_names(db)]
+
+
+def _search(db: Database, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
+    matches = db.all(
+        """SELECT name, :id FROM rota_queues WHERE id IN (
+            SELECT queue_id FROM rota_jobs WHERE id = :id
+            UNION SELECT queue_id FROM rota_finished_jobs WHERE id = :id)""",
+        id=job_id,
+    )
+    if name is None:
+        return matches
+    for queue in queries.queue_names(db):
+        if holder := unique_keys.find_holder(db, read_queue(db, queue), name):
+            matches.append((queue, holder.id))
+    return matches + db.all(
+        f"""SELECT name, NULL FROM rota_queues AS q
+        WHERE EXISTS (SELECT 1 FROM rota_groups WHERE queue_id = q.id AND name = :name)
+            OR EXISTS (SELECT 1 FROM rota_pauses WHERE queue_id = q.id AND group_name = :name AND {IN_EFFECT})
+            OR EXISTS (SELECT 1 FROM rota_finished_jobs INDEXED BY rota_dead_group
+                WHERE queue_id = q.id AND group_name = :name AND cause IS NOT NULL)""",
+        name=name,
+    )
 
 
 def _log_action(db: Database, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:

@@ -48,9 +48,9 @@ COUNT_READY = f"""
         UNION ALL
         SELECT run_at FROM (
             SELECT run_at, expires_at, token
-            FROM (SELECT id FROM rota_groups WHERE queue_id = :queue_id LIMIT :limit) AS g
+            FROM (SELECT id FROM rota_groups WHERE queue_id = :queue_id LIMIT {rules.COUNT_LIMIT}) AS g
             CROSS JOIN rota_jobs ON group_id = g.id AND stage = 'ready'
-            WHERE sequence IS NULL LIMIT :limit)
+            WHERE sequence IS NULL LIMIT {rules.COUNT_LIMIT})
         WHERE {IS_READY}
         LIMIT :limit)"""
 
@@ -148,9 +148,9 @@ def stats(db: Database, queue: StoredQueue) -> StatsRow:
     )
 
 
-def overview(db: Database, queue: StoredQueue) -> OverviewRow:
+def overview(db: Database, queue: StoredQueue, ready_limit: int) -> OverviewRow:
     """Summarize a queue, more cheaply than `stats`."""
-    ready, oldest_ready_at = count_ready(db, queue)
+    ready, oldest_ready_at = count_ready(db, queue, ready_limit)
     return OverviewRow(
         name=queue.name,
         ready=ready,
@@ -163,10 +163,10 @@ def overview(db: Database, queue: StoredQueue) -> OverviewRow:
     )
 
 
-def count_ready(db: Database, queue: StoredQueue) -> tuple[int, int | None]:
+def count_ready(db: Database, queue: StoredQueue, limit: int = rules.COUNT_LIMIT) -> tuple[int, int | None]:
     """Return the capped number of ready jobs and the ready time of the oldest."""
-    count, oldest = db.first(COUNT_READY, queue_id=queue.id, limit=rules.COUNT_LIMIT)
-    if count < rules.COUNT_LIMIT:
+    count, oldest = db.first(COUNT_READY, queue_id=queue.id, limit=limit)
+    if count < limit:
         return count, oldest
     # The count stopped early, so the oldest job may be at the head of a part that it did not reach.
     heads = [

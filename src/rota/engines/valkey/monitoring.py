@@ -58,20 +58,32 @@ class ValkeyMonitoring:
         )
 
     @read_operation
-    def metrics(self, queue: str | None, since: int, resolution: Resolution, by_task: bool) -> Steps[list[MetricRow]]:
+    def metrics(
+        self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
+    ) -> Steps[list[MetricRow]]:
         rows = yield self._keyspace.call(
-            "list_metrics", queue=queue, since=since, resolution=resolution, by_task=by_task
+            "list_metrics", queue=queue, since=since, before=until, resolution=resolution, by_task=by_task
         )
         return [_decode_metric(*row) for row in sorted(rows)]
 
     @read_operation
-    def overview(self) -> Steps[tuple[int, list[OverviewRow]]]:
+    def overview(self, ready_limit: int) -> Steps[tuple[int, list[OverviewRow]]]:
         keyspace = self._keyspace
         queues = {name: keyspace.cached_partitions(name) for name in (yield from keyspace.list_queues())}
         prefixes = [prefix for partitions in queues.values() for prefix in partitions]
         stats = dict(zip(prefixes, (yield from queries.partition_stats(keyspace, prefixes)), strict=True))
         now = yield keyspace.call("now")
         return now, [_summarize(name, [stats[prefix] for prefix in partitions]) for name, partitions in queues.items()]
+
+    @read_operation
+    def search(self, job_id: int | None, name: str | None) -> Steps[list[tuple[str, int | None]]]:
+        keyspace = self._keyspace
+        names = yield from keyspace.list_queues()
+        queues = {prefix: queue for queue in names for prefix in keyspace.cached_partitions(queue)}
+        replies = yield from keyspace.read_many(
+            [keyspace.call("search", prefix, id=job_id, name=name) for prefix in queues]
+        )
+        return [(queue, match) for queue, matches in zip(queues.values(), replies, strict=True) for match in matches]
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:

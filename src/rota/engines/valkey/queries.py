@@ -119,7 +119,7 @@ class GroupMember(NamedTuple):
 
     priority: int
     enqueued_at: int
-    is_parked: bool
+    is_parked: bool = False
 
 
 def groups(
@@ -137,10 +137,12 @@ def groups(
 def _describe_groups(keyspace: Keyspace, prefix: str, names: list[str]) -> Steps[list[GroupRow]]:
     options = decode_options((yield from keyspace.read_options(prefix)))
     states = [decode_named(reply) for reply in (yield keyspace.call("describe_groups", prefix, names=names))]
-    samples = yield from _sample_groups(keyspace, prefix, names, sum(state["size"] for state in states))
+    # Running and delayed jobs are not indexed by group, so finding them takes a scan.
+    sizes = {name: state["size"] for name, state in zip(names, states, strict=True) if state["size"] > state["queued"]}
+    samples = yield from _sample_groups(keyspace, prefix, list(sizes), sum(sizes.values()))
     rows = []
     for name, state in zip(names, states, strict=True):
-        members = samples[name]
+        members = [GroupMember(*job) for job in state["sample"]] + samples.get(name, [])
         running = state["running"] - sum(member.is_parked for member in members)
         rows.append(
             GroupRow(
@@ -210,12 +212,14 @@ def _describe_cause(
 ) -> Steps[ErrorGroupRow | None]:
     if where.cause not in (None, cause):
         return None
-    # The index answers these two conditions. If there are no others, the server need not load any job.
-    conditions = encode_filter(where._replace(state=None, cause=None))
+    # The index answers these conditions. If there are no others, the server need not load any job.
+    conditions = encode_filter(where._replace(state=None, cause=None, since=None, until=None))
     deaths: list[tuple[int, int]] = []
     cursor, scanned = None, 0
     while scanned <= rules.COUNT_LIMIT:
-        page, count, cursor = yield keyspace.call("list_deaths", prefix, cause=cause, filter=conditions, cursor=cursor)
+        page, count, cursor = yield keyspace.call(
+            "list_deaths", prefix, cause=cause, since=where.since, before=where.until, filter=conditions, cursor=cursor
+        )
         deaths += page
         scanned += count
         if cursor is None:
@@ -229,7 +233,7 @@ def _describe_cause(
         cause=cause,
         jobs=min(len(deaths), rules.COUNT_LIMIT),
         capped=capped,
-        first_at=first_at if capped else deaths[-1][0],
+        first_at=first_at if capped and first_at >= (where.since or 0) else deaths[-1][0],
         last_at=last_at,
         example=example_id,
         last_error=(example and example.last_error) or cause,

@@ -42,7 +42,11 @@ async def _load_reports(
     """Return the errors of retrying jobs, and those of dead jobs."""
     if queue is None:
         overview = await store.overview()
-        with_retries = [summary.name for summary in overview if summary.retrying]
+        # A retry that is running only shows in the metrics.
+        retried = {point.queue for point in await store.metrics(minutes=120, resolution="hour") if point.retried}
+        with_retries = [
+            summary.name for summary in overview if summary.retrying or (summary.running and summary.name in retried)
+        ]
         with_dead = [summary.name for summary in overview if summary.has_dead]
     else:
         with_retries = with_dead = [queue]

@@ -29,13 +29,14 @@ async def _load_page(context: Context) -> Page:
     series = health.series
     if time_range != LAST_HOUR:
         series = Series(await store.metrics(minutes=time_range.minutes), time_range, now)
+    summaries = [queue.summary for queue in health.queues]
     values = {
         "alerts": alerts,
         "health": health,
         "series": series,
-        "ready": _total([queue.summary.ready for queue in health.queues]),
-        "running": _total([queue.summary.running for queue in health.queues]),
-        "retrying": _total([queue.summary.retrying for queue in health.queues]),
+        "ready": format_count(sum(queue.ready for queue in summaries), any(queue.ready_capped for queue in summaries)),
+        "running": _total([queue.running for queue in summaries]),
+        "retrying": _total([queue.retrying for queue in summaries]),
         "queues": sorted(health.queues, key=_urgency)[:_MAX_QUEUES],
     }
     return Page("overview.html", f"Overview ({pluralize(len(alerts), 'alert')})" if alerts else "Overview", values)

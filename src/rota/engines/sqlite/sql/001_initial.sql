@@ -250,7 +250,7 @@ CREATE TABLE rota_workers (
 CREATE INDEX rota_workers_seen ON rota_workers (seen_at);
 
 CREATE TABLE rota_task_metrics (
-    resolution TEXT NOT NULL,  -- "minute" or "hour"
+    resolution TEXT NOT NULL,  -- "minute", "hour" or "day"
     at INTEGER NOT NULL,
     queue TEXT NOT NULL,
     name TEXT NOT NULL,  -- empty for jobs that are not tasks

@@ -201,6 +201,7 @@ function api.clear_store()
     end
     monitoring.delete_metrics('minute', '+inf')
     monitoring.delete_metrics('hour', '+inf')
+    monitoring.delete_metrics('day', '+inf')
     for _, name in ipairs(STORE_KEYS) do
         db.call('UNLINK', db.store_key(name))
     end

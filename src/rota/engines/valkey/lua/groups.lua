@@ -181,6 +181,14 @@ function groups.peek_backlog(queue, group)
     end
 end
 
+-- Returns the summaries of the head and of up to "limit" jobs behind it.
+function groups.first_queued(queue, group, limit)
+    local members = db.call(
+        'ZRANGEBYLEX', queue.keys.backlog, '(' .. group.name .. '\0', '(' .. group.name .. '\1', 'LIMIT', 0, limit)
+    local backlog = util.map(members, function(member) return decode_summary(member:sub(-SUMMARY_SIZE)) end)
+    return util.extend({group.head or nil}, backlog)
+end
+
 function groups.demote_head(queue, group)
     if group.head then
         groups.withdraw_head(queue, group)

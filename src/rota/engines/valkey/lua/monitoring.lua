@@ -1,6 +1,6 @@
 -- Worker reports, metrics and the audit log.
 --
--- Each minute and each hour has two hashes of JSON rows: "task_metrics", by queue and task, and "queue_metrics", with
+-- Each minute, hour and day has two hashes of JSON rows: "task_metrics", by queue and task, and "queue_metrics", with
 -- their sums and the ready count. Charts read only the second, so their cost does not depend on the number of tasks.
 
 local MINUTE = 60 * 1000000
@@ -85,10 +85,11 @@ local function sample_memory(retention)
 end
 
 -- Returns {start of the interval, field, row} for each row.
--- Request: resolution, since, by_task, queue?
+-- Request: resolution, since, before, by_task, queue?
 function api.list_metrics(_, request)
     local rows = {}
-    for _, start in ipairs(db.call('ZRANGEBYSCORE', intervals_key(request.resolution), request.since, '+inf')) do
+    local starts = db.call('ZRANGEBYSCORE', intervals_key(request.resolution), request.since, request.before - 1)
+    for _, start in ipairs(starts) do
         local items = db.call('HGETALL', metrics_key(request.by_task and 'task' or 'queue', request.resolution, start))
         for i = 1, #items, 2 do
             if not request.queue or items[i]:match('^%Z*') == request.queue then

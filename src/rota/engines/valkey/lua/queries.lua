@@ -2,7 +2,7 @@
 
 -- The most members read from an index that is not ordered the way a query needs.
 local MAX_UNSORTED = 10000
--- How many of the lowest IDs are examined to find the oldest ready job.
+-- How many of a queue's or group's first jobs are examined to find the oldest.
 local OLDEST_SAMPLE = 100
 
 -- Request: id, watch (publish a wake-up on the job's next change)
@@ -117,6 +117,29 @@ function api.list_jobs(queue, request)
     return {jobs.describe_all(queue, selected), cursor}
 end
 
+local function has_group(queue, name)
+    timers.run(queue)
+    return groups.load(queue, name).size > 0 or pauses.is_paused(queue, name)
+        or #queries.scan(queue, {state = 'dead', group = name}, 1, nil, true) > 0
+end
+
+-- Returns the IDs of the jobs with an ID or a unique key, followed by false if there is a group of that name.
+-- Request: id?, name?
+function api.search(queue, request)
+    local found = {}
+    if request.id and jobs.find(queue, request.id) then
+        table.insert(found, request.id)
+    end
+    local holder = request.name and unique.holder(queue, request.name)
+    if holder then
+        table.insert(found, holder)
+    end
+    if request.name and has_group(queue, request.name) then
+        table.insert(found, false)
+    end
+    return found
+end
+
 -- Counts
 
 -- Returns the number of ready, pending and processing jobs.
@@ -213,6 +236,10 @@ function api.describe_groups(queue, request)
         local group = groups.load(queue, name)
         return util.named_reply({
             size = group.size,
+            queued = group.waiting + (group.head and 1 or 0),
+            sample = util.map(groups.first_queued(queue, group, OLDEST_SAMPLE), function(job)
+                return {job.priority, job.enqueued_at}
+            end),
             running = group.running,
             last_claimed_at = group.history[1] and group.history[1][2] or false,
             pause = pauses.describe(queue, name),
@@ -311,11 +338,14 @@ end
 
 -- Scans one page of a cause's dead jobs, newest first. Returns {time of death, ID} for each match, the number of jobs
 -- scanned, and the next cursor or false.
--- Request: cause, filter, cursor? (an attachment)
+-- Request: cause, since?, before?, filter, cursor? (an attachment)
 function api.list_deaths(queue, request)
-    local start = request.cursor and util.attachment(request.cursor) or request.cause .. '\1'
-    local members =
-        db.call('ZREVRANGEBYLEX', queue.keys.causes, '(' .. start, '[' .. request.cause .. '\0', 'LIMIT', 0, SCAN_LIMIT)
+    local function bound(time)
+        return struct.pack('>sI8', request.cause, math.min(math.max(time, 0), NEVER))
+    end
+    local start = request.cursor and util.attachment(request.cursor) or bound(request.before or NEVER)
+    local stop = bound(request.since or 0)
+    local members = db.call('ZREVRANGEBYLEX', queue.keys.causes, '(' .. start, '[' .. stop, 'LIMIT', 0, SCAN_LIMIT)
     local deaths, is_filtered = {}, next(request.filter) ~= nil
     for _, member in ipairs(members) do
         local _, died_at, id = parse_death(member)

@@ -4,7 +4,8 @@
 CREATE OR REPLACE FUNCTION _metric_intervals(p_now bigint) RETURNS TABLE (resolution text, at bigint, keep_from bigint)
 LANGUAGE sql IMMUTABLE AS $$
     VALUES ('minute', p_now - p_now % {MINUTE}, p_now - {MINUTE_RETENTION}),
-        ('hour', p_now - p_now % {HOUR}, p_now - {HOUR_RETENTION})
+        ('hour', p_now - p_now % {HOUR}, p_now - {HOUR_RETENTION}),
+        ('day', p_now - p_now % {DAY}, p_now - {DAY_RETENTION})
 $$;
 
 CREATE OR REPLACE FUNCTION _merge_histograms(p_left jsonb, p_right jsonb) RETURNS jsonb LANGUAGE sql STABLE AS $$
@@ -29,7 +30,9 @@ DECLARE
 BEGIN
     WITH sampled AS (INSERT INTO ready_samples AS s SELECT * FROM unnest(v_samples) ON CONFLICT DO NOTHING RETURNING s)
     SELECT array_agg(s) INTO v_samples FROM sampled;
-    INSERT INTO ready_samples AS s SELECT 'hour', v_now - v_now % {HOUR}, queue, ready FROM unnest(v_samples)
+    INSERT INTO ready_samples AS s
+    SELECT i.resolution, i.at, queue, ready FROM _metric_intervals(v_now) i, unnest(v_samples)
+    WHERE i.resolution <> 'minute' ORDER BY i.resolution, queue
     ON CONFLICT (resolution, at, queue) DO UPDATE SET ready = excluded.ready WHERE s.ready < excluded.ready;
 
     FOR v_interval IN SELECT * FROM _metric_intervals(v_now) LOOP
@@ -59,14 +62,14 @@ BEGIN
 END $$;
 
 -- The columns of rota.core.models.OverviewRow.
-CREATE OR REPLACE FUNCTION overview(p_now bigint)
+CREATE OR REPLACE FUNCTION overview(p_now bigint, p_ready_limit bigint)
 RETURNS TABLE (
     o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean,
     o_pause text, o_retrying bigint
 ) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     FOR o_name IN SELECT queue_names(p_now) LOOP
-        SELECT c.* INTO o_ready, o_oldest_at FROM _count_ready(p_now, o_name) c;
+        SELECT c.* INTO o_ready, o_oldest_at FROM _count_ready(p_now, o_name, p_ready_limit) c;
         o_running := (SELECT count(*) FROM (SELECT FROM _scan_jobs(o_name, '{running}') LIMIT {COUNT_LIMIT}) running);
         o_has_dead := (SELECT cause FROM finished_jobs WHERE queue = o_name AND cause IS NOT NULL
             ORDER BY cause LIMIT 1) IS NOT NULL;
@@ -76,6 +79,21 @@ BEGIN
         o_retrying := _count_retrying(o_name);
         RETURN NEXT;
     END LOOP;
+END $$;
+
+-- The jobs with an ID or a unique key, and a row without an ID for each queue that has a group of that name.
+CREATE OR REPLACE FUNCTION search_queues(p_now bigint, p_id bigint, p_name text)
+RETURNS TABLE (o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY SELECT q, hit.id FROM queue_names(p_now) AS q, LATERAL (
+        SELECT id FROM get_job(q, p_id) WHERE p_id IS NOT NULL
+        UNION ALL
+        SELECT id FROM find_key(p_now, q, p_name) AS id WHERE p_name IS NOT NULL AND id IS NOT NULL
+        UNION ALL
+        SELECT NULL WHERE p_name IS NOT NULL AND (
+            EXISTS (SELECT FROM jobs WHERE group_key = _group_key(q, p_name) OFFSET 0)
+            OR EXISTS (SELECT FROM finished_jobs WHERE queue = q AND "group" = p_name AND cause IS NOT NULL OFFSET 0)
+            OR _pause_json(clock(p_now), q, p_name) IS NOT NULL)) hit;
 END $$;
 
 CREATE OR REPLACE FUNCTION log_action(

@@ -212,8 +212,9 @@ END $$;
 -- Counts
 
 -- Counts the pending jobs that are due, wherever they wait, and finds the oldest of those examined.
-CREATE OR REPLACE FUNCTION _count_ready(p_now bigint, p_queue text, OUT o_ready bigint, OUT o_oldest_at bigint)
-LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION _count_ready(
+    p_now bigint, p_queue text, p_limit bigint DEFAULT {COUNT_LIMIT}, OUT o_ready bigint, OUT o_oldest_at bigint
+) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     SELECT count(*), min(run_at) INTO o_ready, o_oldest_at FROM (
         SELECT run_at FROM (
@@ -223,8 +224,8 @@ BEGIN
             UNION ALL
             SELECT run_at, expires_at, worker_id FROM _scan_jobs(p_queue, '{blocked,held,throttled,parked}')
             LIMIT {SEARCH_LIMIT}) examined
-        WHERE worker_id IS NULL AND run_at <= p_now AND (expires_at <= p_now) IS NOT TRUE LIMIT {COUNT_LIMIT}) ready;
-    IF o_ready = {COUNT_LIMIT} THEN
+        WHERE worker_id IS NULL AND run_at <= p_now AND (expires_at <= p_now) IS NOT TRUE LIMIT p_limit) ready;
+    IF o_ready = p_limit THEN
         -- The oldest job may be starving at a low priority, beyond those counted.
         SELECT least(o_oldest_at, min(run_at)) INTO o_oldest_at FROM _ranges(p_queue, 'ready', 'blocked') r,
             LATERAL (SELECT run_at FROM jobs j WHERE _in_range(j, r) ORDER BY sort_key LIMIT 1) front;
