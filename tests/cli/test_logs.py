@@ -16,7 +16,7 @@ app = rota.App(modules=["extra"])
 
 @app.task(name="greet", queue="q", processes={processes})
 def greet():
-    logging.getLogger("shop.mail").info("from the task")
+    logging.getLogger("shop.mail").info("from the task\\x1b[2J")
 """
 TO_FILE = "logging.basicConfig(filename='log', level='INFO')"
 
@@ -45,3 +45,5 @@ def test_each_record_is_logged_once(shell: Shell, setup: str, late_setup: str, p
         assert "job_succeeded" not in log
         log = (shell.directory / "log").read_text()
     assert (log.count("from the task"), log.count("job_succeeded")) == (1, 1)
+    if not setup and not late_setup:
+        assert "\x1b" not in log

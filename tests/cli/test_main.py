@@ -46,6 +46,16 @@ def test_unknown_command_gets_a_suggestion(cli: Cli, typed: str, meant: str) -> 
     assert f"`rota {meant}`" in result.err
 
 
+@pytest.mark.parametrize(
+    ("option", "advice"), [("-l", "--quiet"), ("--pool", "processes=True"), ("--max-tasks-per-child", "Use --max-jobs")]
+)
+def test_celery_option_gets_advice(cli: Cli, option: str, advice: str) -> None:
+    result = cli("-A", "shop", "worker", option, "1")
+
+    assert result.code == ExitCode.USAGE
+    assert advice in result.err
+
+
 def test_usage_errors_mask_passwords(cli: Cli) -> None:
     result = cli("doctor", "postgresql://ada:hunter2@localhost/shop")
 

@@ -42,20 +42,53 @@ def test_outage_is_reported_while_jobs_are_retrying(
     assert "ConnectionError SMTP is down" in read("/failures")
 
 
-def test_outage_without_backoff_is_reported(read: Callable[[str], str], store: rota.Store) -> None:
-    store.queue("mails").enqueue(1)
-    report(store, "mails", retried=40)
+def test_outage_is_reported_while_every_retry_is_running(read: Callable[[str], str], store: rota.Store) -> None:
+    queue = store.queue("mails", backoff=0)
+    queue.enqueue(1)
+    queue.claim_one().retry(TimeoutError("no reply"))
+    queue.claim_one()
+    report(store, "mails", retried=1)
 
-    assert "Jobs in mails are failing" in read("/")
+    assert "Jobs in mails are failing Top error in mails: TimeoutError: no reply" in read("/")
+    assert "TimeoutError no reply" in read("/failures")
 
 
-def test_occasional_retry_raises_no_alert(read: Callable[[str], str], store: rota.Store) -> None:
+@pytest.mark.parametrize(("successes", "title"), [(0, "Overview (1 alert) ·"), (100, "Overview ·")])
+def test_single_retry_is_urgent_only_without_successes(
+    client: Client, store: rota.Store, successes: int, title: str
+) -> None:
     store.queue("mails").enqueue(1)
     store.queue("mails").claim_one().retry("timeout", delay=60)
-    assert "1 job failed" in read("/")
+    report(store, "mails", successes)
 
-    report(store, "mails", 100)
+    assert "1 job failed and will be retried Top error in mails: timeout" in client.text("/")
+    assert title in client.get("/").text
+
+
+@pytest.mark.parametrize("reports", [True, False])
+def test_jobs_of_a_crashed_worker_do_not_hide_its_absence(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock, reports: bool
+) -> None:
+    store.queue("mails").enqueue(1)
+    store.queue("mails").claim_one("mails")  # `report` names the worker after its queue.
+    if reports:
+        report(store, "mails")
     assert "No alerts" in read("/")
+
+    clock.advance(31 if reports else 301)
+
+    assert "No workers are running 1 job waiting" in read("/")
+    assert ("1 worker lost" in read("/")) == reports
+    assert "has no worker" in read("/queues/detail?queue=mails")
+
+
+def test_backlog_too_large_to_count_is_reported(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
+    store.queue("mails").enqueue_many(range(10_000))
+    work(store, clock, minutes=6, arrivals=15)
+
+    assert "The mails queue is falling behind 10,000+ jobs waiting" in read("/")
 
 
 def test_dead_job_alert_ends_after_an_hour_or_a_redrive(

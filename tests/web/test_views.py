@@ -65,7 +65,7 @@ def test_schedule_shows_its_last_and_next_runs(client: Client, store: rota.Store
     assert "Dead 3m ago" in client.text("/schedules")
     store.schedules.run_now("digest")
     store.queue("mails").claim_one().ack()
-    assert "Finished" in client.text("/schedules")
+    assert "Done or deleted" in client.text("/schedules")
 
 
 def test_workers(client: Client, store: rota.Store, clock: ManualClock) -> None:

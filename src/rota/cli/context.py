@@ -61,7 +61,12 @@ class CliContext:
     @property
     def store(self) -> rota.Store:
         """The store, which must exist. It is opened on first use."""
-        return self._store or self.open(create=False)
+        try:
+            return self._store or self.open(create=False)
+        except rota.EngineUnavailable as error:
+            if not (self.url or self.app or os.environ.get("ROTA_URL")):
+                error.add_note("If your app uses another store, pass --app MODULE or --url URL.")
+            raise
 
     def child_url(self) -> str:
         """Return the store's URL, including credentials, for a child process's `ROTA_URL`."""
@@ -196,7 +201,7 @@ def current_user() -> str:
 def _without_store_options(args: Sequence[str]) -> Iterator[str]:
     remaining = iter(args)
     for arg in remaining:
-        if arg in ("--url", "--app"):
+        if arg in ("--url", "--app", "-A"):
             next(remaining, None)
         elif not arg.startswith(("--url=", "--app=")):
             yield arg

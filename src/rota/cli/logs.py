@@ -34,7 +34,7 @@ def _stderr_handler() -> logging.Handler:
     if output.is_terminal(sys.stderr) and sys.platform != "win32":
         handler.setFormatter(_TerminalFormatter("%(asctime)s %(levelname)s %(message)s", "%H:%M:%S"))
     else:
-        handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
+        handler.setFormatter(_EscapingFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     handler.addFilter(lambda record: not _is_already_printed(record))
     return handler
 
@@ -51,7 +51,17 @@ def _is_already_printed(record: logging.LogRecord) -> bool:
     return False
 
 
-class _TerminalFormatter(logging.Formatter):
+class _EscapingFormatter(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        # Exception messages often quote payloads, and even a redirected log ends up on a terminal.
+        record = copy.copy(record)
+        record.msg, record.args = _escape_lines(record.getMessage()), ()
+        traceback = record.exc_text or (self.formatException(record.exc_info) if record.exc_info else "")
+        record.exc_text = _escape_lines(traceback)
+        return super().format(record)
+
+
+class _TerminalFormatter(_EscapingFormatter):
     def formatMessage(self, record: logging.LogRecord) -> str:
         styled = copy.copy(record)
         styled.asctime = output.style(record.asctime, err=True, dim=True)
@@ -59,14 +69,6 @@ class _TerminalFormatter(logging.Formatter):
         if record.name != "rota.worker":
             styled.message = f"{record.name}: {record.message}"
         return super().formatMessage(styled)
-
-    def format(self, record: logging.LogRecord) -> str:
-        # Exception messages often quote payloads.
-        record = copy.copy(record)
-        record.msg, record.args = _escape_lines(record.getMessage()), ()
-        traceback = record.exc_text or (self.formatException(record.exc_info) if record.exc_info else "")
-        record.exc_text = _escape_lines(traceback)
-        return super().format(record)
 
 
 def _escape_lines(text: str) -> str:

@@ -67,18 +67,35 @@ SECTIONS: dict[str, list[click.Command]] = {
 # What users of other task queues are likely to try.
 _SUGGESTIONS = {
     "beat": "worker",
+    "call": "enqueue",
     "dashboard": "web",
     "delete": "purge",
+    "events": "top",
     "flower": "web",
+    "help": "--help",
     "info": "stats",
+    "inspect": "workers",
     "list": "jobs",
     "log": "audit",
     "requeue": "redrive",
+    "result": "show",
     "retry": "redrive",
     "revoke": "cancel",
     "run": "worker",
     "start": "worker",
     "suspend": "pause",
+}
+_CELERY_OPTION_ADVICE = {
+    ("-b", "--broker", "--result-backend"): "Use --url. The store keeps both jobs and results.",
+    ("-B", "--beat"): "Every worker runs its app's schedules.",
+    ("-E", "--events", "--task-events"): "Workers always report to `rota web` and `rota top`.",
+    ("-l", "--loglevel"): "Workers log at INFO level unless you pass --quiet or --verbose.",
+    ("-n", "--hostname"): "Use --worker to set the worker ID.",
+    ("-P", "--pool"): "Tasks run in threads, or in child processes with @app.task(processes=True).",
+    ("--autoscale",): "Use --concurrency.",
+    ("--max-memory-per-child",): "Use --max-memory, with a size such as 500MB.",
+    ("--max-tasks-per-child",): "Use --max-jobs.",
+    ("--time-limit", "--soft-time-limit"): "Use @app.task(timeout=…).",
 }
 
 
@@ -156,11 +173,19 @@ def _run(args: list[str]) -> int:
     except click.UsageError as error:
         if error.ctx is not None:
             click.echo(f"{error.ctx.get_usage()}\nTry `{error.ctx.command_path} --help` for help.\n", err=True)
-        output.error(redact_text(error.format_message()))
+        output.error(redact_text(_describe_usage_error(error)))
         return ExitCode.USAGE
     except (CommandError, RotaError, ValueError, OSError) as error:
         output.error("\n".join([str(error), *getattr(error, "__notes__", ())]))
         return exit_code_for(error)
+
+
+def _describe_usage_error(error: click.UsageError) -> str:
+    if isinstance(error, click.NoSuchOption) and error.ctx and error.ctx.command in (cli, worker.worker):
+        for names, advice in _CELERY_OPTION_ADVICE.items():
+            if error.option_name in names:
+                return f"No such option {error.option_name!r}. {advice}"
+    return error.format_message()
 
 
 def _prepare_streams() -> None:

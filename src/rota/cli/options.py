@@ -106,7 +106,9 @@ store = _combine(
         expose_value=False,
         help="Store URL. Defaults to $ROTA_URL, then sqlite:///rota.db.",
     ),
-    click.option("--app", metavar="MODULE[:APP]", callback=_remember, expose_value=False, help="Use this app's store."),
+    click.option(
+        "-A", "--app", metavar="MODULE[:APP]", callback=_remember, expose_value=False, help="Use this app's store."
+    ),
 )
 json = click.option("--json", is_flag=True, callback=_remember, expose_value=False, help="Print JSON.")
 yes = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")

@@ -50,6 +50,9 @@ def copy(source: Engine, target: Engine, progress: Progress = lambda counts: Non
     """Copy a stopped store to an empty one. See `dump` and `load`."""
     if source.store_id == target.store_id:
         raise ValueError(f"{source.url} and {target.url} are the same store: choose a different target")
+    _check_source(source)
+    # `dump` starts by reading the whole source. If that is interrupted, the target must not pass for an empty store.
+    _mark_incomplete(target)
     return load(target, dump(source), progress)
 
 
@@ -66,8 +69,7 @@ def dump(source: Engine) -> Dump:
         ValueError: If the source has a live worker. Iterating raises it if a job is leased or the source changes.
         EngineUnavailable: If the source is itself an incomplete copy.
     """
-    check_complete(source)
-    _check_no_workers(source)
+    _check_source(source)
     # Take the fingerprint first, so that `last_id` covers every job in it.
     before = _fingerprint(source)
     last_id = source.transfer.last_id()
@@ -99,10 +101,7 @@ def load(target: Engine, contents: Dump, progress: Progress = lambda counts: Non
     Raises:
         ValueError: If the target is in use or not empty, or verification fails.
     """
-    _check_no_workers(target)
-    if not target.transfer.is_incomplete() and (page := next(_read_store(target), None)):
-        raise ValueError(f"{target.url} is not empty (it has {page.kind} records): choose an empty store")
-    target.transfer.set_incomplete(True)
+    _mark_incomplete(target)
     target.transfer.clear()
     target.transfer.set_last_id(contents.last_id)
 
@@ -117,6 +116,18 @@ def load(target: Engine, contents: Dump, progress: Progress = lambda counts: Non
         raise ValueError(f"{target.url} differs from what was loaded into it: {_STOP_FIRST}")
     target.transfer.set_incomplete(False)
     return counts
+
+
+def _check_source(source: Engine) -> None:
+    check_complete(source)
+    _check_no_workers(source)
+
+
+def _mark_incomplete(target: Engine) -> None:
+    _check_no_workers(target)
+    if not target.transfer.is_incomplete() and (page := next(_read_store(target), None)):
+        raise ValueError(f"{target.url} is not empty (it has {page.kind} records): choose an empty store")
+    target.transfer.set_incomplete(True)
 
 
 def _check_no_workers(engine: Engine) -> None:

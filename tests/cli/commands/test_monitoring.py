@@ -17,6 +17,7 @@ from rota.cli.errors import ExitCode
 from rota.core.models import NewMetric, WorkerReport
 from rota.core.units import MICROSECONDS
 from rota.testing import ManualClock
+from support import dashboard
 from support.cli import Cli, Shell, Terminal
 from support.wait import WAIT_TIMEOUT, until
 
@@ -208,3 +209,11 @@ def test_audit_failure_is_only_a_warning(cli: Cli, store: rota.Store, monkeypatc
     result = cli.ok("purge", "mail", "--yes")
 
     assert (store.queue("mail").jobs(), result.err) == ([], "Warning: could not write to the audit log: locked\n")
+
+
+def test_stats_warns_if_a_queue_has_lost_its_workers(cli: Cli, store: rota.Store, url: str) -> None:
+    store.queue("mail").enqueue(1)
+    with rota.open(url, clock=ManualClock(store.now() - 60)) as earlier:
+        dashboard.report(earlier, "mail")
+
+    assert "every worker for mail was lost" in cli.ok("stats").err

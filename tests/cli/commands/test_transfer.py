@@ -26,6 +26,17 @@ def test_copy_warns_against_restarting_the_source(cli: Cli, store: rota.Store, t
     assert "not empty" in repeated.err
 
 
+def test_copy_that_stops_while_checking_leaves_an_incomplete_target(
+    cli: Cli, store: rota.Store, tmp_path: Path
+) -> None:
+    store.queue("mail").enqueue(1)
+    store.queue("mail").claim_one()
+    target = f"sqlite:///{tmp_path}/new.db"
+
+    assert "is leased" in cli("copy", "--to", target).err
+    assert "is incomplete" in cli("stats", "--url", target).err
+
+
 def test_export_can_be_piped_into_import(cli: Cli, store: rota.Store, shell: Shell) -> None:
     store.queue("mail").enqueue("naïve 😀")
 

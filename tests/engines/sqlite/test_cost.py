@@ -210,3 +210,11 @@ def test_a_queue_without_limits_never_reads_them(store: rota.Store, queue: Any) 
 
     assert statements
     assert not re.search("rota_limit|rota_group_rates", "".join(statements))
+
+
+def test_overview_stops_counting_early_if_many_queues_have_a_backlog(store: rota.Store) -> None:
+    store.queue("small").enqueue_many(range(499))
+    for number in range(41):
+        store.queue(f"large-{number}").enqueue_many(range(501))
+
+    assert [(queue.ready, queue.ready_capped) for queue in store.overview()] == [(500, True)] * 41 + [(499, False)]

@@ -36,7 +36,7 @@ def _header(text: str) -> tuple[str, str]:
 @click.option("--priority", type=int, default=0, metavar="N", help="Higher priorities run first.")
 @click.option("--delay", type=options.duration, help="Run after this delay, such as 90s or 5m.")
 @click.option("--run-at", type=options.future_time, metavar="TIME", help="Run at a time such as 2030-01-31T08:00Z.")
-@click.option("--expires", type=options.duration, help="Dead-letter the job if it has not run by then.")
+@click.option("--expires", type=options.duration, help="Dead-letter the job if it has not finished by then.")
 @click.option("--max-attempts", type=options.count, default="3", metavar="N", help="Maximum number of attempts.")
 @click.option("--backoff", type=options.duration, default="5s", help="Base delay between retries.")
 @click.option("--keep-done", type=options.duration, help="Keep the job for this long after it succeeds.")

@@ -34,7 +34,7 @@ _SIGNAL_CALL = re.compile(r"(?P<lead>[a-z ]+ )(signal|end_wait)\((?P<id>\d+), (?
 
 
 @options.command()
-@click.argument("queue")
+@click.argument("queue", default="default")
 @click.option("--state", type=click.Choice(get_args(State) + get_args(Waiting)), help="Only jobs in this state.")
 @click.option("--group", metavar="GROUP", help="Only jobs in this group.")
 @click.option("--name", metavar="TASK", help="Only jobs of this task.")

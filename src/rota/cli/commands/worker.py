@@ -77,6 +77,10 @@ def worker(
     configure_logging(verbose=verbose, quiet=quiet)
     try:
         app.run(queues=queues or None, **run_options)
+    except ValueError as error:
+        if any("," in name and name in str(error) for name in queues):
+            error.add_note("To consume several queues, repeat the option: -Q mail -Q video")
+        raise
     except (RuntimeError, TypeError) as error:
         raise CommandError("\n".join([str(error), *getattr(error, "__notes__", ())])) from error
     finally:

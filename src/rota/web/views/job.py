@@ -12,6 +12,7 @@ from rota.core import tracebacks
 from rota.web.context import Context, Page
 from rota.web.health import has_worker
 from rota.web.payloads import Redactor, format_json
+from rota.web.status import Status, job_status
 
 _MAX_BLOCKING_JOBS = 10
 _MAX_STEPS = 200
@@ -36,6 +37,9 @@ async def job_detail(context: Context) -> Page:
     queue, redact = context.store.queue(job.queue), context.dashboard.redact
     explanation = await queue.explain(job.id)
     steps = await queue.steps(job.id)
+    is_suspended = (
+        job.state == "pending" and not job.attempts and job.run_at > context.now and any(map(_is_wait, steps))
+    )
     values = {
         "job": job,
         "explanation": explanation,
@@ -48,7 +52,8 @@ async def job_detail(context: Context) -> Page:
         "result": None if job.result is None or redact else format_json(job.result),
         "steps": [(step, None if redact else _format_value(step)) for step in steps[-_MAX_STEPS:]],
         "step_count": len(steps),
-        "is_suspended": job.state == "pending" and not job.attempts and any(map(_is_wait, steps)),
+        "is_suspended": is_suspended,
+        "status": Status("Waiting", "info") if is_suspended else job_status(job, context.now),
         "allowed": await context.allowed("redrive", "run-now", "resume", "cancel", "purge", "signal"),
     }
     return Page("job.html", f"{job.name or 'Job'} #{job.id}", values)

@@ -39,7 +39,8 @@ async def _load_page(context: Context) -> Page:
         "retrying": _total([queue.retrying for queue in summaries]),
         "queues": sorted(health.queues, key=_urgency)[:_MAX_QUEUES],
     }
-    return Page("overview.html", f"Overview ({pluralize(len(alerts), 'alert')})" if alerts else "Overview", values)
+    urgent = sum(alert.tone != "info" for alert in alerts)
+    return Page("overview.html", f"Overview ({pluralize(urgent, 'alert')})" if urgent else "Overview", values)
 
 
 def _total(counts: list[int]) -> str:

@@ -181,6 +181,10 @@ function groups.peek_backlog(queue, group)
     end
 end
 
+function groups.count_queued(group)
+    return group.waiting + (group.head and 1 or 0)
+end
+
 -- Returns the summaries of the head and of up to "limit" jobs behind it.
 function groups.first_queued(queue, group, limit)
     local members = db.call(

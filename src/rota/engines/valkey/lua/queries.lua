@@ -68,6 +68,15 @@ local function read_indexes(queue, filter, after, descending)
     end
 
     local keys = queue.keys
+    local function live()
+        -- A group's backlog lacks its running and delayed jobs, so it only serves if there are none.
+        local group = filter.group and groups.load(queue, filter.group)
+        if group and group.size == groups.count_queued(group) and group.size <= MAX_UNSORTED then
+            return util.map(groups.first_queued(queue, group, MAX_UNSORTED), function(job) return job.id end)
+        end
+        return page(keys.live)
+    end
+
     if filter.ids then
         return filter.ids
     elseif filter.batch then
@@ -79,9 +88,9 @@ local function read_indexes(queue, filter, after, descending)
     elseif filter.state == 'processing' then
         return util.extend(all(keys.leases), page(keys.abandoned))
     elseif filter.state then
-        return page(filter.state == 'pending' and keys.live or keys[filter.state])
+        return filter.state == 'pending' and live() or page(keys[filter.state])
     end
-    return util.extend(util.extend(page(keys.live), page(keys.done)), page(keys.dead))
+    return util.extend(util.extend(live(), page(keys.done)), page(keys.dead))
 end
 
 -- Examines up to SCAN_LIMIT jobs in ID order. Returns up to "limit" matches, and the next "after" or false.
@@ -236,7 +245,7 @@ function api.describe_groups(queue, request)
         local group = groups.load(queue, name)
         return util.named_reply({
             size = group.size,
-            queued = group.waiting + (group.head and 1 or 0),
+            queued = groups.count_queued(group),
             sample = util.map(groups.first_queued(queue, group, OLDEST_SAMPLE), function(job)
                 return {job.priority, job.enqueued_at}
             end),
