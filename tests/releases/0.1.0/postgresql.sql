@@ -217,7 +217,7 @@ CREATE FUNCTION rota._compact_ranges_after_delete(p_queue text, p_count bigint) 
 CREATE FUNCTION rota._compact_ranges_if_needed(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._consume_rates(p_now bigint, p_keys text[], p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._count_leases(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._count_ready(p_now bigint, p_queue text, OUT o_ready bigint, OUT o_oldest_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._count_ready(p_now bigint, p_queue text, p_limit bigint DEFAULT 10000, OUT o_ready bigint, OUT o_oldest_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._count_retrying(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._current_group_state(p_options rota.queues, p_group_key text) RETURNS rota.groups LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -551,7 +551,8 @@ CREATE FUNCTION rota._merge_histograms(p_left jsonb, p_right jsonb) RETURNS json
 CREATE FUNCTION rota._metric_intervals(p_now bigint) RETURNS TABLE(resolution text, at bigint, keep_from bigint) LANGUAGE sql IMMUTABLE
     AS $$
     VALUES ('minute', p_now - p_now % 60000000, p_now - 7200000000),
-        ('hour', p_now - p_now % 3600000000, p_now - 604800000000)
+        ('hour', p_now - p_now % 3600000000, p_now - 604800000000),
+        ('day', p_now - p_now % 86400000000, p_now - 604800000000)
 $$;
 CREATE FUNCTION rota._next_dirty_group_start(p_now bigint, p_options rota.queues) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE
@@ -659,7 +660,7 @@ CREATE FUNCTION rota.load_rates(p_rates json) RETURNS void LANGUAGE plpgsql AS '
 CREATE FUNCTION rota.log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.maintain_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_running_limit boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.overview(p_now bigint) RETURNS TABLE(o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean, o_pause text, o_retrying bigint) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.overview(p_now bigint, p_ready_limit bigint) RETURNS TABLE(o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean, o_pause text, o_retrying bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[] LANGUAGE plpgsql SECURITY DEFINER AS '';
@@ -681,6 +682,7 @@ CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues 
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.search_queues(p_now bigint, p_id bigint, p_name text) RETURNS TABLE(o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
@@ -860,7 +862,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '4956a12c273d7ad2', '2026-12-25 05:52:45.919436+00', false, '2026-12-25 05:52:45.409809+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '3a7a16827aa4f1c1', '2026-12-25 05:54:41.085787+00', false, '2026-12-25 05:54:40.169533+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -869,6 +871,8 @@ INSERT INTO rota.queues VALUES ('calls', '{"max_running":5,"max_running_per_grou
 INSERT INTO rota.queues VALUES ('events', '{"on_dead":"pause","transport":true}', true, true, true, 1, NULL, NULL, NULL);
 INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'mails', 3);
 INSERT INTO rota.ready_samples VALUES ('minute', 1800000000000000, 'steps', 9);
+INSERT INTO rota.ready_samples VALUES ('day', 1799971200000000, 'mails', 3);
+INSERT INTO rota.ready_samples VALUES ('day', 1799971200000000, 'steps', 9);
 INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'mails', 3);
 INSERT INTO rota.ready_samples VALUES ('hour', 1800000000000000, 'steps', 9);
 INSERT INTO rota.scan_cursors VALUES ('mails', 2, '757', '{}', 8);
@@ -941,6 +945,7 @@ INSERT INTO rota.schedules VALUES ('digest', 82, 'mails', '{"when": "0 7 * * mon
 INSERT INTO rota.schedules VALUES ('report', 83, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
 INSERT INTO rota.task_metrics VALUES ('minute', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('hour', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
+INSERT INTO rota.task_metrics VALUES ('day', 1799971200000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 15, 1800086431000000);
 INSERT INTO rota.unique_keys VALUES ('mails', 'once', 26, 0);
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);

@@ -299,6 +299,8 @@ CREATE TABLE rota_ready_samples (
     ready INTEGER NOT NULL,  -- the interval's highest sample
     PRIMARY KEY (resolution, at, queue)
 ) WITHOUT ROWID;
+INSERT INTO "rota_ready_samples" VALUES('day',1799971200000000,'mails',3);
+INSERT INTO "rota_ready_samples" VALUES('day',1799971200000000,'steps',9);
 INSERT INTO "rota_ready_samples" VALUES('hour',1800000000000000,'mails',3);
 INSERT INTO "rota_ready_samples" VALUES('hour',1800000000000000,'steps',9);
 INSERT INTO "rota_ready_samples" VALUES('minute',1800000000000000,'mails',3);
@@ -320,7 +322,7 @@ INSERT INTO "rota_schedules" VALUES('digest',82,'mails','{"when": "0 7 * * mon-f
 INSERT INTO "rota_schedules" VALUES('poll',79,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_schedules" VALUES('report',83,'mails','{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}',0,1800000033000000,1801440000000000,1800000033000000,'the printer is out of paper',NULL,NULL);
 CREATE TABLE rota_task_metrics (
-    resolution TEXT NOT NULL,  -- "minute" or "hour"
+    resolution TEXT NOT NULL,  -- "minute", "hour" or "day"
     at INTEGER NOT NULL,
     queue TEXT NOT NULL,
     name TEXT NOT NULL,  -- empty for jobs that are not tasks
@@ -331,6 +333,7 @@ CREATE TABLE rota_task_metrics (
     histogram TEXT NOT NULL,  -- JSON list of [bucket, count]
     PRIMARY KEY (resolution, at, queue, name)
 ) WITHOUT ROWID;
+INSERT INTO "rota_task_metrics" VALUES('day',1799971200000000,'mails','send_receipt',3,2,1,1500000,'[]');
 INSERT INTO "rota_task_metrics" VALUES('hour',1800000000000000,'mails','send_receipt',3,2,1,1500000,'[]');
 INSERT INTO "rota_task_metrics" VALUES('minute',1800000000000000,'mails','send_receipt',3,2,1,1500000,'[]');
 CREATE TABLE rota_unique_keys (
