@@ -236,7 +236,7 @@ class App:
         """Declare a queue for the worker to serve, and set its options.
 
         `concurrency`, `visibility` and `min_priority` apply to each worker. The other options are stored with the queue
-        and apply across all workers.
+        and apply across all workers. Omitting one of those keeps its stored value: reset it with `rota configure`.
 
         Args:
             name: The queue's name.
@@ -595,6 +595,8 @@ class App:
     def bind(self, store: str | Store | AsyncStore | Target, **store_options: Any) -> App:
         """Switch to another store, for example in an application factory that reads the configuration.
 
+        Inside `testing`, this has no effect, so a test that calls the factory never reaches the real store.
+
         Args:
             store: A store URL, an open store or a redis-py client.
             **store_options: Any options of `rota.open`. The previous store's options do not carry over.
@@ -606,7 +608,9 @@ class App:
             RuntimeError: If the app's worker is running.
         """
         self._check_idle()
-        self._registry.binding = Binding(store, **store_options)
+        binding = Binding(store, **store_options)
+        if not self._registry.is_under_test:
+            self._registry.binding = binding
         return self
 
     def _check_idle(self) -> None:

@@ -43,7 +43,7 @@ def authorize(request: Any, action: str) -> bool:
 
 urlpatterns = [
     re_path(r"^ops/rota/(.*)", login_required(web.view(authorize=authorize))),
-    re_path(r"^staff/(.*)", login_required(web.view())),
+    re_path(r"^staff/(.*)", web.view()),
 ]
 
 
@@ -61,7 +61,7 @@ def visit() -> None:
 
     refused = stranger.get("/ops/rota/jobs")
     assert (refused.status_code, refused.headers["Location"]) == (302, "/accounts/login/?next=/ops/rota/jobs")
-    assert eve.get("/staff/jobs").status_code == 403
+    assert [client.get("/staff/jobs").status_code for client in (stranger, eve, bob)] == [403, 403, 200]
     assert "Pause queue" not in bob.get("/staff/jobs?queue=mails").content.decode()
 
     page = ada.get(f"/ops/rota/jobs/{job}")

@@ -327,3 +327,14 @@ def test_importing_an_app_opens_nothing(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=True)
     assert done.stdout == "1 []\n"
     assert [path.name for path in tmp_path.iterdir() if path.suffix != ""] == ["shop.py"]
+
+
+def test_an_application_factory_cannot_replace_the_test_store(app: rota.App, send: Any, tmp_path: Path) -> None:
+    production = tmp_path / "production.db"
+
+    with app.testing() as jobs:
+        app.bind(f"sqlite:///{production}")
+        send.enqueue(42)
+
+        assert jobs.enqueued() == [send.item(42)]
+    assert not production.exists()

@@ -39,7 +39,7 @@ def open_engine(url: object, options: dict[str, Any], now: Callable[[], int] | N
 
         return ValkeyEngine(config.from_client(url, Options("a Redis client", options)), now)
     if not isinstance(url, str):
-        raise TypeError(f"url must be a str like 'sqlite:///rota.db', got {redact_text(repr(url))}: pass str(url)")
+        raise TypeError(f"url must be a str like 'sqlite:///rota.db', got {redact_text(repr(url))}")
 
     scheme, location, merged = parse_url(url, options)
     if scheme == "memory":

@@ -160,7 +160,7 @@ class _UnreachableBinding(Binding):
 def _check_target(target: object) -> None:
     is_redis_client = hasattr(target, "execute_command")
     if not isinstance(target, str | None) and not is_redis_client:
-        fix = 'write f"sqlite:///{path}"' if isinstance(target, os.PathLike) else "pass str(url)"
+        fix = 'write f"sqlite:///{path}"' if isinstance(target, os.PathLike) else "pass the URL as a string"
         raise TypeError(f"store must be a URL, an open store or a Redis client, got {redact_text(repr(target))}: {fix}")
 
 

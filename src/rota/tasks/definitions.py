@@ -100,6 +100,8 @@ class JobHandler(NamedTuple):
     cancel_on_lost: bool = True
     accepts: Callable[[str | None], bool] | None = None
     """Selects jobs by name. None accepts every job."""
+    label: str | None = None
+    """The handler's name in logs. Defaults to the function's name."""
 
 
 class ScheduleDefinition(NamedTuple):

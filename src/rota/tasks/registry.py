@@ -74,7 +74,7 @@ class Registry:
         self.hook_middleware: list[Resource[Any]] = []
         self._hooks: dict[HookName, list[Hook]] = {}
         self._test_lock = threading.RLock()
-        self._is_under_test = False
+        self.is_under_test = False
         _registries.add(self)
 
     # Registration
@@ -315,7 +315,7 @@ class Registry:
         running = running_app.get()
         if running in roots:
             return running
-        first, *others = [root for root in roots if root._is_under_test] or roots
+        first, *others = [root for root in roots if root.is_under_test] or roots
         if all(first.own_binding.has_same_store(other.own_binding) for other in others):
             return first
         apps = " and ".join(f"{root} ({root.own_binding})" for root in roots)
@@ -342,12 +342,12 @@ class Registry:
                 "another thread is inside `with app.testing()`, which replaces the store for all threads: run these "
                 "tests one after another, or in separate processes as `pytest -n` does"
             )
-        previous = root.own_binding, self._is_under_test
-        self._is_under_test = True
+        previous = root.own_binding, self.is_under_test
+        self.is_under_test = True
         try:
             yield
         finally:
-            root.own_binding, self._is_under_test = previous
+            root.own_binding, self.is_under_test = previous
             self._test_lock.release()
 
     def __str__(self) -> str:

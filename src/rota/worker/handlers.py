@@ -156,6 +156,7 @@ class QueueHandler(Handler):
 
     def __init__(self, definition: JobHandler, registry: Registry) -> None:
         super().__init__(definition.function, registry, None)
+        self.label = definition.label or self.label
         self.timeout = definition.timeout
         self.codec = definition.codec
         self.cancel_on_lost = definition.cancel_on_lost

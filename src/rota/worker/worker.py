@@ -259,7 +259,7 @@ class Worker:
         for name, dispatcher in self._dispatchers.items():
             config = dispatcher.consumer.config
             self.metrics.declare(config)
-            tasks = [handler.task_name or handler.label for handler in config.default_handlers]
+            tasks = {handler.task_name or handler.label for handler in config.default_handlers}
             log(INFO, "queue_registered", queue=name, concurrency=config.concurrency, tasks=sorted(tasks))
         for schedule in self._registry.schedules():
             log(INFO, "schedule_registered", schedule=schedule.name, when=str(schedule.when))

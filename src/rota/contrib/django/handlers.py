@@ -42,8 +42,8 @@ def django_task_handlers(alias: str) -> list[JobHandler]:
 
     timeout = load_config(alias).django_task_options.timeout
     return [
-        JobHandler(run, timeout=timeout, accepts=functools.partial(_is_task, is_async=False)),
-        JobHandler(arun, timeout=timeout, accepts=functools.partial(_is_task, is_async=True)),
+        JobHandler(run, timeout=timeout, accepts=functools.partial(_is_task, is_async=False), label="django.tasks"),
+        JobHandler(arun, timeout=timeout, accepts=functools.partial(_is_task, is_async=True), label="django.tasks"),
     ]
 
 

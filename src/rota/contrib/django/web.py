@@ -94,7 +94,6 @@ async def _call_asgi(app: Any, request: HttpRequest, path: str) -> HttpResponse:
         else:
             parts.append(message.get("body", b""))
 
-    user = getattr(request, "user", None)
     scope = {
         "type": "http",
         "http_version": "1.1",
@@ -106,13 +105,19 @@ async def _call_asgi(app: Any, request: HttpRequest, path: str) -> HttpResponse:
         "headers": [(name.lower().encode("latin-1"), text.encode("latin-1")) for name, text in request.headers.items()],
         "client": (request.META.get("REMOTE_ADDR") or "", 0),
         "server": None,
-        "user": SimpleUser(await sync_to_async(user.get_username)()) if user else None,
+        "user": await sync_to_async(_load_user)(request),
         _REQUEST: request,
     }
     await app(scope, receive, send)
     response = HttpResponse(b"".join(parts), status=head["status"])
     _set_headers(response, head["headers"])
     return response
+
+
+def _load_user(request: HttpRequest) -> SimpleUser | None:
+    """Return the user for the audit log. `request.user` is lazy, so any use of it may query the database."""
+    user = getattr(request, "user", None)
+    return SimpleUser(user.get_username()) if user else None
 
 
 def _set_headers(response: HttpResponse, headers: Iterable[tuple[bytes, bytes]]) -> None:
