@@ -235,6 +235,7 @@ class Committed(TransactionTestCase):
 """
 
 
+@pytest.mark.long
 def test_the_test_runner_can_drop_its_database(tmp_path: Path, postgres_url: str) -> None:
     """PostgreSQL cannot drop a database that is in use. Jobs must also be flushed between tests."""
     project = DiskProject(tmp_path, "rota.contrib.django", "django.contrib.contenttypes")

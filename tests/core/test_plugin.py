@@ -40,6 +40,7 @@ def test_the_url_can_be_changed(tmp_path: Path) -> None:
     run("-m", "pytest", "-p", "no:cacheprovider", folder=tmp_path)
 
 
+@pytest.mark.long
 def test_a_new_database_gets_its_tables(tmp_path: Path, empty_postgres_url: str) -> None:
     (tmp_path / "pytest.ini").write_text(f"[pytest]\nrota_url = {empty_postgres_url}\n")
     (tmp_path / "test_mine.py").write_text("""

@@ -111,6 +111,7 @@ def test_concurrent_writers_wait_instead_of_failing(
         assert len({order.result() for order in orders}) == 20
 
 
+@pytest.mark.long
 def test_the_response_follows_the_commit(example: Callable[[str], Example], request: pytest.FixtureRequest) -> None:
     shop = Shop(example("fastapi_sqlalchemy"), "postgresql", request)
     with psycopg.connect(shop.url) as connection:

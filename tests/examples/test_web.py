@@ -16,7 +16,8 @@ APP = "uvicorn app:app --port 8000"
 WORKER = "rota worker app"
 
 
-@pytest.mark.parametrize("engine", ["sqlite", pytest.param("postgresql", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
 def test_the_worker_builds_requested_reports(
     example: Callable[[str], Example], engine: str, request: pytest.FixtureRequest
 ) -> None:

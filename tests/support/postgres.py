@@ -66,23 +66,27 @@ class Server:
         if self._user is not None:
             os.chown(self.folder, self._user.pw_uid, self._user.pw_gid)
         self.data = self.folder / "data"
-        initdb = [
-            self.binaries / "initdb",
-            "-D",
-            self.data,
-            "-U",
-            "postgres",
-            "-A",
-            "trust",
-            "-E",
-            "UTF8",
-            "--locale=C",
-        ]
-        done = self._run([*initdb, "--no-sync"])
-        if done.returncode:
-            raise RuntimeError(f"initdb failed: {done.stderr.decode(errors='replace')}")
+        self._initialize()
         self.port = reserve_port()
         self.start()
+
+    def _initialize(self) -> None:
+        """Create the data directory. `initdb` is slow, so its result is cached for each PostgreSQL build."""
+
+        def initdb(template: Path) -> None:
+            options = "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"
+            done = self._run([self.binaries / "initdb", "-D", self.data, *options])
+            if done.returncode:
+                raise RuntimeError(f"initdb failed: {done.stderr.decode(errors='replace')}")
+            template.mkdir()
+            subprocess.run(["mv", self.data, template], check=True)
+
+        build = (self.binaries / "postgres").stat()
+        template = conda_forge.cached_directory(
+            f"initdb-{build.st_size}-{build.st_mtime_ns}-{self.folder.owner()}", initdb
+        )
+        # Unlike `shutil`, these commands preserve the owner.
+        subprocess.run(["cp", "-pR", template / "data", self.data], check=True)
 
     def start(self) -> None:
         """Start or restart the server, and wait until it accepts connections."""

@@ -209,6 +209,7 @@ def main():
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fixture", "arguments"),
     [

@@ -122,8 +122,8 @@ def snapshot(store: rota.Store) -> object:
     ],
 )
 def test_action_matches_its_command(tmp_path: Path, action: str, query: str) -> None:
-    cli_url = f"sqlite:///{tmp_path}/cli.db"
-    with rota.open(f"sqlite:///{tmp_path}/web.db") as web_store, rota.open(cli_url) as cli_store:
+    cli_url = f"sqlite:///{tmp_path}/cli.db?durability=normal"
+    with rota.open(f"sqlite:///{tmp_path}/web.db?durability=normal") as web_store, rota.open(cli_url) as cli_store:
         for store in (web_store, cli_store):
             shop = Shop(store)
             store.queue("--all").enqueue(1, group="-x")

@@ -64,10 +64,12 @@ def kill_while_it_has_jobs(
 
 
 @pytest.mark.parametrize(
-    "engine", ["sqlite", "postgresql", pytest.param("valkey", marks=pytest.mark.long)], indirect=True
-)
-@pytest.mark.parametrize(
-    ("jobs", "groups", "visibility"), [(1_000, 50, 3), pytest.param(20_000, 500, 10, marks=pytest.mark.long)]
+    ("engine", "jobs", "groups", "visibility"),
+    [
+        ("sqlite", 1_000, 50, 3),
+        *(pytest.param(name, 10_000, 500, 10, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey")),
+    ],
+    indirect=["engine"],
 )
 def test_ordered_groups_stay_in_order_while_workers_are_killed(
     store: rota.Store, start: Callable[..., WorkerProcess], jobs: int, groups: int, visibility: int

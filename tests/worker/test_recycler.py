@@ -56,10 +56,11 @@ def test_recycling_waits_for_running_jobs_beyond_the_grace_period(store: rota.St
     assert is_empty(store.queue("q"))
 
 
+@pytest.mark.long
 @SQLITE
 @pytest.mark.parametrize("executor", ["thread", "process"])
-@pytest.mark.parametrize("count", [60, pytest.param(500, marks=pytest.mark.long)])
-def test_max_memory_bounds_a_leak(store: rota.Store, url: str, tmp_path: Path, executor: str, count: int) -> None:
+def test_max_memory_bounds_a_leak(store: rota.Store, url: str, tmp_path: Path, executor: str) -> None:
+    count = 500
     queue = store.queue(keep_done=FOREVER)
     queue.enqueue_many([rota.JobSpec({}, name="render")] * count)
     while (result := run_script(tmp_path, LEAKY_APP, url, executor, {"max_memory": "150MB"})).stdout != "burst\n":

@@ -107,6 +107,7 @@ assert next(news) == "hello"
 """
 
 
+@pytest.mark.long
 def test_waiting_does_not_block_greenlets_if_gevent_patches_after_the_fork(url: str) -> None:
     """This is the order of events under `gunicorn --preload`."""
     subprocess.run([sys.executable, "-c", PATCHED_AFTER_FORK, url], check=True, timeout=WAIT_TIMEOUT)

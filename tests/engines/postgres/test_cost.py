@@ -112,15 +112,16 @@ def test_worker_operations_skip_dead_rows(engine: Any, clock: ManualClock) -> No
     assert cost(engine, queue.sweep, INDEX_ENTRIES) < 100
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("long_transaction")
 @pytest.mark.parametrize("backlog", [0, 500])
 @pytest.mark.parametrize(
     "options",
     [
         {"transport": True},
-        pytest.param({"ordered": True}, marks=pytest.mark.long),
-        pytest.param({"max_running_per_group": 2}, marks=pytest.mark.long),
-        pytest.param({}, marks=pytest.mark.long),
+        {"ordered": True},
+        {"max_running_per_group": 2},
+        {},
     ],
     ids=str,
 )

@@ -43,8 +43,9 @@ def claim_and_enqueue(store: Any) -> tuple[list[Any], list[int]]:
     return claims, queue.enqueue_many(range(COUNT))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("becomes", ["restored copy", "promoted standby"])
-@pytest.mark.parametrize("copy_starts", [pytest.param(1, marks=pytest.mark.long), 2])
+@pytest.mark.parametrize("copy_starts", [1, 2])
 def test_old_leases_are_invalid_and_ids_are_not_reused(server: Server, becomes: str, copy_starts: int) -> None:
     """Both servers may have started equally often, so counting starts would not detect the switch."""
     with rota.open(server.dsn(), create=True) as before, rota.open(server.dsn()) as after:

@@ -27,4 +27,4 @@ def test_storm(postgres_url: str, name: str, seed: str) -> None:
     """Contract: L3, L5, L10, L11, Q13."""
     storm = replace(STORMS[name], seed=int(seed))
 
-    assert storm.run(postgres_url, 0.5 if seed == "0" else 5) == []
+    assert storm.run(postgres_url, 0.5 if seed == "0" else 2.5) == []

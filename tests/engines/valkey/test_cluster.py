@@ -174,6 +174,7 @@ def test_call_waits_while_its_slot_is_half_migrated(cluster: Cluster) -> None:
         assert len(queue.claim_batch("worker", 9)) == 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["key by key", "atomic"])
 def test_slots_migrate_while_workers_run(cluster: Cluster, way: str) -> None:
     """No job is lost or duplicated, and group limits hold. Contract: L3, L12, Q13."""

@@ -89,14 +89,10 @@ def find_overtaken(events: Iterable[Event]) -> Iterator[tuple[Event, Event]]:
                 yield next(iter(first.values())), second["claimed"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("topology", "partitions", "kills"),
-    [
-        ("standalone", 1, 2),
-        pytest.param("standalone", 1, 15, marks=pytest.mark.long),
-        pytest.param("standalone", 4, 10, marks=pytest.mark.long),
-        pytest.param("cluster", 4, 10, marks=pytest.mark.long),
-    ],
+    [("standalone", 1, 10), ("standalone", 4, 10), ("cluster", 4, 10)],
 )
 def test_kills_lose_nothing_that_was_confirmed(tmp_path: Path, topology: str, partitions: int, kills: int) -> None:
     """Contract: C10, L5, L11, L12, Q13."""

@@ -116,7 +116,13 @@ if __name__ == "__main__":
 
 @pytest.mark.parametrize(
     ("style", "when"),
-    [("basic", "main"), ("basic", "import"), ("dict", "import"), ("dict", "resource"), ("queue", "import")],
+    [
+        ("basic", "import"),
+        pytest.param("basic", "main", marks=pytest.mark.long),
+        pytest.param("dict", "import", marks=pytest.mark.long),
+        pytest.param("dict", "resource", marks=pytest.mark.long),
+        pytest.param("queue", "import", marks=pytest.mark.long),
+    ],
 )
 def test_each_log_record_arrives_exactly_once(tmp_path: Path, style: str, when: str) -> None:
     assert run_script(tmp_path, LOGGING_APP, style, when).stderr == ""
@@ -167,6 +173,7 @@ app.on_success(lambda job, result: logging.config.dictConfig({"version": 1}))
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("set_up", "expected"),
     [

@@ -159,6 +159,7 @@ def test_program_can_exit_while_its_worker_has_children(tmp_path: Path) -> None:
     assert (ended.returncode, ended.stdout) == (0, "7\n"), ended.stderr
 
 
+@pytest.mark.long
 def test_worker_can_be_a_daemonic_process(tmp_path: Path) -> None:
     ended = run_script(tmp_path, IN_DAEMON)
     assert (ended.returncode, ended.stdout) == (0, "7\n"), ended.stderr
@@ -194,6 +195,7 @@ IN_DAEMON = BACKGROUND_WORKER.replace("URL", "sqlite:///jobs.db?durability=norma
 IN_THREAD = BACKGROUND_WORKER.replace("URL", "memory://").replace("START", "threading.Thread")
 
 
+@pytest.mark.long
 def test_children_find_a_relative_sqlite_path_after_chdir(tmp_path: Path) -> None:
     ended = run_script(tmp_path, CHANGES_FOLDER)
     assert (ended.returncode, ended.stdout) == (0, "7\n"), ended.stderr

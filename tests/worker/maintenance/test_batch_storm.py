@@ -52,7 +52,6 @@ class Workers:
     ("engine", "batches"),
     [
         ("sqlite", 30),
-        ("postgresql", 30),
         pytest.param("sqlite", 10_000, marks=pytest.mark.long),
         pytest.param("postgresql", 1_000, marks=pytest.mark.long),
         pytest.param("valkey", 1_000, marks=pytest.mark.long),

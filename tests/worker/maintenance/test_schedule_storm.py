@@ -21,9 +21,10 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 @pytest.mark.parametrize(
-    "engine", ["sqlite", "postgresql", pytest.param("valkey", marks=pytest.mark.long)], indirect=True
+    ("engine", "days"),
+    [("sqlite", 1), *(pytest.param(name, 365, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey"))],
+    indirect=["engine"],
 )
-@pytest.mark.parametrize("days", [1, pytest.param(365, marks=pytest.mark.long)])
 def test_each_fire_time_yields_exactly_one_job(url: str, days: int) -> None:
     """Contract: S1, S2, S5."""
     rng, longest = random.Random(days), max(60, 8 * days)
