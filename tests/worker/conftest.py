@@ -88,6 +88,13 @@ def keep_waiting_jobs(request: pytest.FixtureRequest, monkeypatch: pytest.Monkey
 
 
 @pytest.fixture
+def patient_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make a stopping worker wait for its handlers and threads, however busy the machine is."""
+    for name in ("CLEANUP_TIMEOUT", "URGENT_CLEANUP_TIMEOUT", "JOIN_TIMEOUT"):
+        monkeypatch.setattr(f"rota.worker.worker.{name}", FOREVER)
+
+
+@pytest.fixture
 def frequent_renewals(monkeypatch: pytest.MonkeyPatch) -> None:
     """Renew 60-second leases every 0.3 seconds. Short leases would expire on a busy machine."""
     monkeypatch.setattr(heartbeat, "RENEWAL_FRACTION", 0.005)

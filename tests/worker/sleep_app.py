@@ -59,6 +59,11 @@ if mode == "process":
     work = task  # type: ignore[assignment]
 
 if __name__ == "__main__":
+    import rota.worker.worker
+
     logging.basicConfig(level=logging.INFO, stream=sys.stderr)
+    if mode != "blocking":
+        # On a busy machine, twenty child processes need longer to exit than the worker would wait.
+        rota.worker.worker.CLEANUP_TIMEOUT = 60
     app.run(grace=None if grace == "None" else float(grace))
     track("returned")

@@ -114,6 +114,7 @@ def test_second_signal_ends_the_grace_period(store: rota.Store, start: Callable[
     assert len(queue.claim_batch("next", 99)) == 20
 
 
+@pytest.mark.usefixtures("patient_shutdown")
 def test_stopped_worker_leaks_no_threads_and_can_run_again(store: rota.Store, running: Any) -> None:
     worker, seen = HandlerApp(store), list[Any]()
 
@@ -137,6 +138,7 @@ def test_stopped_worker_leaks_no_threads_and_can_run_again(store: rota.Store, ru
     "missing", ["rota-supervisor", "rota-completer", "rota-scheduler", "rota-fetcher", "rota-handler"]
 )
 @MEMORY
+@pytest.mark.usefixtures("patient_shutdown")
 def test_failure_to_start_a_thread_stops_the_whole_worker(
     store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, missing: str
 ) -> None:
@@ -422,6 +424,7 @@ def test_process_forked_by_a_task_can_be_terminated(store: rota.Store) -> None:
 
 
 @pytest.mark.parametrize("mode", ["its task", "all tasks"])
+@pytest.mark.usefixtures("patient_shutdown")
 def test_cancelled_run_releases_its_jobs_and_propagates(store: rota.Store, mode: str) -> None:
     worker, started, queue = HandlerApp(store, grace=FOREVER), list[Any](), store.queue("q", max_attempts=1)
     ids = queue.enqueue_many(range(5))
@@ -447,6 +450,7 @@ def test_cancelled_run_releases_its_jobs_and_propagates(store: rota.Store, mode:
 
 
 @MEMORY
+@pytest.mark.usefixtures("patient_shutdown")
 def test_handler_that_returns_on_cancellation_is_acked(store: rota.Store, running: Any) -> None:
     worker, started = HandlerApp(store, grace=0), threading.Event()
 

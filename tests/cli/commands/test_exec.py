@@ -268,10 +268,12 @@ def start_job(shell: Shell, script: str, *options: str) -> tuple[subprocess.Pope
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_first_signal_lets_the_program_finish(shell: Shell, number: signal.Signals) -> None:
-    worker, pid = start_job(shell, "sleep 1")
+    worker, pid = start_job(shell, "until [ -e proceed ]; do sleep 0.05; done")
     assert os.getpgid(pid) != os.getpgid(worker.pid)
 
     worker.send_signal(number)
+    until(lambda: "worker_stopping" in worker.stderr.readline())
+    (shell.directory / "proceed").touch()
     _, err = worker.communicate(timeout=WAIT_TIMEOUT)
 
     assert worker.returncode == ExitCode.OK

@@ -28,6 +28,8 @@ app.queue("q", concurrency=2)
 def handle(job):
     with open("started", "a") as file:
         print(job.payload, file=file)
+    while {seconds} and app.health().state != "stopping":
+        time.sleep(0.01)
     time.sleep({seconds})
 
 class Nested:
@@ -36,6 +38,7 @@ class Nested:
 
 
 def write_tasks(shell: Shell, arguments: str = "", seconds: float = 0) -> None:
+    """Write the app. With `seconds`, its jobs run until that long after the shutdown begins."""
     (shell.directory / "myapp").mkdir(exist_ok=True)
     (shell.directory / "myapp" / "tasks.py").write_text(TASKS.format(arguments=arguments, seconds=seconds))
 
@@ -114,6 +117,7 @@ def test_leaked_thread_does_not_prevent_exit(shell: Shell, shop: Path) -> None:
     assert shell.run("worker", "shop", "--burst").code == ExitCode.OK
 
 
+@pytest.mark.long
 def test_reload_runs_new_code_and_survives_errors(shell: Shell, shop: Path, terminal: Callable[..., Terminal]) -> None:
     shell.enqueue(GREET)
     shown = terminal("worker", "shop", "--reload")
@@ -148,7 +152,7 @@ def test_full_log_disk_does_not_stop_the_worker(shell: Shell) -> None:
 
 @pytest.mark.parametrize("name", ["", ":app", ":Nested.inner"])
 def test_graceful_shutdown(shell: Shell, name: str) -> None:
-    write_tasks(shell, seconds=1)
+    write_tasks(shell, seconds=0.3)
 
     result = run_until_stopped(shell, f"myapp.tasks{name}", "--worker", "me")
 

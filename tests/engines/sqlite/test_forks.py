@@ -2,7 +2,9 @@
 
 import os
 import threading
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import wraps
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +16,26 @@ from support.sqlite import OpenStore, count_jobs_externally
 from support.wait import WAIT_TIMEOUT
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
-any_fork = pytest.mark.parametrize("in_c", [False, True], ids=["os.fork", "C fork"])
+
+
+def any_fork(test: Callable[..., None]) -> Callable[..., None]:
+    """Run a test with both kinds of fork, in a single-threaded child process.
+
+    The child of a C fork deadlocks if another thread, such as pytest-xdist's, was waiting for the GIL.
+    """
+
+    @pytest.mark.parametrize("in_c", [False, True], ids=["os.fork", "C fork"])
+    @wraps(test)
+    def run_in_child(**arguments: Any) -> None:
+        join(fork(lambda: test(**arguments)))
+
+    return run_in_child
 
 
 @any_fork
-def test_each_child_gets_the_ids_of_its_own_jobs(queue: Any, path: Path, in_c: bool) -> None:
+def test_each_child_gets_the_ids_of_its_own_jobs(open_store: OpenStore, path: Path, in_c: bool) -> None:
+    store = open_store()
+    queue = store.queue("mail")
     queue.enqueue("parent")
 
     def child() -> None:
@@ -34,8 +51,10 @@ def test_each_child_gets_the_ids_of_its_own_jobs(queue: Any, path: Path, in_c: b
 
 
 @any_fork
-def test_a_child_holds_its_own_file_locks(store: rota.Store, queue: Any, path: Path, in_c: bool) -> None:
+def test_a_child_holds_its_own_file_locks(open_store: OpenStore, path: Path, in_c: bool) -> None:
     """Otherwise the next process to close the file would delete the WAL that the child is writing to."""
+    store = open_store()
+    queue = store.queue("mail")
     parent_end, child_end = PROCESSES.Pipe()
 
     def child() -> None:
@@ -54,9 +73,9 @@ def test_a_child_holds_its_own_file_locks(store: rota.Store, queue: Any, path: P
 
 
 @any_fork
-def test_a_late_child_preserves_a_newer_wal(
-    store: rota.Store, queue: Any, open_store: OpenStore, path: Path, in_c: bool
-) -> None:
+def test_a_late_child_preserves_a_newer_wal(open_store: OpenStore, path: Path, in_c: bool) -> None:
+    store = open_store()
+    queue = store.queue("mail")
     parent_end, child_end = PROCESSES.Pipe()
     queue.enqueue("parent")
     pid = fork(lambda: queue.enqueue(child_end.recv()), in_c=in_c)
@@ -89,9 +108,10 @@ def test_a_fork_waits_for_operations_in_other_threads(store: rota.Store, queue: 
 
 
 @any_fork
-def test_a_child_forked_in_a_transaction_refuses_the_file(
-    store: rota.Store, queue: Any, open_store: OpenStore, path: Path, in_c: bool
-) -> None:
+def test_a_child_forked_in_a_transaction_refuses_the_file(open_store: OpenStore, path: Path, in_c: bool) -> None:
+    store = open_store()
+    queue = store.queue("mail")
+
     def child() -> None:
         for use in (queue.stats, open_store):
             with pytest.raises(rota.EngineUnavailable, match="forked"):
