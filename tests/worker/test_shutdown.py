@@ -319,7 +319,7 @@ def test_signal_is_forwarded_to_the_embedding_server(store: rota.Store) -> None:
 
 @MEMORY
 def test_duplicated_signal_does_not_end_the_grace_period(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(signals, "DUPLICATE_WINDOW", FOREVER)
+    monkeypatch.setattr(signals, "DUPLICATE_WINDOW", 1)
     worker, done = HandlerApp(store), list[Any]()
 
     @worker.handles("q")

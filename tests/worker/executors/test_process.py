@@ -224,7 +224,7 @@ if __name__ == "__main__":
     result = work.enqueue(7)
     os.mkdir("other")
     os.chdir("other")
-    threading.Thread(target=run_worker, daemon=True).start()
+    threading.Thread(target=app.run, daemon=True).start()
     print(app.store.queue().result(result.get(wait=50), wait=50))
 """
 
