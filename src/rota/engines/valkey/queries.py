@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from math import inf
+from struct import Struct
 from typing import Any, NamedTuple
 
 from rota.core import explain, rules
@@ -16,6 +17,8 @@ from rota.engines.valkey.records import decode_job, decode_named, decode_options
 
 # Allows for the varying latency of two successive calls, in microseconds.
 LATENCY_MARGIN = 5_000
+# A time of death and a job ID, as `list_deaths` packs them.
+DEATH = Struct(">Q7s")
 
 
 def get_job(keyspace: Keyspace, prefix: str, job_id: int, *, watch: bool = False) -> Steps[JobRow | None]:
@@ -214,20 +217,21 @@ def _describe_cause(
         return None
     # The index answers these conditions. If there are no others, the server need not load any job.
     conditions = encode_filter(where._replace(state=None, cause=None, since=None, until=None))
-    deaths: list[tuple[int, int]] = []
+    deaths: list[tuple[int, bytes]] = []
     cursor, scanned = None, 0
     while scanned <= rules.COUNT_LIMIT:
         page, count, cursor = yield keyspace.call(
             "list_deaths", prefix, cause=cause, since=where.since, before=where.until, filter=conditions, cursor=cursor
         )
-        deaths += page
+        deaths += DEATH.iter_unpack(page)
         scanned += count
         if cursor is None:
             break
     if not deaths:
         return None
     capped = scanned > rules.COUNT_LIMIT
-    last_at, example_id = deaths[0]
+    last_at, example_ref = deaths[0]
+    example_id = int.from_bytes(example_ref)
     example = yield from get_job(keyspace, prefix, example_id)
     return ErrorGroupRow(
         cause=cause,

@@ -345,8 +345,8 @@ function api.list_causes(queue, request)
     return {now, rows}
 end
 
--- Scans one page of a cause's dead jobs, newest first. Returns {time of death, ID} for each match, the number of jobs
--- scanned, and the next cursor or false.
+-- Scans one page of a cause's dead jobs, newest first. Returns the packed time of death and ID of each match, the
+-- number of jobs scanned, and the next cursor or false.
 -- Request: cause, since?, before?, filter, cursor? (an attachment)
 function api.list_deaths(queue, request)
     local function bound(time)
@@ -357,10 +357,9 @@ function api.list_deaths(queue, request)
     local members = db.call('ZREVRANGEBYLEX', queue.keys.causes, '(' .. start, '[' .. stop, 'LIMIT', 0, SCAN_LIMIT)
     local deaths, is_filtered = {}, next(request.filter) ~= nil
     for _, member in ipairs(members) do
-        local _, died_at, id = parse_death(member)
-        if not is_filtered or matches(queue, jobs.find(queue, id), request.filter) then
-            deaths[#deaths + 1] = {died_at, id}
+        if not is_filtered or matches(queue, jobs.find(queue, (select(3, parse_death(member)))), request.filter) then
+            deaths[#deaths + 1] = member:sub(#request.cause + 2)
         end
     end
-    return {deaths, #members, members[SCAN_LIMIT] or false}
+    return {table.concat(deaths), #members, members[SCAN_LIMIT] or false}
 end
