@@ -167,3 +167,9 @@ def test_unusual_values_are_displayed(
 
     for url in (MAILS, f"/jobs/{job_id}"):
         assert text in make_client(redact=lambda job: value).text(url)
+
+
+def test_tabs_show_their_counts(client: Client, store: rota.Store) -> None:
+    store.queue().enqueue_many([1, rota.JobSpec(2, delay=60)])
+
+    assert "Pending 2 Scheduled 1 Retrying Running" in client.text("/jobs")

@@ -91,6 +91,26 @@ def test_backlog_too_large_to_count_is_reported(
     assert "The mails queue is falling behind 10,000+ jobs waiting" in read("/")
 
 
+def test_plain_text_error_keeps_its_numbers(read: Callable[[str], str], store: rota.Store) -> None:
+    store.queue("mails").enqueue(1)
+    store.queue("mails").claim_one().retry("exit status 137", delay=60)
+
+    assert "exit status 137" in read("/")
+    assert "exit status 137" in read("/failures")
+
+
+def test_retry_after_an_expired_lease_names_the_lost_worker(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
+    queue = store.queue("mails")
+    queue.enqueue(1)
+    queue.claim_one()
+    clock.advance(301)
+    queue.claim_one().release()
+
+    assert "Top error in mails: worker lost" in read("/")
+
+
 def test_dead_job_alert_ends_after_an_hour_or_a_redrive(
     read: Callable[[str], str], store: rota.Store, clock: ManualClock
 ) -> None:

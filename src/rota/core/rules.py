@@ -372,7 +372,9 @@ def group_retrying(jobs: Iterable[JobRow], where: JobFilter, now: int, *, capped
     by_cause: dict[str, list[tuple[int, int, str]]] = {}
     for job in jobs:
         failed_at, error = _last_failure_time(job), job.last_error or FAILED
-        if failed_at is not None and _matches_failure(where, failed_at, error, cause_of(error)):
+        if failed_at is None:  # An expired lease consumes an attempt without recording a failure.
+            failed_at, error = job.claimed_at or job.run_at, "worker lost"
+        if _matches_failure(where, failed_at, error, cause_of(error)):
             by_cause.setdefault(cause_of(error), []).append((failed_at, job.id, error))
 
     groups = []

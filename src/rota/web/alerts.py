@@ -81,7 +81,7 @@ async def _dead_jobs(store: AsyncStore, health: StoreSnapshot, now: float) -> li
 
 
 def _describe_error(error: QueueError) -> str:
-    text = f"{error.group.error}: {error.message}" if error.message else error.group.error
+    text = f"{error.title}: {error.message}" if error.message else error.title
     return f"Top error in {error.queue}: {text}" + (" (worker lost)" if error.worker_lost else "")
 
 

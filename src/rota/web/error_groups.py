@@ -19,10 +19,14 @@ class QueueError(NamedTuple):
     """Whether the group's latest job died because its worker was lost."""
 
     @property
+    def title(self) -> str:
+        """The exception type, or else the latest message. The group's own name has its numbers masked."""
+        return self.group.error if self.group.error.isidentifier() else self.group.message or self.group.error
+
+    @property
     def message(self) -> str:
-        """The latest message, unless the group is already named after it."""
-        is_exception = " " not in self.group.error and self.group.message != self.group.error
-        return self.group.message if is_exception else ""
+        """The latest message, unless it is the title."""
+        return "" if self.group.message == self.title else self.group.message
 
 
 class ErrorReport(NamedTuple):

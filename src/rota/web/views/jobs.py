@@ -6,8 +6,9 @@ from typing import Any, NamedTuple
 
 from starlette.exceptions import HTTPException
 
-from rota import AsyncQueue, DeadLetterFilter, Explanation, JobRecord
+from rota import AsyncQueue, DeadLetterFilter, Explanation, JobRecord, QueueStats
 from rota.core import rules
+from rota.core.formatting import format_count
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.payloads import Redactor, format_inline
 
@@ -58,13 +59,15 @@ async def job_list(context: Context) -> Page:
     allowed = await context.allowed(*{"pause", "resume", "purge", *_BULK_ACTIONS[state]})
     # `purge` cannot apply these filters, so "Delete all" would delete more than the list shows.
     is_filtered = any(context.text(name) for name in ("name", "batch", "search", *_DEAD_LETTER_FILTERS))
+    stats = await queue.stats()
     values = {
         "queue": queue.name,
         "queues": sorted({*names, queue.name}),
         "group": group,
         "state": state,
         "tabs": _TABS,
-        "stats": await queue.stats(),
+        "stats": stats,
+        "counts": {} if group or is_filtered else await _count_tabs(queue, stats),
         "blocker": await _group_blocker(queue, group) if group else None,
         "paused_groups": await _paused_groups(queue, rows),
         "rows": rows,
@@ -75,6 +78,16 @@ async def job_list(context: Context) -> Page:
         "bulk_actions": {name: label for name, label in _BULK_ACTIONS[state].items() if name in allowed},
     }
     return Page("jobs.html", f"Jobs in {queue.name}", values, auto_refresh=not search)
+
+
+async def _count_tabs(queue: AsyncQueue, stats: QueueStats) -> dict[str, str]:
+    """Return the count for each tab that has jobs. Engines do not count scheduled jobs, so this reads one page."""
+    counts = {tab: getattr(stats, tab) for tab in _TABS if tab != "scheduled"}
+    labels = {tab: format_count(count, count >= rules.COUNT_LIMIT) for tab, count in counts.items() if count}
+    scheduled = await queue.page("scheduled", limit=PAGE_SIZE, newest_first=True)
+    if scheduled.jobs:
+        labels["scheduled"] = format_count(len(scheduled.jobs), scheduled.next is not None)
+    return labels
 
 
 def _parse_filters(context: Context) -> tuple[str | None, dict[str, Any]]:
