@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import rota
+from support.scripts import run_python, write_files
 from support.wait import WAIT_TIMEOUT, until
 
 SETTINGS = """
@@ -71,3 +72,14 @@ def test_missing_django_settings_do_not_break_other_apps(tmp_path: Path, setting
         env=os.environ | {"DJANGO_SETTINGS_MODULE": settings},
         check=True,
     )
+
+
+def test_discovery_skips_the_optional_celery_tasks_of_other_applications(tmp_path: Path) -> None:
+    write_files(tmp_path, {"plugin/tasks.py": "from celery import shared_task"})
+    script = """
+import sys, django, django.conf
+sys.modules["celery"], sys.stderr = None, sys.stdout
+django.conf.settings.configure(INSTALLED_APPS=["rota.contrib.django", "plugin"])
+django.setup()
+"""
+    assert "Skipping plugin.tasks" in run_python(tmp_path, "-c", script)

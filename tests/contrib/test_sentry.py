@@ -51,7 +51,10 @@ def work(what):
     if what == "waits":
         if rota.current_job().attempts == 1:
             raise ConnectionError
-        rota.current_job().sleep("rest", 3600)
+        try:
+            rota.current_job().sleep("rest", 3600)
+        finally:
+            raise PermissionError("only logged, because the job is suspended")
     if what == "recovers" and rota.current_job().attempts == 1:
         raise ConnectionError
 
@@ -120,3 +123,11 @@ def test_each_dead_letter_is_reported_once_with_only_its_own_data(events: dict[s
 @pytest.mark.parametrize(("task", "error"), [("hangs", "TimeoutError"), ("crashes", "WorkerLost")])
 def test_timeouts_and_crashes_are_reported(events: dict[str, list[Any]], task: str, error: str) -> None:
     assert [summary(event) for event in events[task]] == [(error, None, [])]
+
+
+@pytest.mark.long
+def test_worker_reports_for_a_child_that_has_no_sentry_client(tmp_path: Path) -> None:
+    installed = SHOP + "import rota.contrib.sentry; rota.contrib.sentry.install(app)"
+    write_files(tmp_path, {"shop.py": installed, "monitoring.py": MONITORING % ""})
+    run_python(tmp_path, "-c", "import monitoring, shop; shop.in_process.enqueue('fail'); shop.app.run(burst=True)")
+    assert json.loads((tmp_path / "events.jsonl").read_text())["tags"]["rota.task"] == "in_process"

@@ -200,7 +200,13 @@ class Operations(QueueState):
         """D1: keep the last error and the last five failures."""
         now = self.clock()
         job.last_error = error or job.last_error
-        failure = {"at": now, "worker_id": job.worker_id, "duration": now - job.claimed_at, "error": error or "failed"}
+        failure = {
+            "attempt": job.attempts,
+            "at": now,
+            "worker_id": job.worker_id,
+            "duration": now - job.claimed_at,
+            "error": error or "failed",
+        }
         job.failed = [*job.failed, failure][-5:]
 
     def heartbeat(self, claims: Sequence[Claim], extend: int | None) -> list[int | None]:

@@ -9,14 +9,14 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVarTuple
+from typing import TYPE_CHECKING, Any, Literal, NotRequired, ParamSpec, TypedDict, TypeVarTuple
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType, TypedDict
+from typing_extensions import TypeAliasType
 
 import rota
 
@@ -440,3 +440,49 @@ def test_the_worker_reports_all_bad_signatures_at_once(app: rota.App) -> None:
 
     with pytest.raises(TypeError, match=r"(?s)first: customer.*first: client.*second: result"):
         app.run()
+
+
+class Dated(TypedDict, total=False):
+    on: date
+
+
+class Comment(Dated):
+    text: str
+    replies: NotRequired[list[Comment]]
+
+
+@dataclass
+class Post:
+    comments: list[Comment]
+
+
+def test_standard_typed_dicts_may_be_nested_inherited_and_recursive(app: rota.App) -> None:
+    @app.task
+    def echo(post: Post) -> Post:
+        return post
+
+    post = Post([{"text": "a", "replies": [{"text": "b", "on": date.max}]}])
+    result = echo.enqueue(post)
+    app.drain()
+    assert result.get(wait=0) == post
+    with pytest.raises(TypeError, match=r"post.comments\[0\].text: Field required"):
+        echo.enqueue(Post([{}]))  # type: ignore[typeddict-item]
+
+
+def test_kwargs_receive_arguments_from_a_producer_with_another_signature(app: rota.App) -> None:
+    @app.task
+    def notify(user: int, **options: date) -> dict[str, date]:
+        return options
+
+    job_id = rota.App(app.store).by_name("notify", keep_done=60).enqueue(user=1, on="9999-12-31").id
+    app.drain()
+    assert notify.get_result(job_id).get(wait=0) == {"on": date.max}
+
+
+def test_calls_in_the_style_of_other_libraries_show_the_usage(app: rota.App) -> None:
+    result: Any = app.by_name("report").enqueue()
+    job: Any = rota.current_job()
+    with pytest.raises(TypeError, match=r"write get\(wait=30\)"):
+        result.get(timeout=30)
+    with pytest.raises(TypeError, match=r'write sleep\("name", 60\)'):
+        job.sleep(3)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,9 @@ from typing import Any
 import pytest
 
 import rota
+from rota.worker import config
 from rota.worker.config import parse_address, parse_memory
+from support.scripts import write_files
 from support.wait import FOREVER, WAIT_TIMEOUT
 from support.workers import (
     MEMORY,
@@ -69,3 +72,32 @@ def test_sizes_and_addresses_are_parsed() -> None:
     assert {parse_memory(size) for size in (2**29, "512MB", "512 MiB", "0.5g", "512Mi")} == {2**29}
     assert {parse_address(address) for address in (80, "80", ":80")} == {("127.0.0.1", 80)}
     assert parse_address("[::1]:80") == ("::1", 80)
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({}, 64),
+        ({"cpu.max": "max 100000"}, 64),
+        ({"cpu.max": "50000 100000"}, 1),
+        ({"cpu.max": "9900000 100000"}, 64),
+        ({"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, 64),
+        ({"cpu/cpu.cfs_quota_us": "250000", "cpu/cpu.cfs_period_us": "100000"}, 3),
+    ],
+)
+def test_cpu_count_respects_the_container_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], expected: int
+) -> None:
+    write_files(tmp_path, files)
+    monkeypatch.setattr(config, "CGROUP", tmp_path)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: range(64), raising=False)
+    assert config.cpu_count() == expected
+
+
+def test_task_modules_are_imported_outside_the_event_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_files(tmp_path, {"loads_secrets.py": "import asyncio; asyncio.run(asyncio.sleep(0))"})
+    monkeypatch.syspath_prepend(tmp_path)
+    app = rota.App("memory://", modules=["loads_secrets"])
+    app.handler("q")(print)
+    app.run(burst=True)
+    assert app.stop_reason == "burst"

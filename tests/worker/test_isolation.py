@@ -257,3 +257,23 @@ def test_isolation_ends_when_a_workflow_makes_progress(
     queue.enqueue("next")
     running(app)
     until(lambda: is_empty(queue))
+
+
+@pytest.mark.parametrize(("failures", "max_attempts"), [(3, 3), (6, 9)], ids=["redriven", "many-attempts"])
+@pytest.mark.parametrize("crashes", [True, False])
+def test_earlier_failures_do_not_hide_a_lost_lease(
+    manual_store: rota.Store, clock: ManualClock, caplog: Any, failures: int, max_attempts: int, crashes: bool
+) -> None:
+    """Contract: K2."""
+    caplog.set_level(logging.INFO)
+    app, queue = HandlerApp(manual_store), manual_store.queue("q", max_attempts=max_attempts)
+    app.handles("q")(lambda payload: None)
+    job_id = queue.enqueue(1)
+    for attempt in range(failures + 2):
+        (job,) = queue.claim_batch("earlier", 1, visibility=1)
+        if attempt < failures or not crashes:
+            job.retry("failed", delay=0)
+        clock.advance(2)
+        queue.redrive([job_id])
+    app.run(burst=True)
+    assert bool(logged(caplog, "job_isolated")) == crashes

@@ -7,11 +7,14 @@ import threading
 import time
 from contextlib import suppress
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 import rota
+from rota.tasks.workflows.run import Run
 from rota.worker import watchdog
+from rota.worker.consumer import Consumer
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
     MEMORY,
@@ -105,3 +108,51 @@ def test_handler_that_returns_before_the_loop_can_cancel_it_succeeds(store: rota
     queue.enqueue(0.2)
     app.run(burst=True)
     assert [(job.state, job.attempts) for job in queue.jobs()] == [("done", 1)]
+
+
+@pytest.mark.parametrize("commit", ["ack", "checkpoint"])
+def test_task_that_returns_early_after_its_timeout_cannot_commit(
+    store: rota.Store, monkeypatch: pytest.MonkeyPatch, commit: str
+) -> None:
+    """Contract: K4."""
+    app, returned, settle = rota.App(store), threading.Event(), Consumer.settle
+    # The lease stays valid until the task has returned, as it does if the task holds SQLite's write lock.
+    monkeypatch.setattr(Consumer, "settle", lambda *args, **kwargs: (returned.wait(FOREVER), settle(*args, **kwargs)))
+
+    @app.task(timeout=0.05, max_attempts=1)
+    def reindex() -> None:
+        job = rota.current_job()
+        try:
+            if commit == "checkpoint":
+                job.step("index", lambda: until(lambda: job.is_lost))
+            until(lambda: job.is_lost)
+            with store.transaction() as tx:
+                job.ack(tx=tx)
+        finally:
+            returned.set()
+
+    job_id = reindex.enqueue().id
+    app.run(burst=True)
+    assert record(store.queue("default"), job_id).state == "dead"
+    assert store.queue("default").steps(job_id) == []
+
+
+def test_checkpoint_that_races_with_the_last_timeout_is_not_reported_as_dead(
+    store: rota.Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Contract: F5, K5."""
+    app, outcomes = rota.App(store, task_defaults={"max_attempts": 2, "backoff": 0}), list[str]()
+    app.on_retry(lambda job, error: outcomes.append("retry"))
+    app.on_dead(lambda job, error: outcomes.append("dead"))
+    # The run ends before it learns that its checkpoint has committed.
+    monkeypatch.setattr(Run, "record_saved", Mock(side_effect=TimeoutError))
+
+    @app.task
+    def export() -> None:
+        if not outcomes:
+            raise ConnectionError
+        rota.current_job().step("count", int)
+
+    export.enqueue()
+    assert app.drain(raises=False) == 3
+    assert outcomes == ["retry", "retry"]

@@ -461,7 +461,7 @@ def job_record(row: JobRow, queue: str, codec: Codec, result_codec: Codec) -> Jo
         unique_key=row.unique_key,
         batch=row.batch,
         last_error=row.last_error,
-        failures=[_failure(**failure) for failure in json.loads(row.failures or "[]")],
+        failures=[_failure(failure) for failure in json.loads(row.failures or "[]")],
         progress=None if row.progress is None else Progress(*json.loads(row.progress)),
         result=None if row.result is None else decode_payload(result_codec, row.result),
         reason=row.reason,
@@ -472,8 +472,13 @@ def job_record(row: JobRow, queue: str, codec: Codec, result_codec: Codec) -> Jo
     )
 
 
-def _failure(at: int, worker_id: str, duration: int, error: str) -> Failure:
-    return Failure(at=seconds(at), worker_id=worker_id, seconds=seconds(duration), error=error)
+def _failure(stored: dict[str, Any]) -> Failure:
+    return Failure(
+        at=seconds(stored["at"]),
+        worker_id=stored["worker_id"],
+        seconds=seconds(stored["duration"]),
+        error=stored["error"],
+    )
 
 
 def schedule(row: ScheduleRow, codec: Codec) -> Schedule:

@@ -14,7 +14,7 @@ except ImportError as error:
     raise ImportError("rota.contrib.sentry needs the Sentry SDK: pip install 'rota[sentry]'") from error
 
 from rota.app import App
-from rota.tasks.context import CurrentJob, current_job
+from rota.tasks.context import CurrentJob, current_job, running_job
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.registry import running_app
 from rota.tasks.resources import Resource
@@ -89,7 +89,8 @@ def _report_if_fatal(job: CurrentJob, error: BaseException) -> None:
     """Capture the error where the task ran, which is the only place that has its scope and its stack frames."""
     while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
-    if not _is_fatal(job, error):
+    # A child process has no client if `main()` initialized the SDK. The worker's hook then reports the error.
+    if not sentry_sdk.is_initialized() or not _is_fatal(job, error):
         return
     cause = (error.__cause__ or error) if isinstance(error, Fail | Retry) else error
     sentry_sdk.capture_exception(cause)
@@ -100,7 +101,9 @@ def _report_if_fatal(job: CurrentJob, error: BaseException) -> None:
 
 
 def _is_fatal(job: CurrentJob, error: BaseException) -> bool:
-    if job.is_lost or isinstance(error, Snooze):
+    workflow = running_job.get().workflow
+    is_suspended = workflow is not None and workflow.wait is not None
+    if job.is_lost or is_suspended or isinstance(error, Snooze):
         return False
     if isinstance(error, Fail) or job.attempts == job.max_attempts:
         return True

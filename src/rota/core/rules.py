@@ -148,9 +148,17 @@ def find_culprit(pause: Pause | None) -> int | None:
     return int(match[1]) if match else None
 
 
-def add_failure(failures: str | None, *, now: int, worker_id: str, claimed_at: int, error: str | None) -> str:
+def add_failure(
+    failures: str | None, *, attempt: int, now: int, worker_id: str, claimed_at: int, error: str | None
+) -> str:
     """Append to a job's JSON list of failures, keeping the latest `MAX_FAILURES`."""
-    failure = {"at": now, "worker_id": worker_id, "duration": now - claimed_at, "error": error or FAILED}
+    failure = {
+        "attempt": attempt,
+        "at": now,
+        "worker_id": worker_id,
+        "duration": now - claimed_at,
+        "error": error or FAILED,
+    }
     return json.dumps([*json.loads(failures or "[]"), failure][-MAX_FAILURES:], ensure_ascii=False)
 
 

@@ -10,6 +10,7 @@ import dataclasses
 import json
 import math
 import pathlib
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, time
@@ -18,6 +19,7 @@ from typing import Any, Generic, Literal, NewType, TypeVar, get_origin
 import pydantic
 from pydantic.fields import FieldInfo
 
+from rota.core import typed_dicts
 from rota.core.codecs import JSON, MAX_DEPTH
 from rota.errors import PayloadError
 
@@ -65,6 +67,8 @@ class Serializer:
     def __init__(self, annotation: Any) -> None:
         if (get_origin(annotation) or annotation) in (Callable, type):
             raise TypeError("functions and classes cannot be stored: pass a name instead")
+        if sys.version_info < (3, 12):
+            typed_dicts.add_schemas(annotation, set())
         # TypeAdapter accepts no configuration for a bare dataclass, TypedDict or model.
         wrapped = NewType("wrapped", annotation)  # type: ignore[valid-newtype]
         try:

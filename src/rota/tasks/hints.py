@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import functools
+import inspect
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, TypeVar, cast
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 APP_ATTRIBUTES = {
     "add_periodic_task": "use app.schedule(when, task.item(...))",
@@ -84,3 +89,22 @@ def check_options(owner: str, given: Collection[str], valid: Collection[str], hi
 def argument_hint(name: str) -> str:
     """Return advice for an unexpected keyword argument, which is often a job option in the wrong place."""
     return f"Instead of {name}=, {JOB_OPTIONS[name]}" if name in JOB_OPTIONS else "Job options go through .using()"
+
+
+def usage(example: str) -> Callable[[F], F]:
+    """Decorate a sync method, so that a call with the wrong parameters gets an example of a right one."""
+
+    def decorate(method: F) -> F:
+        signature = inspect.signature(method)
+
+        @functools.wraps(method)
+        def checked(*args: Any, **kwargs: Any) -> Any:
+            try:
+                signature.bind(*args, **kwargs)
+            except TypeError as error:
+                raise TypeError(f"{method.__name__}(): {error}: write {example}") from None
+            return method(*args, **kwargs)
+
+        return cast(F, checked)
+
+    return decorate

@@ -61,6 +61,7 @@ class Result(AwaitGuard, Generic[R]):
         """False if the unique key was taken, in which case this handle refers to the existing job."""
         return not self._enqueued[self._index].is_duplicate
 
+    @hints.usage("get(wait=30)")
     def get(self, wait: Duration) -> R:
         """Wait for the job to finish.
 

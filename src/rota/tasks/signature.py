@@ -22,7 +22,7 @@ from typing import (
 
 from typing_extensions import TypedDict
 
-from rota.core.codecs import Codec, from_text
+from rota.core.codecs import JSON, Codec, from_text
 from rota.core.serialization import Serializer, ValidationError
 from rota.errors import PayloadError
 from rota.tasks.arguments import Args, Kwargs, PayloadMismatch
@@ -74,6 +74,7 @@ class TaskSignature:
         parameters = [parameter for name, parameter in declared.parameters.items() if name not in never_passed]
         self._signature = inspect.Signature([parameter.replace(annotation=Parameter.empty) for parameter in parameters])
         self._is_called_by_keyword = not self._wrapper and all(parameter.kind in _NAMED for parameter in parameters)
+        self._kwargs_name = next((last.name for last in parameters[-1:] if last.kind is Parameter.VAR_KEYWORD), None)
         fields[_KEYWORDS] = NotRequired[list[str]]
         self._arguments = Serializer(TypedDict("Arguments", fields))  # type: ignore[operator]
 
@@ -109,7 +110,10 @@ class TaskSignature:
             PayloadMismatch: If the payload does not match this version of the function.
         """
         try:
-            arguments = self._arguments.decode(text) if codec is None else self._arguments.load(_decode(codec, text))
+            if codec is None and self._kwargs_name is None:
+                arguments = self._arguments.decode(text)
+            else:
+                arguments = self._arguments.load(self._collect_kwargs(_decode(codec or JSON, text)))
         except ValidationError as error:
             raise PayloadMismatch(f"the payload does not match {self._task}{self._signature}: {error}") from None
         keywords = arguments.pop(_KEYWORDS, ())
@@ -132,6 +136,16 @@ class TaskSignature:
             return self._result.load(data)
         except ValidationError as error:
             raise TypeError(f"{self._task}: {error.describe('result')}") from None
+
+    def _collect_kwargs(self, payload: Any) -> Any:
+        """Move unknown arguments into `**kwargs`. They come from `App.by_name`, or another version of the task."""
+        name = self._kwargs_name
+        if name is None or not isinstance(payload, dict) or not isinstance(kwargs := payload.get(name, {}), dict):
+            return payload
+        unknown = [key for key in payload if key not in self._signature.parameters and not key.startswith("__")]
+        if unknown:
+            payload[name] = kwargs | {key: payload.pop(key) for key in unknown}
+        return payload
 
     def _bind(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
         try:

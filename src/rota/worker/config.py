@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from rota.core import units, validation
@@ -17,6 +20,7 @@ from rota.worker.handlers import Handler, QueueHandler, TaskHandler
 DEFAULT_CONCURRENCY = 10
 DEFAULT_VISIBILITY = 30 * units.MICROSECONDS
 OUTBOX_TIMEOUT = 30
+CGROUP = Path("/sys/fs/cgroup")
 
 _MUTABLE_QUEUE_OPTIONS = ("max_running", "max_running_per_group", "rate", "rate_per_group", "limits", "on_dead")
 _SIZE = re.compile(r"(\d+(?:\.\d+)?) ?(?:([KMG])I?)?B?", re.IGNORECASE)
@@ -73,9 +77,17 @@ def parse_address(value: int | str) -> tuple[str, int]:
 
 def cpu_count() -> int:
     """Return the number of CPUs that this process may use."""
-    if hasattr(os, "sched_getaffinity"):
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
+    count = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return min(count, _cpu_quota() or count)
+
+
+def _cpu_quota() -> int | None:
+    """Return a container's CPU limit, rounded up, from cgroup v2 or v1. They spell "unlimited" as `max` and -1."""
+    for files in (["cpu.max"], ["cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us"]):
+        with suppress(OSError, ValueError):
+            quota, period = (int(word) for file in files for word in (CGROUP / file).read_bytes().split())
+            return math.ceil(quota / period) if quota > 0 else None
+    return None
 
 
 @dataclass(frozen=True)

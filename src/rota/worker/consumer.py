@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from contextvars import Context
 
 from rota.client.context import QueueContext
@@ -12,6 +13,7 @@ from rota.core.checkpoints import PARENT_HEADER, WAKE_TASK
 from rota.core.clock import monotonic
 from rota.core.models import Claim, JobRow, QueueOptions, Settlement
 from rota.core.notifier import Address, queue_address
+from rota.errors import RotaError
 from rota.tasks.registry import Registry
 from rota.worker.config import QueueConfig
 from rota.worker.errors import WorkerLost
@@ -127,10 +129,19 @@ class Consumer:
             for execution, is_stored in zip(leased, stored, strict=True):
                 if is_stored or maybe_stored:
                     execution.outcome = execution.decision.outcome
+                if execution.outcome == "retry" and execution.is_dead:
+                    self._confirm_dead(execution)
             self._notify(leased)
         for execution in executions:
             execution.outcome = execution.outcome or execution.job.settled_as
         self.untrack(executions)
+
+    def _confirm_dead(self, execution: Execution) -> None:
+        """A checkpoint that was in flight when a last attempt ended has given the job its attempts back."""
+        if execution.job.workflow is not None or execution.handler.executor == "process":
+            with suppress(RotaError):
+                if (row := self.engine.get(execution.claim.id)) and row.state != "dead":
+                    execution.claim = execution.claim._replace(attempts=1)
 
     def untrack(self, executions: Sequence[Execution]) -> None:
         """Emit the final event for these jobs and stop tracking their leases."""

@@ -16,6 +16,7 @@ from rota.client.claims import ClaimedJob
 from rota.client.session import TransactionState
 from rota.core.codecs import Codec
 from rota.core.models import Outcome
+from rota.errors import LeaseLost
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.workflows.run import Run
 
@@ -81,11 +82,23 @@ class TrackedJob(ClaimedJob):
 
     def complete(self, tx: Any) -> bool:
         """Acknowledge the job with the handler's return value."""
+        if not self._can_complete(tx):
+            return False
         return Queue(self.context).ack(cast(Job, self), self.dump_result(self.returned), tx=tx)
 
     async def acomplete(self, tx: Any) -> bool:
         """Like `complete`, for async transactions."""
+        if not self._can_complete(tx):
+            return False
         return await AsyncQueue(self.context).ack(cast(AsyncJob, self), self.dump_result(self.returned), tx=tx)
+
+    def _can_complete(self, tx: Any) -> bool:
+        """An interrupted task may have returned early, and its lease is valid until the worker has settled the job."""
+        if not self.lost.is_set():
+            return True
+        if tx is not None:
+            raise LeaseLost(f"job {self.claim.id} has timed out or lost its lease: roll back the transaction")
+        return False
 
 
 class WorkerJob(TrackedJob, Job):

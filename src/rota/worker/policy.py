@@ -109,8 +109,10 @@ def is_redelivered(claim: Claim) -> bool:
 
 
 def has_lost_attempt(job: JobRow, finished_attempts: int) -> bool:
-    """Return whether one of a job's finished attempts recorded no failure, meaning that its lease expired."""
-    return len(json.loads(job.failures or "[]")) < min(finished_attempts, rules.MAX_FAILURES)
+    """Return whether one of a job's recent attempts recorded no failure, meaning that its lease expired."""
+    recent = list(range(1, finished_attempts + 1)[-rules.MAX_FAILURES :])
+    failed = [failure.get("attempt") for failure in json.loads(job.failures or "[]")]
+    return bool(recent) and failed[-len(recent) :] != recent
 
 
 def needs_isolation(job: JobRow) -> bool:

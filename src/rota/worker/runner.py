@@ -17,7 +17,7 @@ from rota.errors import EngineBusy, EngineUnavailable
 from rota.tasks.binding import Binding
 from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources
-from rota.worker import event_loop, policy, signals
+from rota.worker import event_loop, policy, signals, subprocesses
 from rota.worker.config import QueueConfig, WorkerOptions, configure_queues
 from rota.worker.executors.inline import InlineExecutor
 from rota.worker.health import StopReason, WorkerHealth
@@ -49,6 +49,7 @@ class Runner:
         """Run a worker on a new event loop."""
         if event_loop.is_running():
             raise RuntimeError("run() cannot be called from a running event loop: use await app.arun()")
+        self._registry.import_modules()  # On the loop, a module could not call `asyncio.run` or Django's ORM.
         event_loop.run(self._run(options))
 
     async def arun(self, options: WorkerOptions) -> None:
@@ -126,6 +127,7 @@ class Runner:
             worker = self._worker = Worker(self._registry, store, queues, options)
             if handles_signals:
                 worker.on_loop_blocked = signals.interrupt_main_thread
+                worker.on_handlers_interrupted = subprocesses.terminate_at_exit
             # A stop request sets this flag before it reads `_worker`, so one of the two sides sees the other.
             if self._is_stop_requested:
                 worker.state = "idle"

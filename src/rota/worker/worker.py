@@ -69,6 +69,8 @@ class Worker:
         self.stop_reason: StopReason | None = None
         self.on_loop_blocked: Callable[[], None] = lambda: None
         """Called if a handler still blocks the event loop after shutdown has released its job."""
+        self.on_handlers_interrupted: Callable[[float], None] = lambda age: None
+        """Called if shutdown leaves thread or async handlers unfinished, with the age of the oldest in seconds."""
         self._registry = registry
         self._options = options
         self._loop = asyncio.get_running_loop()
@@ -282,6 +284,7 @@ class Worker:
         self._fetcher.join(min(monotonic() + JOIN_TIMEOUT, self._grace_ends_at))
         self._wait_until(lambda: not self._has_jobs() or monotonic() >= self._grace_ends_at)
         self._is_accepting = False
+        unfinished_since = self._oldest_handler_start()
         self._interrupt_jobs()
         _stop_services([self._fetcher, self._watchdog])
         self._flush()
@@ -290,6 +293,17 @@ class Worker:
         deadline = monotonic() + URGENT_CLEANUP_TIMEOUT
         for pool in (self._threads, self._hooks.threads):
             pool.close(deadline)
+        if unfinished_since is not None:
+            self.on_handlers_interrupted(monotonic() - unfinished_since)
+
+    def _oldest_handler_start(self) -> float | None:
+        start_times = [
+            execution.started_at
+            for dispatcher in self._dispatchers.values()
+            for execution in (*dispatcher.running, *dispatcher.abandoned)
+            if execution.started_at is not None and execution.handler.executor != "process"
+        ]
+        return min(start_times, default=None)
 
     def _running(self) -> list[tuple[Dispatcher, Execution]]:
         dispatchers = self._dispatchers.values()

@@ -70,6 +70,7 @@ MISTAKES: dict[str, Callable[[Any], Any]] = {
     "yields None: yield the connection": lambda job: job.step("a", rota.atomic(nullcontext)(pytest.fail)),
     "cannot be atomic: ": lambda job: job.step("a", rota.atomic(lambda: nullcontext(object()))(pytest.fail)),
     "remove their unique_key": lambda job: job.gather("a", [child.using(unique_key="k").item(1)]),
+    "needs a list of job specs": lambda job: job.gather("a", child.item(1)),
     "write task.item": lambda job: job.gather("a", [child(1)]),
     "step 'a' cannot be stored.*annotate it": lambda job: job.step("a", lambda: date.max),
     "Thread cannot be stored: pass an ID": lambda job: job.step("a", returns_a_thread),

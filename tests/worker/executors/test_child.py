@@ -167,6 +167,11 @@ handler.setFormatter(Formatter())
 handler.addFilter(lambda record: setattr(record, "request", request.get()) or True)
 logging.root.addHandler(handler)
 """
+TRUNCATED = """
+handlers = {"file": {"class": "logging.FileHandler", "filename": "log", "mode": "w"}}
+logging.config.dictConfig({"version": 1, "handlers": handlers, "root": {"level": "INFO", "handlers": ["file"]}})
+logging.info("imported")
+"""
 RECONFIGURED = """
 logging.basicConfig(filename="log", level="INFO")
 app.on_success(lambda job, result: logging.config.dictConfig({"version": 1}))
@@ -178,7 +183,7 @@ app.on_success(lambda job, result: logging.config.dictConfig({"version": 1}))
     ("set_up", "expected"),
     [
         (CUSTOM_HANDLER, ["request-7", 'raise KeyError("missing")']),
-        ('logging.basicConfig(filename="log", filemode="w", level="INFO")', ["worker_started", "handled"]),
+        (TRUNCATED, ["imported", "worker_started", "handled"]),
         (RECONFIGURED, ["worker_stopped"]),
         ('multiprocessing.set_start_method("fork"); logging.basicConfig(filename="log")', ["handled"]),
     ],
@@ -214,3 +219,45 @@ def test_child_has_the_workers_modules_and_start_method(tmp_path: Path) -> None:
     (tmp_path / "plugin.py").touch()
     result = run_script(tmp_path, ENVIRONMENT_APP)
     assert result.stdout == "forkserver True\n", result.stderr
+
+
+ERRORS_APP = """
+import json, os, signal, sys
+import rota
+
+app, seen = rota.App("memory://"), []
+app.on_dead(lambda job, error: seen.append(f"{type(error).__name__}: {error}"))
+
+class HTTPError(Exception):
+    def __init__(self, *, status):
+        super().__init__(f"status {status}")
+        self.status = status
+
+class NoUser(Exception):
+    def __init__(self, name):
+        super().__init__(f"no user {name}")
+
+@app.resource
+def library():
+    signal.signal(signal.SIGTERM, lambda *args: sys.exit("terminated"))
+    yield
+
+@app.task(processes=True, max_attempts=1)
+def work(index: int) -> None:
+    signal.raise_signal(signal.SIGTERM)
+    raise [HTTPError(status=503), NoUser("ada"), json.JSONDecodeError("bad", "", 0), OSError(2, "gone", "a")][index]
+
+if __name__ == "__main__":
+    app.enqueue_many(map(work.item, range(4)))
+    app.run(burst=True, concurrency=1)
+    print(*sorted(seen), sep=os.linesep)
+"""
+
+
+def test_hooks_get_the_tasks_own_exception_despite_custom_constructors_and_signal_handlers(tmp_path: Path) -> None:
+    assert run_script(tmp_path, ERRORS_APP).stdout.splitlines() == [
+        "FileNotFoundError: [Errno 2] gone: 'a'",
+        "HTTPError: status 503",
+        "JSONDecodeError: bad: line 1 column 1 (char 0)",
+        "NoUser: no user ada",
+    ]

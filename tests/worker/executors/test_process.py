@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.worker.config import cpu_count
 from support.cli import is_alive
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import WorkerThread, counts, run_script
@@ -231,4 +232,4 @@ if __name__ == "__main__":
 
 def test_concurrency_defaults_to_the_cpu_count(running: Callable[..., WorkerThread]) -> None:
     running(app, queues=["shared"])
-    assert app.health().queues[0].concurrency == len(os.sched_getaffinity(0))
+    assert app.health().queues[0].concurrency == cpu_count()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 from django.apps import AppConfig, apps
@@ -13,6 +14,8 @@ from django.utils.module_loading import module_has_submodule
 import rota
 from rota.contrib.django.config import load_config, rota_aliases
 from rota.tasks.discovery import import_tree
+
+logger = logging.getLogger(__name__)
 
 
 class RotaConfig(AppConfig):
@@ -27,7 +30,17 @@ class RotaConfig(AppConfig):
         post_migrate.connect(migrate, sender=self)
         for application in apps.get_app_configs():
             if module_has_submodule(application.module, "tasks"):
-                import_tree(f"{application.name}.tasks")
+                _import_tasks(f"{application.name}.tasks")
+
+
+def _import_tasks(module: str) -> None:
+    try:
+        import_tree(module)
+    except ModuleNotFoundError as error:
+        # Reusable applications ship optional Celery tasks, and expect only Celery to import them.
+        if error.name != "celery":
+            raise
+        logger.warning("Skipping %s, because it imports Celery, which is not installed", module)
 
 
 def migrate(using: str, verbosity: int = 1, stdout: Any = None, plan: Any = None, **kwargs: Any) -> None:

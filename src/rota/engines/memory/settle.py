@@ -80,7 +80,7 @@ def _record_failure(job: Job, settlement: Settlement, at: int) -> None:
     claim, error = settlement.claim, settlement.error
     job.last_error = error or job.last_error
     job.failures = rules.add_failure(
-        job.failures, now=at, worker_id=claim.worker_id, claimed_at=claim.claimed_at, error=error
+        job.failures, attempt=job.attempts, now=at, worker_id=claim.worker_id, claimed_at=claim.claimed_at, error=error
     )
 
 

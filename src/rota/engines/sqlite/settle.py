@@ -135,9 +135,9 @@ def _settle_unsuccessful(db: Database, queue: StoredQueue, settlement: Settlemen
 
 
 def _record_failure(db: Database, claim: Claim, error: str | None) -> None:
-    failures = db.scalar("SELECT failures FROM rota_jobs WHERE id = :id", id=claim.id)
+    attempt, failures = db.first("SELECT attempts, failures FROM rota_jobs WHERE id = :id", id=claim.id)
     failures = rules.add_failure(
-        failures, now=db.now, worker_id=claim.worker_id, claimed_at=claim.claimed_at, error=error
+        failures, attempt=attempt, now=db.now, worker_id=claim.worker_id, claimed_at=claim.claimed_at, error=error
     )
     db.execute(
         "UPDATE rota_jobs SET failures = :failures, last_error = coalesce(:error, last_error) WHERE id = :id",

@@ -7,6 +7,7 @@ from typing import Any, Literal, ParamSpec, TypeVar, overload
 
 from rota.client.options import JobSpec
 from rota.core.units import Duration
+from rota.tasks import hints
 from rota.tasks.outcomes import Fail
 from rota.tasks.workflows.definitions import ChildFailed, Signal
 from rota.tasks.workflows.run import Run, running_task
@@ -86,6 +87,7 @@ class WorkflowMethods:
 
         await steps.loop(Run.of(self._job), name, function, start, pause)
 
+    @hints.usage('sleep("name", 60)')
     def sleep(self, name: str, duration: Duration) -> None:
         """Suspend the job for a while, without occupying a worker slot or consuming an attempt.
 

@@ -179,6 +179,8 @@ class Run:
             yield
         finally:
             _current_step.reset(token)
+        if self.job.lost.is_set():  # The function may have returned early, so its value must not be stored.
+            raise self.suspend()
 
     def check_can_ack(self) -> None:
         """Refuse an ack that would finish the job before the workflow has."""

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import copyreg
+import inspect
+import io
 import json
 import math
 import multiprocessing
@@ -22,6 +25,7 @@ from typing import Any
 from rota.client._sync.store import Store
 from rota.client.context import QueueContext
 from rota.core import forks, rules
+from rota.errors import reduce_error
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.registry import Registry, import_task, registry_of, running_app
 from rota.tasks.resources import open_resources, run_on_loop
@@ -88,14 +92,11 @@ class Child:
 
     def serve(self) -> None:
         """Load the app, open its resources and run jobs."""
-        # Service managers signal every process, but the worker decides when its children stop. SIG_IGN would be
-        # inherited by the task's subprocesses.
-        for number in STOP_SIGNALS:
-            signal.signal(number, self._on_signal)
+        self._handle_signals()
         forks.in_child(_restore_signals)
         threading.Thread(target=self._watch_control_pipe, name="rota-control", daemon=True).start()
 
-        log_relay.protect_files(self._setup.loggers, self._send)
+        log_relay.protect_files(self._setup.loggers)
         registry, tasks = _load_app(self._setup)
         handlers = {task.name: TaskHandler(task, registry) for task in tasks}
         log_relay.install(self._setup.loggers, self._send)
@@ -103,7 +104,8 @@ class Child:
         is_worker_stopping.set(lambda: self._is_stopping)
         run_on_loop.set(lambda coroutine: loop.run(coroutine, context=contextvars.copy_context()))
         with closing(registry.binding), closing(loop), open_resources(registry.all_resources()):
-            # Resources may have added log handlers.
+            # Imports and resources may have installed signal handlers and log handlers.
+            self._handle_signals()
             log_relay.install(self._setup.loggers, self._send)
             with suppress(EOFError, OSError):
                 self._send(Ready())
@@ -111,6 +113,12 @@ class Child:
                     handler = handlers[request.task]
                     job = ChildJob(request, handler.task, registry, self._interrupted, self._send)
                     self._send(self._report(self._run(handler, job)))
+
+    def _handle_signals(self) -> None:
+        # Service managers signal every process, but the worker decides when its children stop. SIG_IGN would be
+        # inherited by the task's subprocesses.
+        for number in STOP_SIGNALS:
+            signal.signal(number, self._on_signal)
 
     def _run(self, handler: TaskHandler, job: ChildJob) -> Decision:
         try:
@@ -126,17 +134,13 @@ class Child:
     def _report(self, decision: Decision) -> Finished:
         error = decision.exception
         value = decision.result if error is None else error
-        try:
-            pickled = pickle.dumps(value)
-        except Exception:
-            pickled = b""
         decision.result = decision.exception = None
         for stream in (sys.stdout, sys.stderr):
             with suppress(AttributeError, OSError, ValueError):
                 stream.flush()
         return Finished(
             decision=decision,
-            value=pickled,
+            value=_pickle(value),
             value_type=type(value).__qualname__,
             traceback=None if error is None else format_error(error),
             markers={} if error is None else markers(error),
@@ -175,6 +179,20 @@ class Child:
             self._interrupted.set()
             if self._is_running_job:
                 raise Interrupted(message.reason)
+
+
+def _pickle(value: object) -> bytes:
+    """Pickle a task's result or exception. Return no bytes if that is impossible."""
+    buffer, kind = io.BytesIO(), type(value)
+    pickler = pickle.Pickler(buffer)
+    if kind.__reduce__ is BaseException.__reduce__ and inspect.isfunction(kind.__init__):
+        # Unpickling would pass `args` to a constructor that expects something else, as those of HTTP clients do.
+        pickler.dispatch_table = {kind: reduce_error, **copyreg.dispatch_table}
+    try:
+        pickler.dump(value)
+    except Exception:
+        return b""
+    return buffer.getvalue()
 
 
 def _restore_signals() -> None:

@@ -6,13 +6,14 @@ the handlers that it has, and relays records to those that it lacks, so that eac
 
 from __future__ import annotations
 
+import io
 import logging
 import logging.handlers
 import os
 import traceback
 from collections.abc import Callable
 from contextlib import nullcontext
-from typing import Any
+from typing import Any, TypeGuard
 
 from rota.worker.errors import RemoteError
 from rota.worker.executors.messages import Log, LoggerConfig
@@ -34,7 +35,7 @@ def describe_loggers() -> list[LoggerConfig]:
             propagate=logger.propagate,
             disabled=logger.disabled,
             handlers=[repr(handler) for handler in logger.handlers],
-            truncates_file=any(map(_truncates_file, logger.handlers)),
+            truncated_files=[handler.baseFilename for handler in logger.handlers if _truncates_file(handler)],
         )
         for logger in (logging.root, *logging.root.manager.loggerDict.values())
         if isinstance(logger, logging.Logger)
@@ -61,9 +62,20 @@ def deliver(message: Log) -> None:
                 handler.handleError(record)
 
 
-def protect_files(loggers: list[LoggerConfig], send: Callable[[Log], None]) -> None:
-    """In the child, before any import: make `basicConfig(filemode="w")` a no-op, or it would erase the worker's log."""
-    install([config for config in loggers if config.truncates_file], send)
+def protect_files(loggers: list[LoggerConfig]) -> None:
+    """In the child, before any import: keep `FileHandler(mode="w")` from erasing the worker's log."""
+    paths = {path for config in loggers for path in config.truncated_files}
+    initialize = logging.FileHandler.__init__
+
+    def initialize_safely(handler: Any, filename: Any, *args: Any, **kwargs: Any) -> None:
+        if os.path.abspath(filename) in paths:
+            initialize(handler, filename, "w", delay=True)
+            handler.setStream(io.StringIO())  # `install` replaces this handler with a relay.
+        else:
+            initialize(handler, filename, *args, **kwargs)
+
+    if paths:
+        logging.FileHandler.__init__ = initialize_safely  # type: ignore[method-assign, assignment]
 
 
 def install(loggers: list[LoggerConfig], send: Callable[[Log], None]) -> None:
@@ -84,7 +96,7 @@ def install(loggers: list[LoggerConfig], send: Callable[[Log], None]) -> None:
             logger.addHandler(relay)
 
 
-def _truncates_file(handler: logging.Handler) -> bool:
+def _truncates_file(handler: logging.Handler) -> TypeGuard[logging.FileHandler]:
     return isinstance(handler, logging.FileHandler) and "w" in handler.mode
 
 

@@ -19,8 +19,8 @@ class LoggerConfig:
     disabled: bool
     handlers: list[str]
     """The `repr` of each handler, which identifies it across processes."""
-    truncates_file: bool
-    """Whether a handler empties its file when it is created."""
+    truncated_files: list[str]
+    """The paths that its handlers have opened with `mode="w"`."""
 
 
 @dataclass

@@ -45,8 +45,9 @@ local function record_failure(queue, job, settlement)
     for line in (jobs.get_detail(queue, job, 'failures') or ''):gmatch('[^\n]+') do
         lines[#lines + 1] = line
     end
-    lines[#lines + 1] = string.format('{"at":%.0f,"worker_id":%s,"duration":%.0f,"error":%s}',
-        now, cjson.encode(job.worker), now - job.claimed_at, cjson.encode(settlement.error or DEAD_REASONS[FAILED]))
+    lines[#lines + 1] = string.format('{"attempt":%.0f,"at":%.0f,"worker_id":%s,"duration":%.0f,"error":%s}',
+        job.attempts, now, cjson.encode(job.worker), now - job.claimed_at,
+        cjson.encode(settlement.error or DEAD_REASONS[FAILED]))
     jobs.set_detail(queue, job, 'failures', table.concat(lines, '\n', math.max(#lines - MAX_FAILURES + 1, 1)))
 end
 

@@ -43,6 +43,8 @@ Items = list[JobSpec[Any]]
 async def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> list[Any]:
     """Return the results of child jobs, enqueueing them and suspending the run as necessary."""
     validation.one_of(errors, "errors", ("raise", "return"))
+    if not isinstance(items, Iterable):
+        raise Fail(f"gather {name!r} needs a list of job specs, got {type(items).__name__}: write [task.item(...)]")
     specs = list(items)
     registry = running_app.get()
     assert registry is not None

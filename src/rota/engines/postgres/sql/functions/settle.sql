@@ -11,7 +11,8 @@ $$;
 CREATE OR REPLACE FUNCTION _add_failure(j jobs, p_now bigint, p_error text) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
     v_failures jsonb := coalesce(j.failures, '[]')::jsonb || jsonb_build_object(
-        'at', p_now, 'worker_id', j.worker_id, 'duration', p_now - j.claimed_at, 'error', coalesce(p_error, {FAILED}));
+        'attempt', j.attempts, 'at', p_now, 'worker_id', j.worker_id, 'duration', p_now - j.claimed_at,
+        'error', coalesce(p_error, {FAILED}));
 BEGIN
     RETURN CASE WHEN jsonb_array_length(v_failures) > {MAX_FAILURES} THEN v_failures - 0 ELSE v_failures END;
 END $$;

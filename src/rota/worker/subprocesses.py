@@ -1,0 +1,29 @@
+"""Ends the programs that interrupted thread and async tasks leave behind."""
+
+from __future__ import annotations
+
+import atexit
+import time
+from contextlib import suppress
+
+# Linux derives start times from a boot time that is rounded down to whole seconds.
+START_TIME_ERROR = 1.0
+
+
+def terminate_at_exit(max_age: float) -> None:
+    """Have the descendants that started in the last `max_age` seconds terminated when this process exits.
+
+    Any earlier, an abandoned thread would wake up and act on its program's partial output. Older descendants cannot
+    belong to the interrupted jobs: they may be a resource's server, or a sidecar from an entrypoint script.
+    """
+    import psutil
+
+    def terminate(process: psutil.Process) -> None:
+        with suppress(psutil.Error):
+            process.terminate()
+
+    # Exit handlers run in reverse order. Parents must go first, or a shell would start its next command.
+    for process in reversed(psutil.Process().children(recursive=True)):
+        with suppress(psutil.Error):
+            if time.time() - process.create_time() < max_age + START_TIME_ERROR:
+                atexit.register(terminate, process)
