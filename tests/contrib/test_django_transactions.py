@@ -140,7 +140,8 @@ def test_enqueue_without_tables_suggests_migrate(tmp_path: Path) -> None:
     assert "Rota's tables are created by `manage.py migrate`" in caught.value.__notes__[0]
 
 
-def test_a_worker_without_tables_suggests_migrate(postgres_url: str) -> None:
+def test_a_worker_without_tables_suggests_migrate(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "rota")  # The command sets this level, and caplog restores it.
     with (
         project(postgres_url, store={"schema": "absent"}),
         pytest.raises(CommandError, match=r"'absent'(.|\n)*Rota's tables are created by `manage.py migrate`"),
