@@ -135,94 +135,100 @@ BEGIN
             AND sort_key >= (SELECT min(low) FROM _ranges(p_options.name, 'dirty_groups')) ORDER BY sort_key));
 END $$;
 
--- The stage and sort key that a job would have as its group's head. NULL while the group is paused indefinitely.
-CREATE OR REPLACE FUNCTION _head_position(
-    p_now bigint, p_options queues, p_state groups, j jobs, OUT o_stage text, OUT o_key numeric
-) LANGUAGE plpgsql STABLE AS $$
-DECLARE
-    v_paused_until bigint;
-    v_starts_at bigint := _group_starts_at(p_now, p_options, p_state);
-BEGIN
-    SELECT until INTO v_paused_until FROM _active_pause(p_now, j.queue, j."group");
-    IF FOUND AND v_paused_until IS NULL THEN
-        RETURN;
-    ELSIF FOUND OR _is_delayed(p_now, j.run_at, j.enqueued_at) THEN
-        o_stage := 'held';
-        o_key := sort_key(0, coalesce(v_paused_until, j.run_at), j.id);
-    ELSIF v_starts_at IS NOT NULL THEN
-        o_stage := 'throttled';
-        o_key := sort_key(0, v_starts_at, j.id);
-    ELSE
-        o_stage := 'ready';
-        o_key := _head_order(j, p_options.transport, p_state.last_claims);
-    END IF;
-END $$;
-
--- Decides which job should be a group's head. The function is STABLE, so it reads everything in one snapshot, and sees
--- a job that is being claimed either as the head or as running. p_ranges must come from that snapshot too.
-CREATE OR REPLACE FUNCTION _plan_group(
-    p_now bigint, p_options queues, p_group_key text, p_changes dirty_groups[], p_ranges key_range[]
-) RETURNS group_plan LANGUAGE plpgsql STABLE AS $$
-DECLARE
-    v_plan group_plan;
-    v_state groups;
-    v_stored record;
-    v_head record;
-    v_next record;
-    v_position record;
-    v_running bigint := 0;
-BEGIN
-    SELECT ctid, g AS state INTO v_stored FROM groups g WHERE group_key = p_group_key ORDER BY version DESC LIMIT 1;
-    v_state := _apply_changes(p_options, v_stored.state, p_changes);
-    v_state.group_key := p_group_key;
-    v_state.sort_key := NULL;
-    -- Caps the wait after the rate was raised or the clock went back.
-    v_state.rate_full_at := least(coalesce(v_state.rate_full_at, 0),
-        coalesce(p_now + p_options.group_rate_burst * p_options.group_rate_interval, 0));
-
-    SELECT ctid, j AS job, _group_order(j, p_options.ordered) AS position INTO v_head FROM jobs j
-    WHERE queue = p_options.name AND id = v_state.head_id AND stage IN ('ready', 'held', 'throttled');
-
-    SELECT blocked.* INTO v_next FROM unnest(p_ranges) r, LATERAL (
-        SELECT ctid, j AS job, sort_key AS position FROM jobs j
-        WHERE group_key = p_group_key AND stage = 'blocked'
-            AND sort_key BETWEEN greatest(r.low, v_state.blocked_from) AND r.high
-        ORDER BY sort_key LIMIT 1) blocked
-    WHERE r.kind = 'blocked' LIMIT 1;
-    IF NOT FOUND OR v_head.position < v_next.position THEN
-        v_next := v_head;
-    END IF;
-    v_state.blocked_from := coalesce(v_next.position, v_state.blocked_from);
-
-    -- Running jobs only matter for the group's limit, and for whether it is empty.
-    IF p_options.max_running_per_group IS NOT NULL OR v_next.ctid IS NULL THEN
-        SELECT count(*) INTO v_running FROM (
+-- What a refresh needs to know about a group: its head, the job that is next in order, and how many are running.
+CREATE OR REPLACE FUNCTION _inspect_group(p_options queues, p_group_key text, p_state groups, p_ranges key_range[])
+RETURNS TABLE (head_row tid, next_row tid, next_order numeric, running bigint) LANGUAGE sql STABLE AS $$
+    SELECT head.ctid,
+        CASE WHEN head.group_order < blocked.sort_key OR blocked.ctid IS NULL THEN head.ctid ELSE blocked.ctid END,
+        least(head.group_order, blocked.sort_key),
+        -- Running jobs only matter for the group's limit, and for whether it is empty.
+        CASE WHEN p_options.max_running_per_group IS NULL AND coalesce(head.ctid, blocked.ctid) IS NOT NULL THEN 0
+        ELSE (SELECT count(*) FROM (
             SELECT FROM unnest(p_ranges) r, LATERAL (
                 SELECT FROM jobs WHERE group_key = p_group_key AND stage = r.kind AND sort_key BETWEEN r.low AND r.high
                 ORDER BY sort_key DESC) j
-            WHERE r.kind <> 'blocked' LIMIT coalesce(p_options.max_running_per_group, 1)) running;
-    END IF;
+            WHERE r.kind <> 'blocked' LIMIT coalesce(p_options.max_running_per_group, 1)) running) END
+    FROM (SELECT) AS one_row
+    LEFT JOIN (
+        SELECT ctid, _group_order(j, p_options.ordered) AS group_order FROM jobs j
+        WHERE queue = p_options.name AND id = p_state.head_id AND stage IN ('ready', 'held', 'throttled') OFFSET 0
+    ) head ON true
+    LEFT JOIN (
+        SELECT j.* FROM unnest(p_ranges) r, LATERAL (
+            SELECT ctid, sort_key FROM jobs
+            WHERE group_key = p_group_key AND stage = 'blocked'
+                AND sort_key BETWEEN greatest(r.low, p_state.blocked_from) AND r.high
+            ORDER BY sort_key LIMIT 1) j
+        WHERE r.kind = 'blocked' LIMIT 1
+    ) blocked ON true
+$$;
 
-    v_plan.demote_row := v_head.ctid;
-    IF v_next.ctid IS NULL AND v_running = 0 THEN
-        -- The row stays for a while, because looking up a deleted row would walk all of its dead versions.
-        v_state.last_claims := NULL;
-        v_state.sort_key := sort_key(0, greatest(p_now, v_state.rate_full_at) + {MINUTE}, 0);
-    ELSIF v_next.ctid IS NOT NULL AND v_running IS DISTINCT FROM p_options.max_running_per_group THEN
-        v_position := _head_position(p_now, p_options, v_state, v_next.job);
-        IF v_position.o_stage IS NOT NULL THEN
-            v_plan.demote_row := nullif(v_head.ctid, v_next.ctid);
+-- The stage and sort key that a job would have as its group's head. No row while the group is paused indefinitely.
+CREATE OR REPLACE FUNCTION _head_position(p_now bigint, p_options queues, p_state groups, p_row tid)
+RETURNS TABLE (job_id bigint, new_stage text, new_key numeric, old_stage text, old_key numeric)
+LANGUAGE sql STABLE AS $$
+    SELECT j.id,
+        CASE WHEN held_until IS NOT NULL THEN 'held' WHEN starts_at IS NOT NULL THEN 'throttled' ELSE 'ready' END,
+        coalesce(sort_key(0, coalesce(held_until, starts_at), j.id),
+            _head_order(j, p_options.transport, p_state.last_claims)),
+        j.stage, j.sort_key
+    FROM jobs j
+    LEFT JOIN LATERAL (SELECT since, until FROM _active_pause(p_now, j.queue, j."group") OFFSET 0) pause ON true,
+    LATERAL (SELECT coalesce(until, CASE WHEN _is_delayed(p_now, run_at, enqueued_at) THEN run_at END) AS held_until,
+        _group_starts_at(p_now, p_options, p_state) AS starts_at OFFSET 0) waits
+    WHERE j.ctid = p_row AND (pause.since IS NULL OR pause.until IS NOT NULL) OFFSET 0
+$$;
+
+-- Decides which job should be the head of each changed group. The function is STABLE, so it reads everything in one
+-- snapshot, and sees a job that is being claimed either as the head or as running.
+CREATE OR REPLACE FUNCTION _plan_groups(p_now bigint, p_options queues, p_changes dirty_groups[]) RETURNS group_plan[]
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_ranges key_range[] := ARRAY(SELECT r FROM _ranges(p_options.name, 'blocked', 'running', 'parked') r);
+    v_group record;
+    v_state groups;
+    v_plan group_plan;
+    v_plans group_plan[];
+BEGIN
+    FOR v_group IN
+        SELECT * FROM (
+            SELECT group_key, state_row, _apply_changes(p_options, stored.state, changes) AS state
+            FROM (SELECT group_key, array_agg(change ORDER BY sort_key) AS changes
+                FROM unnest(p_changes) change GROUP BY group_key) dirty
+            LEFT JOIN LATERAL (SELECT ctid AS state_row, g AS state FROM groups g
+                WHERE g.group_key = dirty.group_key ORDER BY version DESC LIMIT 1) stored ON true
+            OFFSET 0) changed
+        CROSS JOIN _inspect_group(p_options, group_key, state, v_ranges)
+        LEFT JOIN _head_position(p_now, p_options, state, next_row) ON true
+    LOOP
+        v_state := v_group.state;
+        v_state.group_key := v_group.group_key;
+        v_state.sort_key := NULL;
+        v_state.blocked_from := coalesce(v_group.next_order, v_state.blocked_from);
+        -- Caps the wait after the rate was raised or the clock went back.
+        v_state.rate_full_at := least(coalesce(v_state.rate_full_at, 0),
+            coalesce(p_now + p_options.group_rate_burst * p_options.group_rate_interval, 0));
+
+        v_plan := NULL;
+        v_plan.demote_row := v_group.head_row;
+        IF v_group.next_row IS NULL AND v_group.running = 0 THEN
+            -- The row stays for a while, because looking up a deleted row would walk all of its dead versions.
+            v_state.last_claims := NULL;
+            v_state.sort_key := sort_key(0, greatest(p_now, v_state.rate_full_at) + {MINUTE}, 0);
+        ELSIF v_group.new_stage IS NOT NULL AND v_group.running IS DISTINCT FROM p_options.max_running_per_group THEN
+            v_plan.demote_row := nullif(v_group.head_row, v_group.next_row);
+            IF (v_group.new_stage, v_group.new_key) <> (v_group.old_stage, v_group.old_key) THEN
+                v_plan.promote_row := v_group.next_row;
+                v_plan.promote_id := v_group.job_id;
+                v_plan.promote_stage := v_group.new_stage;
+                v_plan.promote_key := v_group.new_key;
+            END IF;
         END IF;
-        IF (v_position.o_stage, v_position.o_key) <> ((v_next.job).stage, (v_next.job).sort_key) THEN
-            v_plan.promote_row := v_next.ctid;
-            v_plan.promote_id := (v_next.job).id;
-            v_plan.promote_stage := v_position.o_stage;
-            v_plan.promote_key := v_position.o_key;
-        END IF;
-    END IF;
-    v_plan.state := v_state;
-    v_plan.state_row := v_stored.ctid;
-    RETURN v_plan;
+        v_plan.state := v_state;
+        v_plan.state_row := v_group.state_row;
+        v_plans := v_plans || v_plan;
+    END LOOP;
+    RETURN v_plans;
 END $$;
 
 -- Locks exactly this version of a job. Returns false if it is locked or has been replaced, and NULL for NULL.
@@ -305,10 +311,7 @@ BEGIN
 
     v_options := _queue_options(p_queue);
     v_now := clock(p_now);
-    v_plans := ARRAY(
-        SELECT _plan_group(v_now, v_options, group_key, array_agg(change ORDER BY sort_key),
-            ARRAY(SELECT r FROM _ranges(p_queue, 'blocked', 'running', 'parked') r))
-        FROM unnest(v_changes) change GROUP BY group_key);
+    v_plans := _plan_groups(v_now, v_options, v_changes);
     IF NOT _execute_plans(v_options, v_plans) THEN
         RETURN 'done';
     END IF;
