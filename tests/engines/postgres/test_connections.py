@@ -86,6 +86,8 @@ def test_writes_resume_after_a_read_only_period(postgres_url: str, alter_databas
             store.queue("mail").enqueue("refused")
         with pytest.raises(rota.EngineUnavailable, match="25006"), store.transaction() as tx:
             tx.enqueue("mail", "refused")
+        with pytest.raises(rota.EngineUnavailable, match="peek needs a writable session"):
+            store.queue("mail").peek(1)
 
         alter_database(postgres_url, "RESET default_transaction_read_only")
         store.queue("mail").enqueue(1)

@@ -230,6 +230,28 @@ def test_claim_clears_expired_jobs_in_short_transactions(engine: Any, clock: Man
         assert connection.execute("SELECT count(DISTINCT xmin::text) FROM rota.jobs").fetchone() == (3,)
 
 
+def test_peek_does_not_repeat_overdue_bookkeeping(engine: Any, clock: ManualClock, postgres_url: str) -> None:
+    """Contract: C8, Q14."""
+    queue = engine.queue("mail", {})
+    *_, urgent = queue.enqueue([JOB._replace(delay=1)] * 2_000 + [JOB._replace(delay=2, priority=1)])
+    clock.advance(1)
+
+    assert [job.id for job in queue.peek(1)] == [urgent.id]
+    with psycopg.connect(postgres_url) as connection:
+        assert connection.execute("SELECT id FROM rota.jobs WHERE stage = 'scheduled'").fetchall() == [(urgent.id,)]
+
+
+def test_peek_dead_letters_nothing_while_catching_up(engine: Any, clock: ManualClock) -> None:
+    """Contract: Q14."""
+    queue = engine.queue("mail", {})
+    queue.enqueue([JOB._replace(options=JOB.options._replace(max_attempts=1))] + [JOB] * 1_000)
+    exhausted, second, *_ = claim(queue, 1_001)
+    clock.advance(7_200)
+
+    assert [job.id for job in queue.peek(1)] == [second.id]
+    assert queue.claim("worker", 1, None, None).dead_ids == (exhausted.id,)
+
+
 def test_sweep_deletes_free_keys_without_writing_those_in_use(engine: Any, postgres_url: str) -> None:
     queue = engine.queue("mail", {})
     queue.enqueue([JOB._replace(unique_key=f"a{number}") for number in range(1_100)])

@@ -55,9 +55,12 @@ def watch(queue: str, job_id: int, channel: str) -> Steps[JobRow | None]:
 
 
 def peek(now: int | None, queue: str, n: int) -> Steps[list[JobRow]]:
-    """Return the jobs that a claim would get."""
-    rows = yield PEEK, (now, queue, max(n, 0))
-    return [JobRow._make(row) for row in rows]
+    """Return the jobs that a claim would get. This takes several transactions if much bookkeeping is due."""
+    while True:
+        rows = yield PEEK, (now, queue, max(n, 0))
+        jobs = [JobRow._make(row) for row in rows]
+        if all(job.state for job in jobs):
+            return jobs
 
 
 def list_jobs(

@@ -237,16 +237,25 @@ BEGIN
 END $$;
 
 -- The IDs that a claim would get. It really claims them and then rolls back, so the two cannot disagree. It is
--- SECURITY DEFINER for read-only roles.
+-- SECURITY DEFINER for read-only roles. Returns NULL if it stopped early to keep its transaction short.
 CREATE OR REPLACE FUNCTION peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[]
 LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE
     -- With a frozen clock, no lease expires and no rate limit recovers during the dry run.
     v_now bigint := clock(p_now);
     v_ids bigint[] := '{}';
+    v_prepared record;
     v_again boolean := true;
 BEGIN
+    IF current_setting('transaction_read_only')::boolean THEN
+        RAISE 'peek needs a writable session, because it rolls back a claim: use jobs() or connect to the primary';
+    END IF;
     BEGIN
+        -- Commit each full chunk of overdue bookkeeping, or every peek would repeat it. Only dead letters would show.
+        v_prepared := _prepare_claim(v_now, _queue_options(p_queue));
+        IF v_prepared.o_status = 'again' AND v_prepared.o_dead_ids IS NULL THEN
+            RETURN NULL;
+        END IF;
         WHILE v_again LOOP
             SELECT v_ids || array_agg(id ORDER BY token) FILTER (WHERE stage = 'running'), bool_or(stage = 'again')
             INTO v_ids, v_again FROM claim(v_now, p_queue, 'peek', p_n - cardinality(v_ids), 0, NULL, NULL, true);
@@ -258,8 +267,13 @@ BEGIN
     RETURN v_ids;
 END $$;
 
--- Reads those jobs with the caller's own privileges.
+-- Reads those jobs with the caller's own privileges. A row of NULLs asks the caller to repeat the call.
 CREATE OR REPLACE FUNCTION peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF all_jobs LANGUAGE plpgsql AS $$
+DECLARE
+    v_ids bigint[] := peek_ids(p_now, p_queue, p_n);
 BEGIN
-    RETURN QUERY SELECT job.* FROM unnest(peek_ids(p_now, p_queue, p_n)) AS job_id, get_job(p_queue, job_id) job;
+    IF v_ids IS NULL THEN
+        RETURN NEXT NULL::all_jobs;
+    END IF;
+    RETURN QUERY SELECT job.* FROM unnest(v_ids) AS job_id, get_job(p_queue, job_id) job;
 END $$;
