@@ -70,11 +70,6 @@ class AsyncpgAdapter(ConnectionAdapter):
     autocommit_hint = "write async with connection.transaction()"
     uses_numbered_parameters = True
 
-    @property
-    def driver(self) -> Any:
-        # asyncpg's pool lends a new proxy each time, and has no public way to unwrap it.
-        return getattr(self.connection, "_con", self.connection)
-
     async def execute_async(self, statement: Statement, values: Sequence[Any]) -> Any:
         return await self.connection.fetch(statement.text, *values)
 
@@ -137,7 +132,7 @@ class ExternalTransaction(ApplicationOwned, BaseTransaction):
         driver = self._adapter.driver
         if not DRIVERS & _packages(driver):
             raise wrong_database_error(self.connection, self._errors.url)
-        cache = _identities.setdefault(driver, {})
+        cache = _cached_identities(driver)
         if cache.get(self._schema) == self._store.value and _is_in_transaction(driver):
             return cache[self._schema]
         # Most drivers begin a transaction with the first statement.
@@ -168,6 +163,18 @@ class ExternalTransaction(ApplicationOwned, BaseTransaction):
             if isinstance(error, UnicodeError) or (not sqlstate(error) and USAGE_ERRORS & class_names):
                 raise self._errors.unusable(error) from self._errors.cause(wrapper)
             raise self._errors.in_transaction(error) from self._errors.cause(wrapper)
+
+
+def _cached_identities(driver: Any) -> dict[str, Identity]:
+    if hasattr(driver, "get_settings"):
+        return _asyncpg_identities(driver.get_settings())
+    return _identities.setdefault(driver, {})
+
+
+@lru_cache(maxsize=256)
+def _asyncpg_identities(settings: object) -> dict[str, Identity]:
+    """Recognize a connection by its settings object, because asyncpg's pool lends a new proxy each time."""
+    return {}
 
 
 @lru_cache(maxsize=1024)

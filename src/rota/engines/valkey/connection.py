@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
+import weakref
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -75,7 +76,10 @@ class Node:
         arguments = {name: value for name, value in settings if not name.startswith(POOL_BOUND_ARGUMENTS)}
         arguments |= config.endpoint.tuning | _required_arguments(config)
         arguments["redis_connect_func"] = partial(_handshake, arguments.get("redis_connect_func"))
-        self._pool = ConnectionPool(connection_class=template.connection_class, **arguments)
+        connection_class = type("Connection", (LoginTimeoutMixin, template.connection_class), {})
+        self._pool = ConnectionPool(connection_class=connection_class, **arguments)
+        # The garbage collector could finalize a socket before its connection, which emits a `ResourceWarning`.
+        weakref.finalize(self, self._pool.disconnect).atexit = False
         self._config = config
         self._primary = PrimaryTracker(template) if isinstance(template, redis.SentinelConnectionPool) else None
         self._is_checked = False
@@ -188,16 +192,24 @@ class Router:
                 close_client(client)
 
 
-def _handshake(custom: Callable[[Connection], None] | None, connection: Connection) -> None:
+class LoginTimeoutMixin:
+    """Applies the connect timeout to the login too, because the kernel of a frozen server still accepts connections."""
+
+    is_logging_in = False
+
+    def read_response(self: Any, *args: Any, **kwargs: Any) -> Any:
+        """Read a reply."""
+        if self.is_logging_in and not self.can_read(self.socket_connect_timeout):
+            raise redis.TimeoutError("timed out while logging in")
+        return super().read_response(*args, **kwargs)  # type: ignore[misc]
+
+
+def _handshake(custom: Callable[[Connection], None] | None, connection: Any) -> None:
     """Log in and select the database. After a foreign exception, redis-py would pool the connection half set up."""
-    # redis-py has no public way to extend the connect timeout to the login.
-    sock = getattr(connection, "_sock", None)
     try:
-        if sock is not None:
-            sock.settimeout(connection.socket_connect_timeout)
+        connection.is_logging_in = True
         (custom or type(connection).on_connect)(connection)
-        if sock is not None:
-            sock.settimeout(connection.socket_timeout)
+        connection.is_logging_in = False
     except BaseException as error:
         connection.disconnect()
         if isinstance(error, Exception) and not isinstance(error, (RotaError, *DRIVER_ERRORS)):
