@@ -18,12 +18,14 @@ from rota.engines.base.urls import parse_url
 from rota.engines.protocol import Engine
 from rota.errors import EngineUnavailable
 
+POSTGRES_DRIVER_ADVICE = "postgresql:// needs psycopg 3 and psycopg_pool: pip install 'rota[postgres]'"
+
 
 def open_engine(url: object, options: dict[str, Any], now: Callable[[], int] | None) -> Engine:
     """Open the engine for a URL.
 
     Args:
-        url: The store's URL, or a `redis.Redis` or `redis.RedisCluster` client.
+        url: The store's URL, a libpq connection string, or a `redis.Redis` or `redis.RedisCluster` client.
         options: Options in addition to those in the URL. `None` values are ignored.
         now: Replaces the engine's clock. Returns microseconds since the Unix epoch.
 
@@ -86,7 +88,7 @@ def _open_sqlite(location: str, options: Options, now: Callable[[], int]) -> Eng
 
 
 def _open_postgres(location: str, options: Options, now: Callable[[], int] | None) -> Engine:
-    with _requires("postgresql:// needs psycopg 3 and psycopg_pool: pip install 'rota[postgres]'"):
+    with _requires(POSTGRES_DRIVER_ADVICE):
         from rota.engines.postgres import PostgresEngine, config
 
     return PostgresEngine(config.from_url(location, options), now)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import rota
+from rota.core.redaction import redact_text
 
 
 @pytest.mark.parametrize("scheme", ["sqlite+aiosqlite", "sqlite+pysqlite", "db+sqlite", "sqla+sqlite"])
@@ -61,3 +62,7 @@ def test_relative_sqlalchemy_url_survives_a_change_of_directory(
     app.store.close()
 
     assert (tmp_path / "shop.db").exists()
+
+
+def test_connection_string_is_masked_in_a_command_line() -> None:
+    assert redact_text("rota purge --url 'host=db password=s3cret'") == "rota purge --url 'host=db password=***"

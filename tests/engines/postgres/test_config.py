@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
@@ -26,6 +27,7 @@ from support.postgres import Server
         "postgresql://{user}@{server}?database={database}&command_timeout=60&connect_timeout=0",
         "postgis://{user}@{server}/{database}?conn_max_age=600&currentSchema=shop",
         "postgresql://{user}:what?a#password@{server}/{database}?application_name=shop@web",
+        "postgres://{user}@{server}/{database}?CONN_MAX_AGE=600&ATOMIC_REQUESTS=true",
         "psql://{user}@{server}/{database}?sslmode=prefer",
         "db+postgresql://{user}@{server}/{database}",
     ],
@@ -93,9 +95,26 @@ def test_non_unicode_database_is_refused(postgres_server: Server) -> None:
         postgres_server.drop_database("latin1")
 
 
-def test_socket_directory_in_the_path() -> None:
+@pytest.mark.parametrize(
+    "url",
+    [
+        "postgres://shop:secret@//cloudsql/shop:eu:db/shop",
+        "postgresql+pg8000://shop:secret@/shop?unix_sock=/cloudsql/shop:eu:db/.s.PGSQL.5432",
+        "postgresql:///my shop?host=/cloudsql/shop:eu:db&port=5432&host=/cloudsql/shop:eu:db&port=5433",
+        "host=/cloudsql/shop:eu:db dbname='my shop'",
+    ],
+)
+def test_socket_directory(url: str) -> None:
     with pytest.raises(rota.EngineUnavailable, match=r'socket "/cloudsql/shop:eu:db/\.s\.PGSQL'):
-        rota.open("postgres://shop:secret@//cloudsql/shop:eu:db/shop")
+        rota.open(url)
+
+
+@pytest.mark.parametrize("password", ["s3cret", "'x s3cret'", "x s3cret", "'s3cret"])
+def test_connection_string_hides_the_password(password: str) -> None:
+    with pytest.raises((ValueError, rota.EngineUnavailable)) as caught:
+        rota.open(f"host=127.0.0.1 port=1 password = {password}")
+
+    assert "s3cret" not in "".join(traceback.format_exception(caught.value))
 
 
 def test_listen_url_inherits_the_tls_settings() -> None:

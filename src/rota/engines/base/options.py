@@ -46,9 +46,10 @@ class Options:
         self._values = {name: value for name, value in values.items() if value is not None} | self._values
 
     def ignore(self, names: Iterable[str]) -> None:
-        """Drop options that only configure another library sharing the URL."""
+        """Drop options that only configure another library sharing the URL. Django spells them in upper case."""
         for name in names:
             self._values.pop(name, None)
+            self._values.pop(name.upper(), None)
 
     def boolean(self, name: str, default: bool) -> bool:
         """Return a boolean option."""

@@ -36,8 +36,7 @@ def parse_url(url: str, keywords: dict[str, Any]) -> tuple[str, str, Options]:
     url = url.strip()
     match = re.fullmatch(URL, url)
     if match is None or (scheme := _canonical_scheme(match[1].lower())) is None:
-        shown = re.sub(r"(?is)(password\s*=).*", r"\1***", redact_url(url))
-        raise ValueError(f"{shown!r} is not the URL of an engine: use {EXAMPLES}")
+        raise ValueError(f"{redact_url(url)!r} is not the URL of an engine: use {EXAMPLES}")
     shown = redact_url(scheme + url[match.end(1) :])
     values = _parse_query(match[3], shown) if match[3] else {}
     for name, value in keywords.items():
@@ -64,8 +63,8 @@ def _parse_query(query: str, url: str) -> dict[str, str]:
         ) from None
     values: dict[str, str] = {}
     for name, value in pairs:
-        if name == "host" and name in values:
-            # SQLAlchemy repeats this option to list several servers.
+        if name in ("host", "port") and name in values:
+            # SQLAlchemy repeats these options to list several servers.
             values[name] += f",{value}"
         elif values.setdefault(name, value) != value:
             raise ValueError(f"{url!r} has two values for {name}")

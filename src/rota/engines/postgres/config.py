@@ -21,7 +21,7 @@ SCHEMA_NAME = re.compile(r"(?!pg_)[a-z_][a-z0-9_]{0,62}")
 SECRET_PARAMETERS = ("password", "sslpassword", "oauth_client_secret", "scram_client_key", "scram_server_key")
 INHERITED_BY_LISTENER = ("password", "passfile", "ssl", "channel_binding", "require_auth")
 DEFAULT_PARAMETERS = {
-    "application_name": "rota",
+    "fallback_application_name": "rota",
     "tcp_user_timeout": 30_000,
     "keepalives_idle": 30,
     "keepalives_interval": 10,
@@ -29,6 +29,8 @@ DEFAULT_PARAMETERS = {
 }
 # asyncpg accepts server settings in the query string.
 SERVER_SETTINGS = (
+    "default_transaction_isolation",
+    "default_transaction_read_only",
     "idle_in_transaction_session_timeout",
     "jit",
     "lock_timeout",
@@ -36,6 +38,7 @@ SERVER_SETTINGS = (
     "search_path",
     "statement_timeout",
     "timezone",
+    "work_mem",
 )
 # These tune SQLAlchemy, Django or their drivers. None of them concerns security.
 IGNORED_OPTIONS = (
@@ -49,8 +52,11 @@ IGNORED_OPTIONS = (
     "max_cacheable_statement_size",
     "max_cached_statement_lifetime",
     "max_size",
+    "maxsize",
     "min_size",
+    "minsize",
     "pgbouncer",
+    "plugin",
     "pool",
     "prepare_threshold",
     "prepared_statement_cache_size",
@@ -120,6 +126,19 @@ def from_url(location: str, options: Options) -> Config:
     return config
 
 
+def conninfo_to_url(conninfo: str) -> str:
+    """Convert a libpq connection string, such as `host=db dbname=shop`, to a URL."""
+    try:
+        parameters = conninfo_to_dict(conninfo)
+    except psycopg.Error:
+        # libpq's message may quote the password.
+        raise ValueError(
+            f"{redact_url(conninfo)!r} is neither a URL nor a PostgreSQL connection string like 'host=db dbname=shop'"
+        ) from None
+    database = quote(str(parameters.pop("dbname", "")), safe="")
+    return f"postgresql:///{database}?{urlencode(parameters)}"
+
+
 def _listen_parameters(url: str, store_query: dict[str, Any], pool: PoolConfig) -> dict[str, Any]:
     scheme, location, options = parse_url(url, {})
     if scheme != "postgresql":
@@ -150,6 +169,9 @@ def _query_parameters(options: Options) -> dict[str, Any]:
     for name, value in options.take_all(SERVER_SETTINGS).items():
         escaped = re.sub(r"([\s\\])", r"\\\1", str(value))
         query["options"] = f"{query.get('options', '')} -c {name}={escaped}".lstrip()
+    if socket_path := options.take("unix_sock"):
+        # pg8000's form: /run/postgresql/.s.PGSQL.5432
+        query["host"], _, query["port"] = str(socket_path).partition("/.s.PGSQL.")
     if re.search(r"(^|,)[\w.-]+:\d+(,|$)", str(query.get("host"))):
         # SQLAlchemy's form: ?host=first:5432&host=second:5433
         query |= _parse_location(query["host"])
@@ -175,7 +197,7 @@ def _parse_location(location: str) -> dict[str, Any]:
         server = f"{quote(unquote(directory), safe='')}/{database}"
     escaped = ":".join(quote(unquote(part), safe="") for part in credentials.split(":", 1))
     try:
-        return conninfo_to_dict(f"postgresql://{escaped}{at}{server}")
+        return conninfo_to_dict(f"postgresql://{escaped}{at}{server.replace(' ', '%20')}")
     except psycopg.Error:
         # libpq's message may quote the password.
         raise ValueError(
