@@ -317,7 +317,7 @@ CREATE FUNCTION rota._head_order(j rota.jobs, p_transport boolean, p_last_claims
                 (p_last_claims -> j.priority::text -> 1)::bigint))
     END
 $$;
-CREATE FUNCTION rota._head_position(p_now bigint, p_options rota.queues, p_state rota.groups, j rota.jobs, OUT o_stage text, OUT o_key numeric) RETURNS record LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._head_position(p_now bigint, p_options rota.queues, p_state rota.groups, p_row tid) RETURNS TABLE(job_id bigint, new_stage text, new_key numeric, old_stage text, old_key numeric) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._in_expiring_range(j rota.jobs, r rota.key_range) RETURNS boolean LANGUAGE sql IMMUTABLE
     AS $$
     SELECT j.queue = r.queue AND j.expires_at IS NOT NULL AND j.stage NOT IN ('running', 'parked', 'expired')
@@ -330,6 +330,7 @@ $$;
 CREATE FUNCTION rota._insert_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_redriven(p_now bigint, p_options rota.queues, f rota.finished_jobs) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_unique_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._inspect_group(p_options rota.queues, p_group_key text, p_state rota.groups, p_ranges rota.key_range[]) RETURNS TABLE(head_row tid, next_row tid, next_order numeric, running bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._invalidate_head(p_queue text, p_group text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
     AS $$
@@ -564,7 +565,7 @@ CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgs
 CREATE FUNCTION rota._park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint, p_only_extend boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota._plan_group(p_now bigint, p_options rota.queues, p_group_key text, p_changes rota.dirty_groups[], p_ranges rota.key_range[]) RETURNS rota.group_plan LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._plan_groups(p_now bigint, p_options rota.queues, p_changes rota.dirty_groups[]) RETURNS rota.group_plan[] LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._prepare_claim(p_now bigint, p_options rota.queues, OUT o_status text, OUT o_dead_ids bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._priority_end(p_priority bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
