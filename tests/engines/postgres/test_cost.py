@@ -230,6 +230,16 @@ def test_claim_clears_expired_jobs_in_short_transactions(engine: Any, clock: Man
         assert connection.execute("SELECT count(DISTINCT xmin::text) FROM rota.jobs").fetchone() == (3,)
 
 
+@pytest.mark.parametrize("group", [None, "ada"])
+def test_claims_do_not_read_every_priority(engine: Any, group: str | None) -> None:
+    """Contract: C8."""
+    queue = engine.queue("mail", {})
+    jobs = queue.enqueue([JOB._replace(group=group, priority=-number) for number in range(2_000)])
+
+    assert [lease.id for lease in claim(queue, 40)] == [job.id for job in jobs[:40]]
+    assert cost(engine, lambda: claim(queue), INDEX_ENTRIES) < 1_000
+
+
 def test_peek_does_not_repeat_overdue_bookkeeping(engine: Any, clock: ManualClock, postgres_url: str) -> None:
     """Contract: C8, Q14."""
     queue = engine.queue("mail", {})

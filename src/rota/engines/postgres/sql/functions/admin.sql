@@ -175,6 +175,9 @@ BEGIN
     PERFORM _refresh_groups(p_now, v_new.name);
     DELETE FROM queues WHERE name = v_new.name;
     INSERT INTO queues SELECT v_new.*;
+    IF v_new.transport AND NOT v_old.transport THEN
+        PERFORM _compact_ranges(v_new.name);  -- drops empty ranges that span several priorities
+    END IF;
 
     IF p_own_limit ->> 'key' = ANY (v_old.limit_keys || v_new.limit_keys) THEN
         PERFORM define_limit(p_now, p_own_limit);

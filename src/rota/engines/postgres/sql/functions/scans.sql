@@ -150,6 +150,9 @@ $$;
 -- there were too many for one call. Never call this in an application's transaction, which would keep the lock.
 CREATE OR REPLACE FUNCTION _compact_ranges(p_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
+    c_max_priorities constant integer := 32;
+    c_lowest_priority constant integer := -2147483648;
+    v_is_transport boolean := (_queue_options(p_queue)).transport;
     v_cursor scan_cursors;
     v_snapshot pg_snapshot;
     v_limit bigint;
@@ -169,8 +172,15 @@ BEGIN
     -- Trimming past an uncommitted row is safe, because that row commits with a range of its own.
     WITH deleted AS (
         DELETE FROM scan_ranges WHERE ctid = ANY (v_rows) RETURNING *
+    ), ranked AS (
+        SELECT *, dense_rank() OVER (PARTITION BY kind ORDER BY priority DESC) AS rank FROM deleted
     ), merged AS (
-        SELECT kind, priority, range_agg(numrange(low, high, '[]')) AS keys FROM deleted GROUP BY kind, priority
+        -- Every job may have a different priority, so the lower ones share ranges. A transport's heads cannot, because
+        -- _lock_ready interleaves their priorities.
+        SELECT kind, CASE WHEN rank <= c_max_priorities OR v_is_transport AND kind = 'ready' THEN priority
+                ELSE c_lowest_priority END AS priority,
+            range_agg(numrange(low, high, '[]')) AS keys
+        FROM ranked GROUP BY 1, 2
     )
     INSERT INTO scan_ranges (queue, kind, priority, low, high, new_entries)
     SELECT p_queue, kind, priority, first_key, upper(part), 0
