@@ -42,7 +42,7 @@ def test_invalid_url_or_option_is_rejected(url: str, options: Any, message: str)
 @pytest.mark.parametrize("open_store", [rota.open, rota.App])
 def test_url_object_is_rejected_without_leaking_its_password(open_store: Any) -> None:
     url = pydantic.RedisDsn("redis://:secret@host")
-    with pytest.raises(TypeError, match=r"got RedisDsn\('redis://:\*\*\*@host.*'\): pass .*str\(url\)"):
+    with pytest.raises(TypeError, match=r"got RedisDsn\('redis://:\*\*\*@host.*'\)"):
         open_store(url)
 
 

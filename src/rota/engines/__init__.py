@@ -42,6 +42,11 @@ def open_engine(url: object, options: dict[str, Any], now: Callable[[], int] | N
         return ValkeyEngine(config.from_client(url, Options("a Redis client", options)), now)
     if not isinstance(url, str):
         raise TypeError(f"url must be a str like 'sqlite:///rota.db', got {redact_text(repr(url))}")
+    if re.match(r"\s*[a-z_]+\s*=", url):
+        with _requires(POSTGRES_DRIVER_ADVICE):
+            from rota.engines.postgres.config import conninfo_to_url
+
+        url = conninfo_to_url(url)
 
     scheme, location, merged = parse_url(url, options)
     if scheme == "memory":
