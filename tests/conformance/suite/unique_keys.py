@@ -99,6 +99,23 @@ def test_replace_rejects_a_different_task(store: Any, queue: Any, in_transaction
     assert (queue.get_job(job_id).name, queue.get_job(job_id).payload) == ("send", "to ada")
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_replaced_message_stays_parked(store: Any, clock: ManualClock, in_transaction: bool) -> None:
+    """Contract: Q15."""
+    assert store.transport("events").claim() is None
+    queue = store.queue("events")
+    job_id = queue.enqueue("old", group="ada", unique_key="a", unique_for=100)
+    assert queue.claim_one().release(delay=10)
+
+    with store.transaction() if in_transaction else nullcontext() as tx:
+        assert queue.enqueue("new", group="ada", unique_key="a", on_conflict="replace", tx=tx) == job_id
+
+    clock.advance(9)
+    assert claimed(queue) == []
+    clock.advance(2)
+    assert claimed(queue) == ["new"]
+
+
 def test_on_conflict_raise_rejects_a_duplicate(queue: Any) -> None:
     """Contract: Q15."""
     queue.enqueue("old", unique_key="a")

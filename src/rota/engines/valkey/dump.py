@@ -163,7 +163,7 @@ def _encode_job(keyspace: Keyspace, job: DumpedJob) -> RoutedRecords:
         enqueued_at=row.enqueued_at,
         run_at=row.run_at,
         expires_at=row.expires_at,
-        deadline=row.finished_at,
+        deadline=row.finished_at if job.parked_until is None else job.parked_until,
         unique_until=job.unique_until,
     )
     details = without_none(

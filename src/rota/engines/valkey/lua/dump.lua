@@ -20,7 +20,7 @@ function DUMP.job(queue, cursor, limit)
             history = {{0, history[1][2], history[1][3]}}
         end
         local unique_until = job.unique_key and job.unique_until ~= unique.UNTIL_CLAIMED and job.unique_until
-        return {jobs.describe(queue, job), unique_until or false, job.state == PARKED and job.run_at, history}
+        return {jobs.describe(queue, job), unique_until or false, job.state == PARKED and job.deadline, history}
     end), next_cursor
 end
 

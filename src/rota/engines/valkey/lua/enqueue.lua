@@ -40,13 +40,13 @@ end
 function enqueue.replace(queue, spec, id)
     local job = jobs.find(queue, id)
     lifecycle.detach(queue, job)
-    job.state, job.run_at = PENDING, ready_time(spec)
+    job.state, job.run_at = job.state == PARKED and PARKED or PENDING, ready_time(spec)
     db.write('HSET', queue.keys.payloads, job.ref, util.attachment(spec.payload))
     lifecycle.requeue(queue, job)
 end
 
 function enqueue.is_waiting(job)
-    return job and job.state == PENDING and not jobs.is_expired(job)
+    return job and jobs.is_pending(job) and not jobs.is_expired(job)
 end
 
 -- A batch or a checkpoint would carry over to a payload that it does not belong to.

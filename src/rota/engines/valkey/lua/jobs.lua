@@ -56,7 +56,7 @@ local function decode(ref, record)
         expires_at = expires_at,                -- may be NEVER
         token = token,                          -- fencing token of the lease
         claimed_at = claimed_at,
-        deadline = deadline,                    -- when the lease ends, or when the job finished
+        deadline = deadline,                    -- when the lease or the parking ends, or when the job finished
         group = group ~= '' and group,
         worker = worker,
         options = decode_options(record:sub(options_start)),

@@ -80,7 +80,7 @@ function lifecycle.detach(queue, job)
     end
 end
 
--- Blocks a transport message's group until just after job.run_at.
+-- Blocks a transport message's group until just after job.deadline.
 local function park(queue, job)
     lifecycle.acquire_slot(queue, job)
     -- The group has a head if the message's lease had already expired.
@@ -90,7 +90,7 @@ local function park(queue, job)
     else
         mark_delayed(queue, job)
     end
-    timers.add(queue, job.run_at + 1, 'unpark', job.ref)
+    timers.add(queue, job.deadline + 1, 'unpark', job.ref)
 end
 
 -- Saves and indexes a detached job whose state is PENDING or PARKED.

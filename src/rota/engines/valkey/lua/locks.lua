@@ -26,7 +26,7 @@ end
 
 -- A locked live job counts as running, and its lease does not expire.
 function locks.lock_job(queue, job)
-    if jobs.is_live(job) and not job.holds_slot then
+    if job.state == PARKED or jobs.is_live(job) and not job.holds_slot then
         lifecycle.detach(queue, job)
         lifecycle.acquire_slot(queue, job)
     end

@@ -56,6 +56,9 @@ local function return_to_queue(queue, job, delay)
     lifecycle.detach(queue, job)
     job.state = queue.config.transport and (delay or 0) > 0 and PARKED or PENDING
     job.run_at, job.worker = delay and now + delay or job.run_at, ''
+    if job.state == PARKED then
+        job.deadline = job.run_at
+    end
     jobs.wake_watchers(job)
     lifecycle.requeue(queue, job)
 end
