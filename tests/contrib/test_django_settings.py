@@ -69,7 +69,7 @@ def test_newer_django_tasks_exception_names_are_supported() -> None:
         (POSTGRES | {"NAME": "shop", "HOST": "/run/pg"}, "postgresql://%2Frun%2Fpg/shop"),
         (
             POSTGRES | {"NAME": "shop", "OPTIONS": {"sslmode": "require", "pool": True, "assume_role": "x"}},
-            "postgresql:///shop?sslmode=require&options=-c%20role%3Dx",
+            "postgresql:///shop?sslmode=require&role=x",
         ),
     ],
 )

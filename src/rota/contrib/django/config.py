@@ -92,12 +92,9 @@ def _database_url(alias: str) -> str:
         raise ImproperlyConfigured(f"DATABASES has no {alias!r}: choose from {', '.join(sorted(connections.settings))}")
     connection = connections[alias]
     if connection.vendor == "postgresql":
-        parameters = connection.get_connection_params()
-        if role := connection.settings_dict["OPTIONS"].get("assume_role"):
-            # Django runs SET ROLE after connecting, so the role is not among its parameters.
-            escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
-            parameters["options"] = f"{parameters.get('options', '')} -c role={escaped}".lstrip()
-        return _postgres_url(parameters)
+        # Django runs SET ROLE after connecting, so the role is not among its parameters.
+        role = connection.settings_dict["OPTIONS"].get("assume_role") or None
+        return _postgres_url(connection.get_connection_params() | {"role": role})
     if connection.vendor != "sqlite":
         raise ImproperlyConfigured(
             f"database {alias!r} is {connection.vendor}, but Rota needs SQLite or PostgreSQL: name a separate store in "
