@@ -244,3 +244,14 @@ def test_blocked_queue_has_no_estimate(
         report(store, "mails")
 
     assert empty_in(make_client) == "–"
+
+
+def test_backlog_of_a_paused_group_is_not_falling_behind(
+    read: Callable[[str], str], store: rota.Store, clock: ManualClock
+) -> None:
+    store.queue("mails").pause("a")
+    store.queue("mails").enqueue(1, group="a")
+    work(store, clock, minutes=6, arrivals=5)
+    store.queue("mails").enqueue(2, group="a")
+
+    assert "falling behind" not in read("/")

@@ -74,7 +74,8 @@ class QueueSnapshot:
         """Whether latency is high and the backlog is growing or too large to count, although it has workers."""
         samples = self._backlog_samples()
         is_growing = bool(samples) and (self._backlog > samples[0][1] or self._backlog >= COUNT_LIMIT)
-        return is_growing and self.latency > _HIGH_LATENCY_SECONDS and not (self.summary.paused or self.needs_worker)
+        is_paused = self.summary.paused or sum(group.jobs for group in self.paused_groups) > self._backlog / 2
+        return is_growing and self.latency > _HIGH_LATENCY_SECONDS and not (is_paused or self.needs_worker)
 
     @property
     def empty_in(self) -> str | None:
