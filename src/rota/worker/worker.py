@@ -245,7 +245,10 @@ class Worker:
             while self.stop_reason is None:
                 with suppress(queue.Empty):
                     self._stop_requests.get(timeout=LOOP_CHECK_INTERVAL)
-                if self._loop.is_closed():
+                try:
+                    # A signal can land on any thread, but its handler only runs once the main thread wakes up.
+                    self._loop.call_soon_threadsafe(lambda: None)
+                except RuntimeError:  # The loop is closed.
                     self.stop(now=True)
         except Exception as error:
             self._fail(error)

@@ -287,3 +287,16 @@ def test_worker_started_at_import_is_not_run_again(shell: Shell) -> None:
         file.write("\napp.run()\n")
 
     assert run_until_stopped(shell, "myapp.tasks:app").code == ExitCode.OK
+
+
+def test_stop_signal_delivered_to_another_thread_is_handled(shell: Shell) -> None:
+    (shell.directory / "signalled.py").write_text(
+        "import signal, threading, rota\n"
+        "app = rota.App()\n"
+        "@app.handler('q')\n"
+        "def handle(job):\n"
+        "    signal.pthread_kill(threading.get_ident(), signal.SIGTERM)\n"
+    )
+    shell.enqueue(1)
+
+    assert "reason=signal" in shell.run("worker", "signalled").err
