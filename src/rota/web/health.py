@@ -153,7 +153,7 @@ async def load_health(store: AsyncStore, now: float) -> StoreSnapshot:
 
 
 async def is_abandoned(queue: AsyncQueue, workers: Sequence[WorkerRecord], now: float) -> bool:
-    """Return whether a queue has running jobs, but nobody to finish them.
+    """Return whether a queue has running jobs, but no live worker to finish them.
 
     Consumers that call `claim` themselves send no reports, so their leases are the only sign of life.
     """

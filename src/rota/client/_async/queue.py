@@ -595,6 +595,8 @@ class AsyncQueue:
         validation.one_of(position, "position", get_args(Position))
         max_jobs = units.MAX_INT32 if limit is None else options.count(limit)
         redrive_rate = None if rate is None else options.redrive_rate(rate)
+        if not dry_run:
+            self._session.check_outside_transaction()
         # Select up front, because a requeued job may die again while this call is running.
         if ids is None:
             selected = self._scan(options.dead_filter(where), max_jobs)
