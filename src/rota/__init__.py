@@ -75,7 +75,7 @@ if TYPE_CHECKING:
     from rota.tasks.task import Task
     from rota.tasks.workflows.definitions import ChildFailed, Signal, atomic
     from rota.worker.errors import WorkerLost
-    from rota.worker.health import QueueHealth, WorkerHealth
+    from rota.worker.observability.health import QueueHealth, WorkerHealth
 
 __version__ = "0.1.0"
 
@@ -113,7 +113,7 @@ _LAZY_IMPORTS = {
     "Limit": "rota.client.records",
     "MetricPoint": "rota.client.records",
     "Queue": "rota.client._sync.queue",
-    "QueueHealth": "rota.worker.health",
+    "QueueHealth": "rota.worker.observability.health",
     "QueueOverview": "rota.client.records",
     "QueueStats": "rota.client.records",
     "Rate": "rota.core.rates",
@@ -133,7 +133,7 @@ _LAZY_IMPORTS = {
     "Transaction": "rota.client._sync.transaction",
     "Transport": "rota.client._sync.transport",
     "TypedCodec": "rota.core.serialization",
-    "WorkerHealth": "rota.worker.health",
+    "WorkerHealth": "rota.worker.observability.health",
     "WorkerLost": "rota.worker.errors",
     "WorkerRecord": "rota.client.records",
     "aopen": "rota.client.connect",

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
     from rota.testing.apps import Testing
-    from rota.worker.health import StopReason, WorkerHealth
+    from rota.worker.observability.health import StopReason, WorkerHealth
     from rota.worker.runner import Runner
 
 P = ParamSpec("P")

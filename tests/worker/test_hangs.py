@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker import event_loop, hooks, watchdog
+from rota.worker import hooks, watchdog
+from rota.worker.runtime import event_loop
 from support.wait import until
 from support.workers import MEMORY, HandlerApp, counts
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker.logs import log
+from rota.worker.observability.logs import log
 from support.wait import FOREVER, until
 from support.workers import MEMORY, HandlerApp, WorkerThread, as_style, counts, logged
 

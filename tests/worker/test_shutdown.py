@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker import signals
+from rota.worker.runtime import signals
 from support.wait import FOREVER, WAIT_TIMEOUT, not_hanging, until
 from support.workers import (
     ANY_ENGINE,

@@ -21,7 +21,7 @@ from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
-from rota.worker.logs import ERROR, WARNING, log, log_dropped_result
+from rota.worker.observability.logs import ERROR, WARNING, log, log_dropped_result
 from rota.worker.policy import Decision, decide_unstorable_result
 
 WORKER_LOST = "the job's worker was lost: it crashed or froze, and the lease on the last attempt expired"

@@ -17,8 +17,8 @@ from rota.worker import django
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.handlers import describe_function
-from rota.worker.logs import ERROR, log_job
-from rota.worker.threads import ThreadPool
+from rota.worker.observability.logs import ERROR, log_job
+from rota.worker.runtime.threads import ThreadPool
 
 HOOK_THREADS = 10
 STUCK_TIMEOUT = 300.0

@@ -17,13 +17,14 @@ from rota.errors import EngineBusy, EngineUnavailable
 from rota.tasks.binding import Binding
 from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources
-from rota.worker import event_loop, policy, signals, subprocesses
+from rota.worker import policy
 from rota.worker.config import QueueConfig, WorkerOptions, configure_queues
 from rota.worker.executors.inline import InlineExecutor
-from rota.worker.health import StopReason, WorkerHealth
-from rota.worker.logs import ERROR, INFO, WARNING, log
-from rota.worker.metrics import TaskKey, TaskMetrics
-from rota.worker.threads import call_in_daemon_thread
+from rota.worker.observability.health import StopReason, WorkerHealth
+from rota.worker.observability.logs import ERROR, INFO, WARNING, log
+from rota.worker.observability.metrics import TaskKey, TaskMetrics
+from rota.worker.runtime import event_loop, signals, subprocesses
+from rota.worker.runtime.threads import call_in_daemon_thread
 from rota.worker.worker import Worker
 
 
@@ -156,7 +157,7 @@ class Runner:
 
     @contextmanager
     def _serve_health(self, address: tuple[str, int], queues: list[QueueConfig]) -> Iterator[None]:
-        from rota.worker.server import HealthServer, StatsCache
+        from rota.worker.observability.health_server import HealthServer, StatsCache
 
         stats = StatsCache(self._registry.binding, [queue.name for queue in queues])
         with closing(HealthServer(address, stats, self.health, self._task_metrics)) as server:

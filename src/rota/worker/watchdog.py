@@ -11,7 +11,7 @@ from rota.worker.dispatcher import Dispatcher
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.hooks import HookRunner
-from rota.worker.logs import INFO, WARNING, log, log_job
+from rota.worker.observability.logs import INFO, WARNING, log, log_job
 from rota.worker.service import Service
 
 MIN_INTERVAL, MAX_INTERVAL = 0.01, 0.25

@@ -18,7 +18,7 @@ from rota.core.clock import monotonic
 from rota.tasks.registry import Registry, running_app
 from rota.tasks.resources import run_on_loop
 from rota.tasks.workflows.run import is_worker_stopping
-from rota.worker import django, event_loop, signals
+from rota.worker import django
 from rota.worker.completer import Completer
 from rota.worker.config import QueueConfig, WorkerOptions
 from rota.worker.consumer import Consumer
@@ -31,21 +31,22 @@ from rota.worker.executors.process import ProcessExecutor, ProcessPool
 from rota.worker.executors.thread import ThreadExecutor
 from rota.worker.fetcher import Fetcher
 from rota.worker.handlers import ExecutorKind
-from rota.worker.health import State, StopReason, WorkerHealth
 from rota.worker.heartbeat import Heartbeat
 from rota.worker.hooks import HookRunner
-from rota.worker.logs import INFO, WARNING, JobLogger, log, log_job
 from rota.worker.maintenance.batches import BatchMaintainer
 from rota.worker.maintenance.reporter import Reporter
 from rota.worker.maintenance.scheduler import Scheduler
 from rota.worker.maintenance.sweeper import Sweeper
-from rota.worker.metrics import Metrics
+from rota.worker.observability.health import State, StopReason, WorkerHealth
+from rota.worker.observability.logs import INFO, WARNING, JobLogger, log, log_job
+from rota.worker.observability.metrics import Metrics
+from rota.worker.observability.tracing import Tracer
 from rota.worker.policy import Decision
 from rota.worker.poller import Poller
 from rota.worker.recycler import Recycler
+from rota.worker.runtime import event_loop, signals
+from rota.worker.runtime.threads import ThreadPool
 from rota.worker.service import Service, Turnstile
-from rota.worker.threads import ThreadPool
-from rota.worker.tracing import Tracer
 from rota.worker.watchdog import Watchdog
 
 # Seconds that interrupted handlers have to clean up, normally and after a second signal.

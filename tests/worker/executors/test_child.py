@@ -73,7 +73,7 @@ def test_subprocess_is_not_suspended_by_the_workers_terminal(tmp_path: Path) -> 
 LOGGING_APP = """
 import atexit, logging, logging.config, logging.handlers, queue, sys, threading
 import rota
-import rota.worker.logs
+import rota.worker.observability.logs
 
 app, style, when = rota.App("memory://"), sys.argv[1], sys.argv[2]
 

@@ -12,7 +12,7 @@ from rota.core import forks
 from rota.core.clock import monotonic
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.logs import ERROR, log_job
+from rota.worker.observability.logs import ERROR, log_job
 from rota.worker.policy import Decision
 
 DoneCallback = Callable[[Execution, Decision], Execution | None]

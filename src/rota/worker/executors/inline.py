@@ -14,22 +14,23 @@ from rota.client._sync.store import Store
 from rota.tasks.outcomes import Retry, Snooze
 from rota.tasks.registry import Registry, running_app
 from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
-from rota.worker import event_loop, hooks
+from rota.worker import hooks
 from rota.worker.config import WorkerOptions, configure_queues
 from rota.worker.consumer import Consumer
 from rota.worker.errors import UnreadablePayload, user_traceback
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import execute, execute_async
-from rota.worker.health import WorkerHealth
-from rota.worker.logs import JobLogger
 from rota.worker.maintenance.batches import BatchMaintainer
 from rota.worker.maintenance.scheduler import Scheduler
 from rota.worker.maintenance.sweeper import sweep
-from rota.worker.metrics import Metrics
+from rota.worker.observability.health import WorkerHealth
+from rota.worker.observability.logs import JobLogger
+from rota.worker.observability.metrics import Metrics
+from rota.worker.observability.tracing import Tracer
 from rota.worker.policy import Decision
+from rota.worker.runtime import event_loop
 from rota.worker.service import Turnstile
-from rota.worker.tracing import Tracer
 
 # Makes pytest hide these frames, so that a failing test points at the task.
 __tracebackhide__ = True

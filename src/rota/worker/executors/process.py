@@ -41,9 +41,9 @@ from rota.worker.executors.messages import (
     Stopping,
 )
 from rota.worker.executors.thread import ThreadExecutor
-from rota.worker.logs import INFO, log, log_dropped_result
+from rota.worker.observability.logs import INFO, log, log_dropped_result
 from rota.worker.policy import Decision, decide_error, decide_unstorable_result
-from rota.worker.threads import ThreadPool
+from rota.worker.runtime.threads import ThreadPool
 
 POLL_INTERVAL = 0.1
 # Importing large libraries can take minutes on a busy machine.

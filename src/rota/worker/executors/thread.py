@@ -9,7 +9,7 @@ from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute
 from rota.worker.policy import Decision
-from rota.worker.threads import ThreadPool
+from rota.worker.runtime.threads import ThreadPool
 
 
 class ThreadExecutor(Executor):

@@ -19,7 +19,7 @@ from rota.worker.errors import UnknownTask
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.maintenance.base import MaintenanceService
-from rota.worker.metrics import Metrics, TaskKey, TaskMetrics, rota_version
+from rota.worker.observability.metrics import Metrics, TaskKey, TaskMetrics, rota_version
 from rota.worker.service import Turnstile
 
 INTERVAL = 10.0

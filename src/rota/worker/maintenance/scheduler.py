@@ -11,8 +11,8 @@ from rota.core.models import ScheduleRow
 from rota.core.notifier import queue_address
 from rota.errors import EngineBusy, PayloadError
 from rota.tasks.registry import Registry
-from rota.worker.logs import DEBUG, WARNING, log
 from rota.worker.maintenance.base import MAX_INTERVAL, MaintenanceService
+from rota.worker.observability.logs import DEBUG, WARNING, log
 from rota.worker.service import Turnstile
 
 PAGE_SIZE = 50

@@ -7,8 +7,8 @@ import random
 from collections.abc import Sequence
 
 from rota.client._sync.store import Store
-from rota.worker.logs import WARNING, log
 from rota.worker.maintenance.base import MaintenanceService
+from rota.worker.observability.logs import WARNING, log
 from rota.worker.service import Turnstile
 
 MIN_CYCLE, MAX_CYCLE = 30.0, 60.0

@@ -18,10 +18,10 @@ from prometheus_client import CollectorRegistry, generate_latest
 from rota.client.records import QueueStats
 from rota.core.clock import monotonic
 from rota.tasks.binding import Binding
-from rota.worker.health import WorkerHealth
-from rota.worker.metrics import TaskKey, TaskMetrics
-from rota.worker.prometheus import WorkerCollector
-from rota.worker.threads import call_in_daemon_thread
+from rota.worker.observability.health import WorkerHealth
+from rota.worker.observability.metrics import TaskKey, TaskMetrics
+from rota.worker.observability.prometheus import WorkerCollector
+from rota.worker.runtime.threads import call_in_daemon_thread
 
 # Kubernetes probes time out after a second by default, and Prometheus scrapes after ten.
 PROBE_TIMEOUT = 0.8

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from rota.worker import django
-from rota.worker.threads import ThreadPool, resolve
+from rota.worker.runtime.threads import ThreadPool, resolve
 
 CANCELLATION_TIMEOUT = 1.0
 MAX_THREADS = 32

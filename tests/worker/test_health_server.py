@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker import server
+from rota.worker.observability import health_server
 from support.probes import address_of, get, samples, value
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import MEMORY, HandlerApp, WorkerThread
@@ -22,8 +22,8 @@ Start = Callable[..., WorkerThread]
 @pytest.fixture(autouse=True)
 def patient_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a busy machine from looking like a store outage."""
-    monkeypatch.setattr(server, "PROBE_TIMEOUT", WAIT_TIMEOUT)
-    monkeypatch.setattr(server, "SCRAPE_TIMEOUT", WAIT_TIMEOUT)
+    monkeypatch.setattr(health_server, "PROBE_TIMEOUT", WAIT_TIMEOUT)
+    monkeypatch.setattr(health_server, "SCRAPE_TIMEOUT", WAIT_TIMEOUT)
 
 
 def test_metrics_describe_the_worker_and_its_queues(store: rota.Store, running: Start) -> None:
@@ -77,7 +77,7 @@ def test_long_blocked_event_loop_fails_the_liveness_probe(
     until(lambda: worker.health().queues[0].running)
     assert [get(address, "/healthz")[0] for _ in range(2)] == [200, 200]
     with monkeypatch.context() as patched:
-        patched.setattr(server, "MAX_LOOP_BLOCK", 0)
+        patched.setattr(health_server, "MAX_LOOP_BLOCK", 0)
         assert get(address, "/healthz")[0] == 503
     proceed.set()
     until(lambda: get(address, "/healthz")[0] == 200)

@@ -13,8 +13,8 @@ from prometheus_client.utils import floatToGoString
 
 from rota.client.records import QueueStats
 from rota.core.models import Outcome, State
-from rota.worker.health import WorkerHealth
-from rota.worker.metrics import Histogram, TaskKey, TaskMetrics, rota_version
+from rota.worker.observability.health import WorkerHealth
+from rota.worker.observability.metrics import Histogram, TaskKey, TaskMetrics, rota_version
 
 # Metric name, type, `QueueHealth` field and description.
 _QUEUE_METRICS: list[tuple[str, type[GaugeMetricFamily | CounterMetricFamily], str, str]] = [

@@ -16,7 +16,7 @@ from rota.core.models import Outcome
 from rota.worker.config import QueueConfig
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.health import DURATION_BOUNDS, QueueHealth
+from rota.worker.observability.health import DURATION_BOUNDS, QueueHealth
 
 TaskKey = tuple[str, str | None]
 """A queue and a task name. The name is `None` for jobs that are not tasks, which keeps the cardinality bounded."""

@@ -1,0 +1,113 @@
+"""Concurrency limits and rate limits.
+
+Rates use the generic cell rate algorithm (GCRA, ITU-T I.371), a token bucket stored as a single instant: the time at
+which the bucket is full again. Each claim advances it by `rate.interval`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from rota.core import rates
+from rota.core.models import (
+    LimitRow,
+    NextDue,
+    QueueOptions,
+)
+from rota.core.rates import Rate
+from rota.core.rules.constants import (
+    MAX_LATENESS,
+)
+
+
+def max_full_at(rate: Rate, now: int) -> int:
+    """Return when a bucket that is empty now is full again."""
+    return now + rate.burst * rate.interval
+
+
+def full_at(stored: int, rate: Rate, now: int) -> int:
+    """Clamp a rate's stored instant before advancing it.
+
+    The upper bound discards debt left by a slower rate or a clock that went back. The lower bound lets a slightly late
+    claim keep its place in the cadence.
+    """
+    return max(min(stored, max_full_at(rate, now)), now - min(rate.interval // 2, MAX_LATENESS))
+
+
+def available_starts(stored: int, rate: Rate, now: int) -> int:
+    """Return how many claims a rate allows now."""
+    return (max_full_at(rate, now) - full_at(stored, rate, now)) // rate.interval
+
+
+def next_start(stored: int, rate: Rate, now: int) -> int:
+    """Return when a rate allows the next claim, which may be in the past."""
+    return min(stored, max_full_at(rate, now)) - (rate.burst - 1) * rate.interval
+
+
+def next_allowed_start(limits: Iterable[tuple[int, Rate | None]], now: int, since: int) -> int | None:
+    """Return when every `(stored, rate)` pair allows a claim, or `None` if they already did at `since`."""
+    starts = [next_start(stored, rate, now) for stored, rate in limits if rate is not None]
+    return max((start for start in starts if start > since), default=None)
+
+
+def available_capacity(limits: Iterable[LimitRow], now: int, n: int) -> int:
+    """Return how many claims the limits allow now, up to `n`."""
+    for limit in limits:
+        if limit.max_running is not None:
+            n = min(n, limit.max_running - limit.running)
+        if limit.rate is not None and limit.next_start_at is not None:
+            n = min(n, (now - limit.next_start_at) // rates.parse(limit.rate).interval + 1)
+    return max(n, 0)
+
+
+def next_due(
+    now: int,
+    due_at: int | None,
+    *,
+    has_ready: bool,
+    starts_at: int | None,
+    has_running_limit: bool,
+    group_starts_at: int | None = None,
+) -> NextDue:
+    """Work out when a rate-limited queue may next have a claimable job.
+
+    Args:
+        now: The current time.
+        due_at: When the next job is due, ignoring limits.
+        has_ready: Whether any job is ready now, ignoring limits.
+        starts_at: When the queue's rates allow a claim, from `next_allowed_start`.
+        has_running_limit: Whether a concurrency limit applies.
+        group_starts_at: When the first rate-limited group may continue, unless `due_at` covers that.
+    """
+    if has_ready and group_starts_at is not None:
+        due_at = min(group_starts_at, due_at or group_starts_at)
+    if starts_at is not None:
+        if has_ready:
+            due_at = starts_at
+        elif due_at is not None:
+            due_at = max(starts_at, due_at)
+    return NextDue(now, due_at, has_running_limit)
+
+
+def limit_keys(queue: str, options: QueueOptions) -> list[str]:
+    """Return the storage keys of a queue's limits, in locking order."""
+    keys = [shared_limit(name) for name in options.limits]
+    if options.max_running is not None or options.rate is not None:
+        keys.append(own_limit(queue))
+    return sorted(keys)
+
+
+def own_limit(queue: str) -> str:
+    """Return the storage key of a queue's own limit."""
+    return f"own:{queue}"
+
+
+def shared_limit(name: str) -> str:
+    """Return the storage key of a shared limit."""
+    return f"shared:{name}"
+
+
+def limit_name(key: str) -> str | None:
+    """Return the name in a shared limit's storage key, or `None` for a queue's own limit."""
+    kind, _, name = key.partition(":")
+    return name if kind == "shared" else None

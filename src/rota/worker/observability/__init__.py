@@ -1,0 +1,1 @@
+"""What a worker tells operators: logs, metrics, traces and health checks."""
