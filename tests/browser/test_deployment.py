@@ -57,7 +57,10 @@ def test_page_recovers_from_a_database_outage(new_context: Callable[..., Browser
     server = Server()
     try:
         url = server.dsn(server.create_database())
-        with rota.open(url, migrate=True) as store, serve(rota.web.app(store)) as site:
+        with (
+            rota.open(url, migrate=True) as store,
+            serve(rota.web.app(store, authorize=lambda request, action: action == "read")) as site,
+        ):
             Shop(store)
             context = new_context(base_url=site)
             page, late = context.new_page(), context.new_page()

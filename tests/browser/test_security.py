@@ -44,7 +44,7 @@ def test_token_in_the_url_signs_in(new_context: Callable[..., BrowserContext], s
 
 def test_read_only_user_is_offered_no_actions(new_context: Callable[..., BrowserContext], store: rota.Store) -> None:
     shop = Shop(store)
-    with serve(rota.web.app(store)) as site:
+    with serve(rota.web.app(store, authorize=lambda request, action: action == "read")) as site:
         page = new_context(base_url=site).new_page()
         for url in shop.all_urls():
             assert page.goto(url).ok

@@ -13,7 +13,12 @@ from django.conf import settings
 settings.configure(
     ALLOWED_HOSTS=["testserver"],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db", "ATOMIC_REQUESTS": True}},
-    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "django.contrib.sessions"],
+    INSTALLED_APPS=[
+        "django.contrib.auth",
+        "django.contrib.contenttypes",
+        "django.contrib.sessions",
+        "rota.contrib.django",
+    ],
     MIDDLEWARE=[
         "django.contrib.sessions.middleware.SessionMiddleware",
         "django.middleware.csrf.CsrfViewMiddleware",
@@ -28,7 +33,7 @@ settings.configure(
 django.setup()
 
 from django.contrib.auth.decorators import login_required
-from django.contrib.auth.models import User
+from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
 from django.test import AsyncClient, Client
 from django.urls import re_path
@@ -43,7 +48,7 @@ def authorize(request: Any, action: str) -> bool:
 
 urlpatterns = [
     re_path(r"^ops/rota/(.*)", login_required(web.view(authorize=authorize))),
-    re_path(r"^staff/(.*)", web.view()),
+    re_path(r"^default/(.*)", web.view()),
 ]
 
 
@@ -61,8 +66,9 @@ def visit() -> None:
 
     refused = stranger.get("/ops/rota/jobs")
     assert (refused.status_code, refused.headers["Location"]) == (302, "/accounts/login/?next=/ops/rota/jobs")
-    assert [client.get("/staff/jobs").status_code for client in (stranger, eve, bob)] == [403, 403, 200]
-    assert "Pause queue" not in bob.get("/staff/jobs?queue=mails").content.decode()
+    User.objects.get(username="eve").user_permissions.add(Permission.objects.get(codename="view_dashboard"))
+    assert [client.get("/default/jobs").status_code for client in (stranger, bob, eve)] == [403, 403, 200]
+    assert "Pause queue" not in eve.get("/default/jobs?queue=mails").content.decode()
 
     page = ada.get(f"/ops/rota/jobs/{job}")
     assert page.headers["Content-Security-Policy"].startswith("default-src 'self'")
@@ -94,7 +100,8 @@ async def visit_async() -> None:
 
 if __name__ == "__main__":
     call_command("migrate", verbosity=0)
-    with rota.open("sqlite:///site.db", migrate=True):
-        visit()
-        asyncio.run(visit_async())
+    call_command("makemigrations", check=True, verbosity=0)
+    call_command("dumpdata", all=True, output="dump.json", verbosity=0)
+    visit()
+    asyncio.run(visit_async())
     print("all pages as expected")

@@ -17,6 +17,10 @@ from rota.testing import ManualClock
 BASE_URL = "http://127.0.0.1"
 
 
+def read_only(request: object, action: str) -> bool:
+    return action == "read"
+
+
 def visible_text(page: str) -> str:
     """Strip the tags from a page's body."""
     return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", page.partition("</header>")[2])).split())
@@ -64,8 +68,8 @@ def store(clock: ManualClock) -> Iterator[rota.Store]:
 
 @pytest.fixture
 def make_client(store: rota.Store) -> Callable[..., Client]:
-    """Create a client for a new dashboard, with the given options of `rota.web.app`."""
-    return lambda **options: Client(rota.web.app(store, **options))
+    """Create a client for a new dashboard, with the given options of `rota.web.app`. By default, it is read-only."""
+    return lambda authorize=read_only, **options: Client(rota.web.app(store, authorize=authorize, **options))
 
 
 @pytest.fixture

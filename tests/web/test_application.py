@@ -13,12 +13,12 @@ import rota.web
 from rota.web.proxy import with_prefix
 from support.dashboard import XSS, Shop, store_hostile_text
 
-from .conftest import Client, visible_text
+from .conftest import Client, read_only, visible_text
 
 
 def test_every_page_renders_on_every_engine(url: str) -> None:
     with rota.open(url) as store:
-        client = Client(rota.web.app(store))
+        client = Client(rota.web.app(store, authorize=read_only))
         for page in Shop(store).all_urls():
             assert client.get(page).status_code == 200, page
 
@@ -58,7 +58,7 @@ def test_unavailable_store_gives_a_503_that_retries(client: Client, store: rota.
 
 def test_missing_sqlite_file_is_shown_once_it_exists(tmp_path: Path) -> None:
     url = f"sqlite:///{tmp_path}/rota.db"
-    client = Client(rota.web.app(f"{url}?create=false"))
+    client = Client(rota.web.app(f"{url}?create=false", authorize=read_only))
     response = client.get("/")
     assert response.status_code == 503
     assert "does not exist yet" in response.text

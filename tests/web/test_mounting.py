@@ -14,7 +14,7 @@ import rota.web
 from rota.web.proxy import with_prefix
 from support.wait import until
 
-from .conftest import Client
+from .conftest import Client, read_only
 
 
 @pytest.mark.parametrize("framework", ["fastapi", "starlette"])
@@ -48,7 +48,7 @@ def test_proxy_may_strip_or_keep_the_prefix(store: rota.Store, prefix: str, path
 def test_store_is_opened_on_the_first_request(tmp_path: Path) -> None:
     file = tmp_path / "jobs.db"
     for target in (rota.App(f"sqlite:///{file}"), f"sqlite:///{file}"):
-        client = Client(rota.web.app(target))
+        client = Client(rota.web.app(target, authorize=read_only))
         assert not file.exists()
         assert client.get("/jobs").status_code == 200
         assert file.exists()
@@ -59,7 +59,7 @@ def test_store_is_opened_on_the_first_request(tmp_path: Path) -> None:
 
 def test_replaced_sqlite_file_is_reopened(tmp_path: Path) -> None:
     file = tmp_path / "jobs.db"
-    client = Client(rota.web.app(f"sqlite:///{file}"))
+    client = Client(rota.web.app(f"sqlite:///{file}", authorize=read_only))
     assert client.get("/jobs?queue=mails").status_code == 200
     file.unlink()
     with rota.open(f"sqlite:///{file}") as store:
@@ -71,4 +71,4 @@ def test_replaced_sqlite_file_is_reopened(tmp_path: Path) -> None:
 
 def test_invalid_store_is_rejected() -> None:
     with pytest.raises(TypeError, match="store"):
-        rota.web.app(42)  # type: ignore[arg-type]
+        rota.web.app(42, authorize=read_only)  # type: ignore[arg-type]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 from starlette.authentication import UnauthenticatedUser
@@ -16,6 +18,7 @@ from rota.web.security import TokenAuth
 
 from .conftest import BASE_URL, Client
 
+TOKEN = "0123456789abcdef"
 FORM = {"queue": "mails"}
 
 
@@ -23,7 +26,7 @@ def is_paused(store: rota.Store) -> bool:
     return store.queue("mails").stats().paused
 
 
-def test_default_is_read_only_on_localhost(make_client: Callable[..., Client], store: rota.Store) -> None:
+def test_a_reader_cannot_change_anything(make_client: Callable[..., Client], store: rota.Store) -> None:
     client = make_client()
     assert client.get("/jobs").status_code == 200
     assert "Pause queue" not in client.get("/jobs?queue=mails").text
@@ -33,23 +36,18 @@ def test_default_is_read_only_on_localhost(make_client: Callable[..., Client], s
     assert not is_paused(store)
 
 
-@pytest.mark.parametrize(
-    ("host", "client", "headers"),
-    [
-        ("http://shop.example", "127.0.0.1", {}),
-        (BASE_URL, "10.1.2.3", {}),
-        (BASE_URL, "127.0.0.1", {"X-Forwarded-For": "10.1.2.3"}),
-    ],
-)
-def test_default_rejects_remote_and_proxied_requests(
-    store: rota.Store, host: str, client: str, headers: dict[str, str]
-) -> None:
+@pytest.mark.parametrize("options", [{}, {"authorize": None}, {"authorize": True}])
+def test_authorize_is_required(store: rota.Store, options: dict[str, Any]) -> None:
+    with pytest.raises(TypeError, match="authorize"):
+        rota.web.app(store, **options)
+
+
+def test_a_refusal_reveals_nothing(make_client: Callable[..., Client], store: rota.Store) -> None:
     store.queue("secret").enqueue(1)
-    client = Client(rota.web.app(store), base_url=host, client=client)
+    client = make_client(authorize=lambda request, action: False)
     for path in ("/jobs", "/schedules", "/search?q=secret"):
-        response = client.get(path, headers=headers)
+        response = client.get(path)
         assert response.status_code == 403
-        assert "authorize" in response.text
         assert "secret" not in response.text
         assert store.url not in response.text
 
@@ -135,7 +133,7 @@ def test_every_response_has_security_headers(client: Client, store: rota.Store) 
 
 
 def token_client(store: rota.Store, read_only: bool = False) -> Client:
-    auth = TokenAuth(port=8300, read_only=read_only, token="right")
+    auth = TokenAuth(port=8300, read_only=read_only, token=TOKEN)
     return Client(auth.protect(rota.web.app(store, authorize=auth.authorize)))
 
 
@@ -144,7 +142,7 @@ def test_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
     assert client.get("/jobs").status_code == 403
     assert client.get("/jobs?token=wrong").status_code == 403
     assert client.get("/jobs", headers={"Cookie": "rota-8300=wrong"}).status_code == 403
-    exchanged = client.get("/jobs?queue=a%2Fb&token=right", follow_redirects=False)
+    exchanged = client.get(f"/jobs?queue=a%2Fb&token={TOKEN}", follow_redirects=False)
     assert exchanged.headers["Location"] == "/jobs?queue=a%2Fb"
     cookie = exchanged.headers["Set-Cookie"]
     assert "HttpOnly" in cookie
@@ -153,14 +151,44 @@ def test_token_is_exchanged_for_a_cookie(store: rota.Store) -> None:
     assert client.submit("/actions/pause", **FORM).status_code == 303
 
 
+def test_the_cookie_is_not_the_token_and_expires(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    session = token_client(store).get(f"/?token={TOKEN}", follow_redirects=False).cookies["rota-8300"]
+
+    def status(cookie: str) -> int:
+        return token_client(store).get("/jobs", headers={"Cookie": f"rota-8300={cookie}"}).status_code
+
+    assert TOKEN not in session
+    assert [status(cookie) for cookie in (session, TOKEN, f"9{session}", "")] == [200, 403, 403, 403]
+    assert token_client(store).get(f"/jobs?token={session}").status_code == 403
+    next_month = time.time() + 30 * 86_400
+    monkeypatch.setattr(time, "time", lambda: next_month)
+    assert status(session) == 403
+
+
+@pytest.mark.parametrize(
+    ("headers", "is_secure"),
+    [
+        ({}, False),
+        ({"X-Forwarded-Proto": "http"}, False),
+        ({"X-Forwarded-Proto": "https, http"}, True),
+        ({"Forwarded": 'for=10.1.2.3;proto="https"'}, True),
+    ],
+)
+def test_the_cookie_is_secure_behind_an_https_proxy(
+    store: rota.Store, headers: dict[str, str], is_secure: bool
+) -> None:
+    response = token_client(store).get(f"/?token={TOKEN}", headers=headers, follow_redirects=False)
+    assert ("Secure" in response.headers["Set-Cookie"]) == is_secure
+
+
 def test_sign_in_is_not_an_open_redirect(store: rota.Store) -> None:
-    answer = token_client(store).get(f"{BASE_URL}//evil.example/?token=right", follow_redirects=False)
+    answer = token_client(store).get(f"{BASE_URL}//evil.example/?token={TOKEN}", follow_redirects=False)
     assert answer.headers["Location"] == "/evil.example/"
 
 
 def test_token_can_be_read_only(store: rota.Store) -> None:
     client = token_client(store, read_only=True)
-    client.get("/jobs?token=right")
+    client.get(f"/jobs?token={TOKEN}")
     assert client.get("/jobs").status_code == 200
     assert client.submit("/actions/pause", **FORM).status_code == 403
 

@@ -1,4 +1,4 @@
-"""The dashboard. Run it with `rota web`, or mount `rota.web.app(store)` in an ASGI application."""
+"""The dashboard. Run it with `rota web`, or mount `rota.web.app(...)` in an ASGI application."""
 
 from __future__ import annotations
 
@@ -12,21 +12,19 @@ from rota import App, AsyncStore, Store
 from rota.web.application import create_application
 from rota.web.context import Dashboard
 from rota.web.payloads import Redact
-from rota.web.security import Authorize, local_read_only
+from rota.web.security import Authorize
 
 __all__ = ["app"]
 
 
-def app(
-    store: str | Store | AsyncStore | App, *, authorize: Authorize | None = None, redact: Redact | None = None
-) -> ASGIApp:
+def app(store: str | Store | AsyncStore | App, *, authorize: Authorize, redact: Redact | None = None) -> ASGIApp:
     """Create the dashboard as an ASGI application.
 
     Args:
         store: An open store, or a URL or `rota.App` whose store is opened on the first request.
         authorize: A sync or async function `(request, action) -> bool`. The action is `"read"`, `"cancel"`,
             `"run-now"`, `"signal"`, `"redrive"`, `"purge"`, `"pause"`, `"resume"`, `"configure"`, `"schedule"` or
-            `"batch"`. By default, the dashboard is read-only and accepts only requests from localhost.
+            `"batch"`. The dashboard has no other access control.
         redact: A function that takes a `JobRecord` and returns what to show and search in place of its arguments.
             Setting it also hides job results and the arguments of schedules.
 
@@ -34,7 +32,7 @@ def app(
         An application that can be mounted at any path.
 
     Raises:
-        TypeError: If `store` is not a URL, a store or an app.
+        TypeError: If `store` is not a URL, a store or an app, or `authorize` is not a function.
 
     Example:
         ```python
@@ -42,5 +40,7 @@ def app(
         api.mount("/rota", rota.web.app(store, authorize=lambda request, action: is_admin(request)))
         ```
     """
+    if not callable(authorize):
+        raise TypeError(f"authorize must be a function (request, action) -> bool, got {authorize!r:.80}")
     rota_app = store if isinstance(store, App) else App(store)
-    return create_application(Dashboard(rota_app, authorize or local_read_only, redact))
+    return create_application(Dashboard(rota_app, authorize, redact))

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hmac
 import secrets
+import time
 from collections.abc import Awaitable, Callable
 from ipaddress import ip_address
 from urllib.parse import urlencode
@@ -25,7 +27,8 @@ _SECURITY_HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
 }
-_PROXY_HEADERS = ("forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "via")
+_MIN_TOKEN_LENGTH = 16
+_SESSION_SECONDS = 7 * 86_400
 
 
 def with_security_headers(app: ASGIApp) -> ASGIApp:
@@ -66,31 +69,25 @@ def is_loopback(host: str | None) -> bool:
         return False
 
 
-def local_read_only(request: Request, action: str) -> bool:
-    """Grant read-only access to direct requests from localhost. This is the default `authorize` callback."""
-    client = request.client.host if request.client else None
-    # Checking the host name too prevents DNS rebinding.
-    is_local = is_loopback(client) and is_loopback(request.url.hostname)
-    if not is_local or any(name in request.headers for name in _PROXY_HEADERS):
-        raise HTTPException(
-            403,
-            "This dashboard only accepts requests from localhost. "
-            "To allow other users, pass a callback to rota.web.app(store, authorize=…).",
-        )
-    return action == "read"
-
-
 class TokenAuth:
-    """The authentication used by `rota web`: a token in the URL is exchanged for a cookie.
+    """The authentication used by `rota web`: a token in the URL is exchanged for a signed cookie that expires.
 
     Args:
         port: The server's port. It is part of the cookie name, because all ports of a host share their cookies.
         read_only: Deny every action except reading.
         token: The secret. Defaults to a random one.
         user: The name for the audit log. Defaults to the client's address.
+
+    Raises:
+        ValueError: If the token is short enough to be guessed.
     """
 
     def __init__(self, *, port: int, read_only: bool, token: str | None = None, user: str | None = None) -> None:
+        if token and len(token) < _MIN_TOKEN_LENGTH:
+            raise ValueError(
+                f"ROTA_WEB_TOKEN has {len(token)} characters, but needs at least {_MIN_TOKEN_LENGTH}: use the output "
+                "of `openssl rand -hex 24`"
+            )
         self.token = token or secrets.token_urlsafe(24)
         self._cookie = f"rota-{port}"
         self._read_only = read_only
@@ -98,7 +95,8 @@ class TokenAuth:
 
     def authorize(self, request: Request, action: str) -> bool:
         """Check the cookie. Pass this method to `rota.web.app`."""
-        if not self._is_valid(request.cookies.get(self._cookie, "")):
+        expires_at, _, signature = request.cookies.get(self._cookie, "").partition(".")
+        if not _is_equal(signature, self._sign(expires_at)) or int(expires_at) < time.time():
             raise HTTPException(403, "To sign in, open the URL that `rota web` printed, including its token.")
         return action == "read" or not self._read_only
 
@@ -106,27 +104,39 @@ class TokenAuth:
         """Wrap an app in the middleware that exchanges the token for the cookie."""
 
         async def middleware(scope: Scope, receive: Receive, send: Send) -> None:
-            if scope["type"] == "http" and self._is_valid(Request(scope).query_params.get("token", "")):
+            if scope["type"] == "http" and _is_equal(Request(scope).query_params.get("token", ""), self.token):
                 await self._sign_in(Request(scope))(scope, receive, send)
             else:
                 await app({**scope, "user": self._user}, receive, send)
 
         return middleware
 
-    def _is_valid(self, token: str) -> bool:
-        return secrets.compare_digest(token.encode(), self.token.encode())
+    def _sign(self, text: str) -> str:
+        return hmac.new(self.token.encode(), text.encode(), "sha256").hexdigest()
 
     def _sign_in(self, request: Request) -> Response:
         query = urlencode([(name, value) for name, value in request.query_params.multi_items() if name != "token"])
         # Two leading slashes would redirect to another host.
         path = "/" + request.scope["path"].lstrip("/")
         response = RedirectResponse(f"{path}?{query}" if query else path, 303)
+        expires_at = str(int(time.time()) + _SESSION_SECONDS)
         response.set_cookie(
             self._cookie,
-            self.token,
+            f"{expires_at}.{self._sign(expires_at)}",
             path=request.scope.get("root_path") or "/",
             httponly=True,
             samesite="lax",  # With "strict", links from other sites would appear signed out.
-            secure=request.url.scheme == "https",
+            secure=_is_https(request),
         )
         return response
+
+
+def _is_equal(given: str, secret: str) -> bool:
+    return secrets.compare_digest(given.encode(), secret.encode())
+
+
+def _is_https(request: Request) -> bool:
+    """Return whether the browser uses HTTPS. Anyone may claim so, because that only restricts their own cookie."""
+    forwarded = request.headers.get("forwarded", "").replace('"', "").lower()
+    protocol = request.headers.get("x-forwarded-proto", "").lower()
+    return request.url.scheme == "https" or protocol.startswith("https") or "proto=https" in forwarded

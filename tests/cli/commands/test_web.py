@@ -43,6 +43,10 @@ def test_token_stays_out_of_logs(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> N
     assert (result.code, result.out) == (ExitCode.USAGE, "")
     assert "set ROTA_WEB_TOKEN" in result.err
     monkeypatch.setenv("ROTA_WEB_TOKEN", "secret")
+    result = cli(*open_to_all)
+    assert (result.code, result.out) == (ExitCode.USAGE, "")
+    assert "needs at least 16" in result.err
+    monkeypatch.setenv("ROTA_WEB_TOKEN", "0123456789abcdef")
     assert cli.ok(*open_to_all).out.endswith("/?token=$ROTA_WEB_TOKEN\n")
 
 

@@ -22,24 +22,24 @@ from rota.client.records import JobRecord
 _REQUEST = "rota.django_request"
 
 
-def staff_reads(request: HttpRequest, action: str) -> bool:
-    """Give active staff users read-only access."""
+def read_with_permission(request: HttpRequest, action: str) -> bool:
+    """Give read-only access to users with the permission `rota.view_dashboard`."""
     user = getattr(request, "user", None)
-    return action == "read" and user is not None and user.is_active and user.is_staff
+    return action == "read" and user is not None and user.has_perm("rota.view_dashboard")
 
 
 def view(
     store: str | Store | App | None = None,
     *,
-    authorize: Callable[[HttpRequest, str], bool | Awaitable[bool]] = staff_reads,
+    authorize: Callable[[HttpRequest, str], bool | Awaitable[bool]] = read_with_permission,
     redact: Callable[[JobRecord], Any] | None = None,
 ) -> Callable[..., HttpResponse]:
     """Create a view that serves the dashboard. It works with `login_required` and other decorators.
 
     Args:
         store: A store URL, an open store or an app. Defaults to the project's app.
-        authorize: Decides whether Django's request may perform an action, as in `rota.web.app`. By default, staff
-            users have read-only access.
+        authorize: Decides whether Django's request may perform an action, as in `rota.web.app`. By default, users
+            with the permission `rota.view_dashboard` have read-only access.
         redact: Returns what to show in place of a job's payload, as in `rota.web.app`.
 
     Returns:
