@@ -13,7 +13,7 @@ import unasync
 
 PACKAGE = Path(__file__).resolve().parent.parent / "src" / "rota"
 HAND_WRITTEN = {"__init__.py", "runtime.py"}
-CLASSES = ["Batch", "Job", "Lease", "Listener", "Queue", "Schedules", "Store", "Transaction", "Transport"]
+CLASSES = ["Batch", "Job", "JobHandle", "Lease", "Listener", "Queue", "Schedules", "Store", "Transaction", "Transport"]
 REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {
     "_async": "_sync",
     "aprepare": "prepare",

@@ -28,20 +28,21 @@ from rota.errors import (
 if TYPE_CHECKING:
     from rota.app import App
     from rota.client._async.batch import AsyncBatch
-    from rota.client._async.job import AsyncJob
+    from rota.client._async.job import AsyncJob, AsyncJobHandle
     from rota.client._async.queue import AsyncQueue
     from rota.client._async.schedules import AsyncSchedules
     from rota.client._async.store import AsyncStore
     from rota.client._async.transaction import AsyncTransaction
     from rota.client._async.transport import AsyncLease, AsyncTransport
     from rota.client._sync.batch import Batch
-    from rota.client._sync.job import Job
+    from rota.client._sync.job import Job, JobHandle
     from rota.client._sync.queue import Queue
     from rota.client._sync.schedules import Schedules
     from rota.client._sync.store import Store
     from rota.client._sync.transaction import Transaction
     from rota.client._sync.transport import Lease, Transport
     from rota.client.connect import aopen, open
+    from rota.client.in_memory import InMemoryTransport
     from rota.client.options import DeadLetterFilter, JobSpec
     from rota.client.records import (
         AuditEntry,
@@ -84,6 +85,7 @@ _LAZY_IMPORTS = {
     "App": "rota.app",
     "AsyncBatch": "rota.client._async.batch",
     "AsyncJob": "rota.client._async.job",
+    "AsyncJobHandle": "rota.client._async.job",
     "AsyncLease": "rota.client._async.transport",
     "AsyncQueue": "rota.client._async.queue",
     "AsyncSchedules": "rota.client._async.schedules",
@@ -104,7 +106,9 @@ _LAZY_IMPORTS = {
     "Fail": "rota.tasks.outcomes",
     "Failure": "rota.client.records",
     "Group": "rota.client.records",
+    "InMemoryTransport": "rota.client.in_memory",
     "Job": "rota.client._sync.job",
+    "JobHandle": "rota.client._sync.job",
     "JobPage": "rota.client.records",
     "JobRecord": "rota.client.records",
     "JobSpec": "rota.client.options",
@@ -146,6 +150,7 @@ __all__ = [
     "App",
     "AsyncBatch",
     "AsyncJob",
+    "AsyncJobHandle",
     "AsyncLease",
     "AsyncQueue",
     "AsyncSchedules",
@@ -170,8 +175,10 @@ __all__ = [
     "Fail",
     "Failure",
     "Group",
+    "InMemoryTransport",
     "Job",
     "JobDead",
+    "JobHandle",
     "JobPage",
     "JobRecord",
     "JobSpec",

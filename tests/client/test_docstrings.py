@@ -10,7 +10,9 @@ import pytest
 import rota
 
 
-@pytest.mark.parametrize("subject", [rota.open, rota.Queue, rota.Transport, rota.Transaction, rota.Schedules])
+@pytest.mark.parametrize(
+    "subject", [rota.open, rota.Queue, rota.Transport, rota.InMemoryTransport, rota.Transaction, rota.Schedules]
+)
 def test_example(subject: Any) -> None:
     with rota.open("memory://") as store:
         namespace = {"rota": rota, "store": store}

@@ -99,14 +99,14 @@ def test_commit_survives_task_cancellation(tmp_path: Path) -> None:
             async def work() -> None:
                 async with transaction as tx:
                     await tx.enqueue("mail", "x")
-                    commit = tx.scope().transaction.commit
+                    commit = store.session.scope(tx, True).transaction.commit
 
                     def slow_commit(then: Any) -> None:
                         committing.set()
                         may_commit.wait()
                         commit(then)
 
-                    tx.scope().transaction.commit = slow_commit
+                    store.session.scope(tx, True).transaction.commit = slow_commit
 
             task = asyncio.create_task(work())
             await asyncio.to_thread(committing.wait)

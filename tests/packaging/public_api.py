@@ -24,6 +24,7 @@ PUBLIC_CONSTRUCTORS = {
     "App",
     "DeadLetterFilter",
     "Fail",
+    "InMemoryTransport",
     "JobSpec",
     "JsonCodec",
     "ManualClock",
@@ -35,16 +36,16 @@ PUBLIC_CONSTRUCTORS = {
 }
 
 # These have no underscore because Rota's packages share them. Keep them out of docs/reference too.
-JOB_INTERNALS = {"context", "claim", "deadline", "unsaved_progress", "record_heartbeat", "on_settle"}
+JOB_INTERNALS = {"context", "claim", "deadline"}
 INTERNAL_MEMBERS = {
     "Job": JOB_INTERNALS,
     "Lease": JOB_INTERNALS,
     "ManualClock": {"jump_to", "now_microseconds", "subscribe"},
-    "Queue": {"context", "submit", "submit_batch"},
+    "Queue": {"context"},
     "RotaBackend": {"rota_config"},
     "Store": {"session"},
     "Testing": {"binding"},
-    "Transaction": {"session", "scope", "encloses_caller", "is_async"},
+    "Transaction": {"session"},
 }
 
 
@@ -66,6 +67,8 @@ def describe_export(module: str, name: str) -> Iterator[str]:
     value = getattr(import_module(module), name)
     if not inspect.isclass(value):
         yield path + format_signature(value)
+    elif name != value.__name__:
+        yield f"{path}: alias of rota.{value.__name__}"
     elif name.startswith("Async"):
         yield f"{path}: async version of rota.{name.removeprefix('Async')}"  # See test_signatures.py.
     else:

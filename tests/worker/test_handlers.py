@@ -35,16 +35,17 @@ def test_queue_handler_receives_jobs_that_match_no_task(manual_store: rota.Store
 def test_outbox_is_delivered(manual_store: rota.Store, clock: ManualClock) -> None:
     """Contract: X5."""
     tries: list[Any] = []
+    app = rota.App(manual_store)
 
+    @app.outbox("hooks")
     def deliver(payload: Any) -> None:
         tries.append(payload)
         if len(tries) == 1:
             raise ConnectionError("down")
 
-    outbox = manual_store.outbox("hooks", deliver)
+    outbox = manual_store.outbox("hooks")
     with manual_store.transaction() as tx:
         outbox.enqueue({"n": 1}, tx=tx)
-    app = rota.App(manual_store)
     assert app.drain(raises=False) == 1
     clock.advance(5)
     assert app.drain() == 1

@@ -125,24 +125,28 @@ class ClaimedJob:
         """
         self._progress = rules.encode_progress(done, text)
 
-    # The members below are for Rota's client and worker.
-
-    @property
-    def unsaved_progress(self) -> str | None:
-        """The encoded progress that the next heartbeat should store."""
-        return None if self._progress == self._saved_progress else self._progress
-
-    def record_heartbeat(self, deadline: int, progress: str | None) -> None:
-        """Record a successful heartbeat and the progress it stored."""
-        self.deadline = deadline
-        if progress is not None:
-            self._saved_progress = progress
-
-    def on_settle(self, outcome: Outcome | None, tx: Tx) -> None:
-        """Hook that runs before the job is settled, and again with `None` if that failed."""
+    def _on_settle(self, outcome: Outcome | None, tx: Tx) -> None:
+        """A hook for the worker's subclass. See `announce_settlement`."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id} of queue {self.queue!r}, attempt {self.attempts}>"
+
+
+def unsaved_progress(job: ClaimedJob) -> str | None:
+    """Return the encoded progress that the job's next heartbeat should store."""
+    return None if job._progress == job._saved_progress else job._progress
+
+
+def record_heartbeat(job: ClaimedJob, deadline: int, progress: str | None) -> None:
+    """Record a successful heartbeat and the progress it stored."""
+    job.deadline = deadline
+    if progress is not None:
+        job._saved_progress = progress
+
+
+def announce_settlement(job: ClaimedJob, outcome: Outcome | None, tx: Tx) -> None:
+    """Tell a job that it is about to be settled, or with `None` that the attempt failed."""
+    job._on_settle(outcome, tx)
 
 
 def check_job(job: object) -> ClaimedJob:

@@ -19,7 +19,7 @@ from rota.core.clock import Clock, ControllableClock, clock_reader
 from rota.core.codecs import JSON, Codec
 from rota.core.notifier import Address
 from rota.engines import open_engine
-from rota.engines.protocol import Engine, EngineTransaction, QueueEngine
+from rota.engines.protocol import Engine, EngineTransaction, QueueEngine, TransactionalQueueEngine
 from rota.errors import EngineUnavailable, StoreClosed, TransactionError
 
 DEFAULT_URL = "sqlite:///rota.db"
@@ -44,13 +44,6 @@ class Random(Protocol):
     def random(self) -> float: ...
 
 
-class OutboxHandler(NamedTuple):
-    """The function that workers call with each payload of an outbox."""
-
-    deliver: Callable[[Any], object]
-    codec: Codec | None
-
-
 class Scope(NamedTuple):
     """Where a write runs: directly on the engine, or inside a transaction."""
 
@@ -59,7 +52,7 @@ class Scope(NamedTuple):
     """Wakes the waiters on the given addresses once the write is committed."""
     transaction: EngineTransaction | None = None
 
-    def bind(self, queue: QueueEngine) -> QueueEngine:
+    def bind(self, queue: QueueEngine) -> TransactionalQueueEngine:
         """Return the queue's operations within this scope."""
         return queue if self.transaction is None else self.transaction.queue(queue)
 
@@ -83,7 +76,6 @@ class Session:
         # Unlike a Random instance, the module's generator is reseeded after a fork.
         self.rng: Random = rng or random
         self.controllable_clock = clock if isinstance(clock, ControllableClock) else None
-        self.outboxes: dict[str, OutboxHandler] = {}
         self.closed = False
         self._worker_ids: dict[int, str] = {}
         self._url = StoreUrl(url or _default_url())
@@ -139,13 +131,13 @@ class Session:
         if not isinstance(tx, TransactionState):
             external = self.engine.adopt(tx, asynchronous=is_async)
             return Scope(external, partial(self._wake_on_commit, external), external)
-        if tx.is_async is not is_async:
+        if tx._is_async is not is_async:
             raise TypeError("cannot mix sync and async: begin the transaction on the store view that makes the call")
         if tx.session.engine is not self.engine:
             raise TransactionError(
                 f"tx= is a transaction of another store ({tx.session.engine.url}): begin it on this one"
             )
-        return tx.scope()
+        return tx._scope()
 
     def _wake_on_commit(self, transaction: EngineTransaction, *addresses: Address) -> None:
         transaction.on_commit(partial(self.notifier.wake, *addresses))
@@ -159,7 +151,7 @@ class Session:
         """Reject a write that bypasses an enclosing transaction, since it would deadlock or survive a rollback."""
         for reference in _transactions.get():
             transaction = reference()
-            if transaction is not None and transaction.encloses_caller(self.engine.store_id):
+            if transaction is not None and transaction._encloses_caller(self.engine.store_id):
                 raise TransactionError(
                     "this call is inside an open transaction on the same store: pass tx=, or move the call outside "
                     "the block (claims cannot join a transaction, so claim first)"
@@ -182,7 +174,7 @@ class Session:
 class TransactionState:
     """The lifecycle of a store transaction. `Transaction` and `AsyncTransaction` add the I/O."""
 
-    is_async: bool
+    _is_async: bool
 
     def __init__(self, session: Session) -> None:
         self.session = session
@@ -192,12 +184,12 @@ class TransactionState:
         self._thread_id: int | None = None
         self._addresses: set[Address] = set()
 
-    def scope(self) -> Scope:
+    def _scope(self) -> Scope:
         """Return the scope for a write that joins this transaction."""
         transaction = self._active()
         return Scope(transaction, lambda *addresses: self._addresses.update(addresses), transaction)
 
-    def encloses_caller(self, store_id: str) -> bool:
+    def _encloses_caller(self, store_id: str) -> bool:
         """Return whether a caller that has this transaction in its context is running inside its block."""
         if self._transaction is None or self.session.engine.store_id != store_id:
             return False

@@ -131,10 +131,8 @@ class Engine(Protocol):
         """Wait for running operations and release all resources. Later operations raise `StoreClosed`."""
 
 
-class QueueEngine(Protocol):
-    """The operations on one queue."""
-
-    name: str
+class TransactionalQueueEngine(Protocol):
+    """The operations on one queue that can also join a transaction."""
 
     def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
         """Store all of the jobs or none of them."""
@@ -143,14 +141,6 @@ class QueueEngine(Protocol):
         """Store a batch with its jobs and return its ID. The callback gets the ID in the `rules.BATCH_HEADER` header.
 
         Raises `DuplicateJob` and stores nothing if a job's unique key is taken, even by another job of the batch.
-        """
-
-    def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
-    ) -> ClaimResult:
-        """Dead-letter jobs whose last lease expired, then lease up to `n + prefetch` jobs in queue order.
-
-        After the first `n`, stop before any job that would be on its last attempt. If `n + prefetch <= 0`, do nothing.
         """
 
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
@@ -179,6 +169,26 @@ class QueueEngine(Protocol):
         """Insert a checkpoint, and make the job ready if it was released with `wake_on=name`.
 
         Return False and change nothing if the checkpoint exists, or if the job is done or gone.
+        """
+
+    def options(self) -> QueueOptions:
+        """Return the stored queue options, as resolved by `rules.resolve_options`."""
+
+    def get(self, job_id: int) -> JobRow | None:
+        """Return a job in any state."""
+
+
+class QueueEngine(TransactionalQueueEngine, Protocol):
+    """The operations on one queue."""
+
+    name: str
+
+    def claim(
+        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+    ) -> ClaimResult:
+        """Dead-letter jobs whose last lease expired, then lease up to `n + prefetch` jobs in queue order.
+
+        After the first `n`, stop before any job that would be on its last attempt. If `n + prefetch <= 0`, do nothing.
         """
 
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
@@ -213,12 +223,6 @@ class QueueEngine(Protocol):
 
     def configure(self, changes: dict[str, Any]) -> None:
         """Change queue options. `None` restores an option's default."""
-
-    def options(self) -> QueueOptions:
-        """Return the stored queue options, as resolved by `rules.resolve_options`."""
-
-    def get(self, job_id: int) -> JobRow | None:
-        """Return a job in any state."""
 
     def watch(self, job_id: int) -> JobRow | None:
         """Like `get`, and make the job's next settlement or progress update wake the waiters on its ID."""
@@ -382,12 +386,8 @@ class EngineTransaction(Protocol):
     def connection(self) -> Any:
         """The driver's connection, or `None` if the engine has none to offer."""
 
-    def queue(self, queue: QueueEngine) -> QueueEngine:
-        """Bind a queue to this transaction.
-
-        Only `enqueue`, `enqueue_batch`, `settle`, `heartbeat`, `save_checkpoint`, `signal`, `get` and `options` are
-        called on the result.
-        """
+    def queue(self, queue: QueueEngine) -> TransactionalQueueEngine:
+        """Bind a queue to this transaction."""
 
     @property
     def schedules(self) -> ScheduleEngine:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from rota.client._sync.batch import Batch
+from rota.client._sync.enqueue import store_batch, store_jobs
 from rota.client._sync.queue import Queue
 from rota.client.options import JobSpec
 from rota.core.models import EnqueueResult, NewJob, OnConflict, When
@@ -13,7 +14,6 @@ from rota.tasks.registry import Registry
 
 if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
-    from rota.client._async.queue import AsyncQueue
 
 T = TypeVar("T")
 Specs = Sequence[JobSpec[Any]]
@@ -70,14 +70,17 @@ class _Jobs:
         if tx is None and len(self.by_queue) > 1:
             with self._store.transaction() as own:
                 return self.write(own)
-        results = {queue: iter(queue.submit(jobs, tx=tx)) for queue, jobs in self.by_queue.items()}
+        results = {queue: iter(store_jobs(queue.context, jobs, tx)) for queue, jobs in self.by_queue.items()}
         return [next(results[queue]) for queue in self._queues]
 
     async def awrite(self, tx: Any) -> list[EnqueueResult]:
+        # Imported on first use, so that sync programs do not load asyncio.
+        from rota.client._async.enqueue import store_jobs
+
         if tx is None and len(self.by_queue) > 1:
             async with self._store.as_async().transaction() as own:
                 return await self.awrite(own)
-        results = {queue: iter(await _as_async(queue).submit(jobs, tx=tx)) for queue, jobs in self.by_queue.items()}
+        results = {queue: iter(await store_jobs(queue.context, jobs, tx)) for queue, jobs in self.by_queue.items()}
         return [next(results[queue]) for queue in self._queues]
 
 
@@ -96,10 +99,12 @@ class _Batch:
         self._batch = callback_queue.context.new_batch(then, when, name)
 
     def write(self, tx: Any) -> Batch:
-        return self._queue.submit_batch(self._jobs, self._batch, tx=tx)
+        return store_batch(self._queue.context, self._jobs, self._batch, tx)
 
     async def awrite(self, tx: Any) -> AsyncBatch:
-        return await _as_async(self._queue).submit_batch(self._jobs, self._batch, tx=tx)
+        from rota.client._async.enqueue import store_batch
+
+        return await store_batch(self._queue.context, self._jobs, self._batch, tx)
 
     def as_async(self, batch: Batch) -> AsyncBatch:
         from rota.client._async.batch import AsyncBatch
@@ -111,10 +116,3 @@ def _submit(registry: Registry, write: Callable[[Any], T], tx: Any) -> T:
     if tx is None and registry.transactions is not None:
         return registry.transactions.submit(registry.binding.store, write)
     return write(tx)
-
-
-def _as_async(queue: Queue) -> AsyncQueue:
-    # Imported on first use, so that sync programs do not load asyncio.
-    from rota.client._async.queue import AsyncQueue
-
-    return AsyncQueue(queue.context)

@@ -19,7 +19,6 @@ from rota.worker.handlers import Handler, QueueHandler, TaskHandler
 
 DEFAULT_CONCURRENCY = 10
 DEFAULT_VISIBILITY = 30 * units.MICROSECONDS
-OUTBOX_TIMEOUT = 30
 CGROUP = Path("/sys/fs/cgroup")
 
 _MUTABLE_QUEUE_OPTIONS = ("max_running", "max_running_per_group", "rate", "rate_per_group", "limits", "on_dead")
@@ -134,11 +133,6 @@ def configure_queues(registry: Registry, options: WorkerOptions) -> list[QueueCo
         tasks |= dict.fromkeys([task.name, *task.aliases], TaskHandler(task, registry.root))
 
     queues = {name: registry.find_handlers(name) for name in registry.queues()}
-    if (store := registry.binding.opened) is not None:
-        for name, outbox in store.session.outboxes.items():
-            deliver = JobHandler(outbox.deliver, takes_payload=True, timeout=OUTBOX_TIMEOUT, codec=outbox.codec)
-            queues[name] = queues.get(name) or [deliver]
-
     for name in options.queues or ():
         if name not in queues:
             raise ValueError(

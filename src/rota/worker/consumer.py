@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from contextvars import Context
 
+from rota.client.claims import record_heartbeat, unsaved_progress
 from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.core import rules, tracebacks, units
@@ -96,7 +97,7 @@ class Consumer:
     def renew(self, executions: Sequence[Execution]) -> list[Execution]:
         """Renew leases and store reported progress. Return the jobs whose lease is gone."""
         now = monotonic()
-        progress = [execution.job.unsaved_progress for execution in executions]
+        progress = [unsaved_progress(execution.job) for execution in executions]
         claims = [execution.claim for execution in executions]
         deadlines = self.engine.heartbeat(claims, None, progress if any(progress) else ())
         lost = []
@@ -105,7 +106,7 @@ class Consumer:
                 lost.append(execution)
                 continue
             execution.renewed_at = now
-            execution.job.record_heartbeat(deadline, text)
+            record_heartbeat(execution.job, deadline, text)
             if text is not None:
                 self._session.notifier.wake(execution.claim.id)
         return lost
@@ -122,7 +123,7 @@ class Consumer:
             for execution in executions
             if execution.interruption != "lease_lost" and not execution.job.is_settled
         ]
-        if with_progress := [execution for execution in leased if execution.job.unsaved_progress]:
+        if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
             self.renew(with_progress)
         if leased:
             stored = self.engine.settle([self._settlement(execution) for execution in leased])

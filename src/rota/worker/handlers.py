@@ -10,7 +10,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Awaitable, Callable
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 
 from rota.client._sync import workflows
 from rota.client.await_guard import AwaitGuard
@@ -23,11 +23,25 @@ from rota.tasks.definitions import JobHandler, TaskDefinition
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
+from rota.tasks.workflows.run import WorkflowJob
 from rota.worker import django
 from rota.worker.errors import UnknownTask, UnreadablePayload, unwrap_group
 from rota.worker.policy import ACK, Decision, decide_error, decide_wait, defer
 
 ExecutorKind = Literal["thread", "asyncio", "process"]
+
+
+class HandledJob(WorkflowJob, Protocol):
+    """What a handler needs from its job: a `TrackedJob` in the worker, or a `ChildJob` in a child process."""
+
+    returned: Any
+    """The handler's return value, available while middleware unwinds."""
+
+    @property
+    def payload(self) -> Any: ...
+
+    @property
+    def store_codec(self) -> Codec | None: ...
 
 
 class Handler:
@@ -50,11 +64,11 @@ class Handler:
         self.on_dead = registry.hooks("on_dead", task)
         self._middleware = [*django.middleware(is_async=self.is_async), *registry.middleware(task)]
 
-    def call(self, job: Any) -> Any:
+    def call(self, job: HandledJob) -> Any:
         """Call the function for a job."""
         return self.function(job)
 
-    def run(self, job: Any) -> Decision:
+    def run(self, job: HandledJob) -> Decision:
         """Run a sync handler. The caller provides a fresh `contextvars.Context`."""
         self._begin(job, threading.get_ident())
         try:
@@ -67,7 +81,7 @@ class Handler:
             return self._decide(job, error)
         return ACK if job.returned is None else Decision("ack", result=job.returned)
 
-    async def arun(self, job: Any) -> Decision:
+    async def arun(self, job: HandledJob) -> Decision:
         """Run an async handler. The caller provides a fresh asyncio task."""
         self._begin(job, id(asyncio.current_task()))
         try:
@@ -80,13 +94,13 @@ class Handler:
             return self._decide(job, error)
         return ACK if job.returned is None else Decision("ack", result=job.returned)
 
-    def _begin(self, job: Any, owner: int) -> None:
+    def _begin(self, job: HandledJob, owner: int) -> None:
         running_job.set(job)
         job.owner = owner
         if self.timeout is not None:
             job.yield_at = monotonic() + self.timeout / 2
 
-    def _decide(self, job: Any, error: BaseException) -> Decision:
+    def _decide(self, job: HandledJob, error: BaseException) -> Decision:
         if job.workflow is not None:
             if job.workflow.wait is not None:
                 return decide_wait(job.workflow.wait, error)
@@ -97,7 +111,7 @@ class Handler:
         error = unwrap_group(error)
         return decide_error(error, is_final=self.task is not None and self.task.options.is_final(error))
 
-    def _check_result(self, job: Any, value: Any) -> Any:
+    def _check_result(self, job: HandledJob, value: Any) -> Any:
         """Reject values which show that the work was never done, since an ack would lose the job."""
         if job.workflow is not None:
             job.workflow.check_not_suspended()
@@ -132,7 +146,7 @@ class TaskHandler(Handler):
         if task.options.processes:
             self.executor = "process"
 
-    def call(self, job: Any) -> Any:
+    def call(self, job: HandledJob) -> Any:
         """Call the task."""
         try:
             args, kwargs = self.task.signature.decode(job.claim.payload, job.store_codec)
@@ -145,7 +159,7 @@ class TaskHandler(Handler):
         return result
 
 
-async def _await_as_owner(job: Any, coroutine: Awaitable[Any]) -> Any:
+async def _await_as_owner(job: HandledJob, coroutine: Awaitable[Any]) -> Any:
     """Continue a handler in this asyncio task, which a workflow would otherwise take for a parallel branch."""
     job.owner = id(asyncio.current_task())
     return await coroutine
@@ -163,7 +177,7 @@ class QueueHandler(Handler):
         self.accepts = definition.accepts
         self._takes_payload = definition.takes_payload
 
-    def call(self, job: Any) -> Any:
+    def call(self, job: HandledJob) -> Any:
         """Call the function."""
         payload = job.payload
         if isinstance(payload, PayloadError):
@@ -181,7 +195,7 @@ class WakeHandler(Handler):
         self._middleware = []
 
 
-def _wake_parent(job: Any) -> None:
+def _wake_parent(job: HandledJob) -> None:
     workflows.signal(job.context, job.payload["id"], job.payload["key"], NO_VALUE)
 
 
@@ -191,21 +205,21 @@ class UnknownTaskHandler(Handler):
     def __init__(self, registry: Registry) -> None:
         super().__init__(_unknown_task_error, registry, None)
 
-    def run(self, job: Any) -> Decision:
+    def run(self, job: HandledJob) -> Decision:
         """Defer the job, bypassing the middleware."""
-        decision = defer(job.releases, random.random())
+        decision = defer(job.claim.releases, random.random())
         decision.exception = self.call(job)
         return decision
 
 
-def _unknown_task_error(job: Any) -> UnknownTask:
+def _unknown_task_error(job: HandledJob) -> UnknownTask:
     hint = "restart the worker if the task is new, or add its module to App(modules=…)"
     main = sys.modules["__main__"]
     if file := getattr(main, "__file__", None):
         name = inspect.getmodulename(file) if main.__spec__ is None else main.__spec__.name
         if sys.modules.get(name or "", main) is not main:
             hint = f"{name} was imported twice, also as __main__, which created two apps: use `rota worker {name}`"
-    return UnknownTask(f"this worker has no task named {job.name!r}: {hint}")
+    return UnknownTask(f"this worker has no task named {job.claim.name!r}: {hint}")
 
 
 def describe_function(function: Any) -> str:

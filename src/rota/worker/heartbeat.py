@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from rota.client.claims import unsaved_progress
 from rota.core.clock import monotonic
 from rota.worker.dispatcher import Dispatcher
 from rota.worker.service import Service
@@ -48,7 +49,7 @@ def _renew(dispatcher: Dispatcher) -> None:
         execution
         for execution in list(consumer.leases)
         if execution.interruption != "lease_lost"
-        and (execution.renewed_at <= threshold or execution.job.unsaved_progress)
+        and (execution.renewed_at <= threshold or unsaved_progress(execution.job))
     ]
     for execution in consumer.renew(due) if due else ():
         # The lease is also gone if the completer or the handler itself has just settled the job.

@@ -66,7 +66,7 @@ class TrackedJob(ClaimedJob):
         tx = self._settled_in
         return tx is None or (isinstance(tx, TransactionState) and tx.committed is True)
 
-    def on_settle(self, outcome: Outcome | None, tx: object) -> None:
+    def _on_settle(self, outcome: Outcome | None, tx: object) -> None:
         """Record that the handler is settling the job, or with `None` that its call failed."""
         if outcome == "ack" and self.workflow is not None:
             self.workflow.check_can_ack()

@@ -99,7 +99,7 @@ def test_a_checkpoint_commits_with_its_transaction(rota_url: str, commits: bool)
         queue = store.queue("mail")
         job = start(queue)
         with transaction(store, commits) as tx:
-            assert tx.scope().bind(queue.context.engine).save_checkpoint(job.claim, "step:a", "1")
+            assert store.session.scope(tx, False).bind(queue.context.engine).save_checkpoint(job.claim, "step:a", "1")
 
         assert bool(stored(queue, job.id)) is commits
         assert job.ack()

@@ -234,12 +234,10 @@ def test_insert_only_role_can_enqueue(postgres_url: str) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"create": True}, {"migrate": True}], ids=str)
-def test_pre_release_schema_is_refused(empty_postgres_url: str, options: dict[str, Any]) -> None:
+def test_schema_of_another_application_is_refused(empty_postgres_url: str, options: dict[str, Any]) -> None:
     with psycopg.connect(empty_postgres_url) as connection:
         connection.execute("CREATE SCHEMA rota")
-        connection.execute(
-            "CREATE TABLE rota.meta AS SELECT 1 AS schema_version, '' AS functions, 1 AS compatible_from"
-        )
+        connection.execute("CREATE TABLE rota.meta AS SELECT 'shop' AS title")
 
-    with pytest.raises(SchemaMismatch, match="pre-release"):
+    with pytest.raises(SchemaMismatch, match="not Rota's"):
         rota.open(empty_postgres_url, **options)

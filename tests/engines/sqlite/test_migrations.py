@@ -20,17 +20,6 @@ def test_a_newer_schema_is_refused(open_store: OpenStore, path: Path) -> None:
         open_store()
 
 
-@pytest.mark.parametrize("create", [True, False])
-def test_a_pre_release_store_is_refused_and_left_unchanged(open_store: OpenStore, path: Path, create: bool) -> None:
-    with connect(path) as connection:
-        connection.execute("CREATE TABLE rota_schema AS SELECT 1 AS version")
-    before = path.read_bytes()
-
-    with pytest.raises(rota.SchemaMismatch, match="pre-release"):
-        open_store(create=create)
-    assert path.read_bytes() == before
-
-
 def test_a_migration_keeps_existing_jobs(open_store: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
     open_store().queue().enqueue("job")
     scripts = (*migrations.load_migrations(), "ALTER TABLE rota_queues ADD COLUMN owner TEXT;")

@@ -88,14 +88,6 @@ def test_a_flushed_queue_is_recreated_with_its_options(server: Server) -> None:
         assert len(queue.claim_batch("worker", 5)) == 1
 
 
-def test_a_store_in_the_first_storage_format_is_refused(server: Server) -> None:
-    server.execute("SADD", "rota:{store}:queues", "mail")
-
-    with pytest.raises(rota.SchemaMismatch):
-        rota.open(server.url())
-    assert list_keys(server) == {"rota:{store}:queues"}
-
-
 def test_a_queue_in_a_newer_storage_format_is_refused(server: Server) -> None:
     with rota.open(server.url()) as store:
         queue = store.queue("mail")

@@ -108,3 +108,7 @@ class AsyncJob(claims.ClaimedJob):
             LeaseLost: Instead of returning False, if `tx` is given.
         """
         return bool(await leases.renew(self.context, [self], extend, tx))
+
+
+AsyncJobHandle = AsyncJob
+"""Another name for a claimed job."""

@@ -6,7 +6,14 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from rota.client._async import runtime
-from rota.client.claims import ClaimedJob, check_job, lease_lost
+from rota.client.claims import (
+    ClaimedJob,
+    announce_settlement,
+    check_job,
+    lease_lost,
+    record_heartbeat,
+    unsaved_progress,
+)
 from rota.client.context import QueueContext
 from rota.client.session import POLL_INTERVAL, Tx
 from rota.core import units, validation
@@ -121,19 +128,19 @@ async def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob,
         return 0
     # Announce first, or the worker's heartbeat could mistake the settled job for a lost lease.
     for job, settlement in entries:
-        job.on_settle(settlement.outcome, tx)
+        announce_settlement(job, settlement.outcome, tx)
     try:
         settlements = [settlement for _, settlement in entries]
         valid = await runtime.call(scope.runner, scope.bind(context.engine).settle, settlements, strict=tx is not None)
     except BaseException:
         for job, _ in entries:
-            job.on_settle(None, tx)
+            announce_settlement(job, None, tx)
         raise
 
     addresses: set[Address] = set()
     for (job, settlement), is_valid in zip(entries, valid, strict=True):
         if not is_valid:
-            job.on_settle(None, tx)
+            announce_settlement(job, None, tx)
             continue
         addresses.add(job.id)
         # Acking a job without a group unblocks no successor, so idle consumers can stay asleep.
@@ -150,7 +157,7 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
     jobs = [job for job in jobs if belongs_to(context, job, tx)]
     if not jobs:
         return set()
-    progress = [job.unsaved_progress for job in jobs]
+    progress = [unsaved_progress(job) for job in jobs]
     deadlines = await runtime.call(
         scope.runner,
         scope.bind(context.engine).heartbeat,
@@ -164,7 +171,7 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
     renewed = set()
     for job, deadline, stored_progress in zip(jobs, deadlines, progress, strict=True):
         if deadline is not None:
-            job.record_heartbeat(deadline, stored_progress)
+            record_heartbeat(job, deadline, stored_progress)
             renewed.add(job)
             if stored_progress is not None:
                 scope.wake(job.id)

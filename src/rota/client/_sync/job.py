@@ -109,3 +109,7 @@ class Job(claims.ClaimedJob):
             LeaseLost: Instead of returning False, if `tx` is given.
         """
         return bool(leases.renew(self.context, [self], extend, tx))
+
+
+JobHandle = Job
+"""Another name for a claimed job."""

@@ -4,14 +4,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, ParamSpec, TypeVar, get_args
 
-from rota import telemetry
 from rota.client import claims, options, records
 from rota.client._sync import leases, runtime, workflows
 from rota.client._sync.batch import Batch
+from rota.client._sync.enqueue import store_batch, store_jobs
 from rota.client._sync.job import Job
 from rota.client.context import QueueContext
 from rota.client.options import DeadLetterFilter, JobSpec
@@ -23,11 +23,8 @@ from rota.core.checkpoints import NO_VALUE
 from rota.core.clock import monotonic
 from rota.core.codecs import to_text
 from rota.core.models import (
-    EnqueueResult,
     JobFilter,
     JobRow,
-    NewBatch,
-    NewJob,
     OnConflict,
     PauseScope,
     Position,
@@ -37,7 +34,6 @@ from rota.core.models import (
     Waiting,
     When,
 )
-from rota.core.notifier import WORKERS
 from rota.core.rates import Rate
 from rota.core.tracebacks import clean_error
 from rota.core.units import Duration, Instant
@@ -151,7 +147,7 @@ class Queue:
             unique_for=unique_for,
             headers=validation.headers(headers) or {},
         )
-        (result,) = self.submit([self.context.new_job(spec, on_conflict)], tx=tx)
+        (result,) = store_jobs(self.context, [self.context.new_job(spec, on_conflict)], tx)
         return result.id
 
     def enqueue_many(self, items: Iterable[Any | JobSpec], *, tx: Tx = None) -> list[int]:
@@ -167,7 +163,7 @@ class Queue:
         Raises:
             PayloadError: If any payload cannot be encoded or is too large. Nothing is stored.
         """
-        return [result.id for result in self.submit(self.context.new_jobs(items), tx=tx)]
+        return [result.id for result in store_jobs(self.context, self.context.new_jobs(items), tx)]
 
     def enqueue_batch(
         self,
@@ -195,31 +191,8 @@ class Queue:
             PayloadError: If any payload cannot be encoded or is too large. Nothing is stored.
             DuplicateJob: If any job's unique key is taken. Nothing is stored.
         """
-        return self.submit_batch(self.context.new_jobs(items), self.context.new_batch(then, when, name), tx=tx)
-
-    def submit(self, jobs: Sequence[NewJob], *, tx: Tx = None) -> list[EnqueueResult]:
-        """Store jobs prepared by `context.new_job`. For Rota's task layer; applications use `enqueue_many`."""
-        scope = self._session.scope(tx, runtime.IS_ASYNC)
-        if not jobs:
-            return []
-        with telemetry.ProducerSpan(self.name, jobs) as span:
-            results = runtime.call(scope.runner, scope.bind(self._engine).enqueue, span.jobs)
-            span.record_results(results)
-        scope.wake(self.context.address)
-        return results
-
-    def submit_batch(self, jobs: Sequence[NewJob], batch: NewBatch, *, tx: Tx = None) -> Batch:
-        """Store a batch prepared by `context.new_batch`. For Rota's task layer; applications use `enqueue_batch`."""
-        scope = self._session.scope(tx, runtime.IS_ASYNC)
-        if batch.queue == self.name:
-            # The handle stores its options once. Repeating them would conflict with a later `store.configure()`.
-            batch = batch._replace(options={})
-        with telemetry.ProducerSpan(self.name, [*jobs, batch.callback]) as span:
-            *members, callback = span.jobs
-            batch = batch._replace(callback=callback)
-            batch_id = runtime.call(scope.runner, scope.bind(self._engine).enqueue_batch, members, batch)
-        scope.wake(self.context.address, WORKERS)
-        return Batch(self._session, batch_id, self.name, batch.name)
+        context = self.context
+        return store_batch(context, context.new_jobs(items), context.new_batch(then, when, name), tx)
 
     # Claiming and settling
 
@@ -247,8 +220,8 @@ class Queue:
 
     def claim_batch(
         self,
-        worker_id: str,
-        n: int,
+        worker_id: str | None = None,
+        n: int | None = None,
         *,
         visibility: Duration | None = None,
         min_priority: int | None = None,
@@ -257,15 +230,21 @@ class Queue:
         """Lease several jobs in one operation.
 
         Args:
-            worker_id: Identifies the consumer.
-            n: Maximum number of jobs. With zero or less, the call has no effect.
+            worker_id: Identifies the consumer. Defaults to an ID generated for this process.
+            n: Maximum number of jobs, which is required. With zero or less, the call has no effect.
             visibility: Lease duration in seconds. Defaults to the job's own visibility timeout.
             min_priority: Ignore jobs with a lower priority.
             wait: Maximum number of seconds to wait for a job.
 
         Returns:
             Up to `n` jobs in queue order, as soon as any are available.
+
+        Raises:
+            TypeError: If `n` is missing.
         """
+        if n is None:
+            suggested = worker_id if isinstance(worker_id, int) else 10
+            raise TypeError(f"claim_batch() needs the number of jobs: write claim_batch(n={suggested})")
         claimed = leases.claim(self.context, worker_id, options.count(n, "n"), visibility, min_priority, wait)
         return [Job(self.context, claim) for claim in claimed]
 
@@ -367,13 +346,13 @@ class Queue:
         """
         return bool(leases.renew(self.context, [job], extend, tx))
 
-    def ack_batch(self, jobs_or_ids: Iterable[Job | int], worker_id: str, *, tx: Tx = None) -> int:
+    def ack_batch(self, jobs_or_ids: Iterable[Job | int], worker_id: str | None = None, *, tx: Tx = None) -> int:
         """Mark several jobs as done in one operation, skipping those whose lease is no longer valid.
 
         Args:
             jobs_or_ids: Claimed jobs or bare IDs. An ID is checked only against `worker_id`, so it is safe only if
                 consumers never share a worker ID.
-            worker_id: The consumer that claimed the jobs.
+            worker_id: The consumer that claimed the jobs. Required only for bare IDs.
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
@@ -381,8 +360,9 @@ class Queue:
 
         Raises:
             LeaseLost: If `tx` is given and any lease is invalid. Nothing changes.
+            TypeError: If there is a bare ID but no `worker_id`. Nothing changes.
         """
-        worker_id = validation.name(worker_id, "worker_id")
+        worker_id = validation.optional_name(worker_id, "worker_id")
         jobs_by_token: dict[int, claims.ClaimedJob] = {}
         ids = set()
         for item in jobs_or_ids:
@@ -391,6 +371,8 @@ class Queue:
             elif leases.belongs_to(self.context, item, tx):
                 jobs_by_token[item.claim.token] = item
         jobs = list(jobs_by_token.values())
+        if ids and worker_id is None:
+            raise TypeError(f"ack_batch() got the bare ID {min(ids)}: pass the claimed job, or add worker_id=")
 
         ids -= {job.id for job in jobs}
         rows = [row for row in self._lookup("processing", options.job_ids(ids)) if row.worker_id == worker_id]

@@ -19,7 +19,6 @@ from rota.client._sync.transaction import Transaction
 from rota.client._sync.transport import Transport
 from rota.client.context import QueueContext
 from rota.client.records import AuditEntry, JobRecord, Limit, MetricPoint, QueueOverview, SearchResult, WorkerRecord
-from rota.client.session import OutboxHandler
 from rota.client.views import StoreView
 from rota.core import metrics, rules, units, validation
 from rota.core.codecs import Codec
@@ -160,27 +159,19 @@ class Store(StoreView):
         context = QueueContext(self.session, name, defaults, queue_options=queue_options, codec=codec)
         return Transport(Queue(context))
 
-    def outbox(self, name: str, deliver: Callable[[Any], object] | None = None, *, codec: Codec | None = None) -> Queue:
+    def outbox(self, name: str, *, codec: Codec | None = None) -> Queue:
         """Get a transactional outbox: a queue for side effects, such as webhooks, that must follow a commit.
+
+        Workers deliver its messages to the function registered with `@app.outbox(name)`.
 
         Args:
             name: The queue name.
-            deliver: A function or coroutine function that this store's workers call with each payload. Omit it if
-                another program does the delivery.
             codec: Overrides the store's codec.
 
         Returns:
             A queue handle with five attempts and a 60-second visibility timeout. Enqueue on it with `tx=`.
-
-        Raises:
-            TypeError: If `deliver` is not callable.
         """
-        context = QueueContext(self.session, name, rules.OUTBOX_JOB_OPTIONS, codec=codec)
-        if deliver is not None:
-            if not callable(deliver):
-                raise TypeError(f"deliver must be a function that takes a payload, got {deliver!r}")
-            self.session.outboxes[context.name] = OutboxHandler(deliver, codec)
-        return Queue(context)
+        return Queue(QueueContext(self.session, name, rules.OUTBOX_JOB_OPTIONS, codec=codec))
 
     @property
     def schedules(self) -> Schedules:

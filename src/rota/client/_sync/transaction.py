@@ -30,7 +30,7 @@ class Transaction(TransactionState):
         True
     """
 
-    is_async = runtime.IS_ASYNC
+    _is_async = runtime.IS_ASYNC
     _savepoint_count = 0
 
     @property
@@ -59,7 +59,7 @@ class Transaction(TransactionState):
             payload: A message of up to 7,000 bytes.
         """
         channel, payload = validation.name(channel, "channel"), validation.channel_payload(payload)
-        scope = self.scope()
+        scope = self._scope()
         runtime.call(scope.runner, scope.runner.notify, channel, payload)
         scope.wake(channel_address(channel))
 
@@ -98,7 +98,7 @@ class Transaction(TransactionState):
             if self.committed is None and not isinstance(error, OutcomeUnknown):
                 runtime.call(transaction, transaction.rollback)
                 # A cancelled task waits for the commit's outcome, but KeyboardInterrupt leaves it unknown.
-                if isinstance(error, RotaError) or self.is_async:
+                if isinstance(error, RotaError) or self._is_async:
                     self.committed = False
             raise
         finally:

@@ -8,14 +8,14 @@
             rows = yield CANCEL, (self.name, job_id)
             return bool(rows[0][0])
 
-`queue.cancel(7)` blocks, and `await queue.cancel.run_async(7)` does not. Outside a transaction, each statement commits
-by itself and may use a different connection, so each must leave the store consistent.
+`queue.cancel(7)` blocks, and `await run_async(queue.cancel, 7)` does not. Outside a transaction, each statement
+commits by itself and may use a different connection, so each must leave the store consistent.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
 from rota.engines.base.statements import Steps
 
@@ -66,19 +66,25 @@ class Operation(Generic[P, T]):
         self._read_only = read_only
         self.__doc__ = function.__doc__
 
-    @overload
-    def __get__(self, instance: None, owner: type[Any]) -> Operation[P, T]: ...
-    @overload
-    def __get__(self, instance: Any, owner: type[Any] | None = None) -> BoundOperation[P, T]: ...
     def __get__(self, instance: Any, owner: type[Any] | None = None) -> Operation[P, T] | BoundOperation[P, T]:
         return self if instance is None else BoundOperation(self._function, instance, self._read_only)
 
 
-def operation(function: Callable[Concatenate[Any, P], Steps[T]]) -> Operation[P, T]:
+# To type checkers an operation is a plain method, so that they compare engines with `protocol.py`.
+
+
+def operation(function: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
     """Declare an operation that may write."""
-    return Operation(function, read_only=False)
+    return Operation(function, read_only=False)  # type: ignore[return-value]
 
 
-def read_operation(function: Callable[Concatenate[Any, P], Steps[T]]) -> Operation[P, T]:
+def read_operation(function: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
     """Declare an operation that is safe to repeat."""
-    return Operation(function, read_only=True)
+    return Operation(function, read_only=True)  # type: ignore[return-value]
+
+
+async def run_async(method: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run an operation without blocking the event loop."""
+    assert isinstance(method, BoundOperation)
+    result: T = await method.run_async(*args, **kwargs)
+    return result

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, cast
+from typing import Any
 
 import psycopg
 
@@ -27,12 +27,8 @@ from rota.engines.postgres.queue import PostgresQueue
 from rota.engines.postgres.schedules import PostgresSchedules
 from rota.engines.postgres.transaction import TransactionContext, TransactionManager
 from rota.engines.protocol import (
-    BatchEngine,
-    DumpEngine,
     EngineTransaction,
-    MonitoringEngine,
     QueueEngine,
-    ScheduleEngine,
 )
 from rota.errors import EngineUnavailable
 
@@ -55,10 +51,10 @@ class PostgresEngine(ServerEngine):
         self._context = TransactionContext(config, self._errors, self.executor, self.notifier, self.injected_now)
         self._transactions = TransactionManager(self._context)
         self._identity = StoreIdentity(self.executor)
-        self.batches = cast(BatchEngine, PostgresBatches(self.executor, self.injected_now))
-        self.schedules = cast(ScheduleEngine, PostgresSchedules(self.executor, self.injected_now))
-        self.monitoring = cast(MonitoringEngine, PostgresMonitoring(self.executor, self.injected_now))
-        self.transfer = cast(DumpEngine, PostgresDump(self.executor, self.injected_now))
+        self.batches = PostgresBatches(self.executor, self.injected_now)
+        self.schedules = PostgresSchedules(self.executor, self.injected_now)
+        self.monitoring = PostgresMonitoring(self.executor, self.injected_now)
+        self.transfer = PostgresDump(self.executor, self.injected_now)
         try:
             self._open(config)
         except BaseException:
@@ -95,7 +91,7 @@ class PostgresEngine(ServerEngine):
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
         """Return the operations of a queue."""
         channel = self.notifier.channel if self.notifier.enabled else None
-        return cast(QueueEngine, PostgresQueue(self.executor, self.injected_now, name, options, channel))
+        return PostgresQueue(self.executor, self.injected_now, name, options, channel)
 
     @read_operation
     def queues(self) -> Steps[list[str]]:

@@ -8,13 +8,13 @@ import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar
 
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
 from rota.engines.base.adapters import ApplicationOwned, ConnectionAdapter, adapt, wrong_database_error
-from rota.engines.base.operations import BoundOperation, Executor, read_operation
+from rota.engines.base.operations import Executor, read_operation, run_async
 from rota.engines.base.statements import Statement, Steps, rewrite
 from rota.engines.postgres.connection import ENCODINGS, AsyncCursor, Cursor, with_schema
 from rota.engines.postgres.errors import sqlstate
@@ -119,12 +119,12 @@ class ExternalTransaction(ApplicationOwned, BaseTransaction):
         """Run an operation on an async connection."""
         with self._translate_errors():
             if (identity := await self._adapter.run_async(self._identify())) != self._store.value:
-                await self._store.verify.run_async(identity, self._errors.url)
+                await run_async(self._store.verify, identity, self._errors.url)
             return await self._adapter.run_async(rewrite(steps, self._render))
 
     async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run an operation on the event loop that the connection belongs to."""
-        return await cast("BoundOperation[P, T]", operation).run_async(*args, **kwargs)
+        return await run_async(operation, *args, **kwargs)
 
     def _identify(self) -> Steps[Identity]:
         """Return the database that the connection leads to, and check that a transaction is open."""

@@ -108,8 +108,7 @@ def read_version(connection: psycopg.Connection[Any], schema: str) -> Version:
         return Version()
     if ("functions_hash",) not in columns:
         raise SchemaMismatch(
-            f"schema {schema!r} was created by a pre-release version of Rota or by another application, and cannot be "
-            "migrated: drain it with that version and drop it, or choose another schema with schema="
+            f"schema {schema!r} has a table named meta that is not Rota's: choose another schema with schema="
         )
     if hidden := connection.execute(_HIDDEN_TABLES, (schema,)).fetchall():
         raise EngineUnavailable(

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar
 
 import psycopg
 from psycopg.pq import TransactionStatus
@@ -68,12 +68,13 @@ class BaseTransaction(ABC):
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
         """Bind a queue to this transaction."""
-        return cast(QueueEngine, cast(PostgresQueue, queue).bind(self))
+        assert isinstance(queue, PostgresQueue)
+        return queue.bind(self)
 
     @property
     def schedules(self) -> ScheduleEngine:
         """The store's schedules, bound to this transaction."""
-        return cast(ScheduleEngine, PostgresSchedules(self, self._context.now))
+        return PostgresSchedules(self, self._context.now)
 
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:

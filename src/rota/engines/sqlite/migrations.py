@@ -21,11 +21,6 @@ def schema_version(connection: sqlite3.Connection, path: str) -> int:
     Raises:
         SchemaMismatch: If this version of Rota cannot use or migrate the schema.
     """
-    if _has_table(connection, "rota_schema"):
-        raise SchemaMismatch(
-            f"{path} was written by a pre-release version of Rota and cannot be migrated: drain it with that version, "
-            "and use a new file with this one"
-        )
     if not _has_table(connection, "rota_meta"):
         return 0
     version: int = connection.execute("SELECT schema_version FROM rota_meta").fetchone()[0]

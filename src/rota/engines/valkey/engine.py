@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, cast
+from typing import Any
 
 from rota.core.models import LimitRow, NextDue
 from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerEngine
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.protocol import (
-    BatchEngine,
-    DumpEngine,
     EngineTransaction,
-    MonitoringEngine,
     QueueEngine,
-    ScheduleEngine,
 )
 from rota.engines.valkey import claim, diagnostics, limits
 from rota.engines.valkey.batches import ValkeyBatches
@@ -51,10 +47,10 @@ class ValkeyEngine(ServerEngine):
         functions = Functions(as_scripts=not config.functions, is_cluster=config.is_cluster)
         self.executor = ValkeyExecutor(config, errors, functions)
         self.notifier = ValkeyNotifier(config, errors, self.executor)
-        self.batches = cast(BatchEngine, ValkeyBatches(self.executor, self.keyspace))
-        self.schedules = cast(ScheduleEngine, ValkeySchedules(self.executor, self.keyspace))
-        self.monitoring = cast(MonitoringEngine, ValkeyMonitoring(self.executor, self.keyspace))
-        self.transfer = cast(DumpEngine, ValkeyDump(self.executor, self.keyspace))
+        self.batches = ValkeyBatches(self.executor, self.keyspace)
+        self.schedules = ValkeySchedules(self.executor, self.keyspace)
+        self.monitoring = ValkeyMonitoring(self.executor, self.keyspace)
+        self.transfer = ValkeyDump(self.executor, self.keyspace)
         self._renewer = LockRenewer()
         try:
             self.executor.connect()
@@ -73,7 +69,7 @@ class ValkeyEngine(ServerEngine):
         return self.keyspace.check(self.url)
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
-        return cast(QueueEngine, ValkeyQueue(self.executor, self.keyspace, name, options))
+        return ValkeyQueue(self.executor, self.keyspace, name, options)
 
     @read_operation
     def queues(self) -> Steps[list[str]]:
@@ -98,7 +94,7 @@ class ValkeyEngine(ServerEngine):
     def begin(self) -> EngineTransaction:
         self.executor.check_open()
         transaction = ValkeyTransaction(self.executor, self.keyspace, self._renewer, self.notifier.notification)
-        return cast(EngineTransaction, transaction)
+        return transaction
 
     async def begin_async(self) -> EngineTransaction:
         return self.begin()  # It does no I/O.

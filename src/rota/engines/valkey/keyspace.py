@@ -10,12 +10,9 @@ from typing import Any
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.executor import PIPELINE
 from rota.engines.valkey.records import decode_options, without_none
-from rota.errors import EngineUnavailable, SchemaMismatch, TransactionError
+from rota.errors import EngineUnavailable, TransactionError
 
 Call = tuple[Statement, Sequence[Any]]
-
-# Every store in the first storage format has one of these keys, and the current format uses none of them.
-FORMAT_1_KEYS = ("counter", "queues", "limits", "schedules", "actions")
 
 
 class Keyspace:
@@ -71,17 +68,12 @@ class Keyspace:
             return replies
 
     def check(self, url: str) -> Steps[None]:
-        """Refuse a store in an older storage format, and a user whose ACL could abort a function halfway."""
+        """Refuse a user whose ACL could abort a function halfway."""
         if denied := sorted((yield self.call("denied_commands"))):
             rules = " ".join(f"+{command.decode().lower()}" for command in denied)
             raise EngineUnavailable(
                 f"{url}: the user lacks permissions that Rota needs: add ~{self.namespace}* {rules} to its ACL",
                 permanent=True,
-            )
-        if (yield Statement("EXISTS"), [self.store_prefix + name for name in FORMAT_1_KEYS]):
-            raise SchemaMismatch(
-                f"{url} was written by an earlier version of Rota, whose storage format cannot be migrated: drain it "
-                f"with that version and delete its {self.namespace}* keys, or use another database or prefix"
             )
 
     def queue_prefix(self, queue: str) -> str:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
-from typing import Any, NamedTuple, ParamSpec, TypeVar, cast
+from typing import Any, NamedTuple, ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
 
 from rota.core import rules
@@ -23,7 +23,7 @@ from rota.core.models import Claim, EnqueueResult, NewBatch, NewJob, ScheduleRow
 from rota.engines.base.operations import operation
 from rota.engines.base.statements import Steps
 from rota.engines.base.threads import BackgroundThread
-from rota.engines.protocol import QueueEngine, ScheduleEngine
+from rota.engines.protocol import QueueEngine, ScheduleEngine, TransactionalQueueEngine
 from rota.engines.valkey import batches, checkpoints, partitions
 from rota.engines.valkey.executor import ValkeyExecutor
 from rota.engines.valkey.keyspace import Call, Keyspace
@@ -135,12 +135,13 @@ class ValkeyTransaction:
         self._notification = notification
         self._savepoints: dict[str, Changes] = {}
 
-    def queue(self, queue: QueueEngine) -> QueueEngine:
-        return cast(QueueEngine, TransactionQueue(self, cast(ValkeyQueue, queue)))
+    def queue(self, queue: QueueEngine) -> TransactionalQueueEngine:
+        assert isinstance(queue, ValkeyQueue)
+        return TransactionQueue(self, queue)
 
     @property
     def schedules(self) -> ScheduleEngine:
-        return cast(ScheduleEngine, TransactionSchedules(self))
+        return TransactionSchedules(self)
 
     def notify(self, channel: str, payload: str | None) -> None:
         self.changes.notifications.append(self._notification(channel, payload))

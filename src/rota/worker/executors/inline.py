@@ -45,7 +45,7 @@ class InlineExecutor:
         self._worker_id = worker_id
         self._consumers: dict[str, Consumer] = {}
         self._order: deque[str] = deque()
-        self._version: tuple[int, int] | None = None
+        self._version: int | None = None
         self._maintenance = [Scheduler(registry, store, Turnstile()), BatchMaintainer(store.session, Turnstile())]
         self._runner = asyncio.Runner()
         # Several threads may drain at once.
@@ -118,10 +118,10 @@ class InlineExecutor:
             running_app.reset(app_token)
 
     def _refresh(self) -> None:
-        """Pick up tasks, hooks and outboxes that were defined since the last drain."""
+        """Pick up tasks, handlers and hooks that were defined since the last drain."""
         session = self.store.session
         with self._claim_lock:
-            if self._version == (self._registry.version, len(session.outboxes)):
+            if self._version == self._registry.version:
                 return
             self._consumers = {
                 config.name: Consumer(config, self._registry, session, self._events, self._worker_id)
@@ -130,7 +130,7 @@ class InlineExecutor:
             for consumer in self._consumers.values():
                 consumer.store_options()
             self._order = deque(self._consumers)
-            self._version = self._registry.version, len(session.outboxes)
+            self._version = self._registry.version
 
     def _claim(self) -> Execution | None:
         with self._claim_lock:

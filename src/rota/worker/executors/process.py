@@ -14,6 +14,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
+from rota.client.claims import announce_settlement
 from rota.core.checkpoints import PARENT_HEADER
 from rota.core.clock import monotonic
 from rota.errors import PayloadError
@@ -122,7 +123,7 @@ class ChildProcess:
                     execution.job.reset_attempts()
                 case Settling(outcome):
                     # Like an external transaction, the child cannot promise that its settlement committed.
-                    execution.job.on_settle(outcome, self)
+                    announce_settlement(execution.job, outcome, self)
             if not has_announced_stop and is_worker_stopping.get()():
                 self._control.send(Stopping())
                 has_announced_stop = True

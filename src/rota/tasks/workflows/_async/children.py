@@ -15,6 +15,7 @@ from datetime import timedelta
 from typing import Any
 
 from rota.client._async import runtime, workflows
+from rota.client._async.enqueue import store_batch
 from rota.client._async.queue import AsyncQueue
 from rota.client._async.transaction import AsyncTransaction
 from rota.client.context import QueueContext
@@ -119,9 +120,7 @@ async def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
         async with AsyncTransaction(session) as tx:
             for index, (queue, jobs) in enumerate(planned):
                 callback = _wake_job(run.job.claim.id, f"settled:{name}:{index}")
-                batch = await AsyncQueue(queue).submit_batch(
-                    jobs, parent_queue.new_batch(callback, "settled", name), tx=tx
-                )
+                batch = await store_batch(queue, jobs, parent_queue.new_batch(callback, "settled", name), tx)
                 children.batches.append(ChildBatch(queue.name, batch.id, len(jobs)))
             await storage.stage(run, key, json.dumps(children), tx)
     except (PayloadError, TransactionError) as error:

@@ -16,6 +16,7 @@ from datetime import timedelta
 from typing import Any
 
 from rota.client._sync import runtime, workflows
+from rota.client._sync.enqueue import store_batch
 from rota.client._sync.queue import Queue
 from rota.client._sync.transaction import Transaction
 from rota.client.context import QueueContext
@@ -120,7 +121,7 @@ def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
         with Transaction(session) as tx:
             for index, (queue, jobs) in enumerate(planned):
                 callback = _wake_job(run.job.claim.id, f"settled:{name}:{index}")
-                batch = Queue(queue).submit_batch(jobs, parent_queue.new_batch(callback, "settled", name), tx=tx)
+                batch = store_batch(queue, jobs, parent_queue.new_batch(callback, "settled", name), tx)
                 children.batches.append(ChildBatch(queue.name, batch.id, len(jobs)))
             storage.stage(run, key, json.dumps(children), tx)
     except (PayloadError, TransactionError) as error:
