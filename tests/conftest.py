@@ -37,9 +37,20 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Compile Rota once, instead of in every xdist worker."""
-    if not hasattr(config, "workerinput"):
-        compileall.compile_dir(Path(__file__).parents[1] / "src", quiet=2)
+    """Compile Rota and find the servers once, instead of in every xdist worker."""
+    if hasattr(config, "workerinput"):
+        return
+    compileall.compile_dir(Path(__file__).parents[1] / "src", quiet=2)
+    # A selection of tests may need no server, but the whole suite would repeat the error thousands of times.
+    if config.args_source is not pytest.Config.ArgsSource.ARGS:
+        from support import postgres, valkey
+
+        try:
+            valkey.find_program()
+            if "ROTA_TEST_POSTGRES_DSN" not in os.environ:
+                postgres.find_binaries()
+        except RuntimeError as error:
+            raise pytest.UsageError(str(error)) from None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

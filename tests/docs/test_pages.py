@@ -111,6 +111,17 @@ def test_reference_has_every_public_name() -> None:
     assert {name for name in rota.__all__ if not name.startswith("Async")} - listed == set()
 
 
+def test_core_api_page_cites_existing_files_and_tests() -> None:
+    page = (ROOT / "docs" / "guides" / "core-api.md").read_text(encoding="utf-8")
+    rows = re.findall(r"`([\w/]+\.py)` \| `([\w/]+\.py)`: ([\w ]+) \|$", page, re.MULTILINE)
+
+    assert len(rows) == page.count(".py` |") > 0
+    for source, tests, name in rows:
+        directory = ROOT if tests.startswith("tests/") else ROOT / "tests" / "conformance" / "suite"
+        assert (ROOT / "src" / "rota" / source).exists()
+        assert f"def test_{name.replace(' ', '_')}(" in (directory / tests).read_text(encoding="utf-8")
+
+
 def links(page: Path) -> list[tuple[Path, str]]:
     """Return the files that a page links to, each with the anchor."""
     targets = [match["target"] for match in _LINK.finditer(without_blocks(page)) if "://" not in match["target"]]

@@ -11,6 +11,7 @@ import pytest
 
 HERE = Path(__file__).parent
 GUIDE = HERE.parents[1] / "docs/guides/in-memory.md"
+README = HERE.parents[1] / "README.md"
 PACKAGE = "pyodide@314"
 EXPECTED = """\
 no threads
@@ -31,17 +32,27 @@ def pyodide(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / "node_modules" / "pyodide" / "pyodide.mjs"
 
 
+def run_in_pyodide(pyodide: Path, wheel: Path, program: Path) -> str:
+    """Run a Python program and return its output."""
+    command = ["node", HERE / "pyodide_run.mjs", pyodide, wheel, program]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
 @pytest.mark.long
 def test_the_memory_engine_runs_without_threads(pyodide: Path, wheel: Path) -> None:
-    done = subprocess.run(
-        ["node", str(HERE / "pyodide_run.mjs"), str(pyodide), str(wheel), str(HERE / "pyodide_program.py")],
-        capture_output=True,
-        text=True,
-        timeout=180,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert done.stdout == EXPECTED
+    assert run_in_pyodide(pyodide, wheel, HERE / "pyodide_program.py") == EXPECTED
+
+
+@pytest.mark.long
+def test_the_core_examples_of_the_readme(pyodide: Path, wheel: Path, tmp_path: Path) -> None:
+    section = README.read_text(encoding="utf-8").partition("\n## Core API")[2].partition("\n## ")[0]
+    code, output = (re.findall(rf"```{kind}\n(.*?)```", section, re.DOTALL) for kind in ("python", "output"))
+    (program := tmp_path / "readme.py").write_text("".join(code), encoding="utf-8")
+
+    assert len(code) == 2
+    assert run_in_pyodide(pyodide, wheel, program) == "".join(output)
 
 
 @pytest.mark.long

@@ -1,6 +1,6 @@
 """A real Valkey or Redis server for the tests.
 
-`ROTA_TEST_VALKEY` is the program to start, such as Debian's `redis-server`. Otherwise it is conda-forge's Valkey.
+In order of preference: the program at `ROTA_TEST_VALKEY`, a supported one on `PATH`, and conda-forge's Valkey.
 `ROTA_TEST_VALKEY_OPTIONS` adds store options to the URLs, such as `functions=false`.
 """
 
@@ -13,6 +13,7 @@ import socket
 import subprocess
 import tempfile
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -23,13 +24,30 @@ from support.ports import reserve_port
 from support.postgres import RAM_DISK, die_with_parent
 from support.wait import WAIT_TIMEOUT, until
 
+OLDEST_VERSION = 7
 _SYNC_IMMEDIATELY = ("--repl-diskless-sync-delay", "0")
 
 
+@cache
 def find_program() -> Path:
     """Return the server executable."""
-    given = os.environ.get("ROTA_TEST_VALKEY")
-    return Path(given) if given else conda_forge.find_binaries("valkey-server", 9) / "valkey-server"
+    if given := os.environ.get("ROTA_TEST_VALKEY"):
+        return Path(given)
+    for name in ("valkey-server", "redis-server"):
+        if (program := shutil.which(name)) and _major_version(program) >= OLDEST_VERSION:
+            return Path(program)
+    try:
+        return conda_forge.find_binaries("valkey-server", 9) / "valkey-server"
+    except Exception as error:
+        raise RuntimeError(
+            f"no Valkey or Redis {OLDEST_VERSION} or newer for the tests, and conda-forge is unavailable: install one "
+            "(Debian: apt install redis-server), or set ROTA_TEST_VALKEY"
+        ) from error
+
+
+def _major_version(program: str) -> int:
+    match = re.search(r"v=(\d+)", subprocess.check_output([program, "--version"], text=True))
+    return int(match[1]) if match else 0
 
 
 class Server:

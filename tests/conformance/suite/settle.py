@@ -188,6 +188,19 @@ def test_ack_batch_counts_each_valid_lease_once(queue: Any, clock: ManualClock) 
     assert [job.payload for job in queue.jobs("done")] == [0, 1]
 
 
+def test_batch_calls_need_a_worker_id_only_for_bare_ids(queue: Any) -> None:
+    """Contract: Q9."""
+    queue.enqueue_many(range(3))
+    with pytest.raises(TypeError, match=r"claim_batch\(n=2\)"):
+        queue.claim_batch(2)
+    first, second = queue.claim_batch(n=2)
+    assert first.worker_id == queue.claim_one().worker_id
+
+    with pytest.raises(TypeError, match=f"bare ID {second.id}.*worker_id="):
+        queue.ack_batch([first, second.id])
+    assert queue.ack_batch([first, second]) == 2
+
+
 # Administration
 
 

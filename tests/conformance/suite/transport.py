@@ -29,6 +29,16 @@ def consume(transport: Any, n: int = 1000) -> list[str]:
 # Round robin
 
 
+def test_lease_describes_its_event(transport: Any, clock: ManualClock) -> None:
+    """Contract: T."""
+    seq = transport.publish("ada", "event")
+
+    lease = transport.claim("worker", visibility=10)
+
+    assert (lease.seq, lease.group_id, lease.event) == (seq, "ada", "event")
+    assert (lease.worker_id, lease.claim_expires_at) == ("worker", clock.now() + 10)
+
+
 def test_least_recently_claimed_group_is_next(transport: Any) -> None:
     """Groups that were never claimed go first, by `seq`. Contract: T1."""
     publish(transport, *"aabbcc")
