@@ -62,6 +62,11 @@ class TransactionError(RotaError):
 class TransactionAborted(RotaError):
     """The database aborted the transaction. Roll it back and run it again."""
 
+    def __init__(self, *args: object, transient: bool = False) -> None:
+        super().__init__(*args)
+        self.transient = transient
+        """Whether the cause is a lost connection or a conflict with another transaction, not one of its statements."""
+
 
 class EngineUnavailable(RotaError):
     """The store cannot be reached or opened. Nothing was changed, so the call is safe to retry."""
@@ -99,3 +104,14 @@ class SchemaMismatch(RotaError):
         super().__init__(*args)
         self.sql = sql
         """The SQL that brings a PostgreSQL schema up to date."""
+
+
+def is_store_fault(error: BaseException) -> bool:
+    """Return whether an error means that the store is down, busy or full, so that the caller is not to blame."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(map(is_store_fault, error.exceptions))
+    if isinstance(error, EngineUnavailable):
+        return not error.permanent
+    if isinstance(error, TransactionAborted):
+        return error.transient
+    return isinstance(error, EngineBusy | EngineFull | OutcomeUnknown)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from rota.core import rules
 from rota.core.models import Claim, JobRow, Outcome, PauseScope
+from rota.errors import is_store_fault
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.workflows.definitions import Suspended
 from rota.tasks.workflows.run import Wait
@@ -20,6 +22,7 @@ MAX_PREFETCH_JOBS = 1_000
 MAX_PREFETCH_BYTES = 8 * 1024 * 1024
 PREFETCH_SECONDS = 0.05
 SLOW_JOB_SECONDS = 0.1
+STORE_FAULT_DELAY = 5.0
 CONTENTION_BACKOFF = (0.0, 0.002, 0.01, 0.05, 0.25, 0.25, 0.25)
 
 
@@ -49,7 +52,9 @@ def decide_error(error: BaseException, *, is_final: bool = False) -> Decision:
         decision = _requested_decision(error)
     except Exception as invalid:
         return Decision("retry", format_error(invalid), exception=invalid)
-    if decision is None:
+    if decision is None and is_store_fault(error):
+        decision = Decision("release", delay=STORE_FAULT_DELAY * random.uniform(0.5, 1))
+    elif decision is None:
         decision = Decision("fail" if is_final else "retry", format_error(error))
     decision.exception = error
     return decision

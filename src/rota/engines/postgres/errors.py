@@ -95,7 +95,11 @@ class PostgresErrors(ErrorTranslator):
 
     def aborted(self, error: BaseException) -> TransactionAborted:
         """Report a transaction that the server rolled back."""
-        return TransactionAborted(f"{self.describe(error)}: the transaction is rolled back, run it again")
+        code = sqlstate(error)
+        return TransactionAborted(
+            f"{self.describe(error)}: the transaction is rolled back, run it again",
+            transient=not code or code in CONFLICTS or code.startswith(DISCONNECT_CLASSES),
+        )
 
     def unusable(self, error: BaseException) -> TransactionError:
         """Report that the application's connection cannot run Rota's statements."""

@@ -194,7 +194,9 @@ class PostgresTransaction(BaseTransaction):
         is_recovering = status == TransactionStatus.INERROR and statement.text.startswith("ROLLBACK")
         if (status != TransactionStatus.INTRANS and not is_recovering) or self._connection.was_terminated():
             raise TransactionAborted(
-                f"{url}: a statement failed or the connection was lost, so the transaction is rolled back: run it again"
+                f"{url}: a statement failed or the connection was lost, so the transaction is rolled back: "
+                "run it again",
+                transient=status != TransactionStatus.INERROR,
             )
 
 

@@ -82,6 +82,7 @@ class Node:
         weakref.finalize(self, self._pool.disconnect).atexit = False
         self._config = config
         self._primary = PrimaryTracker(template) if isinstance(template, redis.SentinelConnectionPool) else None
+        self.replicas_missing_until = 0.0
         self._is_checked = False
         self._used_at = self._shrunk_at = time.monotonic()
 

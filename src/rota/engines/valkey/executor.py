@@ -33,7 +33,7 @@ from rota.engines.valkey.errors import (
     is_missing_function,
 )
 from rota.engines.valkey.functions import Functions
-from rota.errors import EngineUnavailable
+from rota.errors import EngineUnavailable, OutcomeUnknown
 
 T = TypeVar("T")
 Request = tuple[Statement, Sequence[Any]]
@@ -45,6 +45,15 @@ MAX_ATTEMPTS = 15
 # About 30 seconds.
 MAX_ATTEMPTS_WHILE_MIGRATING = 400
 REPLICATION_TIMEOUT = 5.0
+
+# If a failover loses one of these calls, a job runs again but none is lost. They wait briefly for replicas and then go
+# on without them, because a claim that is reported as failed costs its jobs an attempt.
+LEASE_FUNCTIONS = frozenset({"claim", "settle", "save_checkpoint", "commit_with_lease"})
+LEASE_REPLICATION_TIMEOUT = 0.5
+# These never wait. Replication is ordered, so the next write that does wait covers them.
+UNCONFIRMED_FUNCTIONS = frozenset(
+    {"heartbeat", "lock_leases", "prepare_enqueue", "prepare_signal", "renew_locks", "release_locks"}
+)
 
 
 class ValkeyExecutor(PoolExecutor):
@@ -65,7 +74,7 @@ class ValkeyExecutor(PoolExecutor):
         if statement == PIPELINE:
             return self._execute_pipeline(values)
         key = self._routing_key(values)
-        call = partial(self._call, (statement, values), 0 if read_only else self._config.replicas)
+        call = partial(self._call, (statement, values), read_only)
         for attempt in itertools.count(1):
             try:
                 return self._with_connection(key, call)
@@ -129,7 +138,7 @@ class ValkeyExecutor(PoolExecutor):
         # All of Rota's keys have a hash tag.
         return values[0] if values and "{" in str(values[0]) else self._default_key
 
-    def _with_connection(self, key: str | bytes, call: Callable[[Connection], T]) -> T:
+    def _with_connection(self, key: str | bytes, call: Callable[[Node, Connection], T]) -> T:
         slots = self._slots.get()
         if not slots.acquire(timeout=self._busy_timeout):
             raise self._errors.pool_exhausted(self._busy_timeout)
@@ -138,7 +147,7 @@ class ValkeyExecutor(PoolExecutor):
             if self._activity.get().is_idle:
                 node.shrink()
             try:
-                reply = call(connection)
+                reply = call(node, connection)
             except BaseException as error:
                 self._release_after_error(node, connection, error)
                 raise
@@ -156,7 +165,7 @@ class ValkeyExecutor(PoolExecutor):
             node.close_idle()
             self._router.get().refresh()
 
-    def _call(self, request: Request, replicas: int, connection: Connection) -> Any:
+    def _call(self, request: Request, read_only: bool, node: Node, connection: Connection) -> Any:
         try:
             reply = send(connection, *self._command(*request))
         except ResponseError as error:
@@ -164,16 +173,28 @@ class ValkeyExecutor(PoolExecutor):
                 raise
             self._functions.load(partial(send, connection))
             reply = send(connection, *self._command(*request))
-        if replicas:
-            self._wait_for_replicas(connection, replicas)
+        if self._config.replicas and not read_only:
+            self._replicate(request[0].text, node, connection)
         return reply
 
-    def _wait_for_replicas(self, connection: Connection, replicas: int) -> None:
-        timeout = min(REPLICATION_TIMEOUT, self._config.pool.socket_timeout / 2)
+    def _replicate(self, function: str, node: Node, connection: Connection) -> None:
+        if function in LEASE_FUNCTIONS:
+            # While a replica is down, waiting in every call would slow the workers to a crawl.
+            if time.monotonic() >= node.replicas_missing_until:
+                try:
+                    self._wait_for_replicas(connection, LEASE_REPLICATION_TIMEOUT)
+                except OutcomeUnknown:
+                    node.replicas_missing_until = time.monotonic() + REPLICATION_TIMEOUT
+        elif function not in UNCONFIRMED_FUNCTIONS:
+            self._wait_for_replicas(connection, REPLICATION_TIMEOUT)
+
+    def _wait_for_replicas(self, connection: Connection, timeout: float) -> None:
+        replicas, timeout = self._config.replicas, min(timeout, self._config.pool.socket_timeout / 2)
         try:
             reached = send(connection, "WAIT", replicas, max(1, round(timeout * 1000)))
         except DRIVER_ERRORS as error:
             # The write has happened, so even a refusal must not cause a retry.
+            connection.disconnect()
             raise self._errors.unknown(error) from self._errors.cause(error)
         if reached < replicas:
             raise self._errors.unknown(TimeoutError(f"the write reached {reached} of {replicas} replicas"))
@@ -194,7 +215,7 @@ class ValkeyExecutor(PoolExecutor):
         return [replies[index] for index in range(len(requests))]
 
 
-def _send_all(commands: list[Sequence[Any]], connection: Connection) -> list[Any]:
+def _send_all(commands: list[Sequence[Any]], node: Node, connection: Connection) -> list[Any]:
     connection.send_packed_command(connection.pack_commands(map(stringify, commands)), check_health=False)
     try:
         return [connection.read_response() for _ in commands]

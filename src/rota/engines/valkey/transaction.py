@@ -206,15 +206,18 @@ class ValkeyTransaction:
         changes = self.changes
         if not changes.locks and not changes.notifications:
             return
+        has_lease = any(entry["kind"] in ("settle", "checkpoint") for entry in changes.log)
         conflict = yield self.call(
-            "commit",
+            "commit_with_lease" if has_lease else "commit",
             next(iter(changes.locks), self.keyspace.store_prefix),
             locks={prefix: list(names) for prefix, names in changes.locks.items()},
             log=changes.log,
             notifications=changes.notifications,
         )
         if conflict is not None:
-            raise TransactionAborted(f"{conflict.decode()}, so nothing was changed: run the transaction again")
+            raise TransactionAborted(
+                f"{conflict.decode()}, so nothing was changed: run the transaction again", transient=True
+            )
 
     def _revert_to(self, earlier: Changes) -> Steps[None]:
         touched, self.changes = self.changes.locks, earlier

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from rota.client.session import Session
-from rota.errors import RotaError
+from rota.errors import RotaError, is_store_fault
 from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.outcomes import Fail, Retry
 from rota.tasks.workflows.definitions import UnstorableValue
@@ -118,6 +118,8 @@ class JobLogger:
                 self._log_failure(WARNING, "error_during_suspension", execution)
         elif isinstance(decision.exception, UnknownTask):
             log_job(WARNING, "unknown_task", execution, delay=delay, hint=str(decision.exception))
+        elif decision.exception is not None and is_store_fault(decision.exception):
+            log_job(WARNING, "job_deferred", execution, duration=duration, delay=delay, error=decision.exception)
         else:
             log_job(DEBUG if duration is None else INFO, "job_released", execution, duration=duration, delay=delay)
 
