@@ -18,6 +18,7 @@ from rota.core.models import (
     Pause,
     Position,
     Settlement,
+    Suspects,
 )
 from rota.engines.protocol import EngineTransaction, QueueEngine
 
@@ -121,8 +122,9 @@ class Adapter:
         visibility: int | None = None,
         min_priority: int | None = None,
         prefetch: int = 0,
+        suspects: Suspects = "any",
     ) -> ClaimResult:
-        claims, dead_ids = self.queue.claim(worker_id, n, visibility, min_priority, prefetch)
+        claims, dead_ids = self.queue.claim(worker_id, n, visibility, min_priority, prefetch, suspects)
         self.check_new([claim.token for claim in claims])
         for claim in claims:
             self.claims.setdefault(self.labels[claim.id], []).append(claim)

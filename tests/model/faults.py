@@ -224,9 +224,16 @@ class PrefetchTakesLastAttempts(Model):
     """Q4"""
 
     def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int, *args: Any
     ) -> ClaimResult:
-        return super().claim(worker_id, n + prefetch, visibility, min_priority)
+        return super().claim(worker_id, n + prefetch, visibility, min_priority, 0, *args)
+
+
+class NobodyIsASuspect(Model):
+    """Q4"""
+
+    def is_suspect(self, job: Job) -> bool:
+        return False
 
 
 class PeekListsOnlyGroupHeads(Model):

@@ -16,6 +16,7 @@ from rota.core.models import (
     Position,
     RedriveRow,
     Settlement,
+    Suspects,
 )
 from rota.errors import DuplicateJob, LeaseLost
 
@@ -104,17 +105,33 @@ class Operations(QueueState):
     # Claiming
 
     def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+        self,
+        worker_id: str,
+        n: int,
+        visibility: int | None,
+        min_priority: int | None,
+        prefetch: int = 0,
+        suspects: Suspects = "any",
     ) -> ClaimResult:
         if n + prefetch <= 0:
             return ClaimResult([])
         dead_ids = self.dead_letter_exhausted()
         claims: list[Claim] = []
-        while len(claims) < n + prefetch and (ready := self.ready(min_priority)):
+        while len(claims) < n + prefetch:
+            ready = [job for job in self.ready(min_priority) if suspects != "none" or not self.is_suspect(job)]
+            if not ready:
+                break
             if len(claims) >= n and ready[0].attempts + 1 == ready[0].max_attempts:
                 break
+            is_last = suspects == "first" and self.is_suspect(ready[0])
             claims.append(self.lease(ready[0], worker_id, visibility))
+            if is_last:
+                break
         return ClaimResult(claims, dead_ids)
+
+    def is_suspect(self, job: Job) -> bool:
+        """K2"""
+        return job.attempts + 1 == job.max_attempts and (job.has_lost_lease or job.state == "processing")
 
     def dead_letter_exhausted(self) -> list[int]:
         """Dead-letter the jobs whose last lease expired, and return their IDs (Q4)."""
@@ -133,6 +150,7 @@ class Operations(QueueState):
             self.free_key(job)
             job.unique_key = None
         job.token = self.next_id()
+        job.has_lost_lease |= job.state == "processing"
         if job.group is not None:
             key = (job.group, 0) if self.options.transport else (job.group, job.priority)
             self.last_claims[key] = now, job.token
@@ -258,6 +276,7 @@ class Operations(QueueState):
         else:
             job.unique_key = None  # another job took it meanwhile
         job.state, job.attempts, job.run_at = "pending", 0, self.clock()
+        job.has_lost_lease = False
         job.expires_at, job.finished_at, job.reason = None, None, None
         self.insert(job)
         return RedriveRow(job.id, old_id, job.group, job.group is not None and self.active_pause(job.group) is not None)

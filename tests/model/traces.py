@@ -159,6 +159,8 @@ class Trace:
         if self.chance(0.25):
             options["prefetch"] = self.rng.choice([1, 2, 8])
         if self.chance(0.3):
+            options["suspects"] = self.rng.choice(["first", "none"])
+        if self.chance(0.3):
             options["visibility"] = self.duration()
         if len(self.priorities) > 1 and self.chance(0.4 if self.transport else 0.1):
             options["min_priority"] = self.rng.choice(self.priorities)

@@ -177,7 +177,7 @@ def release_settlement(job: ClaimedJob, delay: Duration | None, pause: PauseScop
 
 def claim_of(row: JobRow) -> Claim:
     """Rebuild the claim on a processing job from its stored row."""
-    return Claim._make(getattr(row, field) for field in Claim._fields)
+    return Claim(**{field: getattr(row, field) for field in Claim._fields if field in JobRow._fields})
 
 
 def lease_lost() -> LeaseLost:

@@ -18,6 +18,11 @@ OnDead = Literal["continue", "pause"]
 OnConflict = Literal["return", "replace", "raise"]
 PauseScope = Literal["group", "queue"]
 Position = Literal["original", "tail"]
+Suspects = Literal["any", "first", "none"]
+"""Which suspects a claim takes. `"first"` ends the claim after one, and `"none"` passes over them.
+
+A suspect is a job on its last attempt that has lost a lease before, and so may be what crashes its workers.
+"""
 Resolution = Literal["minute", "hour", "day"]
 When = Literal["done", "settled"]
 """When a batch's callback runs: once every job has succeeded, or once every job has finished in any way."""
@@ -116,6 +121,14 @@ class Claim(NamedTuple):
     visibility: int
     """This claim's lease duration, which is also a heartbeat's default extension."""
     backoff: int
+    keep_done: int
+    has_lost_lease: bool = False
+    """Whether an earlier lease on the job expired. A redrive clears this."""
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether the job may be what crashes its workers. See `Suspects`."""
+        return self.has_lost_lease and self.attempts == self.max_attempts
 
 
 class ClaimResult(NamedTuple):

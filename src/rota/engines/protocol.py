@@ -39,6 +39,7 @@ from rota.core.models import (
     ScheduleRow,
     Settlement,
     StatsRow,
+    Suspects,
     WorkerReport,
     WorkerRow,
 )
@@ -184,11 +185,18 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
     name: str
 
     def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+        self,
+        worker_id: str,
+        n: int,
+        visibility: int | None,
+        min_priority: int | None,
+        prefetch: int = 0,
+        suspects: Suspects = "any",
     ) -> ClaimResult:
         """Dead-letter jobs whose last lease expired, then lease up to `n + prefetch` jobs in queue order.
 
         After the first `n`, stop before any job that would be on its last attempt. If `n + prefetch <= 0`, do nothing.
+        A suspect that `suspects` passes over keeps its position, and the rest of its group waits behind it.
         """
 
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:

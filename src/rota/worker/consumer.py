@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from contextvars import Context
 
-from rota.client.claims import record_heartbeat, unsaved_progress
+from rota.client.claims import claim_of, record_heartbeat, unsaved_progress
 from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.core import rules, tracebacks, units
 from rota.core.checkpoints import PARENT_HEADER, WAKE_TASK
 from rota.core.clock import monotonic
-from rota.core.models import Claim, JobRow, QueueOptions, Settlement
+from rota.core.models import Claim, JobRow, QueueOptions, Settlement, Suspects
 from rota.core.notifier import Address, queue_address
 from rota.errors import RotaError
 from rota.tasks.registry import Registry
@@ -60,13 +60,15 @@ class Consumer:
             if stored[name] != defaults[name]:
                 log(WARNING, "queue_option_changed", queue=self.name, option=name, old=stored[name], new=value)
 
-    def claim(self, context: Context, n: int, prefetch: int = 0) -> list[Execution]:
+    def claim(self, context: Context, n: int, prefetch: int = 0, suspects: Suspects = "any") -> list[Execution]:
         """Claim up to `n` jobs, and up to `prefetch` more that are not on their last attempt.
 
         Each job gets its own copy of `context`. Call `report_dead` afterwards.
         """
         config, now = self.config, monotonic()
-        claims, dead_ids = self.engine.claim(self._worker_id, n, config.visibility, config.min_priority, prefetch)
+        claims, dead_ids = self.engine.claim(
+            self._worker_id, n, config.visibility, config.min_priority, prefetch, suspects
+        )
         self._unreported_dead += dead_ids
         executions = [self._new_execution(claim, context, now) for claim in claims]
         self.leases.update(executions)
@@ -194,5 +196,4 @@ def _ack_with_result(execution: Execution) -> Settlement:
 
 def _expired_claim(row: JobRow) -> Claim:
     """Describe a dead job as a claim that can settle nothing."""
-    fields = row._asdict() | {"token": 0, "worker_id": row.worker_id or "", "claimed_at": 0, "claim_expires_at": 0}
-    return Claim._make(fields[name] for name in Claim._fields)
+    return claim_of(row._replace(token=0, worker_id=row.worker_id or "", claimed_at=0, claim_expires_at=0))

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from rota.core import rules
-from rota.core.models import Claim, JobRow, Outcome, PauseScope
+from rota.core.models import Claim, Outcome, PauseScope
 from rota.errors import is_store_fault
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.workflows.definitions import Suspended
@@ -106,23 +104,6 @@ def defer(releases: int, random: float) -> Decision:
 def is_last_attempt(claim: Claim) -> bool:
     """Return whether a failure or a crash would dead-letter the job."""
     return claim.attempts == claim.max_attempts
-
-
-def is_redelivered(claim: Claim) -> bool:
-    """Guess, without reading the job's history, whether an earlier lease expired."""
-    return claim.attempts > 1 and claim.last_error is None
-
-
-def has_lost_attempt(job: JobRow, finished_attempts: int) -> bool:
-    """Return whether one of a job's recent attempts recorded no failure, meaning that its lease expired."""
-    recent = list(range(1, finished_attempts + 1)[-rules.MAX_FAILURES :])
-    failed = [failure.get("attempt") for failure in json.loads(job.failures or "[]")]
-    return bool(recent) and failed[-len(recent) :] != recent
-
-
-def needs_isolation(job: JobRow) -> bool:
-    """Return whether a claimable job has lost a lease and has only one attempt left."""
-    return job.attempts + 1 == job.max_attempts and (job.state == "processing" or has_lost_attempt(job, job.attempts))
 
 
 class Prefetch:

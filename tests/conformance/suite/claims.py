@@ -221,6 +221,33 @@ def test_prefetch_stops_before_a_last_attempt(engine: Engine, queue: Any, group:
     assert claim(0, prefetch=9) == ids[4:]
 
 
+@pytest.mark.parametrize("grouped", [False, True])
+def test_claim_stops_after_a_suspect_or_passes_over_it(
+    engine: Engine, queue: Any, clock: ManualClock, grouped: bool
+) -> None:
+    """Contract: Q4."""
+
+    def enqueue(numbers: range) -> list[int]:
+        return list(queue.enqueue_many(JobSpec(n, group=str(n) if grouped else None, max_attempts=2) for n in numbers))
+
+    def claim(n: int, suspects: Any) -> list[tuple[int, bool]]:
+        claims = engine.queue("mail", {}).claim("worker", n, None, None, 0, suspects).claims
+        return [(lease.id, lease.is_suspect) for lease in claims]
+
+    suspects = enqueue(range(40))
+    queue.claim_batch("crashed", 40, visibility=1)
+    clock.advance(2)
+    assert queue.claim_one().release()
+    clock.advance(1)
+    healthy = enqueue(range(40, 43))
+
+    assert claim(2, "none") == [(job_id, False) for job_id in healthy[:2]]
+    first = claim(9, "first")
+    assert claim(9, "none") == [(healthy[2], False)]
+    assert len(first) == 1
+    assert sorted(first + claim(99, "any")) == [(job_id, True) for job_id in suspects]
+
+
 def test_prefetch_consumes_rate_only_for_claimed_jobs(store: Any, engine: Engine) -> None:
     """Contract: Q4, R2."""
     queue = store.queue("mail", rate="1/h burst 3", rate_per_group="1/h burst 3", max_attempts=1)

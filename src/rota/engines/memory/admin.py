@@ -103,6 +103,7 @@ def _redrive_job(queue: QueueState, job: Job, new_id: int, run_at: int) -> Redri
     )
     queue.remove(job)
     job.id, job.state, job.attempts, job.run_at = new_id, "pending", 0, run_at
+    job.has_lost_lease = False
     job.expires_at = job.finished_at = job.reason = job.cause = job.progress = None
     if row.key_taken:
         job.unique_key = None

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
 from rota.core import rules
-from rota.core.models import Claim, ClaimResult, JobRow, NextDue
+from rota.core.models import Claim, ClaimResult, JobRow, NextDue, Suspects
 from rota.engines.memory import limits
 from rota.engines.memory.indexes import Heap
 from rota.engines.memory.models import Group, Job, LastClaim, SortKey
@@ -22,16 +22,19 @@ def claim(
     visibility: int | None,
     min_priority: int | None,
     prefetch: int,
+    suspects: Suspects,
 ) -> ClaimResult:
     """Dead-letter exhausted jobs, then lease up to `n + prefetch` ready jobs in queue order."""
     dead_ids = _dead_letter_exhausted(store, queue) if queue.exhausted else []
     capacity = limits.capacity(store, queue, n + prefetch)
     claims: list[Claim] = []
-    while len(claims) < capacity and (job := queue.first_ready(min_priority)):
+    while len(claims) < capacity and (job := queue.first_ready(min_priority, skip_suspects=suspects == "none")):
         # If the worker crashed, a job prefetched on its last attempt would die without ever having started.
         if len(claims) >= n and rules.is_exhausted(job.attempts + 1, job.options.max_attempts):
             break
         claims.append(_lease(queue, job, store.next_id(), worker_id, visibility or job.options.visibility))
+        if suspects == "first" and claims[-1].is_suspect:
+            break
     limits.consume(queue, len(claims))
     return ClaimResult(claims, dead_ids)
 
@@ -50,6 +53,7 @@ def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: 
     if group := queue.group_of(job):
         group.last_claims[job.priority] = LastClaim(queue.now, token)
         limits.consume_group_rate(queue, group.name)
+    job.has_lost_lease |= job.state == "processing"
     job.state = "processing"
     job.attempts += 1
     job.parked_until = None
@@ -73,6 +77,8 @@ def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: 
         last_error=job.last_error,
         visibility=visibility,
         backoff=job.options.backoff,
+        keep_done=job.options.keep_done,
+        has_lost_lease=job.has_lost_lease,
     )
     queue.reindex(job)
     return job.claim

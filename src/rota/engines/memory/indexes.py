@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import count
 from typing import Any, Generic, TypeVar
 
@@ -43,6 +43,16 @@ class Heap(Generic[T, K]):
         """Return the smallest key and its item. The heap must not be empty."""
         key, _, item = self._heap[0]
         return key, item
+
+    def find(self, predicate: Callable[[T], bool]) -> tuple[K, T] | None:
+        """Return the first key and item that match. The cost grows with the number of items before it."""
+        skipped = []
+        while self._heap and not predicate(self.first()[1]):
+            skipped.append(self.pop())
+        found = self.first() if self._heap else None
+        for key, item in skipped:
+            self.push(item, key)
+        return found
 
     def push(self, item: T, key: K) -> None:
         """Add an item, or change its key."""

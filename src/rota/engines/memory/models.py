@@ -46,6 +46,7 @@ class Job:
     """In a transport, a delayed nack blocks the job's group up to and including this time."""
     attempts: int = 0
     releases: int = 0
+    has_lost_lease: bool = False
     progress: str | None = None
     last_error: str | None = None
     failures: str | None = None
@@ -59,6 +60,11 @@ class Job:
     def is_exhausted(self) -> bool:
         """Whether all attempts are used, counting the current one."""
         return rules.is_exhausted(self.attempts, self.options.max_attempts)
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether a claim of this ready job would be a suspect. If it is still processing, its lease has expired."""
+        return self.attempts + 1 == self.options.max_attempts and (self.has_lost_lease or self.state == "processing")
 
     def add_to(self, index: set[Job]) -> None:
         """Join a set until the job is next reindexed."""

@@ -23,6 +23,7 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
+    Suspects,
 )
 from rota.engines.memory import admin, batches, checkpoints, claim, enqueue, options, queries, settle
 from rota.engines.memory.connection import Connection
@@ -52,11 +53,17 @@ class MemoryQueue:
         return self._stage(batches.enqueue_batch, jobs, batch)
 
     def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+        self,
+        worker_id: str,
+        n: int,
+        visibility: int | None,
+        min_priority: int | None,
+        prefetch: int = 0,
+        suspects: Suspects = "any",
     ) -> ClaimResult:
         if n + prefetch <= 0:
             return ClaimResult([])
-        return self._write(claim.claim, worker_id, n, visibility, min_priority, prefetch)
+        return self._write(claim.claim, worker_id, n, visibility, min_priority, prefetch, suspects)
 
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
         return self._stage(settle.settle, settlements, strict)

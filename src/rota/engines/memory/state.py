@@ -192,10 +192,10 @@ class QueueState:
 
     # Claim order
 
-    def first_ready(self, min_priority: int | None = None) -> Job | None:
+    def first_ready(self, min_priority: int | None = None, *, skip_suspects: bool = False) -> Job | None:
         """Return the next job to claim, ignoring queue-wide limits and pauses."""
-        candidates = [heap.first() for heap in self.ready.values() if heap]
-        for _, job in sorted(candidates):
+        candidates = [heap.find(lambda job: not (skip_suspects and job.is_suspect)) for heap in self.ready.values()]
+        for _, job in sorted(filter(None, candidates)):
             if min_priority is None or job.priority >= min_priority:
                 return job
         return None

@@ -4,20 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from rota.core.models import Claim, ClaimResult, NextDue
+from rota.core.models import Claim, ClaimResult, NextDue, Suspects
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import JSON, column_list, to_json
 from rota.errors import RotaError
 
 # A claim can override the job's own visibility.
 _COLUMNS = column_list(Claim._fields).replace('"visibility"', "claim_expires_at - claimed_at")
-CLAIM = Statement(f"SELECT stage, {_COLUMNS} FROM {{schema}}.claim(%s, %s, %s, %s, %s, %s, %s, %s)")
+CLAIM = Statement(f"SELECT stage, {_COLUMNS} FROM {{schema}}.claim(%s, %s, %s, %s, %s, %s, %s, %s, %s)")
 NEXT_DUE = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
 POLL = Statement(f"SELECT * FROM {{schema}}.poll(%s, {JSON})")
 
 
 def claim_jobs(
-    now: int | None, queue: str, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int
+    now: int | None,
+    queue: str,
+    worker_id: str,
+    n: int,
+    visibility: int | None,
+    min_priority: int | None,
+    prefetch: int,
+    suspects: Suspects,
 ) -> Steps[ClaimResult]:
     """Lease jobs. This takes several transactions if much bookkeeping is due."""
     claims: list[Claim] = []
@@ -25,7 +32,10 @@ def claim_jobs(
     wait = False
     while True:
         try:
-            rows = yield CLAIM, (now, queue, worker_id, n - len(claims), prefetch, visibility, min_priority, wait)
+            rows = yield (
+                CLAIM,
+                (now, queue, worker_id, n - len(claims), prefetch, visibility, min_priority, suspects, wait),
+            )
         except RotaError:
             if claims or dead_ids:
                 break  # The earlier transactions have committed, so the caller must get their results.

@@ -23,6 +23,7 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
+    Suspects,
 )
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Steps
@@ -86,12 +87,22 @@ class PostgresQueue:
 
     @operation
     def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+        self,
+        worker_id: str,
+        n: int,
+        visibility: int | None,
+        min_priority: int | None,
+        prefetch: int = 0,
+        suspects: Suspects = "any",
     ) -> Steps[ClaimResult]:
         if n + prefetch <= 0:
             return ClaimResult([])
         yield from self.save_options()
-        return (yield from claim.claim_jobs(self._now(), self.name, worker_id, n, visibility, min_priority, prefetch))
+        return (
+            yield from claim.claim_jobs(
+                self._now(), self.name, worker_id, n, visibility, min_priority, prefetch, suspects
+            )
+        )
 
     @operation
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Steps[list[bool]]:

@@ -5,7 +5,7 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 from rota.core import rules
-from rota.core.models import Claim, JobRow
+from rota.core.models import Claim, JobRow, Suspects
 from rota.engines.sqlite import finish, groups, limits, pauses, placement
 from rota.engines.sqlite.database import MAX_INTEGER, Database, select_list
 from rota.engines.sqlite.rows import (
@@ -22,6 +22,8 @@ from rota.engines.sqlite.rows import (
 DUE_TIMERS = f"{TIMERS} AND stage IN ('active', 'delayed', 'ready') AND valid_until < :now"
 DUE_TIMERS_EXCEPT_LEASES = f"{TIMERS} AND stage IN ('delayed', 'ready') AND valid_until < :now"
 
+# A claimable job only has a token if its lease has expired.
+_HAS_LOST_LEASE = "(has_lost_lease OR token IS NOT NULL)"
 # A job's prospective `Claim` without its token, followed by its queue position.
 _CANDIDATE_COLUMNS = select_list(
     [*(field for field in Claim._fields if field != "token"), "sort_key", "sequence"],
@@ -32,15 +34,17 @@ _CANDIDATE_COLUMNS = select_list(
     claimed_at=":now",
     claim_expires_at=":now + coalesce(:visibility, visibility)",
     visibility="coalesce(:visibility, visibility)",
+    has_lost_lease=_HAS_LOST_LEASE,
 )
 SELECT_CANDIDATES = f"""
     SELECT {_CANDIDATE_COLUMNS} FROM {CLAIMABLE_JOBS} AND priority BETWEEN :min_priority AND :max_priority
+        AND NOT (:skip_suspects AND attempts + 1 IS max_attempts AND {_HAS_LOST_LEASE})
     ORDER BY priority DESC, sort_key, sequence LIMIT :limit"""
 
-LEASE_JOBS = """
+LEASE_JOBS = f"""
     UPDATE rota_jobs SET stage = 'active', sequence = NULL, sort_key = NULL, attempts = attempts + 1,
         token = id + :token_offset, worker_id = :worker_id, claimed_at = :now, lease_expired_at = NULL,
-        valid_until = :now + coalesce(:visibility, visibility)
+        valid_until = :now + coalesce(:visibility, visibility), has_lost_lease = {_HAS_LOST_LEASE}
     WHERE id BETWEEN :first_id AND :last_id"""
 
 
@@ -52,6 +56,7 @@ class ClaimRequest(NamedTuple):
     visibility: int | None = None
     min_priority: int | None = None
     prefetch: int = 0
+    suspects: Suspects = "any"
 
 
 def claim(db: Database, queue: StoredQueue, request: ClaimRequest) -> tuple[list[Claim] | None, list[int]]:
@@ -121,12 +126,12 @@ def _lease_jobs(db: Database, queue: StoredQueue, request: ClaimRequest) -> list
         if may_add_heads:
             # The new group heads could outrank candidates of a lower priority, so those wait for the next pass.
             candidates = [job for job in candidates if job.priority == candidates[0].priority]
-        accepted = _stop_before_last_attempt(candidates, exempt=request.n - len(claims))
+        accepted = _cut_off(candidates, request, len(claims))
         if not accepted:
             break
         _store_leases(db, queue, request, accepted)
         claims += accepted
-        if not may_add_heads:
+        if not may_add_heads or (request.suspects == "first" and claims[-1].is_suspect):
             break
     return claims
 
@@ -142,6 +147,7 @@ def _find_candidates(db: Database, queue: StoredQueue, request: ClaimRequest, li
             visibility=request.visibility,
             min_priority=min_priority,
             max_priority=max_priority,
+            skip_suspects=request.suspects == "none",
             limit=limit,
         )
 
@@ -160,11 +166,14 @@ def _may_add_heads(queue: StoredQueue, candidates: list[Claim]) -> bool:
     return queue.options.max_running_per_group != 1 and any(job.group is not None for job in candidates)
 
 
-def _stop_before_last_attempt(candidates: list[Claim], exempt: int) -> list[Claim]:
-    """Cut off prefetching at a job on its last attempt, which a crash could dead-letter before it even starts."""
+def _cut_off(candidates: list[Claim], request: ClaimRequest, leased: int) -> list[Claim]:
+    """Return the candidates that a claim may take, given that it has `leased` jobs already."""
     for index, job in enumerate(candidates):
-        if index >= exempt and rules.is_exhausted(job.attempts, job.max_attempts):
+        # A crash could dead-letter a job that was prefetched on its last attempt before it even starts.
+        if leased + index >= request.n and rules.is_exhausted(job.attempts, job.max_attempts):
             return candidates[:index]
+        if request.suspects == "first" and job.is_suspect:
+            return candidates[: index + 1]
     return candidates
 
 

@@ -24,6 +24,7 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
+    Suspects,
 )
 from rota.engines.sqlite import (
     admin,
@@ -66,11 +67,17 @@ class SqliteQueue:
         return self._write(batches.enqueue_batch, jobs, batch)
 
     def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+        self,
+        worker_id: str,
+        n: int,
+        visibility: int | None,
+        min_priority: int | None,
+        prefetch: int = 0,
+        suspects: Suspects = "any",
     ) -> ClaimResult:
         if n + prefetch <= 0:
             return ClaimResult([])
-        request = claim.ClaimRequest(worker_id, n, visibility, min_priority, prefetch)
+        request = claim.ClaimRequest(worker_id, n, visibility, min_priority, prefetch, suspects)
         claims, dead_ids = self._write(claim.claim, request)
         try:
             while claims is None:

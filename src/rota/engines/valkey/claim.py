@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from rota.core import rules
-from rota.core.models import Claim, ClaimResult, JobRow, NextDue
+from rota.core.models import Claim, ClaimResult, JobRow, NextDue, Suspects
 from rota.engines.base.statements import Steps
 from rota.engines.valkey.keyspace import Keyspace
 from rota.engines.valkey.queries import earliest_due
@@ -23,6 +23,7 @@ def claim(
     visibility: int | None,
     min_priority: int | None,
     prefetch: int,
+    suspects: Suspects,
 ) -> Steps[ClaimResult]:
     """Claim from the partitions in the given order, in calls of bounded size, until there are enough jobs."""
     claims: list[Claim] = []
@@ -42,6 +43,7 @@ def claim(
                     prefetch=wanted - required,
                     visibility=visibility,
                     min_priority=min_priority,
+                    suspects=suspects,
                 )
             except (EngineBusy, EngineUnavailable, OutcomeUnknown) as error:
                 # Jobs that are already leased must reach the caller, and other cluster nodes may still be up.
@@ -49,6 +51,8 @@ def claim(
                 break
             claims += map(decode_claim, records, payloads, last_errors)
             dead_ids += dead
+            if suspects == "first" and claims and claims[-1].is_suspect:
+                return ClaimResult(claims, dead_ids)
             if len(records) < wanted and not has_more:
                 break
     if len(errors) == len(slots) and not claims and not dead_ids:

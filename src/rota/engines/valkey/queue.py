@@ -25,6 +25,7 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
+    Suspects,
 )
 from rota.core.rules import MAX_PARTITIONS
 from rota.engines.base.operations import Executor, operation, read_operation
@@ -86,14 +87,22 @@ class ValkeyQueue:
 
     @operation
     def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int = 0
+        self,
+        worker_id: str,
+        n: int,
+        visibility: int | None,
+        min_priority: int | None,
+        prefetch: int = 0,
+        suspects: Suspects = "any",
     ) -> Steps[ClaimResult]:
         if n + prefetch <= 0:
             return ClaimResult([])
         prefixes = yield from self._store_options()
         start = next(self._rotation) % len(prefixes)
         rotated = prefixes[start:] + prefixes[:start]
-        return (yield from claim.claim(self._keyspace, rotated, worker_id, n, visibility, min_priority, prefetch))
+        return (
+            yield from claim.claim(self._keyspace, rotated, worker_id, n, visibility, min_priority, prefetch, suspects)
+        )
 
     @operation
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Steps[list[bool]]:

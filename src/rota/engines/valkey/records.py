@@ -20,8 +20,9 @@ STATES: dict[int, State] = {PENDING: "pending", PARKED: "pending", PROCESSING: "
 DEAD_REASONS: dict[int, Reason] = {FAILED: rules.FAILED, EXHAUSTED: rules.MAX_ATTEMPTS, EXPIRED: rules.EXPIRED}
 
 # The numbers in the two parts of a job record. Padding skips the fields that only Lua needs.
-STATE = Struct("<qBxiII6q8x")
+STATE = Struct("<qBBiII6q8x")
 OPTIONS = Struct("<I5q")
+HAS_LOST_LEASE = 32
 
 
 class Record(NamedTuple):
@@ -29,6 +30,7 @@ class Record(NamedTuple):
 
     id: int
     state: int
+    flags: int
     priority: int
     attempts: int
     releases: int
@@ -135,6 +137,8 @@ def decode_claim(encoded: bytes, payload: bytes, last_error: bytes | None) -> Cl
         decode_text(last_error),
         record.deadline - record.claimed_at,
         record.backoff,
+        record.keep_done,
+        bool(record.flags & HAS_LOST_LEASE),
     )
 
 

@@ -45,6 +45,7 @@ CREATE TABLE rota_jobs (
     token INTEGER,
     claimed_at INTEGER,  -- outlives the lease, to show that the job was claimed before
     lease_expired_at INTEGER,
+    has_lost_lease INTEGER NOT NULL DEFAULT 0,  -- set by the claim that replaces an expired lease
     worker_id TEXT,
 
     run_at INTEGER NOT NULL,

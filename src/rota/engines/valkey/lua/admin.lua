@@ -180,6 +180,7 @@ local function redrive(queue, job, to_tail, run_at)
         unique.acquire(queue, key, job.id, job.unique_until)
     end
     job.state, job.attempts, job.run_at, job.expires_at = PENDING, 0, run_at, NEVER
+    job.has_lost_lease = false
     lifecycle.activate(queue, job)
     batches.on_redriven(job)
     return {job.id, old_id, job.group, job.group and pauses.is_paused(queue, job.group), key, is_key_taken}

@@ -3,6 +3,7 @@
 -- Leases a job that has left the ready set, and returns its new record.
 local function lease(queue, job, token, request)
     if job.state == PROCESSING then
+        job.has_lost_lease = true
         db.write('ZREM', queue.keys.abandoned, job.ref)
     elseif job.attempts > 0 then
         db.write('ZREM', queue.keys.retrying, job.ref)
@@ -40,23 +41,38 @@ local function insert_candidate(queue, candidates, candidate_jobs, low, entry)
     table.insert(candidate_jobs, low, job)
 end
 
+-- Returns the first ready entries and their jobs: enough to include "count" that the request does not pass over.
+local function read_candidates(queue, count, request)
+    local window = count
+    while true do
+        local entries = ready.first(queue, window, request.min_priority)
+        local entry_jobs, skipped = jobs.load_many(queue, util.map(entries, ready.ref_of)), 0
+        for _, job in ipairs(request.suspects == 'none' and entry_jobs or {}) do
+            skipped = skipped + (jobs.is_suspect(job) and 1 or 0)
+        end
+        if #entries < window or #entries - skipped >= count then
+            return entries, entry_jobs, #entries == window
+        end
+        window = 2 * window
+    end
+end
+
 -- Leases up to "count" jobs in queue order, and adds them to "claim". Returns false if it stopped at a job that must
--- not be prefetched.
+-- not be prefetched, or after the first suspect.
 local function lease_ready_jobs(queue, count, request, claim)
-    local window = count + claim.lookahead
-    local candidates = ready.first(queue, window, request.min_priority)
+    local candidates, candidate_jobs, has_unread = read_candidates(queue, count + claim.lookahead, request)
     if #candidates == 0 then
         return true
     end
-    local candidate_jobs = jobs.load_many(queue, util.map(candidates, ready.ref_of))
+    local last_read = has_unread and candidates[#candidates]
     local token, step = queues.allocate_ids(queue, count)
     local leased, records = claim.jobs, claim.records
     local target = #leased + count
-    for position = 1, window do
+    local position = 0
+    while position < #candidates and #leased < target do
+        position = position + 1
         local entry, job = candidates[position], candidate_jobs[position]
-        if not entry or #leased == target then
-            break
-        end
+        local is_suspect = jobs.is_suspect(job)
         local group = job.group and groups.load(queue, job.group)
         if jobs.is_expired(job) then
             -- Its timer is among those that have not run yet.
@@ -66,15 +82,24 @@ local function lease_ready_jobs(queue, count, request, claim)
             -- The group's limit was lowered, or a lock took its last slot.
             groups.demote_head(queue, group)
             claim.has_more = true
+        elseif is_suspect and request.suspects == 'none' then
+            group = nil     -- the job stays ready, so its group has no new head
         elseif #leased >= request.n and jobs.attempts_left(job) <= 1 then
             return false
         else
             ready.remove(queue, entry)
             local index = #leased + 1
             leased[index], records[index], token = job, lease(queue, job, token, request), token + step
+            if is_suspect and request.suspects == 'first' then
+                return false
+            end
+        end
+        if entry == last_read then
+            -- Unread entries may precede the new heads that follow.
+            break
         end
         -- The group's new head competes with the remaining candidates.
-        if group and group.entry and position < window and group.head.priority >= (request.min_priority or -NEVER) then
+        if group and group.entry and group.head.priority >= (request.min_priority or -NEVER) then
             insert_candidate(queue, candidates, candidate_jobs, position + 1, group.entry)
         end
     end
@@ -129,7 +154,7 @@ local function new_claim()
     }
 end
 
--- Request: prefixes (the partitions to visit, in order), worker, n, prefetch, visibility?, min_priority?
+-- Request: prefixes (the partitions to visit, in order), worker, n, prefetch, suspects, visibility?, min_priority?
 function api.claim(_, request)
     local claim = new_claim()
     for _, prefix in ipairs(request.prefixes) do

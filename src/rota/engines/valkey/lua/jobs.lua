@@ -5,7 +5,7 @@
 
 local STATE = '<i8BBiIIi8i8i8i8i8i8i8sss'
 local OPTIONS = '<Ii8i8i8i8i8ss'
-local HOLDS_SLOT, IS_LOCKED, IS_WATCHED, HAS_DETAILS, HAS_CHECKPOINTS = 1, 2, 4, 8, 16
+local HOLDS_SLOT, IS_LOCKED, IS_WATCHED, HAS_DETAILS, HAS_CHECKPOINTS, HAS_LOST_LEASE = 1, 2, 4, 8, 16, 32
 local DETAILS = {'error', 'cause', 'failures', 'progress', 'result'}
 
 local function decode_options(encoded)
@@ -34,7 +34,7 @@ end
 local function encode(job)
     local flags = (job.holds_slot and HOLDS_SLOT or 0) + (job.is_locked and IS_LOCKED or 0)
         + (job.is_watched and IS_WATCHED or 0) + (job.has_details and HAS_DETAILS or 0)
-        + (job.has_checkpoints and HAS_CHECKPOINTS or 0)
+        + (job.has_checkpoints and HAS_CHECKPOINTS or 0) + (job.has_lost_lease and HAS_LOST_LEASE or 0)
     return struct.pack(STATE, job.id, job.state, flags, job.priority, job.attempts, job.releases, job.enqueued_at,
         job.run_at, job.expires_at, job.token, job.claimed_at, job.deadline, job.unique_until or 0,
         job.group or '', job.unique_key or '', job.worker) .. job.options.encoded
@@ -70,6 +70,7 @@ local function decode(ref, record)
         job.is_watched = bit.band(flags, IS_WATCHED) > 0    -- a client waits for its next change
         job.has_details = bit.band(flags, HAS_DETAILS) > 0
         job.has_checkpoints = bit.band(flags, HAS_CHECKPOINTS) > 0
+        job.has_lost_lease = bit.band(flags, HAS_LOST_LEASE) > 0
     end
     return job
 end
@@ -184,4 +185,9 @@ end
 
 function jobs.attempts_left(job)
     return job.options.max_attempts - job.attempts
+end
+
+-- Returns whether a ready job has lost a lease and has one attempt left.
+function jobs.is_suspect(job)
+    return jobs.attempts_left(job) == 1 and (job.has_lost_lease or job.state == PROCESSING)
 end

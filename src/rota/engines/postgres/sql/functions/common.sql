@@ -75,6 +75,11 @@ CREATE OR REPLACE FUNCTION _is_last_attempt(j jobs) RETURNS boolean LANGUAGE sql
     SELECT (j.attempts + 1 >= j.max_attempts) IS TRUE
 $$;
 
+-- Whether the job has lost a lease, and claiming it would use its last attempt.
+CREATE OR REPLACE FUNCTION _is_suspect(j jobs) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT _is_last_attempt(j) AND (j.has_lost_lease OR j.worker_id IS NOT NULL)
+$$;
+
 -- Whether the lease of the job's last attempt has expired.
 CREATE OR REPLACE FUNCTION _is_exhausted(j jobs, p_now bigint) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
     SELECT (j.worker_id IS NOT NULL AND j.attempts >= j.max_attempts AND j.claim_expires_at < p_now) IS TRUE

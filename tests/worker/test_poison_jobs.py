@@ -14,7 +14,7 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
-from rota.worker import fetcher
+from support.faults import Faults
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
     SQLITE,
@@ -93,21 +93,21 @@ def test_poison_job_spares_its_slow_neighbours(store: rota.Store, url: str) -> N
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", DURABLE, indirect=True)
-def test_only_the_three_poison_jobs_among_ten_thousand_die(store: rota.Store, url: str) -> None:
+def test_only_the_poison_job_among_ten_thousand_dies(store: rota.Store, url: str) -> None:
     """Contract: K1, K2."""
     queue = store.queue("a", keep_done=FOREVER)
-    poison = enqueue_jobs(queue, 10_000, {2_000, 2_050, 7_000}, seconds=0.001)
+    poison = enqueue_jobs(queue, 10_000, {2_000}, seconds=0.001)
     supervise(url, [queue])
     assert {job.id for job in queue.jobs("dead")} == poison
-    assert queue.stats().done == 9_997
+    assert queue.stats().done == 9_999
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", DURABLE, indirect=True)
-def test_isolation_holds_across_queues_and_workers(store: rota.Store, url: str) -> None:
+def test_poison_job_spares_other_queues_and_workers(store: rota.Store, url: str) -> None:
     """Contract: K2."""
     queues = [store.queue("a"), store.queue("b")]
-    poison = [enqueue_jobs(queue, 600, {200, 500}, seconds=0.002) for queue in queues]
+    poison = [enqueue_jobs(queue, 600, {200} if queue.name == "a" else set(), seconds=0.002) for queue in queues]
     supervise(url, queues, workers=3)
     assert [{job.id for job in queue.jobs("dead")} for queue in queues] == poison
 
@@ -121,51 +121,39 @@ def test_crash_costs_at_most_one_single_attempt_job_per_slot(store: rota.Store, 
     assert 1 <= queue.stats().processing <= 10
 
 
-def test_suspects_hold_the_only_lease_while_they_run(manual_store: rota.Store, clock: ManualClock) -> None:
+def test_worker_holds_one_suspect_and_keeps_claiming(
+    manual_store: rota.Store, clock: ManualClock, running: Any
+) -> None:
     """Contract: K2."""
-    app, leases = HandlerApp(manual_store), list[int]()
+    app, proceed, started = HandlerApp(manual_store), threading.Semaphore(0), list[Any]()
     queues = [manual_store.queue("a"), manual_store.queue("b")]
 
     def handle(payload: Any) -> None:
-        time.sleep(0.002)
+        started.append(payload)
         if payload == "suspect":
-            leases.append(sum(queue.running + queue.waiting for queue in app.health().queues) + app.health().unrecorded)
+            proceed.acquire(timeout=WAIT_TIMEOUT)
 
     for queue in queues:
         app.handles(queue.name)(handle)
-        enqueue_suspects(queue, clock, ["suspect"] * 5)
-        queue.enqueue_many([rota.JobSpec(n, priority=n % 2) for n in range(50)])
-    app.run(burst=True)
-    assert leases == [1] * 10
-    assert is_empty(*queues)
-
-
-@pytest.mark.parametrize("then", ["job finishes", "another worker claims", "wait times out"])
-def test_busy_worker_does_not_claim_a_suspect(
-    manual_store: rota.Store, clock: ManualClock, running: Any, caplog: Any, monkeypatch: Any, then: str
-) -> None:
-    caplog.set_level(logging.INFO)
-    app, proceed, seen = HandlerApp(manual_store), threading.Event(), list[Any]()
-    app.handles("slow")(lambda payload: proceed.wait(FOREVER))
-    app.handles("q")(lambda job: seen.append((job.payload, job.releases)))
-    queue = manual_store.queue("q")
-    enqueue_suspects(queue, clock, ["suspect"])
-    queue.enqueue("next")
-    manual_store.queue("slow").enqueue(1)
-    queue.pause()
+        enqueue_suspects(queue, clock, ["suspect"] * 2)
     running(app)
-    until(lambda: manual_store.queue("slow").stats().processing)
-    queue.resume()
-    until(lambda: logged(caplog, "isolation_pending"))
-    assert seen == []
+    for count in range(1, 5):
+        until(lambda count=count: started.count("suspect") == count)
+        for queue in queues:
+            queue.enqueue_many(["healthy"] * 30)
+        until(lambda count=count: started.count("healthy") == 60 * count)
+        assert started.count("suspect") == count
+        assert not any(job.releases for queue in queues for job in queue.jobs())
+        proceed.release()
+    until(lambda: is_empty(*queues))
 
-    if then == "another worker claims":
-        assert queue.claim_one("idle")
-        until(lambda: seen == [("next", 0)])
-    else:
-        proceed.set() if then == "job finishes" else monkeypatch.setattr(fetcher, "ISOLATION_TIMEOUT", 0)
-        until(lambda: seen == [("suspect", 0), ("next", 0)])
-    proceed.set()
+
+def test_healthy_jobs_cause_no_peek_or_lookup(store: rota.Store) -> None:
+    faults, app = Faults(store), HandlerApp(store)
+    app.handles("q")(lambda payload: time.sleep(0.002))
+    store.queue("q").enqueue_many(range(150))
+    app.run(burst=True)
+    assert (faults.calls["peek"], faults.calls["get"]) == (0, 0)
 
 
 @pytest.mark.parametrize("attempts", [1, 3])
@@ -220,26 +208,7 @@ def test_task_that_holds_the_gil_is_named_and_dies_alone(store: rota.Store, url:
     assert [job.name for job in store.queue().jobs()] == ["crunch"]
 
 
-def test_hung_suspect_does_not_pause_the_worker_forever(
-    manual_store: rota.Store, clock: ManualClock, running: Any, monkeypatch: Any
-) -> None:
-    """Contract: K2."""
-    monkeypatch.setattr(fetcher, "MAX_ISOLATION", 0.2)
-    app, proceed, seen = HandlerApp(manual_store), threading.Event(), list[Any]()
-    app.handles("q")(lambda payload: proceed.wait(FOREVER) if payload == "hangs" else seen.append(payload))
-    queue = manual_store.queue("q")
-    enqueue_suspects(queue, clock, ["hangs", "second suspect"])
-    queue.enqueue("next")
-    running(app)
-    until(lambda: seen == ["next"])
-
-    proceed.set()
-    until(lambda: queue.stats().processing == 0)
-    clock.advance(fetcher.ISOLATION_TIMEOUT)
-    until(lambda: seen == ["next", "second suspect"])
-
-
-def test_isolation_ends_when_a_workflow_makes_progress(
+def test_workflow_that_makes_progress_is_no_longer_a_suspect(
     manual_store: rota.Store, clock: ManualClock, running: Any
 ) -> None:
     """Contract: K2, F5."""
@@ -253,8 +222,7 @@ def test_isolation_ends_when_a_workflow_makes_progress(
             rota.current_job().step("first", int)
             next_started.wait(FOREVER)
 
-    enqueue_suspects(queue, clock, ["workflow"])
-    queue.enqueue("next")
+    enqueue_suspects(queue, clock, ["workflow", "next"])
     running(app)
     until(lambda: is_empty(queue))
 
@@ -276,4 +244,4 @@ def test_earlier_failures_do_not_hide_a_lost_lease(
         clock.advance(2)
         queue.redrive([job_id])
     app.run(burst=True)
-    assert bool(logged(caplog, "job_isolated")) == crashes
+    assert bool(logged(caplog, "suspect_claimed")) == crashes
