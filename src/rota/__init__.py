@@ -74,7 +74,7 @@ if TYPE_CHECKING:
     from rota.tasks.resources import Resource
     from rota.tasks.result import Result
     from rota.tasks.task import Task
-    from rota.tasks.workflows.definitions import ChildFailed, Signal, atomic
+    from rota.tasks.workflows.definitions import ChildFailed, Signal, StepFailed, atomic
     from rota.worker.errors import WorkerLost
     from rota.worker.observability.health import QueueHealth, WorkerHealth
 
@@ -132,6 +132,7 @@ _LAZY_IMPORTS = {
     "Signal": "rota.tasks.workflows.definitions",
     "Snooze": "rota.tasks.outcomes",
     "Step": "rota.client.records",
+    "StepFailed": "rota.tasks.workflows.definitions",
     "Store": "rota.client._sync.store",
     "Task": "rota.tasks.task",
     "Transaction": "rota.client._sync.transaction",
@@ -208,6 +209,7 @@ __all__ = [
     "Signal",
     "Snooze",
     "Step",
+    "StepFailed",
     "Store",
     "StoreClosed",
     "Task",

@@ -1,11 +1,11 @@
-"""`rota show` and `rota signal` for workflows. Contract: F14."""
+"""`rota workflows`, and `rota show` and `rota signal` for workflows. Contract: F14."""
 
 import pytest
 
 import rota
 from rota.cli import main
 from support.cli import Cli
-from support.workflows import start_review
+from support.workflows import start_review, start_sagas
 
 
 def test_show_lists_steps_and_the_parent(cli: Cli, store: rota.Store) -> None:
@@ -37,3 +37,19 @@ def test_a_misspelled_signal_names_the_awaited_one(cli: Cli, store: rota.Store) 
     _, result = start_review(store)
 
     assert "waiting for the signal 'approved'" in cli.ok("signal", str(result.id), "aproved", "true").out
+
+
+def test_workflows_lists_waits_and_errors(cli: Cli, store: rota.Store) -> None:
+    assert "No unfinished workflows" in str(cli.ok("workflows"))
+    _, review = start_review(store)
+    sagas = start_sagas(store)
+
+    listed = cli.ok("workflows").out
+
+    for text in ("waiting for the signal 'approved'", "sleeping at 'card declined'", "ConnectionError: card declined"):
+        assert text in listed
+    waiting = cli.ok("workflows", "--state", "waiting", "--json").json
+    assert [job["id"] for job in waiting] == [sagas["waiting"], review.id]
+    assert all(job["wait"]["until"] == job["run_at"] for job in waiting)
+    assert f"--after {sagas['dead']}" in str(cli.ok("workflows", "--limit", "1"))
+    assert "ConnectionError: card declined" in cli.ok("show", str(sagas["waiting"])).out

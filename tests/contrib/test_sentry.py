@@ -70,6 +70,12 @@ def in_process(what): work(what)
 @app.task
 def drained(what): work(what)
 
+@app.task
+def saga(what): rota.current_job().step("work", work, what)
+
+@app.task(processes=True)
+def saga_in_process(what): saga(what)
+
 @app.task(timeout=0.05, max_attempts=1)
 async def hangs(): await asyncio.sleep(60)
 
@@ -81,7 +87,8 @@ def main():
     app.enqueue_many(drained.item(what) for what in kinds)
     app.drain(raises=False)
     app.enqueue_many([in_thread.item("waits"), in_process.item("waits")])
-    app.enqueue_many(task.item(what) for task in (in_thread, on_loop, in_process) for what in kinds)
+    tasks = (in_thread, on_loop, in_process, saga, saga_in_process)
+    app.enqueue_many(task.item(what) for task in tasks for what in kinds)
     app.enqueue_many([hangs.item(), crashes.using(priority=-1).item()])
     app.run(burst=True)
 """
@@ -108,7 +115,7 @@ def summary(event: Any) -> tuple[str, str | None, list[str]]:
     return event["exception"]["values"][-1]["type"], event.get("user", {}).get("id"), crumbs
 
 
-@pytest.mark.parametrize("task", ["in_thread", "on_loop", "in_process", "drained"])
+@pytest.mark.parametrize("task", ["in_thread", "on_loop", "in_process", "drained", "saga", "saga_in_process"])
 def test_each_dead_letter_is_reported_once_with_only_its_own_data(events: dict[str, list[Any]], task: str) -> None:
     assert sorted(map(summary, events[task]), key=str) == [
         ("Fail", "fail", ["fail"]),

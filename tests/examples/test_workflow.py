@@ -1,5 +1,6 @@
 """The workflow example."""
 
+import re
 from collections.abc import Callable
 
 from .programs import Example, until
@@ -18,3 +19,14 @@ def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example])
 
     until(lambda: "published intro-480p.mp4, intro-720p.mp4, intro-1080p.mp4" in second.output)
     assert "probing" not in second.output
+
+
+def test_the_saga_undoes_its_bookings_in_reverse_order(example: Callable[[str], Example]) -> None:
+    trips = example("workflow")
+    trips.run("python trips.py")
+    worker = trips.start("rota worker trips")
+
+    until(lambda: worker.output.count("job_succeeded") == 2)
+
+    assert worker.output.count("job_failed") == 2
+    assert re.findall(r"cancelled (\S+)", worker.output) == ["hotel-2", "flight-2"]

@@ -11,6 +11,7 @@ from rota import JobSpec
 from rota.core.metrics import bucket_of
 from rota.core.models import NewMetric, WorkerReport
 from rota.web.routes import GET_ROUTES
+from support.workflows import start_sagas
 
 XSS = """"'></title><script>alert(1)</script><img src=x onerror=alert(1)>&amp;"""
 
@@ -110,6 +111,7 @@ class Shop:
 def store_hostile_text(store: rota.Store, text: str) -> list[str]:
     """Use `text` for every stored name, payload, error and reason. Return URLs that display it."""
     queue = store.queue(text)
+    sagas = start_sagas(store, text, queue=f"{text[:200]}2")
     spec = JobSpec({text: text}, queue=text, group=text, name=text)
     job_id = queue.enqueue({text: text}, group=text, name=text, unique_key=text)
     queue.enqueue_batch([spec] * 3, spec, name=text)
@@ -124,4 +126,5 @@ def store_hostile_text(store: rota.Store, text: str) -> list[str]:
     report(store, text, 1, task=text, host=text, unknown=[(text, text)], running=[(job_id, text, text, 0)])
     query = urlencode({"queue": text, "name": text, "q": text})
     urls = [f"{route.replace('{id:int}', str(job_id)).replace('{action}', 'pause')}?{query}" for route in GET_ROUTES]
+    urls += [f"/jobs/{saga}" for saga in sagas.values()]
     return [f"{url}&cause={quote(queue.failures()[0].cause)}" if url.startswith("/failures/") else url for url in urls]

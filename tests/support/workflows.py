@@ -23,3 +23,27 @@ def start_review(store: rota.Store) -> tuple[rota.App, rota.Result[bool | None]]
     result = publish.enqueue(7)
     app.drain()
     return app, result
+
+
+def start_sagas(store: rota.Store, text: str = "card declined", queue: str = "sagas") -> dict[str, int]:
+    """Return the IDs of a workflow that sleeps after handling a failed step, and of one that is dead.
+
+    `text` is their task's name, and the name of their steps and the message of their errors.
+    """
+    app = rota.App(store)
+
+    def decline() -> None:
+        raise ConnectionError(text)
+
+    @app.task(name=text, queue=queue, max_attempts=1)
+    def saga(is_handled: bool) -> None:
+        try:
+            rota.current_job().step(text, decline)
+        except rota.StepFailed:
+            if not is_handled:
+                raise
+            rota.current_job().sleep(text, timedelta(days=2))
+
+    ids = {"waiting": saga.enqueue(True).id, "dead": saga.enqueue(False).id}
+    app.drain(raises=False)
+    return ids

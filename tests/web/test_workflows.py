@@ -1,11 +1,12 @@
-"""Workflows on the job page. Contract: F14."""
+"""The workflow list, and workflows on the job page. Contract: F14."""
 
+import re
 from collections.abc import Callable
 
 import pytest
 
 import rota
-from support.workflows import start_review
+from support.workflows import start_review, start_sagas
 
 from .conftest import Client
 
@@ -43,3 +44,23 @@ def test_signal_action(client: Client, store: rota.Store, fields: dict[str, str]
     app.drain()
 
     assert result.get(0) is received
+
+
+def test_the_list_shows_waits_and_errors(client: Client, store: rota.Store) -> None:
+    assert "No unfinished workflows" in client.text("/workflows")
+    _, review = start_review(store)
+    sagas = start_sagas(store)
+
+    page = client.text("/workflows")
+
+    for text in (
+        "Waiting for the signal 'approved' in 3d",
+        "Sleeping at 'card declined' in 2d",
+        "ConnectionError: card",
+    ):
+        assert text in page
+    for state, expected in {"waiting": [sagas["waiting"], review.id], "dead": [sagas["dead"]]}.items():
+        assert re.findall(r"#(\d+)", client.text(f"/workflows?state={state}")) == list(map(str, expected))
+    assert "No running workflows" in client.text("/workflows?state=running")
+    for job_id in sagas.values():
+        assert "card declined Failed" in client.text(f"/jobs/{job_id}")

@@ -32,6 +32,7 @@ from rota.cli.commands import (
     transfer,
     web,
     worker,
+    workflows,
 )
 from rota.cli.context import CliContext
 from rota.cli.errors import EXIT_CODE_HELP, CommandError, ExitCode, exit_code_for, signal_exit_code
@@ -48,6 +49,7 @@ SECTIONS: dict[str, list[click.Command]] = {
         jobs.explain,
         jobs.run_now,
         jobs.cancel,
+        workflows.workflows,
         jobs.signal,
         batches.batches,
         schedules.schedules,

@@ -227,6 +227,8 @@ class Step:
     until: float | None = None
     """The deadline of a wait that is not over."""
     children: ChildCounts | None = None
+    error: str | None = None
+    """The exception that a step or loop failed with, such as `"Declined: no funds"`."""
 
 
 @dataclass(frozen=True, slots=True)

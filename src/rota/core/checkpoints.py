@@ -10,12 +10,15 @@
 | `children:NAME`    | The `Children` that a gather has enqueued                                        |
 | `settled:NAME:N`   | `NO_VALUE`, signalled by the callback of that gather's batch number `N`          |
 | `gather:NAME`      | A `ChildOutcome` for each child                                                  |
+| `failed:KEY`       | The `StepError` or `ChildOutcome`s of `KEY`, once the workflow has acted on them |
+| `error:N:KEY`      | A `StepError` without frames. Only the timeline reads it.                        |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
 
 A job that only waits for a time names a checkpoint that is never written: `pause:NAME` between the rounds of a loop,
 or `redriven:NAME:N` while it polls a redriven child.
 
-Application data is encoded with the store's codec. The structures around it are JSON arrays.
+Application data is encoded with the store's codec. The structures around it are JSON arrays. The value or
+failure of a step may follow a line with the digest of its arguments.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ WAKE_TASK = "rota.wake"
 PARENT_HEADER = "rota-parent"
 ORDERED_HEADER = "rota-ordered"
 """Marks the descendants of a job that blocks an ordered group."""
+_DIGEST_PREFIX = "#arguments "
 
 
 class LoopState(NamedTuple):
@@ -38,6 +42,20 @@ class LoopState(NamedTuple):
     cursor: str | None
     """The encoded cursor, or `None` after the last round."""
     resume_at: int | None
+
+
+class StepError(NamedTuple):
+    """The error that a step or loop ended with."""
+
+    error_type: str
+    message: str
+    frames: str
+    """The body of the traceback."""
+
+    @classmethod
+    def decode(cls, text: str) -> StepError:
+        """Parse a checkpoint's value."""
+        return cls(*json.loads(split_digest(text)[1]))
 
 
 class ChildBatch(NamedTuple):
@@ -96,6 +114,19 @@ def parent_of(headers: Mapping[str, str]) -> Parent | None:
 def decode_outcomes(text: str) -> list[ChildOutcome]:
     """Parse the checkpoint of a finished gather."""
     return [ChildOutcome(*outcome) for outcome in json.loads(text)]
+
+
+def add_digest(digest: str | None, value: str) -> str:
+    """Put the digest of a step's arguments before its value, so that one write stores both."""
+    return value if digest is None else f"{_DIGEST_PREFIX}{digest}\n{value}"
+
+
+def split_digest(text: str) -> tuple[str | None, str]:
+    """Undo `add_digest`."""
+    if not text.startswith(_DIGEST_PREFIX):
+        return None, text
+    digest, _, value = text.removeprefix(_DIGEST_PREFIX).partition("\n")
+    return digest, value
 
 
 def label(key: str) -> str:

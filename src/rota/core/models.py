@@ -12,6 +12,8 @@ from typing import Any, Literal, NamedTuple
 
 State = Literal["pending", "processing", "done", "dead"]
 Waiting = Literal["scheduled", "retrying"]
+WorkflowState = Literal["running", "waiting", "dead"]
+WORKFLOW_STATES: dict[WorkflowState, State] = {"running": "processing", "waiting": "pending", "dead": "dead"}
 Outcome = Literal["ack", "retry", "release", "fail"]
 Reason = Literal["failed", "max attempts exceeded", "expired"]
 OnDead = Literal["continue", "pause"]

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import re
+import traceback
+from types import TracebackType
 
 MAX_ERROR_BYTES = 64 * 1024
+# Long tracebacks lose their middle: the start says where the error happened, and the end what it was.
+_HEAD_LENGTH = 16_000
+_TAIL_LENGTH = 40_000
 _MAX_CAUSE_CHARACTERS = 300
 _MAX_CAUSE_BYTES = 600  # Fits in a PostgreSQL index entry alongside the longest queue name.
 
@@ -32,6 +37,17 @@ def clean_error(error: str | BaseException | None, name: str = "error") -> str |
         raise TypeError(f"{name} must be a str, an exception or None, got {error!r}")
     encoded = text[:MAX_ERROR_BYTES].replace("\0", "\ufffd").encode(errors="surrogatepass")
     return _truncate(encoded.decode(errors="replace"), MAX_ERROR_BYTES) or None
+
+
+def format_traceback(error: BaseException, frames: TracebackType | None) -> str:
+    """Format an error for storage. Never raises, since its job must be settled regardless."""
+    try:
+        text = "".join(traceback.format_exception(type(error), error, frames)).rstrip()
+    except Exception:
+        text = clean_error(error) or type(error).__name__
+    if (excess := len(text) - _HEAD_LENGTH - _TAIL_LENGTH) > 0:
+        return f"{text[:_HEAD_LENGTH]}\n[… {excess} characters omitted …]\n{text[-_TAIL_LENGTH:]}"
+    return text
 
 
 def split_error(error: str) -> tuple[str, str]:

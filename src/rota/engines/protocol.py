@@ -344,6 +344,9 @@ class MonitoringEngine(Protocol):
         Add `(queue, None)` where the group `name` has live or dead jobs, or is paused.
         """
 
+    def checkpointed(self, limit: int, before: int | None) -> list[tuple[str, int]]:
+        """Return `(queue, ID)` for the jobs and orphans with checkpoints and IDs below `before`, newest first."""
+
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         """Append an entry to the audit log."""
 

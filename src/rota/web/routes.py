@@ -23,6 +23,7 @@ from rota.web.views import (
     search,
     tasks,
     workers,
+    workflows,
 )
 
 View = Callable[[Context], Awaitable[Page | Response]]
@@ -38,6 +39,7 @@ GET_ROUTES: dict[str, View] = {
     "/tasks/detail": tasks.task_detail,
     "/failures": failures.failure_list,
     "/failures/redrive": failures.redrive,
+    "/workflows": workflows.workflow_list,
     "/batches": batches.batch_list,
     "/schedules": schedules.schedule_list,
     "/schedules/detail": schedules.schedule_detail,

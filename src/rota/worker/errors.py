@@ -6,16 +6,11 @@ import asyncio
 import concurrent.futures
 import contextlib
 import os
-import traceback
 from types import TracebackType
 
 from rota.core import tracebacks
 from rota.errors import RotaError
 from rota.tasks import outcomes
-
-# Long tracebacks lose their middle: the start says where the error happened, and the end what it was.
-HEAD_LENGTH = 16_000
-TAIL_LENGTH = 40_000
 
 _CALLER_PACKAGES = (__file__, outcomes.__file__, asyncio.__file__, concurrent.futures.__file__)
 _CALLER_PATHS = (*(os.path.dirname(file) + os.sep for file in _CALLER_PACKAGES), contextlib.__file__)
@@ -66,11 +61,5 @@ def user_traceback(error: BaseException) -> TracebackType | None:
 
 
 def format_error(error: BaseException) -> str:
-    """Format an error for storage. Never raises, since the job must be settled regardless."""
-    try:
-        text = "".join(traceback.format_exception(type(error), error, user_traceback(error))).rstrip()
-    except Exception:
-        text = tracebacks.clean_error(error) or type(error).__name__
-    if (excess := len(text) - HEAD_LENGTH - TAIL_LENGTH) > 0:
-        return f"{text[:HEAD_LENGTH]}\n[… {excess} characters omitted …]\n{text[-TAIL_LENGTH:]}"
-    return text
+    """Format a job's error for storage."""
+    return tracebacks.format_traceback(error, user_traceback(error))

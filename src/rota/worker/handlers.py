@@ -8,6 +8,7 @@ import inspect
 import random
 import sys
 import threading
+import time
 import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal, Protocol
@@ -17,16 +18,18 @@ from rota.client.await_guard import AwaitGuard
 from rota.core.checkpoints import NO_VALUE, WAKE_TASK
 from rota.core.clock import monotonic
 from rota.core.codecs import Codec
+from rota.core.models import Claim
 from rota.errors import PayloadError
 from rota.tasks.context import running_job
 from rota.tasks.definitions import JobHandler, TaskDefinition
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
-from rota.tasks.workflows.run import WorkflowJob
+from rota.tasks.workflows.run import WorkflowJob, is_worker_stopping
 from rota.worker import django
 from rota.worker.errors import UnknownTask, UnreadablePayload, unwrap_group
-from rota.worker.policy import ACK, Decision, decide_error, decide_wait, defer
+from rota.worker.policy import ACK, Decision, decide_error, decide_wait, defer, is_last_attempt
+from rota.worker.runtime import signals
 
 ExecutorKind = Literal["thread", "asyncio", "process"]
 
@@ -74,9 +77,9 @@ class Handler:
         try:
             if self._middleware:
                 with open_resources(self._middleware):
-                    job.returned = self._check_result(job, self.call(job))
+                    job.returned = self._call(job)
             else:
-                job.returned = self._check_result(job, self.call(job))
+                job.returned = self._call(job)
         except BaseException as error:
             return self._decide(job, error)
         return ACK if job.returned is None else Decision("ack", result=job.returned)
@@ -87,16 +90,33 @@ class Handler:
         try:
             if self._middleware:
                 async with aopen_resources(self._middleware):
-                    job.returned = self._check_result(job, await self.call(job))
+                    job.returned = await self._acall(job)
             else:
-                job.returned = self._check_result(job, await self.call(job))
+                job.returned = await self._acall(job)
         except BaseException as error:
             return self._decide(job, error)
         return ACK if job.returned is None else Decision("ack", result=job.returned)
 
+    def _call(self, job: HandledJob) -> Any:
+        """Call the function. Middleware sees the error that ended a workflow's run, even if the workflow did not."""
+        try:
+            return self._check_result(job, self.call(job))
+        except BaseException as raised:
+            if job.workflow is None or (error := job.workflow.final_error(raised)) is raised:
+                raise
+        raise error  # Outside the `except` block, which would replace its context.
+
+    async def _acall(self, job: HandledJob) -> Any:
+        try:
+            return self._check_result(job, await self.call(job))
+        except BaseException as raised:
+            if job.workflow is None or (error := job.workflow.final_error(raised)) is raised:
+                raise
+        raise error
+
     def _begin(self, job: HandledJob, owner: int) -> None:
         running_job.set(job)
-        job.owner = owner
+        job.owner, job.is_final = owner, self._is_final
         if self.timeout is not None:
             job.yield_at = monotonic() + self.timeout / 2
 
@@ -108,8 +128,21 @@ class Handler:
         if isinstance(error, MemoryError):
             # The handler's locals are probably what filled the memory.
             traceback.clear_frames(error.__traceback__)
+        return self._decide_error(error)
+
+    def _decide_error(self, error: BaseException) -> Decision:
         error = unwrap_group(error)
         return decide_error(error, is_final=self.task is not None and self.task.options.is_final(error))
+
+    def _is_final(self, claim: Claim, error: Exception) -> bool:
+        """Return whether the error of a step would dead-letter its job."""
+        decision = self._decide_error(error)
+        if decision.outcome != "fail" and not (decision.outcome == "retry" and is_last_attempt(claim)):
+            return False
+        if signals.is_terminated_subprocess(unwrap_group(error)):
+            time.sleep(signals.DELIVERY_WINDOW)
+            return not is_worker_stopping.get()()
+        return True
 
     def _check_result(self, job: HandledJob, value: Any) -> Any:
         """Reject values which show that the work was never done, since an ack would lose the job."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import threading
+from collections.abc import Callable
 from typing import Any, cast
 
 from rota.client._async.job import AsyncJob
@@ -15,7 +16,7 @@ from rota.client._sync.store import Store
 from rota.client.claims import ClaimedJob
 from rota.client.session import TransactionState
 from rota.core.codecs import Codec
-from rota.core.models import Outcome
+from rota.core.models import Claim, Outcome
 from rota.errors import LeaseLost
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.workflows.run import Run
@@ -31,10 +32,11 @@ class TrackedJob(ClaimedJob):
     """The handler's return value, available while middleware unwinds."""
     settled_as: Outcome | None = None
     """Set from the moment the handler starts to settle the job itself."""
-    # See `WorkflowJob` for these three.
+    # See `WorkflowJob` for these four.
     workflow: Run | None = None
     owner: int | None = None
     yield_at = math.inf
+    is_final: Callable[[Claim, Exception], bool]
     _settled_in: object = None
     _lost: Any = None
     _event_type: type[threading.Event | asyncio.Event]

@@ -255,3 +255,27 @@ def test_checkpoints_in_partitions_survive_a_dump_and_load(rota_url: str, clock:
             assert queue.claim_one().ack()
         queue.sweep_expired()
         assert engine.transfer.dump("checkpoint", None, 10) == ([], None)
+
+
+def test_workflows_are_listed_by_state_across_queues(rota_url: str, clock: ManualClock) -> None:
+    """Contract: F14."""
+    with rota.open(rota_url, clock=clock) as store:
+        queues = [store.queue("mail", partitions=2), store.queue("orders")]
+        ids: dict[str, list[int]] = {"running": [], "waiting": [], "dead": [], "done": [], "gone": []}
+        for number, state in enumerate([*ids] * 3):
+            queue = queues[number % 2]
+            start(queue)
+            job = start(queue, keep_done=60 if state == "done" else 0)
+            assert save(job)
+            assert save(job, "step:b")
+            assert {"running": bool, "waiting": wait, "dead": queue.fail}.get(state, queue.ack)(job)
+            ids[state].append(job.id)
+
+        for state in ("running", "waiting", "dead", None):
+            pages = [store.workflows(state, limit=2)]
+            while pages[-1].next is not None:
+                pages.append(store.workflows(state, limit=2, after=pages[-1].next))
+            expected = ids[state] if state else ids["running"] + ids["waiting"] + ids["dead"]
+            assert [job.id for page in pages for job in page.jobs] == sorted(expected, reverse=True)
+        with pytest.raises(ValueError, match="state"):
+            store.workflows("done")

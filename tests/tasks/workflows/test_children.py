@@ -1,5 +1,6 @@
 """Gathering child jobs."""
 
+import asyncio
 from collections.abc import Callable
 from datetime import date, timedelta
 from typing import Any
@@ -8,6 +9,7 @@ import pytest
 
 import rota
 from rota import current_job
+from support.faults import Faults
 
 
 @pytest.fixture
@@ -226,3 +228,54 @@ def test_a_parent_may_be_in_a_partition(app: rota.App, jobs: Any, child: Any, gr
     app.drain()
 
     assert result.get(0) == 4
+
+
+@pytest.mark.parametrize("removal", ["cancel", "purge by ID", "purge by group", "batch", "async", "repeated", "sweep"])
+def test_removing_a_workflow_cancels_its_descendants(app: rota.App, jobs: Any, removal: str) -> None:
+    """Contract: F12."""
+    queue, leaves = jobs.store.queue("default"), jobs.store.queue("leaves")
+
+    @app.task
+    def tree(depth: int) -> None:
+        spec = tree.using(queue=f"level-{depth}").item(depth - 1) if depth else rota.JobSpec(None, queue="leaves")
+        current_job().gather("branches", [spec] * 2)
+
+    for name in ("level-1", "level-2"):
+        app.queue(name)
+    batch = app.enqueue_batch([tree.using(group="doomed").item(2)], then=tree.item(0))
+    (root,) = queue.jobs()
+    app.drain()
+    running, bystander = leaves.claim_one(), leaves.enqueue("bystander")
+    assert leaves.stats().pending == 8
+
+    if removal == "cancel":
+        assert queue.cancel(root.id)
+    elif removal == "async":
+        assert asyncio.run(jobs.store.as_async().queue("default").cancel(root.id))
+    elif removal == "batch":
+        assert batch.cancel() == 1
+    elif removal.startswith("purge"):
+        assert queue.purge(**{"ids": [root.id]} if removal == "purge by ID" else {"group": "doomed"}) == 1
+    else:
+        Faults(jobs.store).fail_times("list_jobs", 1, rota.EngineUnavailable("down"))
+        with pytest.raises(rota.OutcomeUnknown, match="repeat it"):
+            queue.cancel(root.id)
+        assert not (queue.cancel(root.id) if removal == "repeated" else queue.sweep_expired())
+
+    assert [job.id for job in jobs.records()] == [bystander]
+    assert not running.heartbeat()
+
+
+def test_a_dead_workflow_keeps_its_children(app: rota.App, jobs: Any) -> None:
+    """Contract: F12."""
+    queue, leaves = jobs.store.queue("default"), jobs.store.queue("leaves")
+    flow = app.task(name="flow")(lambda: current_job().gather("all", [rota.JobSpec(None, queue="leaves")]))
+    result = flow.using(expires=10).enqueue()
+    app.drain()
+    jobs.clock.advance(10)
+
+    assert queue.sweep_expired() == 1
+    assert not queue.cancel(result.id)
+    assert len(leaves.jobs()) == 1
+    assert queue.purge("dead") == 1
+    assert leaves.jobs() == []

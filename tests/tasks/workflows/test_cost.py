@@ -1,8 +1,10 @@
-"""Sleeping workflows cost nothing. `ROTA_TEST_SCALE=10` uses 100,000 of them. Contract: F12, F15."""
+"""Workflows and other jobs do not slow each other. `ROTA_TEST_SCALE=10` uses 100,000. Contract: F12, F14, F15."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
+from typing import Any
 
 import pytest
 import redis
@@ -14,6 +16,7 @@ from rota.core.units import DAY
 from rota.testing import ManualClock
 from support.sqlite import count_steps
 
+pytestmark = [pytest.mark.long, pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)]
 THOUSANDS = max(int(os.environ.get("ROTA_TEST_SCALE", "1")) ** 2, 8)
 
 
@@ -31,32 +34,65 @@ def count_commands(url: str, action: Callable[[], object]) -> int:
         return client.info("stats")["total_commands_processed"] - before
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
-def test_sleeping_workflows_do_not_slow_claims_or_sweeps(engine: str, request: pytest.FixtureRequest) -> None:
+@pytest.fixture
+def store(engine: str, request: pytest.FixtureRequest) -> Iterator[rota.Store]:
     url = request.getfixturevalue("quiet_postgres_url" if engine == "postgresql" else "url")
     options = {"pool_size": 1, "notify": False} if engine == "postgresql" else {}
     with rota.open(url, clock=ManualClock(), **options) as store:
-        queue = store.queue("default")
+        yield store
 
-        def cycle() -> None:
-            queue.enqueue("plain")
-            queue.claim_one().ack()
 
-        def measure(action: Callable[[], object]) -> float:
-            if engine == "postgresql":
-                return count_pages(store.session.engine, action)
-            return count_steps(store, action) if engine == "sqlite" else count_commands(url, action)
+@pytest.fixture
+def measure(store: rota.Store, engine: str, request: pytest.FixtureRequest) -> Callable[[Callable[[], object]], float]:
+    """A function that counts the store's work for an action."""
+    if engine == "postgresql":
+        return partial(count_pages, store.session.engine)
+    return (
+        partial(count_steps, store) if engine == "sqlite" else partial(count_commands, request.getfixturevalue("url"))
+    )
 
-        costs = []
-        for thousands in (1, 1, THOUSANDS - 2):  # The first round warms the store up.
-            add_sleepers(queue, thousands)
-            # The minimum leaves out one-off work, such as pruning dead rows.
-            costs.append([min(measure(action) for _ in range(5)) for action in (cycle, queue.sweep_expired)])
-        print("claim and sweep", costs)
-        for few, many in zip(*costs[1:], strict=True):
-            assert many <= 2 * few  # B-trees get deeper.
 
-        assert queue.purge() == 1000 * THOUSANDS
-        queue.sweep_expired()
-        assert store.session.engine.transfer.dump("checkpoint", None, 10) == ([], None)
+def test_other_jobs_do_not_slow_the_list_of_workflows(store: rota.Store, measure: Any) -> None:
+    queue, costs = store.queue("default"), []
+    for _ in range(5):
+        queue.signal(queue.enqueue("workflow", delay=60), "go", 1)
+    for count in (500, 10_000):
+        queue.enqueue_many(range(count))
+        for job in queue.claim_batch("worker", count // 10)[::2]:
+            job.fail()
+        costs.append(min(measure(store.workflows) for _ in range(3)))
+
+    assert len(store.workflows().jobs) == 5
+    assert costs[1] <= 2 * costs[0]
+
+
+def test_the_list_of_workflows_reaches_past_successful_ones(store: rota.Store) -> None:
+    queue = store.queue("default")
+    queue.signal(oldest := queue.enqueue("workflow", delay=60), "go", 1)
+    queue.enqueue_many([rota.JobSpec(None, keep_done=60)] * 1100)
+    jobs = queue.claim_batch("worker", 1100)
+    queue.context.engine.settle([Settlement(job.claim, "release", 0, wake_on="sleep:a") for job in jobs])
+    assert queue.ack_batch(queue.claim_batch("worker", 1100), "worker") == 1100
+
+    assert [job.id for job in store.workflows().jobs] == [oldest]
+
+
+def test_sleeping_workflows_do_not_slow_claims_or_sweeps(store: rota.Store, measure: Any) -> None:
+    queue = store.queue("default")
+
+    def cycle() -> None:
+        queue.enqueue("plain")
+        queue.claim_one().ack()
+
+    costs = []
+    for thousands in (1, 1, THOUSANDS - 2):  # The first round warms the store up.
+        add_sleepers(queue, thousands)
+        # The minimum leaves out one-off work, such as pruning dead rows.
+        costs.append([min(measure(action) for _ in range(5)) for action in (cycle, queue.sweep_expired)])
+    print("claim and sweep", costs)
+    for few, many in zip(*costs[1:], strict=True):
+        assert many <= 2 * few  # B-trees get deeper.
+
+    assert queue.purge() == 1000 * THOUSANDS
+    queue.sweep_expired()
+    assert store.session.engine.transfer.dump("checkpoint", None, 10) == ([], None)

@@ -1,4 +1,4 @@
-"""Mistakes dead-letter the job at once, with advice. Contract: F9."""
+"""Mistakes dead-letter the job at once, with advice, whatever the task catches. Contract: F9."""
 
 import asyncio
 import random
@@ -31,16 +31,12 @@ def returns_a_thread() -> threading.Thread:
     pytest.fail("the function must not run")
 
 
-def after_a_caught_error(job: rota.CurrentJob) -> None:
-    with suppress(IndexError):
-        job.step("a", [].pop)
-    job.sleep("b", 1)
-
-
-def after_a_failed_child(job: rota.CurrentJob) -> None:
-    with suppress(rota.ChildFailed):
-        job.gather("a", [child.item(-1)])
-    job.step("b", int)
+async def after_a_timeout(job: rota.CurrentJob) -> None:
+    await job.astep("first", asyncio.sleep, 0)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(0):
+            await job.astep("a", asyncio.sleep, 60)
+    await job.asleep("b", 1)
 
 
 def growing_gather(job: rota.CurrentJob) -> None:
@@ -60,8 +56,7 @@ MISTAKES: dict[str, Callable[[Any], Any]] = {
     "step 'b' is inside step 'a'.*call it from the task": lambda job: job.step("a", lambda: job.step("b", int)),
     "sleep 'b' is inside loop 'a'": lambda job: job.loop("a", lambda _: job.sleep("b", 1), 0),
     "ack.. is inside step 'a'": lambda job: job.step("a", job.ack),
-    "follows an error of step 'a'.*catch it inside": after_a_caught_error,
-    'pass errors="return"': after_a_failed_child,
+    "follows the cancellation of step 'a'.*inside one step": after_a_timeout,
     "beside other steps.*make each branch a task": parallel_wait,
     "would block the event loop: use astep": blocking_step,
     "mixes sync and async": lambda job: job.step("a", asyncio.sleep, 0),
@@ -84,18 +79,22 @@ MISTAKES: dict[str, Callable[[Any], Any]] = {
 
 @app.task
 def flow(advice: str) -> None:
-    MISTAKES[advice](current_job())
+    with suppress(Exception):
+        MISTAKES[advice](current_job())
 
 
 @app.task
 async def aflow(advice: str) -> None:
-    await MISTAKES[advice](current_job())
+    with suppress(Exception):
+        await MISTAKES[advice](current_job())
 
 
 @pytest.mark.parametrize("advice", MISTAKES)
 def test_a_mistake_gets_its_advice(advice: str) -> None:
     with app.testing():
-        result = (aflow if MISTAKES[advice] in (parallel_wait, blocking_step) else flow).enqueue(advice)
+        result = (aflow if MISTAKES[advice] in (parallel_wait, blocking_step, after_a_timeout) else flow).enqueue(
+            advice
+        )
         app.drain(raises=False)
 
         with pytest.raises(rota.JobDead, match=advice):

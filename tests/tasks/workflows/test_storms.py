@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import pytest
@@ -23,9 +24,10 @@ import rota
 from rota import current_job
 from rota.core.models import Settlement
 from rota.core.units import HOUR
+from support.faults import Faults
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty
-from tasks.workflows import storm_app
+from tasks.workflows import saga_app, storm_app
 
 pytestmark = pytest.mark.long
 SCALE = int(os.environ.get("ROTA_TEST_SCALE", "1"))
@@ -55,23 +57,26 @@ def ledger(store: rota.Store, engine: str) -> Iterator[Callable[[], list[str]]]:
     execute("DROP TABLE ledger")
 
 
+@contextmanager
+def run_worker(module: ModuleType, url: str, path: Path, stdout: int) -> Iterator[Any]:
+    """Yield a worker's output, and end it with SIGKILL."""
+    with subprocess.Popen([sys.executable, module.__file__, url, path], stdout=stdout, text=True) as process:
+        guard = threading.Timer(3 * WAIT_TIMEOUT, process.kill)
+        guard.start()
+        try:
+            yield process.stdout
+        finally:
+            process.kill()
+            guard.cancel()
+
+
 @pytest.mark.parametrize("engine", ["sqlite", *SERVERS], indirect=True)
 def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: Any, tmp_path: Path) -> None:
     """Contract: F1, F2, F7, F8, F12."""
     log, queue, results = tmp_path / "repeats.log", store.queue("default"), []
     storm_app.app.bind(store)
 
-    @contextmanager
-    def worker(stdout: int) -> Iterator[Any]:
-        with subprocess.Popen([sys.executable, storm_app.__file__, url, log], stdout=stdout, text=True) as process:
-            guard = threading.Timer(3 * WAIT_TIMEOUT, process.kill)
-            guard.start()
-            try:
-                yield process.stdout
-            finally:
-                process.kill()
-                guard.cancel()
-
+    worker = partial(run_worker, storm_app, url, log)
     killed_at: Counter[str] = Counter()
     for _ in range(5 * SCALE):
         results += [storm_app.flow.enqueue(len(results) + offset) for offset in range(10)]
@@ -92,6 +97,67 @@ def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: A
     queue.sweep_expired()
     assert queue.jobs() == []
     assert store.session.engine.transfer.dump("checkpoint", None, 10) == ([], None)
+
+
+@pytest.mark.parametrize("engine", ["sqlite", *SERVERS], indirect=True)
+def test_sagas_survive_killed_workers(store: rota.Store, url: str, tmp_path: Path) -> None:
+    """Contract: F5, F12."""
+    directory, queue, results = tmp_path / "effects", store.queue("default"), []
+    directory.mkdir()
+    saga_app.app.bind(store)
+
+    for _ in range(3 * SCALE):
+        results += [saga_app.saga.enqueue(len(results) + offset) for offset in range(10)]
+        with run_worker(saga_app, url, directory, subprocess.PIPE) as output:
+            for _ in range(random.randint(10, 40)):
+                next(output)
+    with run_worker(saga_app, url, directory, subprocess.DEVNULL):
+        until(lambda: not (stats := queue.stats()).pending and not stats.processing)
+
+    outcomes: Counter[str] = Counter()
+    for number, result in enumerate(results):
+        job, steps = result.record(), queue.steps(result.id)
+        effects = {file.suffix[1:] for file in directory.glob(f"{number}.*")}
+        recorded = {step.name for step in steps if (step.kind, step.state) == ("step", "done")}
+        failed = {step.name for step in steps if step.state == "failed"}
+        undone = {name.removeprefix("undo ") for name in effects - set(saga_app.STEPS)}
+        assert not (undone and "ship" in effects), number
+        if job.result == "completed":
+            assert effects == recorded == set(saga_app.STEPS), number
+        elif job.result == "compensated":
+            assert (effects, undone, len(failed)) == (recorded, effects & set(saga_app.STEPS), 1), number
+        elif job.worker_lost:
+            assert recorded <= effects, number
+            assert len(effects - recorded) <= 1, number
+        else:
+            assert (job.state, effects, len(failed)) == ("dead", recorded, 2), number
+            assert any(job.last_error.startswith(f"step {name!r} failed") for name in failed), number
+        outcomes[job.result or ("worker lost" if job.worker_lost else "compensation failed")] += 1
+    print(outcomes)
+    assert outcomes["completed"]
+    assert outcomes["compensated"]
+
+
+@pytest.mark.parametrize("shape", ["wide", "nested"])
+def test_cancelling_thousands_of_descendants_takes_few_calls(store: rota.Store, shape: str) -> None:
+    """Contract: F12."""
+    app = rota.App(store)
+    width, depth = (2500, 0) if shape == "wide" else (10 * SCALE, 1)
+
+    @app.task
+    def fan_out(depth: int) -> None:
+        spec = fan_out.item(depth - 1) if depth else rota.JobSpec(None, queue="unserved")
+        current_job().gather("all", [spec] * width)
+
+    result = fan_out.enqueue(depth)
+    app.drain()
+    calls = Faults(store).calls
+    started = time.monotonic()
+    assert result.cancel()
+    print(f"cancelled {width ** (depth + 1)} jobs in {time.monotonic() - started:.2f} s")
+
+    assert calls.total() <= 20 + 3 * width * depth
+    assert store.queue("default").jobs() == store.queue("unserved").jobs() == []
 
 
 @pytest.mark.parametrize("rival", ["wait", "timeout", "death", "redrive"])

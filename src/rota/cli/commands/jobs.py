@@ -145,11 +145,12 @@ def _step_row(step: rota.Step, now: float) -> Row:
     return {
         "step": step.name,
         "kind": step.kind,
-        "state": step.state,
+        "state": Colored(step.state, "red" if step.state == "failed" else None),
         "when": format_relative(step.at, now),
         "until": step.until and format_relative(step.until, now),
         "children": children and f"{children.done} done, {children.failed} failed, {children.unfinished} unfinished",
         "value": None if step.value is None else format_payload(step.value),
+        "error": step.error,
     }
 
 

@@ -20,6 +20,8 @@ _HOURS = 7 * 24
 _MINUTES = 60
 _MAIL_OUTAGE_MINUTES = range(36, 44)
 _CARD_EXPIRY_MINUTE = 45
+_RETURNING_CUSTOMERS = (4, 17, 31, 31, 9, 22)
+_LAST_SLOW_CUSTOMER = 10
 _WORKER_ID = "worker-0"
 # Each queue's task, its jobs per minute, and its median duration in seconds.
 _WORKLOAD = {"orders": ("charge", 55, 0.2), "mail": ("send_receipt", 55, 0.1), "images": ("resize", 30, 2.5)}
@@ -41,6 +43,10 @@ def create_history(url: str, shop: ModuleType) -> None:
         photos = [shop.resize.using(priority=1).item(image) for image in range(24)]
         shop.app.enqueue_batch(photos, then=shop.publish_catalog.item(), name="spring-catalog")
         shop.app.enqueue_many([shop.notify_warehouse.item(order) for order in range(1, 13)])
+        for order, customer in enumerate(_RETURNING_CUSTOMERS, start=7_001):
+            result = shop.return_order.enqueue(order, customer)
+            if customer > _LAST_SLOW_CUSTOMER:
+                result.send(shop.parcel_returned, True)
 
 
 class _Simulation:

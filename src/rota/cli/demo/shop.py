@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from datetime import timedelta
 
 import rota
 
@@ -10,6 +11,7 @@ app.queue("orders", ordered=True, on_dead="pause")
 app.queue("images", max_running=2)
 
 mail_server_is_up = True
+parcel_returned = rota.Signal("parcel returned", bool)
 
 
 class CardDeclined(Exception):
@@ -69,6 +71,45 @@ async def publish_catalog() -> None:
 def notify_warehouse(order: int) -> None:
     """Call a service that is down, so these jobs keep waiting for a retry."""
     raise ConnectionError("warehouse.example.com refused the connection")
+
+
+def create_label(order: int) -> str:
+    """Create a return label."""
+    return f"RMA-{order}"
+
+
+@app.task(queue="returns")
+def restock(order: int, item: int) -> str:
+    """Put a returned item back on its shelf."""
+    return f"shelf {(order + item) % 40}"
+
+
+def refund(order: int, customer: int) -> str:
+    """Pay the money back to the customer's card."""
+    check_card(order, customer)
+    return f"refund-{order}"
+
+
+def issue_voucher(order: int) -> str:
+    """Create a voucher. The service cannot handle even order numbers, until you fix it."""
+    if order % 2 == 0:
+        raise ConnectionError("vouchers.example.com closed the connection")
+    return f"voucher-{order}"
+
+
+@app.task(queue="returns", backoff=1)
+def return_order(order: int, customer: int) -> None:
+    """A workflow: wait for a parcel, restock its items, and refund the customer one way or another."""
+    job = rota.current_job()
+    job.step("create label", create_label, order)
+    if not job.receive(parcel_returned, timeout=timedelta(days=14)):
+        return
+    job.gather("restock", [restock.item(order, item) for item in range(3)])
+    try:
+        job.step("refund", refund, order, customer)
+    except rota.StepFailed:
+        job.step("issue voucher", issue_voucher, order)
+    job.sleep("ask for feedback", timedelta(days=2))
 
 
 @app.task

@@ -401,6 +401,8 @@ class AsyncQueue:
     async def cancel(self, id: int) -> bool:
         """Delete a pending or running job. A running job finds out at its next heartbeat.
 
+        The children of a workflow, and their descendants, are deleted too.
+
         Args:
             id: The job ID.
 
@@ -411,6 +413,7 @@ class AsyncQueue:
         cancelled = await self._write(self._engine.cancel, job_id)
         if cancelled:
             self._session.notifier.wake(job_id)
+        await workflows.cancel_children(self.context, "cancel", [job_id])
         return cancelled
 
     async def run_now(self, id: int) -> bool:
@@ -472,7 +475,8 @@ class AsyncQueue:
     ) -> int:
         """Permanently delete jobs. Without arguments, delete all of them, including running ones.
 
-        Jobs are deleted in transactions of 1,000, so repeat the call if it fails midway.
+        Jobs are deleted in transactions of 1,000, so repeat the call if it fails midway. The children of a workflow
+        are deleted with it, except dead letters, and are not counted.
 
         Args:
             state: Only jobs that are `"pending"`, `"processing"`, `"done"` or `"dead"`.
@@ -492,11 +496,14 @@ class AsyncQueue:
         if where is not None and (state != "dead" or group is not None):
             raise ValueError('where= selects dead letters: write purge("dead", where=…) without group=')
         if ids is None:
-            return await self._write(self._engine.purge, selection)
+            deleted = await self._write(self._engine.purge, selection)
+            await workflows.cancel_children(self.context, "purge")
+            return deleted
         deleted = 0
         for chunk in _chunks(options.job_ids(ids)):
             with bulk_step("purge", has_changes=deleted > 0):
                 deleted += await self._write(self._engine.purge, selection._replace(ids=chunk))
+            await workflows.cancel_children(self.context, "purge", chunk)
         return deleted
 
     # Dead letters

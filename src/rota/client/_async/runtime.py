@@ -17,6 +17,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 IS_ASYNC = True
+CANCELLATIONS = (asyncio.CancelledError,)
 sleep = asyncio.sleep
 
 

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any, ParamSpec, Self, TypeVar, get_args
 
 from rota.client import options, records
-from rota.client._async import runtime
+from rota.client._async import runtime, workflows
 from rota.client._async.batch import AsyncBatch
 from rota.client._async.listener import AsyncListener
 from rota.client._async.queue import AsyncQueue
@@ -17,11 +17,20 @@ from rota.client._async.schedules import AsyncSchedules
 from rota.client._async.transaction import AsyncTransaction
 from rota.client._async.transport import AsyncTransport
 from rota.client.context import QueueContext
-from rota.client.records import AuditEntry, JobRecord, Limit, MetricPoint, QueueOverview, SearchResult, WorkerRecord
+from rota.client.records import (
+    AuditEntry,
+    JobPage,
+    JobRecord,
+    Limit,
+    MetricPoint,
+    QueueOverview,
+    SearchResult,
+    WorkerRecord,
+)
 from rota.client.views import StoreView
 from rota.core import metrics, rules, units, validation
 from rota.core.codecs import Codec
-from rota.core.models import OnDead, OverviewRow, Resolution
+from rota.core.models import WORKFLOW_STATES, OnDead, OverviewRow, Resolution, WorkflowState
 from rota.core.notifier import channel_address
 from rota.core.rates import Rate
 from rota.core.redaction import redact_text
@@ -373,6 +382,29 @@ class AsyncStore(StoreView):
         if len(jobs) > 1:
             raise ValueError(f"job {id} exists in the queues {[job.queue for job in jobs]}: specify the queue")
         return jobs[0] if jobs else None
+
+    async def workflows(
+        self, state: WorkflowState | None = None, *, limit: int = 50, after: int | None = None
+    ) -> JobPage:
+        """List the workflows of all queues, from their first checkpoint until they succeed.
+
+        Other jobs add nothing to the cost. A call examines 10,000 workflows at most, including successful ones that are
+        kept, so a page can be short or empty although more follow: continue until `next` is `None`.
+
+        Args:
+            state: Only `"running"`, `"waiting"` or `"dead"` workflows. `Queue.explain` tells what one waits for.
+            limit: Maximum number of workflows.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The workflows' jobs, newest first, and the next page's cursor.
+        """
+        if state is not None:
+            validation.one_of(state, "state", get_args(WorkflowState))
+        states = [stored for name, stored in WORKFLOW_STATES.items() if state in (None, name)]
+        limit, after = min(options.count(limit), rules.COUNT_LIMIT), options.cursor(after)
+        self.session.check_open()
+        return await workflows.find(self.session, states, limit, after) if limit else JobPage([], None)
 
     async def search(self, text: str) -> list[SearchResult]:
         """Find jobs and groups in all queues.

@@ -4,8 +4,9 @@
 from __future__ import annotations
 
 from rota.client import records
-from rota.client._sync import runtime
+from rota.client._sync import runtime, workflows
 from rota.client.await_guard import AwaitGuard
+from rota.client.context import QueueContext
 from rota.client.records import BatchStats
 from rota.client.session import Session
 from rota.core.notifier import queue_address
@@ -52,6 +53,7 @@ class Batch(AwaitGuard):
         scope = self._session.scope(None, runtime.IS_ASYNC)
         deleted = runtime.call(scope.runner, self._session.engine.batches.cancel, self.id)
         scope.wake(queue_address(self.queue))
+        workflows.cancel_children(QueueContext(self._session, self.queue), "cancel")
         return deleted
 
     def __repr__(self) -> str:

@@ -400,6 +400,8 @@ class Queue:
     def cancel(self, id: int) -> bool:
         """Delete a pending or running job. A running job finds out at its next heartbeat.
 
+        The children of a workflow, and their descendants, are deleted too.
+
         Args:
             id: The job ID.
 
@@ -410,6 +412,7 @@ class Queue:
         cancelled = self._write(self._engine.cancel, job_id)
         if cancelled:
             self._session.notifier.wake(job_id)
+        workflows.cancel_children(self.context, "cancel", [job_id])
         return cancelled
 
     def run_now(self, id: int) -> bool:
@@ -471,7 +474,8 @@ class Queue:
     ) -> int:
         """Permanently delete jobs. Without arguments, delete all of them, including running ones.
 
-        Jobs are deleted in transactions of 1,000, so repeat the call if it fails midway.
+        Jobs are deleted in transactions of 1,000, so repeat the call if it fails midway. The children of a workflow
+        are deleted with it, except dead letters, and are not counted.
 
         Args:
             state: Only jobs that are `"pending"`, `"processing"`, `"done"` or `"dead"`.
@@ -491,11 +495,14 @@ class Queue:
         if where is not None and (state != "dead" or group is not None):
             raise ValueError('where= selects dead letters: write purge("dead", where=…) without group=')
         if ids is None:
-            return self._write(self._engine.purge, selection)
+            deleted = self._write(self._engine.purge, selection)
+            workflows.cancel_children(self.context, "purge")
+            return deleted
         deleted = 0
         for chunk in _chunks(options.job_ids(ids)):
             with bulk_step("purge", has_changes=deleted > 0):
                 deleted += self._write(self._engine.purge, selection._replace(ids=chunk))
+            workflows.cancel_children(self.context, "purge", chunk)
         return deleted
 
     # Dead letters

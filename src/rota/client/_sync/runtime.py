@@ -15,6 +15,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 IS_ASYNC = False
+CANCELLATIONS = ()
 Waiter = ThreadWaiter
 sleep = time.sleep
 

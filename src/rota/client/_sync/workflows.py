@@ -4,20 +4,23 @@
 from __future__ import annotations
 
 import json
-from collections import Counter
-from collections.abc import Mapping
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from rota.client._sync import runtime
 from rota.client.context import QueueContext
-from rota.client.records import ChildCounts, Step
+from rota.client.records import ChildCounts, JobPage, JobRecord, Step
 from rota.client.session import Session, Tx
 from rota.core import rules
-from rota.core.checkpoints import NO_VALUE, ChildBatch, Children, LoopState, decode_outcomes
+from rota.core.bulk import bulk_step
+from rota.core.checkpoints import NO_VALUE, ChildBatch, Children, LoopState, StepError, decode_outcomes, split_digest
 from rota.core.codecs import from_text
-from rota.core.models import CheckpointRow, JobFilter, JobRow
+from rota.core.models import CheckpointRow, JobFilter, JobRow, State
 from rota.core.notifier import queue_address
 from rota.core.units import optional_seconds, seconds
+
+_MAX_SCANNED_CHUNKS = 10
 
 
 def signal(context: QueueContext, job_id: int, key: str, value: str, tx: Tx = None) -> bool:
@@ -40,9 +43,8 @@ def current_wait(context: QueueContext, job: JobRow) -> CheckpointRow | None:
     """Return the record of what a job waits for, unless it has moved on or failed since."""
     if job.state != "pending" or not job.releases:
         return None
-    stored = load(context, job.id)
-    wait = stored.get(rules.WAITING_CHECKPOINT)
-    if wait is None or wait.value in stored:
+    wait = (load(context, job.id, rules.WAITING_CHECKPOINT)).get(rules.WAITING_CHECKPOINT)
+    if wait is None or wait.value in load(context, job.id, wait.value):
         return None
     has_failed = job.attempts and any(failure["at"] >= wait.at for failure in json.loads(job.failures or "[]"))
     return None if has_failed else wait
@@ -60,44 +62,101 @@ def list_children(session: Session, batch: ChildBatch) -> list[JobRow]:
     return children
 
 
-def clean_up(context: QueueContext) -> None:
-    """Delete the children of workflows that are gone, and only then the checkpoints that lead to them."""
+def cancel_children(context: QueueContext, operation: str, job_ids: list[int] | None = None) -> None:
+    """Finish an operation that has deleted these jobs, or else unknown ones, by cancelling what they gathered."""
     engine = context.session.engine
-    orphans: list[int] = []
-    while orphans := runtime.call(engine, context.engine.delete_orphans, orphans):
-        for row in runtime.call(engine, context.engine.checkpoints, orphans, "children:"):
-            for batch in Children.decode(row.value).batches:
-                _delete_children(context.session, batch)
+    with bulk_step(operation, has_changes=True):
+        gathers = runtime.call(engine, context.engine.checkpoints, job_ids, "children:") if job_ids else []
+        if gathers or job_ids is None:
+            clean_up(context)
 
 
-def _delete_children(session: Session, batch: ChildBatch) -> None:
-    """Cancel a batch and delete its members. Dead letters stay for inspection."""
+def clean_up(context: QueueContext) -> None:
+    """Delete the descendants of a queue's workflows that are gone, and only then the checkpoints that lead to them."""
+    engine, names = context.session.engine, {context.name}
+    while names:
+        queue = engine.queue(names.pop(), {})
+        orphans = runtime.call(engine, queue.delete_orphans, [])
+        while orphans:
+            for row in runtime.call(engine, queue.checkpoints, orphans, "children:"):
+                for batch in Children.decode(row.value).batches:
+                    if _delete_children(context.session, batch):
+                        names.add(batch.queue)
+            remaining = runtime.call(engine, queue.delete_orphans, orphans)
+            # A busy queue never runs out of orphans, so stop after catching up.
+            orphans = remaining if len(orphans) == rules.CHUNK_SIZE else []
+
+
+def _delete_children(session: Session, batch: ChildBatch) -> bool:
+    """Cancel a batch and delete its members, except dead letters. Return whether any may have children."""
     queue = session.engine.queue(batch.queue, {})
     runtime.call(session.engine, session.engine.batches.cancel, batch.id)
-    ids = [child.id for child in list_children(session, batch) if child.state != "dead"]
+    children = list_children(session, batch)
+    ids = [child.id for child in children if child.state != "dead"]
     for start in range(0, len(ids), rules.CHUNK_SIZE):
         runtime.call(session.engine, queue.purge, JobFilter(ids=ids[start : start + rules.CHUNK_SIZE]))
     session.notifier.wake(queue_address(batch.queue))
+    return sum(child.state == "done" and not child.releases for child in children) < batch.size
+
+
+def find(session: Session, states: Sequence[State], limit: int, before: int | None) -> JobPage:
+    """Return a page of the workflows in these states, newest first. Jobs without checkpoints are never read."""
+    engine = session.engine
+    found: list[JobRecord] = []
+    for _ in range(_MAX_SCANNED_CHUNKS):
+        candidates = runtime.call(engine, engine.monitoring.checkpointed, rules.CHUNK_SIZE, before)
+        by_queue = defaultdict(list)
+        for name, job_id in candidates:
+            by_queue[name].append(job_id)
+        for name, ids in by_queue.items():
+            queue = QueueContext(session, name)
+            for state in states:
+                where = JobFilter(state, ids=sorted(ids))
+                rows, _ = runtime.call(engine, queue.engine.list_jobs, where, limit + 1, None, True)
+                found += map(queue.record, rows)
+        # A job is found twice if its state changes between two calls.
+        found = sorted({job.id: job for job in found}.values(), key=lambda job: -job.id)
+        if len(found) > limit:
+            return JobPage(found[:limit], found[limit - 1].id)
+        if len(candidates) < rules.CHUNK_SIZE:
+            return JobPage(found, None)
+        _, before = candidates[-1]
+    return JobPage(found, before)
 
 
 def timeline(context: QueueContext, job_id: int) -> list[Step]:
     """Describe a job's checkpoints, oldest first."""
     session, stored = context.session, load(context, job_id)
-    steps = []
+    steps = _describe_failures(stored)
+    failed_loops = {f"loop:{step.name}" for step in steps if step.kind == "loop"}
     for row in stored.values():
         kind, _, name = row.name.partition(":")
         if kind == "children":
             steps.append(_describe_gather(session, name, stored))
-        elif step := _describe(session, row, stored):
+        elif row.name not in failed_loops and (step := _describe(session, row, stored)):
             steps.append(step)
     return sorted(steps, key=lambda step: (step.at, step.state == "waiting"))
+
+
+def _describe_failures(stored: Mapping[str, CheckpointRow]) -> list[Step]:
+    """Describe the latest error of each step and loop that has not succeeded since."""
+    steps = {}
+    rows = [row for row in stored.values() if row.name.startswith("error:")]
+    for row in sorted(rows, key=lambda row: int(row.name.split(":")[1])):
+        _, _, kind, name = row.name.split(":", 3)
+        key, error = f"{kind}:{name}", StepError.decode(row.value)
+        is_unresolved = key not in stored or (kind == "loop" and stored[key].at < row.at)
+        if is_unresolved or f"failed:{key}" in stored:
+            message = f"{error.error_type}: {error.message}".removesuffix(": ")
+            steps[key] = Step("loop" if kind == "loop" else "step", name, "failed", seconds(row.at), error=message)
+    return list(steps.values())
 
 
 def _describe(session: Session, row: CheckpointRow, stored: Mapping[str, CheckpointRow]) -> Step | None:
     at = seconds(row.at)
     match row.name.split(":", 1):
         case ["step", name]:
-            return Step("step", name, "done", at, _decode(session, row.value))
+            return Step("step", name, "done", at, _decode(session, split_digest(row.value)[1]))
         case ["sleep", name]:
             return Step("sleep", name, "done", at)
         case ["signal", name] if row.value == NO_VALUE:
@@ -119,12 +178,13 @@ def _describe_gather(session: Session, name: str, stored: Mapping[str, Checkpoin
     started = stored[f"children:{name}"]
     batches = Children.decode(started.value).batches
     total, links = sum(batch.size for batch in batches), tuple((batch.queue, batch.id) for batch in batches)
-    if finished := stored.get(f"gather:{name}"):
+    if finished := stored.get(f"gather:{name}") or stored.get(f"failed:gather:{name}"):
         outcomes = decode_outcomes(finished.value)
         done = sum(outcome.error is None for outcome in outcomes)
         results = [_decode(session, outcome.result) for outcome in outcomes]
         counts = ChildCounts(done, total - done, 0, links)
-        return Step("gather", name, "done", seconds(finished.at), results, children=counts)
+        is_done = f"gather:{name}" in stored
+        return Step("gather", name, "done" if is_done else "failed", seconds(finished.at), results, children=counts)
 
     states = Counter([child.state for batch in batches for child in list_children(session, batch)])
     unfinished = states["pending"] + states["processing"]

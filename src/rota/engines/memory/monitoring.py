@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import heapq
+
 from rota.core import metrics, rules
 from rota.core.models import AuditRow, JobFilter, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
 from rota.engines.memory import queries
@@ -31,6 +33,9 @@ class MemoryMonitoring:
 
     def search(self, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
         return self._run(_search, job_id, name)
+
+    def checkpointed(self, limit: int, before: int | None) -> list[tuple[str, int]]:
+        return self._run(_checkpointed, limit, before)
 
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         def append(store: StoreState) -> None:
@@ -116,6 +121,11 @@ def _summarize(store: StoreState, queue: QueueState) -> OverviewRow:
         has_paused_groups=any(group is not None for group in queue.pauses),
         pause=stats.pause,
     )
+
+
+def _checkpointed(store: StoreState, limit: int, before: int | None) -> list[tuple[str, int]]:
+    jobs = ((queue.name, job_id) for queue in store.queues_in_use() for job_id in queue.checkpoints)
+    return heapq.nlargest(limit, (job for job in jobs if before is None or job[1] < before), key=lambda job: job[1])
 
 
 def _search(store: StoreState, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:

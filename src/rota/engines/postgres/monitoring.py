@@ -18,6 +18,7 @@ WORKERS = Statement(
 )
 OVERVIEW = Statement("SELECT * FROM {schema}.clock(%s) now LEFT JOIN {schema}.overview(now, %s) ON true")
 SEARCH = Statement("SELECT * FROM {schema}.search_queues(%s, %s, %s)")
+CHECKPOINTED = Statement("SELECT * FROM {schema}.list_checkpointed(%s, %s)")
 
 _SELECTED = "resolution = %s AND at >= %s AND at < %s AND queue = coalesce(%s, queue)"
 TASK_METRICS = Statement(
@@ -79,6 +80,10 @@ class PostgresMonitoring:
     @read_operation
     def search(self, job_id: int | None, name: str | None) -> Steps[list[tuple[str, int | None]]]:
         return list((yield SEARCH, (self._now(), job_id, name)))
+
+    @read_operation
+    def checkpointed(self, limit: int, before: int | None) -> Steps[list[tuple[str, int]]]:
+        return list((yield CHECKPOINTED, (limit, before)))
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:

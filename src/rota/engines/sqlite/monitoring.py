@@ -45,6 +45,10 @@ class SqliteMonitoring:
     def search(self, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
         return self._executor.read(_search, job_id, name)
 
+    @read_only
+    def checkpointed(self, limit: int, before: int | None) -> list[tuple[str, int]]:
+        return self._executor.read(_checkpointed, limit, before)
+
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
         self._executor.write(_log_action, who, command, queue, outcome, ids)
 
@@ -146,6 +150,22 @@ def _list_workers(db: Database) -> tuple[int, list[WorkerRow]]:
 
 def _overview(db: Database, ready_limit: int) -> tuple[int, list[OverviewRow]]:
     return db.now, [queries.overview(db, read_queue(db, name), ready_limit) for name in queries.queue_names(db)]
+
+
+def _checkpointed(db: Database, limit: int, before: int | None) -> list[tuple[str, int]]:
+    # The recursion skips from job to job, however many checkpoints each has.
+    return db.all(
+        """WITH RECURSIVE found (id) AS (
+            SELECT max(job_id) FROM rota_checkpoints WHERE job_id < :before
+            UNION ALL
+            SELECT (SELECT max(job_id) FROM rota_checkpoints WHERE job_id < found.id) FROM found WHERE id IS NOT NULL
+            LIMIT :limit)
+        SELECT name, found.id FROM found CROSS JOIN rota_queues
+        WHERE rota_queues.id = (SELECT queue_id FROM rota_checkpoints WHERE job_id = found.id)
+        ORDER BY found.id DESC""",
+        limit=limit,
+        before=MAX_INTEGER if before is None else before,
+    )
 
 
 def _search(db: Database, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:

@@ -77,13 +77,20 @@ class ValkeyMonitoring:
 
     @read_operation
     def search(self, job_id: int | None, name: str | None) -> Steps[list[tuple[str, int | None]]]:
+        return self._collect("search", id=job_id, name=name)
+
+    @read_operation
+    def checkpointed(self, limit: int, before: int | None) -> Steps[list[tuple[str, int]]]:
+        jobs = yield from self._collect("list_checkpointed", limit=limit, before=before)
+        return sorted(jobs, key=lambda job: -job[1])[:limit]
+
+    def _collect(self, function: str, **request: Any) -> Steps[list[tuple[str, Any]]]:
+        """Call a function in every partition, and pair each item of its replies with the queue's name."""
         keyspace = self._keyspace
         names = yield from keyspace.list_queues()
         queues = {prefix: queue for queue in names for prefix in keyspace.cached_partitions(queue)}
-        replies = yield from keyspace.read_many(
-            [keyspace.call("search", prefix, id=job_id, name=name) for prefix in queues]
-        )
-        return [(queue, match) for queue, matches in zip(queues.values(), replies, strict=True) for match in matches]
+        replies = yield from keyspace.read_many([keyspace.call(function, prefix, **request) for prefix in queues])
+        return [(queue, item) for queue, items in zip(queues.values(), replies, strict=True) for item in items]
 
     @operation
     def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> Steps[None]:

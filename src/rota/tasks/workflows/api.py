@@ -8,8 +8,7 @@ from typing import Any, Literal, ParamSpec, TypeVar, overload
 from rota.client.options import JobSpec
 from rota.core.units import Duration
 from rota.tasks import hints
-from rota.tasks.outcomes import Fail
-from rota.tasks.workflows.definitions import ChildFailed, Signal
+from rota.tasks.workflows.definitions import ChildFailed, Signal, UsageError
 from rota.tasks.workflows.run import Run, running_task
 
 P = ParamSpec("P")
@@ -17,7 +16,10 @@ T = TypeVar("T")
 
 
 class WorkflowMethods:
-    """Steps and waits. After a crash, a retry or a wait, the task runs again from the top and skips finished ones."""
+    """Steps and waits. After a crash, a retry or a wait, the task runs again from the top and skips finished ones.
+
+    A mistake, such as using a name twice in one run, bypasses `except Exception` and dead-letters the job with advice.
+    """
 
     __slots__ = ("_job",)
     _job: Any
@@ -30,15 +32,16 @@ class WorkflowMethods:
         Args:
             name: Identifies the step within the job, also across deployments.
             function: The work to do. Its return annotation determines how the value is stored.
-            *args: The function's positional arguments. They are not stored.
+            *args: The function's positional arguments. They are not stored, but a warning is logged if plain JSON
+                ones differ in a later run.
             **kwargs: The function's keyword arguments.
 
         Returns:
             The stored value.
 
         Raises:
-            Fail: If the name was already used in this run, the step is inside another, or its value cannot be stored.
-            TypeError: If the stored value no longer matches the annotation.
+            StepFailed: If the function has no attempts left, or its error is not retried. Other errors end the run
+                without entering `except Exception` blocks, and the job is retried.
             RuntimeError: If no job is running.
 
         Example:
@@ -72,7 +75,7 @@ class WorkflowMethods:
             pause: Seconds to wait between rounds, without occupying a worker slot.
 
         Raises:
-            Fail: If the name was already used in this run, or a cursor cannot be stored.
+            StepFailed: If a round has no attempts left, or its error is not retried.
             RuntimeError: If no job is running.
         """
         from rota.tasks.workflows._sync import steps
@@ -96,7 +99,6 @@ class WorkflowMethods:
             duration: Seconds to sleep, counted from when the job first gets here.
 
         Raises:
-            Fail: If the name was already used in this run, or the call is inside a step or a parallel branch.
             RuntimeError: If no job is running.
         """
         from rota.tasks.workflows._sync import steps
@@ -120,7 +122,6 @@ class WorkflowMethods:
             The signal's value, or None after the timeout.
 
         Raises:
-            Fail: If the name was already used in this run, or the call is inside a step or a parallel branch.
             RuntimeError: If no job is running.
         """
         from rota.tasks.workflows._sync import steps
@@ -152,7 +153,6 @@ class WorkflowMethods:
 
         Raises:
             ChildFailed: If a child was dead-lettered, cancelled or purged, and `errors` is `"raise"`.
-            Fail: If the items differ from those of the first run, or one of them has a unique key.
 
         Example:
             ```python
@@ -180,5 +180,6 @@ class WorkflowMethods:
     def _sync_run(self) -> Run:
         run = Run.of(self._job)
         if running_task() is not None:
-            raise Fail("this call would block the event loop: use astep(), aloop(), asleep(), areceive() or agather()")
+            advice = "use astep(), aloop(), asleep(), areceive() or agather()"
+            raise run.abort(UsageError(f"this call would block the event loop: {advice}"))
         return run

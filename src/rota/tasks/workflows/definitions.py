@@ -19,14 +19,38 @@ class Suspended(BaseException):
     """Ends a run without ending its job. Like `CancelledError`, it bypasses `except Exception`."""
 
 
-class UnstorableValue(Fail):
+class UsageError(Fail):
+    """A mistake in a workflow's code. It dead-letters the job, and never counts as the failure of a step."""
+
+
+class UnstorableValue(UsageError):
     """A step's value cannot be stored. The message may quote it, and so stays out of the logs."""
+
+
+class StepFailed(Fail):
+    """A step or loop has no attempts left, or raised an error that is not retried.
+
+    It replaces the original exception, which later runs would not have. Catch it to compensate for earlier steps.
+    Uncaught, it dead-letters the job, and middleware and hooks find the original exception in its `__cause__`.
+
+    Attributes:
+        step: The name of the step or loop.
+        error_type: The name of the original exception's class, such as `"ConnectionError"`.
+        message: The original exception's message, up to 1,000 characters.
+    """
+
+    def __init__(self, step: str, error_type: str, message: str) -> None:
+        super().__init__(f"step {step!r} failed with {error_type}: {message}".removesuffix(": "))
+        self.step = step
+        self.error_type = error_type
+        self.message = message
 
 
 class ChildFailed(Fail):
     """A gathered child was dead-lettered, cancelled or purged.
 
-    Like any `Fail`, it dead-letters the parent. Redrive the child and the parent, and only the missing work runs.
+    Catch it to compensate. Uncaught, it dead-letters the parent: redrive the child and then the parent, and only the
+    missing work runs.
     """
 
 
@@ -69,7 +93,7 @@ class AtomicFunction:
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         name = getattr(self.function, "__name__", self.function)
-        raise Fail(
+        raise UsageError(
             f"{name} is atomic and cannot be called directly: pass it to step() or loop() as it is, without a lambda "
             "or another decorator around it"
         )

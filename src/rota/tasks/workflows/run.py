@@ -11,11 +11,12 @@ from typing import Any, NamedTuple, Protocol
 
 from rota.client.context import QueueContext
 from rota.core import validation
-from rota.core.checkpoints import label
+from rota.core.checkpoints import StepError, label
 from rota.core.clock import monotonic
 from rota.core.models import CheckpointRow, Claim
 from rota.tasks.outcomes import Fail
-from rota.tasks.workflows.definitions import Suspended
+from rota.tasks.workflows import errors
+from rota.tasks.workflows.definitions import ChildFailed, StepFailed, Suspended, UsageError
 
 MAX_NAMES = 10_000
 MAX_BYTES = 16 * 1024 * 1024
@@ -35,6 +36,8 @@ class WorkflowJob(Protocol):
     """The `caller_id` of the handler. `None` outside a run."""
     yield_at: float
     """The monotonic time at which half of the handler's timeout has passed."""
+    is_final: Callable[[Claim, Exception], bool]
+    """Tells whether an error would dead-letter the job."""
 
     @property
     def context(self) -> QueueContext: ...
@@ -73,6 +76,11 @@ class Run:
     Attributes:
         stored: The job's checkpoints by name, once `is_loaded`.
         wait: Set once the run is suspended. The worker then releases the job, whatever the task goes on to do.
+        error: Set instead of `wait` if the run ended with an error that the workflow must not see.
+        failing: The failures of steps that are waiting for their parallel steps, by checkpoint name.
+        unsaved: The failures that the workflow has seen, by checkpoint name. The next step or wait stores them. If
+            there is none, nothing depends on them, and a redrive can try again.
+        causes: The original exceptions of the steps that failed in this run.
     """
 
     def __init__(self, job: WorkflowJob) -> None:
@@ -80,12 +88,17 @@ class Run:
         self.stored: dict[str, str] = {}
         self.is_loaded = False
         self.wait: Wait | None = None
+        self.error: BaseException | None = None
+        self.failing: dict[str, str] = {}
+        self.unsaved: dict[str, str] = {}
+        self.causes: dict[str, BaseException] = {}
+        self._raised: list[tuple[str, Fail]] = []
         self._lock = threading.Lock()
         self._size = 0
         self._has_saved = False
         self._used: set[str] = set()
         self._active: set[str] = set()
-        self._failed: dict[int | None, str] = {}
+        self._cancelled: dict[int | None, str] = {}
 
     @classmethod
     def of(cls, job: WorkflowJob) -> Run:
@@ -116,7 +129,7 @@ class Run:
     def check_size(self, key: str, value: str) -> None:
         """Refuse a checkpoint that would make the job too expensive to resume."""
         if self._size_with(key, value) > MAX_BYTES:
-            raise Fail(
+            raise UsageError(
                 f"{label(key)} takes the job's checkpoints over {MAX_BYTES >> 20} MiB: return references to large data"
             )
 
@@ -136,21 +149,76 @@ class Run:
 
     def suspend(self, key: str | None = None, until: int = 0) -> Suspended:
         """End the run until a checkpoint exists or a time has come. Returns the exception to raise."""
-        self.wait = Wait(key, until)
+        if self.error is None:
+            self.wait = Wait(key, until)
+        return Suspended()
+
+    def abort(self, error: BaseException) -> Suspended:
+        """End the run with an error, past the workflow's handlers. Returns the exception to raise."""
+        if self.wait is None and self.error is None:
+            errors.add_callers(error)
+            self.error = error
         return Suspended()
 
     def check_not_suspended(self) -> None:
         """Suspend the run again if the task has swallowed the exception."""
-        if self.wait is not None:
+        if self.wait is not None or self.error is not None:
             raise Suspended
 
     def yield_if_due(self) -> None:
         """Give the job back between two steps, rather than be interrupted in the middle of one."""
+        self.check_not_suspended()
         is_due = is_worker_stopping.get()() or monotonic() > self.job.yield_at
         if self.job.lost.is_set() or (is_due and self._has_saved and self._is_alone()):
             raise self.suspend()
 
+    # Failures
+
+    @property
+    def has_failures(self) -> bool:
+        """Whether this run has raised a failure in the workflow."""
+        return bool(self._raised)
+
+    def must_hold(self, key: str) -> bool:
+        """Return whether a failure has to wait for parallel steps. Of several, every run raises the same one first."""
+        with self._lock:
+            return bool(self._active) or (key in self.failing and key != min(self.failing))
+
+    def hold(self, key: str, value: str) -> None:
+        """Keep a failure from the workflow until `release`."""
+        with self._lock:
+            self.failing[key] = value
+
+    def release(self, key: str, failure: Fail) -> Fail:
+        """Return a failure to raise. It may hide the others that were held, so those are stored with it."""
+        with self._lock:
+            self.unsaved |= {f"failed:{name}": value for name, value in self.failing.items()}
+            self.failing.clear()
+            self._raised.append((key, failure))
+        return failure
+
+    def final_error(self, raised: BaseException) -> BaseException:
+        """Return the error that the job ends with, given what its function raised."""
+        if self.error is not None:
+            return self.error
+        uncaught = None
+        for key, failure in reversed(self._raised):
+            text, stored = self.stored.get(f"failed:{key}"), None
+            if isinstance(failure, StepFailed):
+                stored = StepError.decode(text or self.unsaved[f"failed:{key}"])
+                # Only now, because the workflow must not depend on what later runs lack.
+                failure.__cause__ = self.causes.get(key) or errors.restore(stored)
+            if failure is raised or _is_failure_group(raised, failure):
+                failure.reason = errors.explain(failure, stored, is_permanent=text is not None)
+                uncaught = failure
+        return uncaught or raised
+
     # Rules
+
+    @property
+    def is_branch(self) -> bool:
+        """Whether the caller is a thread or asyncio task that the workflow has started."""
+        return caller_id() != self.job.owner
 
     @contextmanager
     def enter(self, kind: str, name: str, *, waits: bool) -> Iterator[str]:
@@ -163,13 +231,17 @@ class Run:
                 self._check_rules(key, waits)
                 self._used.add(key)
             yield key
-        except BaseException:
-            # Parallel branches cannot have seen the error, so they may go on.
-            self._failed.setdefault(caller_id(), key)
-            self._failed.setdefault(self.job.owner, key)
+        except (StepFailed, ChildFailed):
             raise
+        except (Exception, SystemExit) as error:
+            raise self.abort(error) from None
         finally:
             self._active.discard(key)
+
+    def record_cancelled(self, key: str) -> None:
+        """Forbid further steps in the branches that can see a step's cancellation."""
+        self._cancelled.setdefault(caller_id(), key)
+        self._cancelled.setdefault(self.job.owner, key)
 
     @contextmanager
     def calling(self, key: str) -> Iterator[None]:
@@ -190,16 +262,17 @@ class Run:
     def _check_rules(self, key: str, waits: bool) -> None:
         subject = label(key)
         self._check_outside_step(subject)
-        if self._failed and (failed := self._failed.get(caller_id())):
-            is_gather = failed.startswith("gather:")
-            fix = 'pass errors="return"' if is_gather else "catch it inside the step and return a value"
-            raise Fail(f"{subject} follows an error of {label(failed)}, which the next run may not repeat: {fix}")
+        if self._cancelled and (cancelled := self._cancelled.get(caller_id())):
+            raise UsageError(
+                f"{subject} follows the cancellation of {label(cancelled)}, which the next run may not repeat: put "
+                "timeouts and races inside one step"
+            )
         if key in self._used:
-            raise Fail(f"{subject} is used twice in one run: put the item's ID in the name, or use loop()")
+            raise UsageError(f"{subject} is used twice in one run: put the item's ID in the name, or use loop()")
         if len(self._used) >= MAX_NAMES:
-            raise Fail(f"{subject} exceeds the limit of {MAX_NAMES:,} steps per job: use loop()")
+            raise UsageError(f"{subject} exceeds the limit of {MAX_NAMES:,} steps per job: use loop()")
         if waits and not self._is_alone():
-            raise Fail(
+            raise UsageError(
                 f"{subject} suspends the whole job, so it cannot run beside other steps or in another thread or "
                 "asyncio task: make each branch a task, and use gather()"
             )
@@ -207,7 +280,16 @@ class Run:
     def _check_outside_step(self, subject: str) -> None:
         match _current_step.get():
             case (run, key) if run is self:
-                raise Fail(f"{subject} is inside {label(key)}, which later runs skip: call it from the task itself")
+                raise UsageError(
+                    f"{subject} is inside {label(key)}, which later runs skip: call it from the task itself"
+                )
 
     def _is_alone(self) -> bool:
-        return len(self._active) == 1 and caller_id() == self.job.owner
+        return len(self._active) == 1 and not self.is_branch
+
+
+def _is_failure_group(error: BaseException, member: Fail) -> bool:
+    """Return whether an error is a group of nothing but failed steps, which a retry would not help."""
+    if not isinstance(error, ExceptionGroup) or error.split(StepFailed)[1] is not None:
+        return False
+    return error.subgroup(lambda other: other is member) is not None

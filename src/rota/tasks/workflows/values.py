@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import functools
+import hashlib
 import inspect
+import json
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Never, NoReturn, get_args, get_origin
 
@@ -17,6 +19,7 @@ from rota.tasks.signature import read_signature, resolve_annotation
 from rota.tasks.workflows.definitions import AtomicFunction, Signal, UnstorableValue
 
 _cached_serializer = functools.lru_cache(maxsize=1024)(Serializer)
+_argument_encoder = json.JSONEncoder(sort_keys=True, default=lambda _: None)
 
 
 class ValueCodec:
@@ -57,6 +60,15 @@ class ValueCodec:
 
     def _unstorable(self, error: Exception) -> UnstorableValue:
         return UnstorableValue(f"the value of {self._label} cannot be stored: {error}")
+
+
+def digest_arguments(args: tuple[Any, ...], kwargs: dict[str, Any]) -> str | None:
+    """Fingerprint the plain JSON data in a step's arguments. Other objects have no form that outlasts the process."""
+    try:
+        text = _argument_encoder.encode([args, kwargs])
+    except (TypeError, ValueError, RuntimeError):  # Unsortable keys, cycles, or a concurrent change.
+        return None
+    return hashlib.blake2b(text.encode(), digest_size=6).hexdigest()
 
 
 def dump_signal(signal: Signal[Any], value: Any) -> Any:

@@ -25,6 +25,7 @@ from typing import Any
 from rota.client._sync.store import Store
 from rota.client.context import QueueContext
 from rota.core import forks, rules
+from rota.core.models import Claim
 from rota.errors import reduce_error
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.registry import Registry, import_task, registry_of, running_app
@@ -228,6 +229,7 @@ class ChildJob:
     workflow: Run | None = None
     owner: int | None = None
     yield_at = math.inf
+    is_final: Callable[[Claim, Exception], bool]
 
     def __init__(
         self,

@@ -109,6 +109,14 @@ function api.list_checkpoints(queue, request)
     return rows
 end
 
+-- Returns the IDs of the jobs that have checkpoints, newest first.
+-- Request: limit, before
+function api.list_checkpointed(queue, request)
+    local start = request.before and '(' .. util.to_ref(request.before) or '+'
+    local refs = db.call('ZREVRANGEBYLEX', queue.keys.checkpointed, start, '-', 'LIMIT', 0, request.limit)
+    return util.map(refs, util.to_id)
+end
+
 -- Deletes the checkpoints of these orphans, and returns the next ones.
 -- Request: ids
 function api.delete_orphans(queue, request)

@@ -45,26 +45,28 @@ async def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str
     """Return the results of child jobs, enqueueing them and suspending the run as necessary."""
     validation.one_of(errors, "errors", ("raise", "return"))
     if not isinstance(items, Iterable):
-        raise Fail(f"gather {name!r} needs a list of job specs, got {type(items).__name__}: write [task.item(...)]")
+        kind = type(items).__name__
+        raise run.abort(Fail(f"gather {name!r} needs a list of job specs, got {kind}: write [task.item(...)]"))
     specs = list(items)
     registry = running_app.get()
     assert registry is not None
     with run.enter("gather", name, waits=True) as key:
         _check_items(name, specs)
         await storage.load(run)
+        await storage.save_failures(run)
         if f"children:{name}" not in run.stored:
             await _start(run, registry, name, specs)
         children = Children.decode(run.stored[f"children:{name}"])
         _check_unchanged(name, specs, children)
 
-        if key not in run.stored:
-            outcomes = await _collect(run, name, children.batches)
-            if errors == "raise":
-                _raise_first_failure(outcomes)  # Before saving, so that a redriven child still counts.
-            await storage.save(run, key, json.dumps(outcomes, ensure_ascii=False))
-        outcomes = checkpoints.decode_outcomes(run.stored[key])
-        if errors == "raise":
-            _raise_first_failure(outcomes)
+        stored = run.stored.get(key) or run.stored.get(f"failed:{key}")
+        text = stored or json.dumps(await _collect(run, name, children.batches), ensure_ascii=False)
+        outcomes = checkpoints.decode_outcomes(text)
+        if errors == "raise" and (error := next(filter(None, (outcome.error for outcome in outcomes)), None)):
+            run.hold(key, text)  # Unless the workflow goes on, a redriven child still counts.
+            raise run.release(key, ChildFailed(error))
+        if stored is None:
+            await storage.save(run, key, text)
         return [_load_result(run, registry, spec, outcome) for spec, outcome in zip(specs, outcomes, strict=True)]
 
 
@@ -212,12 +214,6 @@ def _outcome(name: str, queue: str, child: JobRow) -> ChildOutcome:
         return ChildOutcome(child.result)
     _, message = tracebacks.split_error(child.last_error or "")
     return ChildOutcome(None, f"a child of gather {name!r} is dead, job {child.id} of queue {queue!r}: {message:.200}")
-
-
-def _raise_first_failure(outcomes: list[ChildOutcome]) -> None:
-    for outcome in outcomes:
-        if outcome.error is not None:
-            raise ChildFailed(outcome.error)
 
 
 def _load_result(run: Run, registry: Registry, item: JobSpec[Any], outcome: ChildOutcome) -> Any:

@@ -5,31 +5,46 @@ from __future__ import annotations
 import functools
 import inspect
 import json
+import logging
 from collections.abc import Callable
-from typing import Any
+from contextlib import suppress
+from typing import Any, NoReturn
 
 from rota.client._async import runtime
 from rota.client.session import Tx
 from rota.core import units
-from rota.core.checkpoints import NO_VALUE, LoopState, label
+from rota.core.checkpoints import NO_VALUE, LoopState, StepError, add_digest, label, split_digest
 from rota.core.units import Duration
 from rota.errors import TransactionError
-from rota.tasks.outcomes import Fail
+from rota.tasks.workflows import errors
 from rota.tasks.workflows._async import storage
-from rota.tasks.workflows.definitions import AtomicFunction, Signal
+from rota.tasks.workflows.definitions import AtomicFunction, Signal, StepFailed, UsageError
 from rota.tasks.workflows.run import Run
-from rota.tasks.workflows.values import ValueCodec, check_signal
+from rota.tasks.workflows.values import ValueCodec, check_signal, digest_arguments
+
+# Seconds in which parallel branches get to start their next step, or to be cancelled.
+BRANCH_INTERVAL = 0.01
+
+logger = logging.getLogger("rota.worker")
 
 
 async def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Return a step's stored value, calling its function first if there is none."""
     with run.enter("step", name, waits=False) as key:
         codec = ValueCodec(run.job.context.session, key, _check_callable(key, function))
+        digest = digest_arguments(args, kwargs)
         await storage.load(run)
-        if key not in run.stored:
-            await _execute(run, key, functools.partial(function, *args, **kwargs), codec.encode)
-        # Decoding in the first run too means that every run sees the same value.
-        return codec.decode(run.stored[key])
+        if failure := run.stored.get(f"failed:{key}"):
+            _check_arguments(run, key, digest, failure)
+        elif key not in run.stored:
+            call = functools.partial(function, *args, **kwargs)
+            if failure := await _execute(run, key, call, lambda value: add_digest(digest, codec.encode(value))):
+                failure = add_digest(digest, failure)
+        if failure is None:
+            # Decoding in the first run too means that every run sees the same value.
+            return codec.decode(_check_arguments(run, key, digest, run.stored[key]))
+        run.hold(key, failure)
+    await _raise_failure(run, key, failure)
 
 
 async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, pause: Duration) -> None:
@@ -43,12 +58,18 @@ async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, 
             return json.dumps(LoopState(None if cursor is None else codec.encode(cursor), resume_at))
 
         await storage.load(run)
-        if key not in run.stored:
-            await _execute(run, key, functools.partial(function, start), encode)
-        while (state := LoopState(*json.loads(run.stored[key]))).cursor is not None:
+        failure = run.stored.get(f"failed:{key}")
+        if failure is None and key not in run.stored:
+            failure = await _execute(run, key, functools.partial(function, start), encode)
+        while failure is None:
+            state = LoopState(*json.loads(run.stored[key]))
+            if state.cursor is None:
+                return
             if state.resume_at is not None and run.now() < state.resume_at:
                 raise run.suspend(f"pause:{name}", state.resume_at)
-            await _execute(run, key, functools.partial(function, codec.decode(state.cursor)), encode)
+            failure = await _execute(run, key, functools.partial(function, codec.decode(state.cursor)), encode)
+        run.hold(key, failure)
+    await _raise_failure(run, key, failure)
 
 
 async def sleep(run: Run, name: str, duration: Duration) -> None:
@@ -68,6 +89,7 @@ async def receive(run: Run, signal: Signal[Any], timeout: Duration) -> Any:
 async def _wait(run: Run, key: str, timeout: int) -> None:
     """Return once the checkpoint `key` exists."""
     await storage.load(run)
+    await storage.save_failures(run)
     if key in run.stored:
         return
     deadline_key = f"deadline:{key}"
@@ -77,26 +99,87 @@ async def _wait(run: Run, key: str, timeout: int) -> None:
         raise run.suspend(key, deadline)
 
     # The timeout is itself a signal, so that the store decides whether it or a sender came first.
-    if await storage.call_with_retries(run, run.job.context.engine.signal, run.job.claim.id, key, NO_VALUE):
-        run.stored[key] = NO_VALUE
+    if await storage.offer(run, key, NO_VALUE):
         return
     await storage.load(run, refresh=True)
     if key not in run.stored:  # The job was cancelled.
         raise run.suspend()
 
 
-async def _execute(run: Run, key: str, call: functools.partial[Any], encode: Callable[[Any], str]) -> None:
-    """Make a call and commit its return value as a checkpoint."""
-    run.yield_if_due()
+async def _execute(run: Run, key: str, call: functools.partial[Any], encode: Callable[[Any], str]) -> str | None:
+    """Make a call and commit its return value as a checkpoint. If it has failed for good, return its `StepError`."""
+    if run.has_failures and run.is_branch:
+        await runtime.sleep(BRANCH_INTERVAL)  # A TaskGroup may be about to cancel this branch.
     run.job.context.session.check_outside_transaction()
-    if not isinstance(call.func, AtomicFunction):
-        await storage.save(run, key, encode(await _call(run, key, call)))
-        return
-    async with call.func.begin() as tx:
-        _check_transaction(run, key, tx)
-        value = encode(await _call(run, key, functools.partial(call.func.function, tx, *call.args, **call.keywords)))
-        await storage.stage(run, key, value, tx)
-    run.record_saved(key, value)
+    await storage.save_failures(run)
+    run.yield_if_due()
+    staged = None
+    try:
+        try:
+            if isinstance(call.func, AtomicFunction):
+                async with call.func.begin() as tx:
+                    _check_transaction(run, key, tx)
+                    bound = functools.partial(call.func.function, tx, *call.args, **call.keywords)
+                    staged = encode(await _call(run, key, bound))
+                    await storage.stage(run, key, staged, tx)
+                run.record_saved(key, staged)
+                return None
+            returned = await _call(run, key, call)
+        except Exception as error:
+            # A commit can raise after it has succeeded, for example from an `on_commit` callback.
+            if not _is_failure(run, error) or (staged is not None and await storage.is_saved(run, key, staged)):
+                raise
+            return await _record_failure(run, key, errors.find_original(error))
+        await storage.save(run, key, encode(returned))
+    except runtime.CANCELLATIONS:
+        run.record_cancelled(key)
+        raise
+    return None
+
+
+def _is_failure(run: Run, error: Exception) -> bool:
+    """Return whether a step's error is final, and so for the workflow to handle."""
+    return not isinstance(error, UsageError) and not run.job.lost.is_set() and run.job.is_final(run.job.claim, error)
+
+
+async def _record_failure(run: Run, key: str, error: BaseException) -> str:
+    """Add an error to the timeline, and return it in the form that later runs may need."""
+    errors.add_callers(error)
+    run.causes[key] = error
+    stored = errors.describe(error)
+    await storage.offer(run, f"error:{len(run.stored)}:{key}", json.dumps(stored._replace(frames="")))
+    return json.dumps(stored)
+
+
+async def _raise_failure(run: Run, key: str, failure: str) -> NoReturn:
+    """Raise a new or stored failure, once parallel steps have finished.
+
+    Any sooner, a TaskGroup would cancel them, and the next run would start them again after the compensation.
+    """
+    # Later runs have no way to repeat a cancellation, so it must not replace the failure.
+    with suppress(*runtime.CANCELLATIONS):
+        await runtime.sleep(BRANCH_INTERVAL if run.is_branch else 0)
+        while run.must_hold(key) and not run.job.lost.is_set():
+            run.check_not_suspended()
+            await runtime.sleep(BRANCH_INTERVAL)
+    run.check_not_suspended()
+    if run.job.lost.is_set():
+        raise run.suspend()
+    error = StepError.decode(failure)
+    raise run.release(key, StepFailed(key.partition(":")[2], error.error_type, error.message))
+
+
+def _check_arguments(run: Run, key: str, digest: str | None, stored: str) -> str:
+    """Return a checkpoint without its digest, and warn if it was stored for other arguments."""
+    first, value = split_digest(stored)
+    if first and digest and first != digest:
+        claim, event = run.job.claim, "step_arguments_changed"
+        hint = "it keeps its first outcome: compute its arguments in a step, and put a race inside one step"
+        fields = {"queue": run.job.context.name, "job_id": claim.id, "job_name": claim.name}
+        fields |= {"step": key.partition(":")[2], "hint": hint}
+        text = " ".join(f"{name}={field!r}" for name, field in fields.items())
+        logger.warning(event + " %s", text, extra={"event": event, **fields})
+    return value
 
 
 async def _call(run: Run, key: str, call: Callable[[], Any]) -> Any:
@@ -106,22 +189,22 @@ async def _call(run: Run, key: str, call: Callable[[], Any]) -> Any:
             return await returned
     if inspect.iscoroutine(returned):
         returned.close()
-    raise Fail(
+    raise UsageError(
         f"{label(key)} mixes sync and async: step() and loop() take plain functions, astep() and aloop() async ones"
     )
 
 
 def _check_callable(key: str, function: Any) -> Any:
     if not callable(function):
-        raise Fail(f"{label(key)} needs a function, got {type(function).__name__}: pass it without calling it")
+        raise UsageError(f"{label(key)} needs a function, got {type(function).__name__}: pass it without calling it")
     return function
 
 
 def _check_transaction(run: Run, key: str, tx: Tx) -> None:
     """Refuse a transaction that the checkpoint cannot join, before the function has any effect."""
     if tx is None:
-        raise Fail(f"{label(key)} cannot be atomic, because begin() yields None: yield the connection or session")
+        raise UsageError(f"{label(key)} cannot be atomic, because begin() yields None: yield the connection or session")
     try:
         run.job.context.session.scope(tx, runtime.IS_ASYNC)
     except (TypeError, TransactionError) as error:
-        raise Fail(f"{label(key)} cannot be atomic: {error}") from error
+        raise UsageError(f"{label(key)} cannot be atomic: {error}") from error

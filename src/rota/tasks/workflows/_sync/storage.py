@@ -38,6 +38,28 @@ def load(run: Run, *, refresh: bool = False) -> None:
         run.record_loaded(call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id]))
 
 
+def save_failures(run: Run) -> None:
+    """Call this before a step or wait. It may be the reaction to a failure, so every later run must see that too."""
+    for key, value in run.unsaved.copy().items():
+        if key not in run.stored:
+            save(run, key, value)
+        run.unsaved.pop(key, None)
+
+
+def is_saved(run: Run, key: str, value: str) -> bool:
+    """Ask the store whether it has a checkpoint."""
+    rows = call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id], key)
+    return any((row.name, row.value) == (key, value) for row in rows)
+
+
+def offer(run: Run, key: str, value: str) -> bool:
+    """Add a checkpoint unless it exists. Unlike `save`, this does not count as progress."""
+    is_added = call_with_retries(run, run.job.context.engine.signal, run.job.claim.id, key, value)
+    if is_added:
+        run.stored[key] = value
+    return is_added
+
+
 def save(run: Run, key: str, value: str) -> None:
     """Commit a checkpoint, or end the run if its lease is lost."""
     run.check_size(key, value)

@@ -90,6 +90,18 @@ BEGIN
     SELECT * FROM checkpoints WHERE job_id = ANY (p_ids) AND queue = p_queue AND starts_with(name, p_prefix);
 END $$;
 
+-- Returns the jobs that have checkpoints, newest first, with one index lookup each.
+CREATE OR REPLACE FUNCTION list_checkpointed(p_limit bigint, p_before bigint)
+RETURNS TABLE (o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    o_id := coalesce(p_before, 9223372036854775807);
+    FOR v_count IN 1..p_limit LOOP
+        SELECT queue, job_id INTO o_queue, o_id FROM checkpoints WHERE job_id < o_id ORDER BY job_id DESC LIMIT 1;
+        EXIT WHEN NOT FOUND;
+        RETURN NEXT;
+    END LOOP;
+END $$;
+
 -- Deletes the checkpoints of these orphans, and returns the next ones.
 CREATE OR REPLACE FUNCTION delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN

@@ -1,0 +1,53 @@
+"""`rota workflows`."""
+
+from __future__ import annotations
+
+from typing import get_args
+
+import click
+
+import rota
+from rota.cli import options, output
+from rota.cli.context import CliContext
+from rota.cli.formatting import format_error
+from rota.core.formatting import format_relative
+from rota.core.models import WORKFLOW_STATES, WorkflowState
+
+_STATE_NAMES = {state: name for name, state in WORKFLOW_STATES.items()}
+_STATE_COLORS = {"processing": "cyan", "dead": "red"}
+
+
+@options.command()
+@click.option("--state", type=click.Choice(get_args(WorkflowState)), help="Only workflows in this state.")
+@options.limit
+@click.option("--after", type=options.count, metavar="ID", help="Continue after this workflow.")
+@options.common
+def workflows(ctx: CliContext, state: WorkflowState | None, limit: int, after: int | None) -> None:
+    """List the running, waiting and dead workflows of all queues, newest first.
+
+    A job is listed from its first checkpoint until it succeeds. `rota show ID` lists its steps.
+    """
+    page = ctx.store.workflows(state, limit=limit, after=after)
+    while not page.jobs and page.next is not None:
+        page = ctx.store.workflows(state, limit=limit, after=page.next)
+    waits = {job.id: ctx.store.queue(job.queue).explain(job.id) for job in page.jobs if job.state == "pending"}
+
+    def to_row(job: rota.JobRecord) -> output.Row:
+        wait, now = waits.get(job.id), ctx.store.now()
+        return {
+            "id": job.id,
+            "task": job.name,
+            "queue": job.queue,
+            "state": output.Colored(_STATE_NAMES[job.state], _STATE_COLORS.get(job.state)),
+            "enqueued": format_relative(job.enqueued_at, now),
+            "why": wait and wait.reason.removeprefix("it is "),
+            "until": wait and wait.until and format_relative(wait.until, now),
+            "error": format_error(job) if job.state != "processing" and job.attempts else None,
+        }
+
+    if ctx.json:
+        output.print_json([output.record_fields(job) | {"wait": waits.get(job.id)} for job in page.jobs])
+    else:
+        ctx.print_list(page.jobs, to_row, empty=f"No {state or 'unfinished'} workflows.")
+    if page.next is not None:
+        ctx.print_next_page("--after", page.next)

@@ -1,0 +1,70 @@
+"""Converts the exception of a step to its stored form, and back to the error that its job reports."""
+
+from __future__ import annotations
+
+import traceback
+from itertools import dropwhile, takewhile
+from types import FrameType, TracebackType
+
+from rota.core import tracebacks
+from rota.core.checkpoints import StepError
+from rota.tasks.outcomes import Fail, Retry
+from rota.tasks.workflows.definitions import StepFailed
+
+MAX_MESSAGE_LENGTH = 1_000
+MAX_STORED_FRAMES = 20
+_INTERNAL_PACKAGES = ("rota", "asyncio", "concurrent", "contextlib", "threading")
+
+
+def add_callers(error: BaseException) -> None:
+    """Complete the traceback of an error that is being handled, as if it had propagated through the workflow."""
+    entry = error.__traceback__
+    while entry is not None and _module(entry.tb_frame).startswith(("rota.tasks.workflows.", "contextlib")):
+        entry = entry.tb_next
+    stack = (frame for frame, _ in traceback.walk_stack(None))
+    for frame in takewhile(lambda frame: not _is_internal(frame), dropwhile(_is_internal, stack)):
+        entry = TracebackType(entry, frame, frame.f_lasti, frame.f_lineno)
+    error.__traceback__ = entry
+
+
+def _is_internal(frame: FrameType) -> bool:
+    return _module(frame).partition(".")[0] in _INTERNAL_PACKAGES
+
+
+def _module(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))
+
+
+def find_original(error: Exception) -> BaseException:
+    """Look behind a `Retry`, which says nothing about what went wrong."""
+    return error.__cause__ if isinstance(error, Retry) and error.__cause__ else error
+
+
+def describe(error: BaseException) -> StepError:
+    """Return what later runs will know about an error."""
+    error_type, _, message = (tracebacks.clean_error(error) or "").partition(": ")
+    frames = "".join(traceback.format_tb(error.__traceback__, MAX_STORED_FRAMES))
+    return StepError(error_type, message[:MAX_MESSAGE_LENGTH], frames)
+
+
+def restore(stored: StepError) -> Exception:
+    """Return a stand-in for an exception of an earlier run, for logs and error trackers."""
+    error: Exception = type(stored.error_type, (Exception,), {"__module__": "builtins"})(stored.message)
+    error.add_note(f"Raised in an earlier run of the workflow, at:\n{stored.frames}")
+    return error
+
+
+def explain(failure: Fail, stored: StepError | None, *, is_permanent: bool) -> str:
+    """Return the error to record for a failure that the workflow did not catch."""
+    lines = [str(failure)]
+    if is_permanent:
+        lines.append("The workflow has acted on this failure, so a redrive keeps it: enqueue a new job to start over.")
+    elif isinstance(failure, StepFailed):
+        lines.append(f"A redrive retries the step. To handle this, catch rota.StepFailed, not {failure.error_type}.")
+    if stored is not None:
+        cause = failure.__cause__
+        if cause is not None and cause.__traceback__ is not None:
+            lines.append(tracebacks.format_traceback(cause, cause.__traceback__))
+        else:
+            lines.append(f"Traceback (most recent call last):\n{stored.frames}{stored.error_type}: {stored.message}")
+    return "\n".join(lines)

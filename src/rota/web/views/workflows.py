@@ -1,0 +1,38 @@
+"""The workflow list."""
+
+from __future__ import annotations
+
+from typing import cast, get_args
+
+from rota import JobRecord
+from rota.core.models import WorkflowState
+from rota.web.context import Context, Page
+from rota.web.status import Status, job_status
+
+_PAGE_SIZE = 25  # Each waiting workflow costs a few queries.
+
+
+async def workflow_list(context: Context) -> Page:
+    """List the workflows that have not succeeded, newest first."""
+    states = get_args(WorkflowState)
+    state = cast("WorkflowState | None", context.choice("state", states))
+    page = await context.store.workflows(state, limit=_PAGE_SIZE, after=context.integer("after"))
+    values = {
+        "state": state,
+        "states": states,
+        "rows": [(job, await _status(context, job)) for job in page.jobs],
+        "cursor": page.next,
+    }
+    return Page("workflows.html", "Workflows", values)
+
+
+async def _status(context: Context, job: JobRecord) -> Status:
+    """Summarize a workflow. The status has a time only if it ends at a known one."""
+    status = job_status(job, context.now)._replace(at=None)
+    if job.state != "pending":
+        return status
+    explanation = await context.store.queue(job.queue).explain(job.id)
+    if job.attempts:
+        return status._replace(at=explanation.until)
+    reason = explanation.reason.removeprefix("it is ")
+    return Status("Waiting", "info", reason[:1].upper() + reason[1:], explanation.until)

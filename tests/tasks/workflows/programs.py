@@ -1,0 +1,322 @@
+"""Random workflow programs, and two ways to run them: as a workflow, and directly as the reference.
+
+A program is a list of statements, each a tuple that starts with its kind. `Interpreter` maps the control flow onto
+Python's own, and leaves steps and waits to its subclasses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import itertools
+import random
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import rota
+
+MAX_ATTEMPTS = 4
+CAUGHT = {"step": rota.StepFailed, "child": rota.ChildFailed, "any": Exception, "nothing": ()}
+Block = list[tuple[Any, ...]]
+
+
+class Action(NamedTuple):
+    """What the function of a step or loop does."""
+
+    fails: str
+    is_atomic: bool = False
+    loses_lease: bool = False
+
+
+class Declined(Exception):
+    """A retryable error."""
+
+
+class Return(BaseException):
+    """Leaves a program early, through its `finally` blocks."""
+
+
+def generate(seed: int) -> Block:
+    """Return a program."""
+    rng, numbers = random.Random(seed), itertools.count()
+    weights = {"step": 10, "loop": 2, "sleep": 2, "signal": 1, "parallel": 2, "raise": 0.3, "return": 0.3}
+
+    def action() -> Action:
+        (fails,) = rng.choices(["never", "once", "twice", "always", "fatally", "until repaired"], [10, 2, 1, 1, 1, 2])
+        return Action(fails, rng.random() < 0.2, rng.random() < 0.1)
+
+    def block(depth: int, minimum: int = 1) -> Block:
+        return [statement(depth) for _ in range(rng.randint(minimum, 2))]
+
+    def statement(depth: int) -> tuple[Any, ...]:
+        choices = weights | ({"try": 12, "if": 2, "for": 2, "gather": 2} if depth else {})
+        (kind,) = rng.choices(list(choices), list(choices.values()))
+        name = f"{kind}{next(numbers)}"
+        match kind:
+            case "step" | "loop":
+                return kind, name, action()
+            case "parallel":
+                fails = rng.choices(["never", "once", "always", "fatally"], [4, 1, 1, 1], k=3)
+                return kind, name, [Action(each) for each in fails]
+            case "try":
+                handler = block(depth - 1, 0) + ([("reraise",)] if rng.random() < 0.3 else [])
+                (caught,) = rng.choices(list(CAUGHT), [3, 1, 3, 1])
+                return kind, block(depth - 1), caught, handler, block(depth - 1, 0), block(depth - 1, 0)
+            case "if":
+                return kind, block(depth - 1), block(depth - 1)
+            case "for":
+                return kind, block(depth - 1)
+            case "gather":
+                return kind, name, [block(depth - 1) for _ in range(2)], rng.choice(["raise", "raise", "return"])
+        return kind, name
+
+    return block(3, minimum=2)
+
+
+class World:
+    """The outside world of one execution. `effects` lists the calls of step functions in order."""
+
+    def __init__(self, lose_lease: Callable[[], object] = lambda: None) -> None:
+        self.effects: list[tuple[str, str]] = []
+        self.is_repaired = False
+        self._calls: Counter[str] = Counter()
+        self._lose_lease = lose_lease
+
+    def call(self, name: str, action: Action, attempt: int) -> str | None:
+        """Perform an action. Return None if the lease was lost meanwhile."""
+        self._calls[name] += 1
+        if action.loses_lease and self._calls[name] == 1:
+            self.effects.append((name, "lost"))
+            self._lose_lease()
+            return None
+        # Parallel steps share their attempts, so the first call of one may already be its last.
+        is_flaky = attempt < MAX_ATTEMPTS and self._calls[name] <= {"once": 1, "twice": 2}.get(action.fails, 0)
+        is_broken = action.fails == "always" or (action.fails == "until repaired" and not self.is_repaired)
+        if is_flaky or is_broken or action.fails == "fatally":
+            self.effects.append((name, "failed"))
+            raise rota.Fail(name) if action.fails == "fatally" else Declined(name)
+        self.effects.append((name, "committed" if action.is_atomic else "done"))
+        return name.upper()
+
+
+def in_order(effects: list[tuple[str, str]], depth: int = 0) -> list[tuple[str, str]]:
+    """Sort the effects that have no defined order: those of different branches of one gather or parallel statement.
+
+    A branch's effects are named `STATEMENT/BRANCH/…`. Of a parallel step, only the success counts, because a sibling's
+    retry may repeat it.
+    """
+    ordered = []
+    for statement, group in itertools.groupby(effects, lambda effect: effect[0].split("/")[depth]):
+        if statement.startswith("parallel"):
+            ordered += sorted({effect for effect in group if effect[1] != "failed"})
+        elif statement.startswith("gather"):
+            members = list(group)
+            for branch in "01":
+                ordered += in_order([each for each in members if each[0].split("/")[depth + 1] == branch], depth + 2)
+        else:
+            ordered += group
+    return ordered
+
+
+def complete(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    """Run a coroutine that never really awaits."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return stop.value
+    raise AssertionError("the coroutine was suspended")
+
+
+class Interpreter:
+    """Runs a program, and returns every value and error that it has seen."""
+
+    def __init__(self, world: World, prefix: str = "") -> None:
+        self.world = world
+        self.prefix = prefix
+        self.seen: list[Any] = []
+
+    async def run(self, program: Block) -> list[Any]:
+        with suppress(Return):
+            await self._block(program, "", None)
+        return self.seen
+
+    async def _block(self, block: Block, suffix: str, handled: Exception | None) -> None:
+        for statement in block:
+            match statement:
+                case "try", body, caught, handler, otherwise, cleanup:
+                    try:
+                        await self._block(body, suffix, None)
+                    except CAUGHT[caught] as error:
+                        self.seen.append([describe(error), repr(error.__cause__)])
+                        await self._block(handler, suffix, error)
+                    else:
+                        await self._block(otherwise, suffix, None)
+                    finally:
+                        await self._block(cleanup, suffix, None)
+                case "if", first, second:
+                    await self._block(first if len(str(self.seen)) % 2 else second, suffix, None)
+                case "for", body:
+                    for index in range(2):
+                        await self._block(body, f"{suffix}.{index}", None)
+                case ("reraise",):
+                    raise handled
+                case "raise", name:
+                    raise rota.Fail(name)
+                case "return", _:
+                    raise Return
+                case kind, name, *arguments:
+                    self.seen.append(await self.perform(kind, self.prefix + name + suffix, *arguments))
+
+    async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
+        return await getattr(self, kind)(name, *arguments)
+
+
+def describe(error: BaseException) -> str:
+    """Describe an error without the job IDs that only a real workflow has."""
+    return "a child failed" if isinstance(error, rota.ChildFailed) else str(error)
+
+
+class Direct(Interpreter):
+    """The reference: plain calls with a retry loop, and no replay.
+
+    Args:
+        redrive_at: The step at whose failure an operator repairs the world and redrives the job.
+    """
+
+    def __init__(self, world: World, prefix: str = "", redrive_at: str | None = None) -> None:
+        super().__init__(world, prefix)
+        self.last_operation: str | None = None
+        self._redrive_at = redrive_at
+
+    async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
+        self.last_operation = name
+        return await super().perform(kind, name, *arguments)
+
+    def _retry(self, step: str, effect: str, action: Action) -> str:
+        for attempt in range(1, MAX_ATTEMPTS + 1):
+            try:
+                if value := self.world.call(effect, action, attempt):
+                    return value
+            except (Declined, rota.Fail) as error:
+                if attempt == MAX_ATTEMPTS or isinstance(error, rota.Fail):
+                    failure = rota.StepFailed(step, type(error).__name__, str(error))
+                    break
+        if step == self._redrive_at and not self.world.is_repaired:
+            self.world.is_repaired = True
+            return self._retry(step, effect, action)
+        raise failure
+
+    async def step(self, name: str, action: Action) -> str:
+        return self._retry(name, name, action)
+
+    async def loop(self, name: str, action: Action) -> None:
+        for cursor in range(3):
+            self._retry(name, f"{name}#{cursor}", action if cursor == 1 else Action("never"))
+
+    async def sleep(self, name: str) -> None:
+        pass
+
+    async def signal(self, name: str) -> str | None:
+        return name if len(name) % 2 else None
+
+    async def parallel(self, name: str, actions: list[Action]) -> list[str]:
+        values, failures = [], []
+        for index, action in enumerate(actions):
+            try:
+                values.append(await self.step(f"{name}/{index}", action))
+            except rota.StepFailed as failure:
+                failures.append(failure)
+        if failures:
+            raise failures[0]
+        return values
+
+    async def gather(self, name: str, programs: list[Block], errors: str) -> list[Any]:
+        results = []
+        for index, program in enumerate(programs):
+            try:
+                results.append(await Direct(self.world, f"{name}/{index}/").run(program))
+            except rota.Fail:
+                results.append(None)
+        if None in results and errors == "raise":
+            raise rota.ChildFailed
+        return results
+
+
+class Workflow(Interpreter):
+    """Runs a program in the current job.
+
+    Args:
+        child: Returns the job spec that runs a program with a prefix.
+    """
+
+    def __init__(self, world: World, prefix: str, store: rota.Store, child: Callable[..., Any], is_async: bool) -> None:
+        super().__init__(world, prefix)
+        self._job, self._store, self._child, self._is_async = rota.current_job(), store, child, is_async
+
+    async def _call(self, method: str, *args: Any, **kwargs: Any) -> Any:
+        if self._is_async:
+            return await getattr(self._job, f"a{method}")(*args, **kwargs)
+        return getattr(self._job, method)(*args, **kwargs)
+
+    def _function(self, effect: Callable[[Any], tuple[str, Action]], result: Callable[..., Any], atomic: bool) -> Any:
+        """Return a step function of the right kind. An atomic one writes its effect to the ledger."""
+
+        async def body(tx: Any, argument: Any) -> Any:
+            name, action = effect(argument)
+            if tx is not None and action.is_atomic:
+                written = tx.enqueue("ledger", name)
+                if self._is_async:
+                    await written
+            if self._is_async and name.endswith("/2"):
+                await asyncio.sleep(0.015)  # Finish after the siblings.
+            return result(argument, self.world.call(name, action, self._job.attempts))
+
+        if atomic:
+            begin = (self._store.as_async() if self._is_async else self._store).transaction
+            return rota.atomic(begin)(body if self._is_async else lambda *args: complete(body(*args)))
+        return lambda argument: body(None, argument) if self._is_async else complete(body(None, argument))
+
+    async def step(self, name: str, action: Action) -> str:
+        function = self._function(lambda _: (name, action), lambda _, value: value, action.is_atomic)
+        return await self._call("step", name, function, str(self.seen))
+
+    async def loop(self, name: str, action: Action) -> None:
+        function = self._function(
+            lambda cursor: (f"{name}#{cursor}", action if cursor == 1 else Action("never")),
+            lambda cursor, _: cursor + 1 if cursor < 2 else None,
+            action.is_atomic,
+        )
+        await self._call("loop", name, function, 0, pause=len(name) % 2)
+
+    async def sleep(self, name: str) -> None:
+        await self._call("sleep", name, 1)
+
+    async def signal(self, name: str) -> str | None:
+        if len(name) % 2:
+            self._store.queue("default").signal(self._job.id, name, name)
+        return await self._call("receive", rota.Signal(name, str), timeout=1)
+
+    async def parallel(self, name: str, actions: list[Action]) -> list[str]:
+        steps = [self.step(f"{name}/{index}", action) for index, action in enumerate(actions)]
+        if not self._is_async:
+            with ThreadPoolExecutor() as pool:
+                futures = [pool.submit(contextvars.copy_context().run, complete, step) for step in steps]
+            return [future.result() for future in futures]
+        if all(action.fails in ("never", "fatally") for action in actions):
+            return await asyncio.gather(*steps)  # With a retry, its other steps would outlive the run.
+        try:
+            async with asyncio.TaskGroup() as group:
+                tasks = [group.create_task(step) for step in steps]
+        except ExceptionGroup as failures:
+            first = failures.exceptions[0]
+        else:
+            return [task.result() for task in tasks]
+        raise first
+
+    async def gather(self, name: str, programs: list[Block], errors: str) -> list[Any]:
+        items = [self._child(program, f"{name}/{index}/") for index, program in enumerate(programs)]
+        results = await self._call("gather", name, items, errors=errors)
+        return [None if isinstance(result, rota.ChildFailed) else result for result in results]

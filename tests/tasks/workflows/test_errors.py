@@ -1,0 +1,247 @@
+"""What a workflow, its middleware and its operators see of a step's error. `test_programs` covers the control flow."""
+
+import asyncio
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+import rota
+from rota import current_job
+from support.workers import SQLITE, logged
+
+
+class Declined(Exception):
+    """A retryable error."""
+
+
+def charge() -> None:
+    raise Declined("no funds")
+
+
+async def refuse() -> None:
+    raise rota.Fail("refused")
+
+
+def test_middleware_hooks_and_the_record_get_the_original_error(app: rota.App, jobs: Any) -> None:
+    """Contract: F5."""
+    seen, caught = [], []
+    app.on_retry(lambda job, error: seen.append(error))
+
+    @app.around
+    def middleware() -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            seen.append(error)
+            raise
+
+    @app.task(max_attempts=2, backoff=0, keep_done=60)
+    def flow() -> None:
+        try:
+            current_job().step("charge", charge)
+        except Exception as error:
+            caught.append((type(error), error.step, error.error_type, error.message, error.__context__))
+
+    result = flow.enqueue()
+    app.drain(raises=False)
+
+    assert [type(error) for error in seen] == [Declined, Declined]
+    assert caught == [(rota.StepFailed, "charge", "Declined", "no funds", None)]
+    (failure,) = result.record().failures
+    assert "in flow" in failure.error
+    assert failure.error.endswith("Declined: no funds")
+    (step,) = jobs.store.queue("default").steps(result.id)
+    assert (step.name, step.state, step.error) == ("charge", "failed", "Declined: no funds")
+
+
+def test_dead_letters_are_grouped_by_the_original_error(
+    app: rota.App, jobs: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Contract: F5, F12."""
+
+    @app.task(max_attempts=2, backoff=0)
+    def flow(cleanup: str) -> None:
+        try:
+            current_job().step("charge", charge)
+        finally:
+            if cleanup == "step":
+                current_job().step("release", int)
+            if cleanup == "wait":
+                current_job().sleep("rest", 1)
+
+    results = [flow.enqueue(cleanup) for cleanup in ("none", "step", "wait")]
+    app.drain(raises=False)
+    jobs.clock.advance(1)
+    app.drain(raises=False)
+
+    (group,) = jobs.store.queue("default").failures()
+    assert (group.count, group.error, group.message) == (3, "Declined", "no funds")
+    assert group.location.startswith("charge, workflows/test_errors.py:")
+    assert [record.exc_info[0].__name__ for record in logged(caplog, "job_dead")] == ["Declined"] * 3
+    uncaught, *cleaned_up = (result.record().last_error for result in results)
+    assert "catch rota.StepFailed, not Declined" in uncaught
+    assert all("a redrive keeps it" in error for error in cleaned_up)
+
+
+@pytest.mark.parametrize("options", [{"fail_on": Declined}, {"retry_on": OSError}], ids=["fail_on", "retry_on"])
+def test_an_error_that_is_not_retried_fails_its_step_at_once(app: rota.App, jobs: Any, options: Any) -> None:
+    """Contract: F5."""
+    app.task(name="flow", max_attempts=None, **options)(lambda: current_job().step("charge", charge)).enqueue()
+
+    with pytest.raises(rota.StepFailed) as raised:
+        app.drain()
+
+    assert isinstance(raised.value.__cause__, Declined)
+    assert [job.attempts for job in jobs.records("dead")] == [1]
+
+
+def test_snoozing_in_a_step_is_no_failure(app: rota.App, jobs: Any) -> None:
+    """Contract: F5."""
+
+    def snooze() -> None:
+        raise rota.Snooze(60)
+
+    @app.task(max_attempts=1)
+    def flow() -> None:
+        with suppress(Exception):
+            current_job().step("a", snooze)
+
+    flow.enqueue()
+    app.drain()
+
+    assert [job.attempts for job in jobs.records("pending")] == [0]
+
+
+def test_a_commit_that_raises_after_succeeding_is_no_failure(app: rota.App, jobs: Any) -> None:
+    """Contract: F2, F5."""
+
+    @contextmanager
+    def begin() -> Iterator[rota.Transaction]:
+        with jobs.store.transaction() as tx:
+            yield tx
+        raise Declined
+
+    @app.task(max_attempts=2, backoff=0)
+    def flow() -> str:
+        if current_job().attempts == 1:
+            raise Declined
+        try:
+            return current_job().step("book", rota.atomic(begin)(lambda tx: "booked"))
+        except rota.StepFailed:
+            return "compensated"
+
+    result = flow.enqueue()
+    app.drain(raises=False)
+
+    assert result.get(0) == "booked"
+
+
+@SQLITE
+def test_a_subprocess_ended_by_a_shutdown_is_no_failure(app: rota.App, url: str) -> None:
+    """Contract: F5, K6."""
+    compensations = []
+
+    def convert() -> None:
+        os.kill(os.getpid(), signal.SIGTERM)
+        raise subprocess.CalledProcessError(-signal.SIGTERM, "ffmpeg")
+
+    @app.task(max_attempts=1)
+    def flow() -> None:
+        try:
+            current_job().step("convert", convert)
+        except rota.StepFailed:
+            compensations.append(1)
+
+    with rota.open(url) as store:
+        app.bind(store)
+        result = flow.enqueue()
+        app.run()
+
+        assert (result.record().state, result.record().attempts, compensations) == ("pending", 0, [])
+
+
+def test_several_failed_steps_dead_letter_the_job_without_a_retry(app: rota.App, jobs: Any) -> None:
+    """Contract: F5."""
+
+    @app.task
+    async def flow() -> None:
+        async with asyncio.TaskGroup() as group:
+            for name in "ab":
+                group.create_task(current_job().astep(name, refuse))
+
+    flow.enqueue()
+    app.drain(raises=False)
+
+    assert [job.last_error.splitlines()[0] for job in jobs.records("dead")] == ["step 'a' failed with Fail: refused"]
+
+
+def test_a_step_behind_a_semaphore_does_not_start_after_a_failure(app: rota.App, jobs: Any) -> None:
+    """Contract: F5."""
+    calls = []
+
+    async def call(name: str) -> None:
+        calls.append(name)
+        await asyncio.sleep(0)
+        if name == "b":
+            await refuse()
+
+    @app.task
+    async def flow() -> None:
+        job, semaphore = current_job(), asyncio.Semaphore()
+
+        async def branch(name: str) -> None:
+            async with semaphore:
+                await job.astep(name, call, name)
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                for name in "abc":
+                    group.create_task(branch(name))
+        except* rota.StepFailed:
+            await job.astep("undo", call, "undo")
+        await job.asleep("rest", 1)
+
+    flow.enqueue()
+    app.drain()
+    jobs.clock.advance(1)
+    app.drain()
+
+    assert (calls, jobs.records()) == (["a", "b", "undo"], [])
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "warns"),
+    [
+        ("fast", "slow", True),
+        (["fast", "slow"], ["slow", "fast"], True),
+        ({"vendor": "fast", "at": datetime.min}, {"vendor": "slow", "at": datetime.min}, True),
+        ({"a": 1, "b": 2}, {"b": 2, "a": 1}, False),
+        (object(), object(), False),
+        ({(1, 2): 3}, {(1, 2): 3}, False),
+    ],
+)
+def test_a_step_replayed_with_other_arguments_is_reported(
+    app: rota.App, jobs: Any, caplog: pytest.LogCaptureFixture, first: Any, second: Any, warns: bool
+) -> None:
+    """Contract: F4."""
+    arguments, calls = iter([first, second]), []
+
+    @app.task
+    def flow() -> None:
+        current_job().step("book", calls.append, next(arguments))
+        current_job().sleep("delivery", 1)
+
+    result = flow.enqueue()
+    app.drain()
+    jobs.clock.advance(1)
+    app.drain()
+
+    assert (calls, jobs.records()) == ([first], [])
+    warnings = [(record.job_id, record.step) for record in logged(caplog, "step_arguments_changed")]
+    assert warnings == [(result.id, "book")] * warns

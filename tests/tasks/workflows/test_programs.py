@@ -1,0 +1,135 @@
+"""Random workflows do what the same code does in plain Python. Contract: F1, F2, F3, F5, F6, F8, F12.
+
+`ROTA_TEST_SCALE=10` runs 2,000 programs on memory, and 200 on each other engine.
+"""
+
+import logging
+import os
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import rota
+from rota.tasks.workflows._async import storage as async_storage
+from rota.tasks.workflows._sync import storage
+from rota.tasks.workflows.run import Run
+from rota.worker.handlers import Handler
+from support.workers import logged
+from tasks.workflows import programs
+from tasks.workflows.programs import Block, Direct, Workflow, World, complete, in_order
+
+SCALE = int(os.environ.get("ROTA_TEST_SCALE", "1"))
+MEMORY = pytest.mark.parametrize("engine", ["memory"], indirect=True)
+
+
+def run_directly(program: Block, redrive_at: str | None = None) -> tuple[Any, World, str | None]:
+    """Return a program's outcome, its world, and its last step or wait."""
+    direct = Direct(World(), redrive_at=redrive_at)
+    try:
+        outcome = complete(direct.run(program))
+    except rota.Fail as error:
+        outcome = programs.describe(error)
+    return outcome, direct.world, direct.last_operation
+
+
+@pytest.fixture
+def compare(
+    app: rota.App, jobs: Any, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[int], None]:
+    """A function that runs the program with this seed both ways, and redrives it if it dies."""
+    # Formatting the other records would take most of the time.
+    monkeypatch.setattr(logging.getLogger("rota.worker"), "filters", [lambda record: "step" in vars(record)])
+    queue, ledger, blocks = jobs.store.queue("default"), jobs.store.queue("ledger"), {}
+    world = World()
+
+    def item(program: Block, prefix: str) -> Any:
+        blocks[prefix] = program
+        return (aflow if len(str(program)) % 2 else flow).item(prefix)
+
+    @app.task(max_attempts=programs.MAX_ATTEMPTS, backoff=0, keep_done=10**6)
+    def flow(prefix: str) -> Any:
+        return complete(Workflow(world, prefix, jobs.store, item, is_async=False).run(blocks[prefix]))
+
+    @app.task(max_attempts=programs.MAX_ATTEMPTS, backoff=0, keep_done=10**6)
+    async def aflow(prefix: str) -> Any:
+        return await Workflow(world, prefix, jobs.store, item, is_async=True).run(blocks[prefix])
+
+    def finish(job_id: int) -> Any:
+        for _ in range(500):
+            app.drain(raises=False)
+            job = queue.get_job(job_id)
+            if job.state == "done":
+                return job.result
+            if job.state == "dead":
+                return "a child failed" if job.last_error.startswith("a child") else job.last_error.splitlines()[0]
+            jobs.clock.advance(1)
+        raise AssertionError("the workflow does not finish")
+
+    def compare(seed: int) -> None:
+        nonlocal world
+        program, world = programs.generate(seed), World(lambda: jobs.clock.advance(3600))
+        queue.purge()
+        ledger.purge()
+        caplog.clear()
+        (result,) = app.enqueue_many([item(program, "")])
+
+        outcome, expected, last_operation = run_directly(program)
+        assert (finish(result.id), in_order(world.effects)) == (outcome, in_order(expected.effects)), seed
+        if isinstance(outcome, str):
+            world.is_repaired = True
+            queue.redrive([result.id])
+            # Only a failure that nothing has followed is retried.
+            outcome, expected, _ = run_directly(program, redrive_at=last_operation)
+            assert (finish(result.id), in_order(world.effects)) == (outcome, in_order(expected.effects)), seed
+
+        committed = [name for name, effect in expected.effects if effect == "committed"]
+        assert sorted(job.payload for job in ledger.jobs(limit=10**4)) == sorted(committed), seed
+        assert not logged(caplog, "step_arguments_changed"), seed
+
+    return compare
+
+
+@MEMORY
+def test_a_few_programs_agree(compare: Callable[[int], None]) -> None:
+    for seed in range(3):
+        compare(seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("part", range(SCALE))
+def test_programs_agree(compare: Callable[[int], None], engine: str, part: int) -> None:
+    count = 200 if engine == "memory" else 20
+    for seed in range(part * count, (part + 1) * count):
+        compare(seed)
+
+
+async def forget_failures(run: Run) -> None:
+    pass
+
+
+def store_at_once(run: Run, key: str, value: str, hold: Any = Run.hold) -> None:
+    run.job.context.engine.signal(run.job.claim.id, f"failed:{key}", value)
+    hold(run, key, value)
+
+
+FAULTS = {
+    "failures are not stored": (storage, "save_failures", lambda run: None),
+    "async failures are not stored": (async_storage, "save_failures", forget_failures),
+    "failures are stored at once": (Run, "hold", store_at_once),
+    "every error is final": (Handler, "_is_final", lambda *args: True),
+    "no error is final": (Handler, "_is_final", lambda *args: False),
+    "handlers see retried errors": (Run, "abort", lambda run, error: error),
+    "parallel steps are not awaited": (Run, "must_hold", lambda run, key: False),
+    "atomic steps have no checkpoint": (storage, "stage", lambda *args: None),
+}
+
+
+@pytest.mark.long
+@MEMORY
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_planted_fault_is_detected(compare: Any, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    monkeypatch.setattr(*FAULTS[fault])
+
+    with pytest.raises(AssertionError):
+        list(map(compare, range(500)))
