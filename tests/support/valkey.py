@@ -222,14 +222,18 @@ class Cluster:
 
 
 class Sentinel(Server):
-    """A single sentinel that monitors a primary and its replica."""
+    """A single sentinel that monitors a primary and its replicas."""
 
     _common = ()
 
-    def __init__(self, primary: Server) -> None:
+    def __init__(self, primary: Server, replicas: int = 1) -> None:
         self._primary = primary
         super().__init__(settings=("--sentinel",))
-        until(lambda: len(self.execute("SENTINEL", "REPLICAS", "mymaster")) == 1)
+        until(lambda: [b"ok" in row for row in self.execute("SENTINEL", "REPLICAS", "mymaster")] == [True] * replicas)
+
+    def primary_port(self) -> int:
+        """Return the port of the server that the sentinel names as the primary."""
+        return int(self.execute("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1])
 
     def _config_file(self) -> list[Path]:
         file = self.folder / "sentinel.conf"

@@ -305,8 +305,8 @@ def test_annotations_are_resolved_on_first_use(app: rota.App) -> None:
             use()
 
 
-def test_a_mismatched_payload_is_retried(app: rota.App) -> None:
-    """A newer worker may know the parameter."""
+def test_a_mismatched_payload_is_dead_lettered_after_a_day(app: rota.App) -> None:
+    """Until then, a newer worker may know the parameter. Contract: K10."""
 
     @app.task
     def send(order: int) -> None: ...
@@ -314,15 +314,18 @@ def test_a_mismatched_payload_is_retried(app: rota.App) -> None:
     with app.testing() as jobs:
         for payload in ({"order": 1, "copy": True}, {"order": "1"}, {}, [1]):
             app.store.queue("default").enqueue(payload, name="send")
-        assert app.drain(raises=False) == 4
-        errors = [job.last_error or "" for job in jobs.records("pending")]
+        for seconds in (86_400, 60, 0):
+            assert jobs.records("dead") == []
+            assert app.drain(raises=False) == 4
+            jobs.clock.advance(seconds)
+        errors = [job.last_error or "" for job in jobs.records("dead")]
     assert ": copy: " in errors[0]
     assert ": order: " in errors[1]
     assert ": order: " in errors[2]
     assert "does not match send(order)" in errors[3]
 
 
-def test_a_mismatched_result_is_dropped(app: rota.App) -> None:
+def test_a_mismatched_result_is_dead_lettered(app: rota.App) -> None:
     """The work must not be repeated, but drain() still raises the error."""
 
     @app.task
@@ -335,7 +338,7 @@ def test_a_mismatched_result_is_dropped(app: rota.App) -> None:
             app.drain()
         job = record.record()
     assert job is not None
-    assert (job.state, job.result) == ("done", None)
+    assert (job.state, job.attempts) == ("dead", 1)
 
 
 class Change(pydantic.BaseModel):

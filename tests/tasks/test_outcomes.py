@@ -241,16 +241,18 @@ def test_timeouts_and_payload_mismatches_are_logged(app: rota.App, caplog: pytes
     @app.task(max_attempts=1)
     def send(card: int) -> None: ...
 
-    with app.testing():
+    with app.testing() as jobs:
         # The option is stored by another program.
         app.store.configure("default", on_dead="pause")
-        slow.enqueue()
         app.store.queue("default", max_attempts=1).enqueue({"card": "4111-1111"}, name="send", group="ada")
+        assert app.drain(raises=False) == 1
+        jobs.clock.advance(86_401)
+        slow.using(priority=1).enqueue()
         assert app.drain(raises=False) == 2
     logs = {log.__dict__["event"]: log for log in caplog.records if log.levelno >= logging.WARNING}
-    assert list(logs) == ["job_failed", "job_dead", "group_paused"]
+    assert list(logs) == ["unreadable_job", "job_failed", "job_dead", "group_paused"]
     assert logs["job_failed"].__dict__["retry_in"] is not None
-    assert "error=PayloadMismatch" in logs["job_dead"].getMessage()
+    assert "error=IncompatiblePayload" in logs["job_dead"].getMessage()
     # The CLI cannot open a memory store.
     assert "see=" not in caplog.text
     assert "4111" not in caplog.text

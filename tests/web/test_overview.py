@@ -255,3 +255,9 @@ def test_backlog_of_a_paused_group_is_not_falling_behind(
     store.queue("mails").enqueue(2, group="a")
 
     assert "falling behind" not in read("/")
+
+
+def test_unreadable_jobs(read: Callable[[str], str], store: rota.Store) -> None:
+    report(store, "mails", unreadable=[("mails", "shop.refund")])
+
+    assert "Workers cannot read jobs of shop.refund" in read("/")

@@ -13,7 +13,9 @@ from typing import Any
 import pytest
 
 import rota
+from rota.core.notifier import queue_address
 from rota.testing import ManualClock
+from rota.worker.service import CallbackWaiter
 from support.faults import Faults
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import ANY_ENGINE, MEMORY, SQLITE, HandlerApp, counts, is_empty, logged, record
@@ -140,12 +142,9 @@ def test_unrunnable_job_does_not_block_others(store: rota.Store, running: Any, b
     until(lambda: sum(counts(worker).get("acked", 0) for worker in workers) == 4)
     assert sorted(starts) == [1, 3, 4, 5]
     assert {record(queue, job_id).attempts for job_id in ids if job_id != ids[1]} == {1}
-    if bad == "unknown name":
-        job = until(lambda: (collected := record(queue, ids[1])).state == "pending" and collected)
-        assert (job.attempts, job.last_error) == (0, None)
-        assert job.releases >= 1
-    else:
-        assert "which version was this?" in (record(queue, ids[1]).last_error or "")
+    job = until(lambda: (collected := record(queue, ids[1])).state == "pending" and collected)
+    assert (job.attempts, job.last_error) == (0, None)
+    assert job.releases >= 1
     assert not any(counts(worker).get("lost") for worker in workers)
 
 
@@ -224,3 +223,21 @@ def test_closing_the_store_ends_the_run(store: rota.Store, running: Any, caplog:
     with pytest.raises(rota.StoreClosed):
         run.stop()
     assert logged(caplog, "settlement_failed")
+
+
+@MEMORY
+@pytest.mark.parametrize("settled_by", ["worker", "client"])
+@pytest.mark.parametrize("outcome", ["ack", "retry", "release"])
+def test_requeued_job_wakes_idle_consumers(store: rota.Store, outcome: str, settled_by: str) -> None:
+    """Acking a job without a group makes nothing claimable, so it wakes nobody. Contract: X7."""
+    queue, app, wakeups = store.queue("q"), HandlerApp(store), list[None]()
+    queue.enqueue("job")
+    store.session.notifier.add(CallbackWaiter(queue_address("q"), lambda: wakeups.append(None)))
+
+    @app.handles("q")
+    def handle(payload: str) -> None:
+        if outcome != "ack":
+            raise rota.Retry() if outcome == "retry" else rota.Snooze(5)
+
+    assert app.step() if settled_by == "worker" else getattr(queue.claim_one(), outcome)()
+    assert len(wakeups) == (outcome != "ack")

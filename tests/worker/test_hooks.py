@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 import sys
 import threading
 from collections import Counter
+from contextlib import ExitStack, closing, suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
@@ -14,9 +16,11 @@ import pytest
 
 import rota
 from rota.testing import ManualClock
+from support.faults import Faults
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
     MEMORY,
+    SQLITE,
     HandlerApp,
     is_empty,
     logged,
@@ -147,3 +151,62 @@ def test_slow_hooks_delay_shutdown_but_not_settlement(store: rota.Store, running
     proceed.set()
     run.join()
     assert sorted(seen) == list(range(50))
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["in time", "lease expired"])
+@pytest.mark.parametrize("ending", ["commit", "rollback", "savepoint rollback"])
+@pytest.mark.parametrize("owner", ["store", "application"])
+@pytest.mark.parametrize("keep_done", [0, 600])
+@SQLITE
+def test_hooks_follow_the_fate_of_an_ack_in_a_transaction(
+    manual_store: rota.Store,
+    clock: ManualClock,
+    sqlite_file: Path,
+    keep_done: int,
+    owner: str,
+    ending: str,
+    is_late: bool,
+) -> None:
+    """Contract: K5."""
+    app, hooks = rota.App(manual_store), list[str]()
+    app.on_success(lambda job, result: hooks.append("success"))
+    app.on_dead(lambda job, error: hooks.append("dead"))
+
+    @app.task(max_attempts=1, keep_done=keep_done)
+    def deposit() -> None:
+        with ExitStack() as stack:
+            if owner == "store":
+                tx: Any = stack.enter_context(manual_store.transaction())
+                if ending == "savepoint rollback":
+                    stack.enter_context(suppress(ConnectionError))
+                    stack.enter_context(tx.savepoint())
+            else:
+                tx = stack.enter_context(stack.enter_context(closing(sqlite3.connect(sqlite_file))))
+            rota.current_job().ack(tx=tx)
+            clock.advance(60 * is_late)
+            if ending != "commit":
+                raise ConnectionError
+        if ending != "commit":
+            raise ConnectionError
+
+    deposit.enqueue()
+    app.drain(raises=False)
+    assert hooks == ["success" if ending == "commit" else "dead"]
+    assert manual_store.queue().stats().dead == (ending != "commit")
+
+
+@MEMORY
+def test_no_hook_runs_for_a_settlement_that_never_arrived(manual_store: rota.Store, clock: ManualClock) -> None:
+    """Contract: K5."""
+    faults, app, hooks = Faults(manual_store), rota.App(manual_store), list[str]()
+    app.on_success(lambda job, result: hooks.append("success"))
+    app.on_dead(lambda job, error: hooks.append("dead"))
+
+    @app.task(max_attempts=1)
+    def work() -> None:
+        faults.fail_times("settle", 1, rota.OutcomeUnknown("cut off"))
+        clock.advance(60)
+
+    work.enqueue()
+    app.run(burst=True)
+    assert hooks == ["dead"]

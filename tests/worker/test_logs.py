@@ -107,10 +107,10 @@ def test_payloads_and_results_are_never_logged(
     queue.enqueue({"bad": SECRET}, name="go")
     queue.enqueue({"secret": SECRET}, name="nobody knows")
     run = running(worker)
-    until(lambda: counts(worker).items() >= {"acked": 2, "retried": 2, "failed": 2, "timed_out": 1}.items())
+    until(lambda: counts(worker).items() >= {"acked": 1, "retried": 2, "failed": 2, "timed_out": 1}.items())
     run.stop()
     events = {record.__dict__["event"] for record in caplog.records if record.name == "rota.worker"}
-    assert events >= {"job_succeeded", "job_failed", "job_dead", "job_released", "result_dropped", "unknown_task"}
+    assert events >= {"job_succeeded", "job_failed", "job_dead", "job_released", "unreadable_job", "unknown_task"}
     formatter = logging.Formatter()
     assert [
         text for record in caplog.records if SECRET in (text := formatter.format(record) + repr(vars(record)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import sqlite3
 import threading
 import time
@@ -15,11 +16,13 @@ from urllib.parse import urlsplit
 import pytest
 
 import rota
+from rota.worker import heartbeat
+from support.faults import Faults
 from support.postgres import Server
 from support.proxy import proxy
 from support.valkey import Server as ValkeyServer
-from support.wait import until
-from support.workers import SQLITE, HandlerApp, WorkerThread, is_empty
+from support.wait import FOREVER, until
+from support.workers import MEMORY, SQLITE, HandlerApp, WorkerThread, is_empty, logged, record
 
 POSTGRES = pytest.mark.parametrize("engine", ["postgresql"], indirect=True)
 
@@ -100,7 +103,8 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(
 
 
 @POSTGRES
-def test_worker_can_start_before_its_database(url: str) -> None:
+def test_worker_can_start_before_its_database(url: str, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)
     with proxy(url) as gateway:
         address = gateway.url
     with rota.open(url) as store:
@@ -119,6 +123,49 @@ def test_worker_can_start_before_its_database(url: str) -> None:
     with proxy(url, port=int(urlsplit(address).port or 0)):
         until(lambda: "work" in starts)
         run.stop()
+    assert logged(caplog, "store_recovered")
+
+
+@MEMORY
+def test_end_of_an_outage_is_logged_once(store: rota.Store, running: Any, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)
+    Faults(store).fail_times("claim", 3, rota.EngineUnavailable("gone"))
+    worker, starts = tracking_app(store)
+    store.queue("q").enqueue("work")
+    run = running(worker)
+    until(lambda: starts)
+    run.stop()
+    assert [log.service for log in logged(caplog, "store_recovered")] == ["fetcher"]
+
+
+@pytest.mark.parametrize("engine", ["postgresql", "valkey"], indirect=True)
+def test_leases_survive_silent_connections(
+    engine: str, request: pytest.FixtureRequest, frequent_renewals: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Contract: K8."""
+    monkeypatch.setattr(heartbeat, "TIMEOUT_FRACTION", 0)
+    url = request.getfixturevalue("postgres_url" if engine == "postgresql" else "valkey_url")
+    proceed = threading.Event()
+    with proxy(url) as gateway, rota.open(url) as store, rota.open(gateway.url, socket_timeout=FOREVER) as remote:
+        app, queue = HandlerApp(remote), store.queue("q", max_attempts=1)
+        app.handles("q", visibility=60, concurrency=1)(lambda payload: proceed.wait(FOREVER))
+        # A poll could use up the silent connection before the heartbeat meets it.
+        monkeypatch.setattr("rota.worker.poller.POLL_INTERVAL", FOREVER)
+        job_id = queue.enqueue("long")
+        run = WorkerThread(app)
+
+        def wait_for_renewals() -> None:
+            deadlines: set[float | None] = set()
+            until(lambda: deadlines.add(record(queue, job_id).claim_expires_at) or len(deadlines) > 3)
+
+        wait_for_renewals()
+        gateway.freeze()
+        wait_for_renewals()
+        gateway.cut()
+        proceed.set()
+        until(lambda: is_empty(queue))
+        run.stop()
+        assert queue.stats().dead == 0
 
 
 @SQLITE

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import rota
-from support.wait import FOREVER
+from support.wait import FOREVER, until
 from support.workers import (
     MEMORY,
     SQLITE,
@@ -77,3 +77,18 @@ def test_max_jobs_replaces_child_processes(store: rota.Store, url: str, tmp_path
     assert run_script(tmp_path, LEAKY_APP, url, "process", {"max_jobs": 3}).stdout == "burst\n"
     jobs_per_process = Counter(job.result[0] for job in queue.jobs("done"))
     assert (jobs_per_process.total(), max(jobs_per_process.values())) == (7, 3)
+
+
+@MEMORY
+def test_explicit_stop_overrides_recycling(store: rota.Store) -> None:
+    """Otherwise, a loop that restarts recycled workers would ignore the stop."""
+    app = HandlerApp(store)
+
+    @app.handles("q")
+    def handle(payload: int) -> None:
+        until(lambda: app.health().state == "stopping")
+        app.stop()
+
+    store.queue("q").enqueue(1)
+    app.run(max_jobs=1)
+    assert app.stop_reason == "requested"

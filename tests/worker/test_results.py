@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 import rota
-from support.wait import until
+from rota.testing import ManualClock
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import MEMORY, HandlerApp, as_style, counts, record
 from worker import results
 
@@ -27,7 +28,7 @@ class Detached:
 
 
 @pytest.mark.parametrize(
-    ("result", "kept", "dropped"),
+    ("result", "kept", "refused"),
     [
         ({"pages": 3}, {"pages": 3}, None),
         (None, None, None),
@@ -36,18 +37,59 @@ class Detached:
     ],
     ids=["dict", "None", "set", "row"],
 )
-def test_unstorable_result_is_dropped_and_the_job_succeeds(
-    manual_store: rota.Store, style: str, result: Any, kept: Any, dropped: str | None, caplog: pytest.LogCaptureFixture
+def test_unstorable_result_is_dead_lettered_if_it_is_to_be_kept(
+    manual_store: rota.Store, style: str, result: Any, kept: Any, refused: str | None
 ) -> None:
+    """Contract: K12."""
     worker, queue = HandlerApp(manual_store), manual_store.queue("q", keep_done=60)
     worker.handles("q")(as_style(style, lambda payload: result))
-    job_id = queue.enqueue(5)
-    assert worker.drain() == 1
+    job_id, _ = queue.enqueue(5), queue.enqueue(6, keep_done=0)
+    assert worker.drain() == 2
     worker.close()
     job = record(queue, job_id)
-    assert (job.state, job.result) == ("done", kept)
-    logged = [(log.__dict__["returned"], log.__dict__["job_id"]) for log in caplog.records if "returned" in vars(log)]
-    assert logged == ([] if dropped is None else [(dropped, job_id)])
+    assert queue.jobs() == [job]
+    assert (job.state, job.result, job.attempts) == ("dead" if refused else "done", kept, 1)
+    assert refused is None or f"its result, a {refused}, cannot be stored" in (job.last_error or "")
+
+
+def test_get_explains_a_result_that_is_too_large(store: rota.Store) -> None:
+    """Contract: K12."""
+    app = rota.App(store)
+
+    @app.task
+    def report() -> str | None:
+        return "x" * 1_200_000
+
+    result = report.enqueue()
+    app.run(burst=True)
+    with pytest.raises(rota.JobDead, match=r"1,?200,?002.*1,?048,?576"):
+        result.get(wait=0)
+
+
+def test_task_cannot_wait_for_its_own_queue(store: rota.Store, running: Any, style: str) -> None:
+    """Contract: K12."""
+    app = rota.App(store)
+    app.queue("other")
+
+    @app.task
+    def child() -> int:
+        return 7
+
+    def wait(queue: str, job_id: int) -> int:
+        return child.using(queue=queue).get_result(job_id).get(wait=WAIT_TIMEOUT)
+
+    async def await_(queue: str, job_id: int) -> int:
+        return await child.using(queue=queue).get_result(job_id).aget(wait=WAIT_TIMEOUT)
+
+    parent = app.task(wait if style == "sync" else await_)
+    running(app)
+    finished = child.enqueue()
+    finished.get(wait=WAIT_TIMEOUT)
+    assert parent.enqueue("default", finished.id).get(wait=WAIT_TIMEOUT) == 7
+    assert parent.enqueue("other", child.using(queue="other", delay=0.3).enqueue().id).get(wait=WAIT_TIMEOUT) == 7
+    with pytest.raises(rota.JobDead, match="gather") as caught:
+        parent.enqueue("default", child.using(delay=FOREVER).enqueue().id).get(wait=WAIT_TIMEOUT)
+    assert caught.value.record.attempts == 1
 
 
 @pytest.mark.parametrize("result", [{"pages": 3}, Order(7), [1, "two"], "done", None])
@@ -63,7 +105,8 @@ def test_typed_codec_does_not_constrain_results(manual_store: rota.Store, result
     assert [record(queue, job_id).result for job_id in (by_worker, by_hand)] == [result, result]
 
 
-def test_undecodable_payload_is_dead_lettered(manual_store: rota.Store) -> None:
+def test_undecodable_payload_is_dead_lettered_after_a_day(manual_store: rota.Store, clock: ManualClock) -> None:
+    """Contract: K10."""
 
     class Fragile:
         def encode(self, value: Any) -> str:
@@ -79,7 +122,9 @@ def test_undecodable_payload_is_dead_lettered(manual_store: rota.Store) -> None:
     queue = manual_store.queue("q", codec=Fragile())
     queue.enqueue_many([1, 2, 3])
     assert worker.drain() == 3
-    assert seen == [1, 3]
+    assert (seen, queue.dead_letters()) == ([1, 3], [])
+    clock.advance(86_401)
+    assert worker.drain() == 1
     (dead,) = queue.dead_letters()
     assert (dead.reason, dead.attempts) == ("failed", 1)
     assert "what is a 2?" in (dead.last_error or "")
@@ -136,3 +181,24 @@ def test_returning_an_enqueue_result_succeeds(manual_store: rota.Store) -> None:
     order.enqueue()
     assert app.drain(raises=False) == 2
     assert manual_store.queue().stats().pending == 0
+
+
+@pytest.mark.parametrize("kind", ["task", "argument"])
+def test_old_worker_leaves_a_new_job_to_the_new_worker(manual_store: rota.Store, clock: ManualClock, kind: str) -> None:
+    """Contract: K10."""
+    old, new = rota.App(manual_store), rota.App(manual_store)
+
+    @old.task(name="mail" if kind == "argument" else "other")
+    def old_mail(to: str) -> str:
+        return to
+
+    @new.task(name="mail")
+    def mail(to: str, lang: str = "en") -> str:
+        return f"{to} in {lang}"
+
+    result = mail.enqueue("ada", lang="cs")
+    for _ in range(10):
+        assert old.drain(raises=False) == 1
+        clock.advance(60)
+    new.drain()
+    assert result.get(wait=0) == "ada in cs"

@@ -359,6 +359,8 @@ class WorkerRecord:
     """Up to 20 running jobs, oldest first."""
     unknown: list[tuple[str, str | None]]
     """`(queue, task name)` of jobs that it keeps releasing because it has no handler for them."""
+    unreadable: list[tuple[str, str | None]]
+    """Likewise, jobs whose payload does not fit its version of the task or codec."""
     started_at: float
     seen_at: float
     lost: bool
@@ -616,6 +618,7 @@ def worker(row: WorkerRow, now: int) -> WorkerRecord:
         busy=about["busy"],
         running=[RunningJob(id, queue, name, seconds(since)) for id, queue, name, since in about["running"]],
         unknown=[(queue, name) for queue, name in about.get("unknown", ())],
+        unreadable=[(queue, name) for queue, name in about.get("unreadable", ())],
         started_at=seconds(row.started_at),
         seen_at=seconds(row.seen_at),
         lost=now - row.seen_at > rules.LOST_AFTER,

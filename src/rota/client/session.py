@@ -183,6 +183,7 @@ class TransactionState:
         self._transaction: EngineTransaction | None = None
         self._thread_id: int | None = None
         self._addresses: set[Address] = set()
+        self._has_undone_savepoint = False
 
     def _scope(self) -> Scope:
         """Return the scope for a write that joins this transaction."""
@@ -222,6 +223,13 @@ class TransactionState:
     def _mark_finished(self) -> None:
         self._transaction = None
         _transactions.set(tuple(reference for reference in _transactions.get() if reference() not in (self, None)))
+
+
+def has_committed(tx: Tx) -> bool | None:
+    """Return whether every write with this `tx=` has committed, or `None` if only the store can tell."""
+    if not isinstance(tx, TransactionState):
+        return True if tx is None else None
+    return None if tx.committed and tx._has_undone_savepoint else tx.committed
 
 
 class StoreUrl:

@@ -76,7 +76,7 @@ def _explain_delay(job: JobRow, now: int) -> ExplanationRow | None:
         reason = "it is waiting for its next attempt" if job.attempts else "it is delayed"
         advice = f"start it now with run_now({job.id})"
         if job.releases and job.name and not job.attempts:
-            reason = "its task snoozed it, or is unknown to the workers"
+            reason = "its task snoozed it, or the workers could not run it"
             advice += f"; if the task {job.name!r} is new, restart the workers or list its module in App(modules=…)"
         return ExplanationRow(False, reason, since=job.enqueued_at, until=job.run_at, advice=advice)
     return None

@@ -323,6 +323,9 @@ class MonitoringEngine(Protocol):
     def workers(self) -> tuple[int, list[WorkerRow]]:
         """Return the current time and the workers, sorted by ID."""
 
+    def registered_at(self, worker_id: str) -> int | None:
+        """Return a worker's `started_at`, or `None` if it is not listed."""
+
     def metrics(
         self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
     ) -> list[MetricRow]:

@@ -9,12 +9,14 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from rota.client._sync.queue import Queue
 from rota.client.await_guard import AwaitGuard
 from rota.client.records import JobRecord
+from rota.core import units
 from rota.core.models import EnqueueResult
 from rota.core.units import Duration
 from rota.tasks import hints
+from rota.tasks.context import running_job
 from rota.tasks.definitions import TaskReference
 from rota.tasks.registry import Registry
-from rota.tasks.workflows.definitions import Signal
+from rota.tasks.workflows.definitions import Signal, UsageError
 
 if TYPE_CHECKING:
     from rota.client._async.queue import AsyncQueue
@@ -75,9 +77,13 @@ class Result(AwaitGuard, Generic[R]):
             TimeoutError: If the job has not finished in time.
             JobDead: If the job was dead-lettered.
             ValueError: If the job was cancelled, or its result is not kept.
+            Fail: If a task would wait for an unfinished job in its own queue, which can deadlock the workers.
         """
+        queue = self._queue()
+        if self._could_deadlock(wait):
+            self._check_finished(queue.get_job(self.id))
         try:
-            stored = self._queue().result(self.id, wait=wait)
+            stored = queue.result(self.id, wait=wait)
         except ValueError as error:
             raise self._explain(error) from None
         return self._load(stored)
@@ -85,6 +91,8 @@ class Result(AwaitGuard, Generic[R]):
     async def aget(self, wait: Duration) -> R:
         """Async version of `get`."""
         queue = await self._async_queue()
+        if self._could_deadlock(wait):
+            self._check_finished(await queue.get_job(self.id))
         try:
             stored = await queue.result(self.id, wait=wait)
         except ValueError as error:
@@ -169,6 +177,21 @@ class Result(AwaitGuard, Generic[R]):
 
     async def _async_queue(self) -> AsyncQueue:
         return await self._registry.binding.async_queue(self._queue_name)
+
+    def _could_deadlock(self, wait: Duration) -> bool:
+        """Return whether the caller would wait while it holds one of the slots that this job needs."""
+        job = running_job.get()
+        # Hooks have no owner, and hold no slot.
+        if job is None or job.owner is None or not units.not_negative(wait, "wait"):
+            return False
+        return bool(job.context.is_same_queue(self._queue().context))
+
+    def _check_finished(self, record: JobRecord | None) -> None:
+        if record is not None and record.state in ("pending", "processing"):
+            raise UsageError(
+                f"a task cannot wait for job {record.id} in its own queue {record.queue!r}, because waiting tasks "
+                "could take every slot: use rota.current_job().gather(name, [task.item(...)]), or another queue"
+            )
 
     def _explain(self, error: ValueError) -> ValueError:
         if self._task is None or self._task.keep_done:

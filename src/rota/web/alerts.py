@@ -38,6 +38,7 @@ async def load_alerts(store: AsyncStore, health: StoreSnapshot, now: float) -> l
         *await _dead_jobs(store, health, now),
         *_missing_workers(health),
         *_unknown_tasks(health),
+        *_unreadable_jobs(health),
         *_lost_workers(health, now),
         *_collapse(list(_pauses(health, now)), "{} queues have paused jobs", "/queues"),
         *_backlogs(health),
@@ -136,6 +137,21 @@ def _unknown_tasks(health: StoreSnapshot) -> list[Alert]:
         for queue, name in sorted(tasks)
     ]
     return _collapse(alerts, "{} unregistered tasks", "/workers")
+
+
+def _unreadable_jobs(health: StoreSnapshot) -> list[Alert]:
+    tasks = {(queue, name or "") for worker in health.workers for queue, name in worker.unreadable}
+    alerts = [
+        Alert(
+            "danger",
+            f"Workers cannot read jobs of {name or queue}",
+            "The payloads do not fit their code. Finish the deployment or fix the task within a day.",
+            "/jobs",
+            {"queue": queue, "name": name or None},
+        )
+        for queue, name in sorted(tasks)
+    ]
+    return _collapse(alerts, "Workers cannot read jobs of {} tasks", "/workers")
 
 
 def _pauses(health: StoreSnapshot, now: float) -> Iterator[Alert]:

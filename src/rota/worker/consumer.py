@@ -10,9 +10,9 @@ from rota.client.claims import claim_of, record_heartbeat, unsaved_progress
 from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.core import rules, tracebacks, units
-from rota.core.checkpoints import PARENT_HEADER, WAKE_TASK
+from rota.core.checkpoints import WAKE_TASK
 from rota.core.clock import monotonic
-from rota.core.models import Claim, JobRow, QueueOptions, Settlement, Suspects
+from rota.core.models import Claim, JobRow, LimitRow, Outcome, QueueOptions, Settlement, Suspects
 from rota.core.notifier import Address, queue_address
 from rota.errors import RotaError
 from rota.tasks.registry import Registry
@@ -22,8 +22,8 @@ from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
-from rota.worker.observability.logs import ERROR, WARNING, log, log_dropped_result
-from rota.worker.policy import Decision, decide_unstorable_result
+from rota.worker.observability.logs import ERROR, WARNING, log
+from rota.worker.policy import Decision, decide_unstorable_result, shows_outcome
 
 WORKER_LOST = "the job's worker was lost: it crashed or froze, and the lease on the last attempt expired"
 
@@ -47,6 +47,7 @@ class Consumer:
         self._wake = WakeHandler(registry)
         self._queue_contexts: dict[Handler, QueueContext] = {}
         self._unreported_dead: list[int] = []
+        self._shared_limits: list[LimitRow] = []
 
     def store_options(self) -> None:
         """Store the queue options that the app declares, and warn about any that replace an operator's."""
@@ -59,6 +60,24 @@ class Consumer:
         for name, value in changes.items():
             if stored[name] != defaults[name]:
                 log(WARNING, "queue_option_changed", queue=self.name, option=name, old=stored[name], new=value)
+        if names := self.config.mutable_options.get("limits"):
+            self._shared_limits = [limit for limit in self._session.engine.limits() if limit.name in names]
+
+    def restore_options(self) -> None:
+        """Store the declared options and shared limits that the store has lost. Those that it has are left alone."""
+        engine, defaults = self._session.engine, QueueOptions()._asdict()
+        for limit in self._shared_limits:
+            if limit.name is not None and all(other.name != limit.name for other in engine.limits()):
+                engine.define_limit(limit.name, limit.max_running, limit.rate)
+        # The fixed options come first, because storing any option creates the queue.
+        for declared in (self.config.fixed_options, self.config.mutable_options):
+            stored = self.engine.options()._asdict()
+            missing = {name: value for name, value in declared.items() if stored[name] == defaults[name] != value}
+            try:
+                if missing:
+                    self.engine.configure(missing)
+            except ValueError as error:
+                log(ERROR, "restore_failed", queue=self.name, error=error)
 
     def claim(self, context: Context, n: int, prefetch: int = 0, suspects: Suspects = "any") -> list[Execution]:
         """Claim up to `n` jobs, and up to `prefetch` more that are not on their last attempt.
@@ -118,26 +137,41 @@ class Consumer:
 
         Args:
             executions: The finished jobs.
-            maybe_stored: An earlier call raised `OutcomeUnknown`, so a missing lease means that it succeeded.
+            maybe_stored: An earlier call raised `OutcomeUnknown`, so a lease may be missing because it succeeded.
         """
         leased = [
             execution
             for execution in executions
-            if execution.interruption != "lease_lost" and not execution.job.is_settled
+            if execution.outcome is None and execution.interruption != "lease_lost" and not execution.job.is_settled
         ]
         if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
             self.renew(with_progress)
         if leased:
             stored = self.engine.settle([self._settlement(execution) for execution in leased])
             for execution, is_stored in zip(leased, stored, strict=True):
-                if is_stored or maybe_stored:
+                if is_stored:
                     execution.outcome = execution.decision.outcome
+                elif maybe_stored or execution.job.is_settled is None:
+                    execution.outcome = self._find_outcome(execution, maybe_stored)
                 if execution.outcome == "retry" and execution.is_dead:
                     self._confirm_dead(execution)
             self._notify(leased)
         for execution in executions:
-            execution.outcome = execution.outcome or execution.job.settled_as
+            if execution.job.is_settled:
+                execution.outcome = execution.job.settled_as
         self.untrack(executions)
+
+    def _find_outcome(self, execution: Execution, maybe_stored: bool) -> Outcome | None:
+        """Return which unconfirmed settlement ended a lease, the handler's or the worker's. `None` if it expired."""
+        job, decided = execution.job, execution.decision.outcome
+        is_in_time = not rules.is_lease_expired(job.deadline, self._session.engine.now())
+        if is_in_time and not maybe_stored:
+            return job.settled_as
+        candidates = [job.settled_as if job.is_settled is None else None, decided if maybe_stored else None]
+        if row := self.engine.get(job.id):
+            return next((outcome for outcome in candidates if shows_outcome(row, execution.claim, outcome)), None)
+        # The job was acked, but after the deadline perhaps by another worker. Trust a handler that did not raise.
+        return "ack" if "ack" in candidates and (is_in_time or job.settled_as == decided) else None
 
     def _confirm_dead(self, execution: Execution) -> None:
         """A checkpoint that was in flight when a last attempt ended has given the job its attempts back."""
@@ -156,7 +190,7 @@ class Consumer:
 
     def _settlement(self, execution: Execution) -> Settlement:
         claim, decision = execution.claim, execution.decision
-        if decision.result is not None:
+        if decision.result is not None and claim.keep_done:
             return _ack_with_result(execution)
         if decision.outcome == "ack":
             return Settlement(claim, "ack")
@@ -186,12 +220,8 @@ def _ack_with_result(execution: Execution) -> Settlement:
     try:
         return Settlement(execution.claim, "ack", result=job.context.encode_result(job.dump_result(result)))
     except Exception as error:
-        if PARENT_HEADER in job.headers:
-            execution.decision = decide_unstorable_result(type(result).__qualname__)
-            return Settlement(execution.claim, "fail", error=f"{execution.decision.error} ({type(error).__name__})")
-        # The work is done and must not be repeated, so the job succeeds without its result.
-        log_dropped_result(execution, type(result).__qualname__, type(error).__name__)
-        return Settlement(execution.claim, "ack")
+        execution.decision = decide_unstorable_result(type(result).__qualname__, tracebacks.clean_error(error))
+        return Settlement(execution.claim, "fail", error=execution.decision.error)
 
 
 def _expired_claim(row: JobRow) -> Claim:

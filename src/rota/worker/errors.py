@@ -24,12 +24,21 @@ class UnreadablePayload(outcomes.Fail):
     """A payload cannot be decoded, so a retry would be pointless."""
 
 
+class IncompatiblePayload(UnreadablePayload):
+    """A payload does not fit this version of a task or codec. During a deployment, another worker may read it."""
+
+
 class UnknownTask(LookupError):
     """This worker has no handler for a job's name."""
 
 
 class ProcessStartError(RuntimeError):
-    """A child process cannot start. Every job would fail the same way, so the worker stops."""
+    """A child process cannot start."""
+
+    def __init__(self, message: str, *, transient: bool = False) -> None:
+        super().__init__(message)
+        self.transient = transient
+        """Whether the cause is outside the app, such as the out-of-memory killer."""
 
 
 class RemoteError(Exception):

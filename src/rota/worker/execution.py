@@ -8,6 +8,7 @@ from typing import Literal
 from rota.core.clock import monotonic
 from rota.core.models import Outcome
 from rota.worker import policy
+from rota.worker.errors import IncompatiblePayload
 from rota.worker.handlers import Handler
 from rota.worker.jobs import TrackedJob
 from rota.worker.policy import Decision
@@ -55,4 +56,6 @@ class Execution:
             decision = policy.decide_timeout(self.handler.timeout, decision.exception)
         elif self.interruption == "shutdown" and decision.outcome != "ack":
             decision = Decision("release")
+        elif isinstance(decision.exception, IncompatiblePayload):
+            decision = policy.decide_incompatible(decision, self.claim, self.job.context.session.engine.now())
         self.decision = decision

@@ -20,6 +20,7 @@ from rota.core.clock import monotonic
 from rota.core.codecs import Codec
 from rota.core.models import Claim
 from rota.errors import PayloadError
+from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.context import running_job
 from rota.tasks.definitions import JobHandler, TaskDefinition
 from rota.tasks.outcomes import Fail, Retry, Snooze
@@ -27,7 +28,7 @@ from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
 from rota.tasks.workflows.run import WorkflowJob, is_worker_stopping
 from rota.worker import django
-from rota.worker.errors import UnknownTask, UnreadablePayload, unwrap_group
+from rota.worker.errors import IncompatiblePayload, UnknownTask, UnreadablePayload, unwrap_group
 from rota.worker.policy import ACK, Decision, decide_error, decide_wait, defer, is_last_attempt
 from rota.worker.runtime import signals
 
@@ -183,8 +184,10 @@ class TaskHandler(Handler):
         """Call the task."""
         try:
             args, kwargs = self.task.signature.decode(job.claim.payload, job.store_codec)
+        except PayloadMismatch as error:
+            raise IncompatiblePayload(error) from error
         except PayloadError as error:
-            raise UnreadablePayload(error) from error
+            raise _unreadable(error, job.store_codec) from error
         result = self.function(*args, **kwargs)
         # Only the result tells whether a plain decorator runs the async function or passes its coroutine on.
         if self._wraps_async and inspect.iscoroutine(result):
@@ -214,8 +217,13 @@ class QueueHandler(Handler):
         """Call the function."""
         payload = job.payload
         if isinstance(payload, PayloadError):
-            raise UnreadablePayload(payload) from payload
+            raise _unreadable(payload, self.codec or job.store_codec) from payload
         return self.function(payload if self._takes_payload else job)
+
+
+def _unreadable(error: PayloadError, codec: Codec | None) -> UnreadablePayload:
+    """No version of an app can read invalid JSON, but a custom codec may change with the code."""
+    return UnreadablePayload(error) if codec is None else IncompatiblePayload(error)
 
 
 class WakeHandler(Handler):

@@ -6,11 +6,15 @@ from collections.abc import Collection
 
 from rota.client.claims import unsaved_progress
 from rota.core.clock import monotonic
+from rota.core.timeouts import limit_replies
 from rota.worker.dispatcher import Dispatcher
 from rota.worker.service import Service
 
 # Renewing after a quarter of the lease leaves time for several retries.
 RENEWAL_FRACTION = 0.25
+# A connection can go silent, so a renewal gives up in time to try another one.
+TIMEOUT_FRACTION = 1 / 6
+MIN_TIMEOUT = 1.0
 PROGRESS_INTERVAL = 1.0
 
 
@@ -27,6 +31,7 @@ class Heartbeat(Service):
         self._dispatchers = dispatchers
         shortest_lease = min(dispatcher.consumer.visibility for dispatcher in dispatchers)
         self._interval = self.max_backoff = min(shortest_lease * RENEWAL_FRACTION / 4, PROGRESS_INTERVAL)
+        self._timeout = max(shortest_lease * TIMEOUT_FRACTION, MIN_TIMEOUT)
 
     def step(self) -> float:
         """Renew the leases that are due, with one call per queue. A failing queue does not block the others."""
@@ -34,7 +39,8 @@ class Heartbeat(Service):
         for dispatcher in self._dispatchers:
             try:
                 if dispatcher.consumer.leases:
-                    _renew(dispatcher)
+                    with limit_replies(self._timeout):
+                        _renew(dispatcher)
             except Exception as error:
                 errors.append(error)
         if errors:

@@ -14,7 +14,7 @@ from rota.client._sync.job import Job
 from rota.client._sync.queue import Queue
 from rota.client._sync.store import Store
 from rota.client.claims import ClaimedJob
-from rota.client.session import TransactionState
+from rota.client.session import has_committed
 from rota.core.codecs import Codec
 from rota.core.models import Claim, Outcome
 from rota.errors import LeaseLost
@@ -61,12 +61,9 @@ class TrackedJob(ClaimedJob):
         return self.context.session.codec
 
     @property
-    def is_settled(self) -> bool:
-        """Whether the handler's own settlement is known to have committed. External transactions never tell."""
-        if self.settled_as is None:
-            return False
-        tx = self._settled_in
-        return tx is None or (isinstance(tx, TransactionState) and tx.committed is True)
+    def is_settled(self) -> bool | None:
+        """Whether the handler's own settlement has committed, or `None` if its transaction does not tell."""
+        return self.settled_as is not None and has_committed(self._settled_in)
 
     def _on_settle(self, outcome: Outcome | None, tx: object) -> None:
         """Record that the handler is settling the job, or with `None` that its call failed."""

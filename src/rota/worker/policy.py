@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
-from rota.core.models import Claim, Outcome, PauseScope
+from rota.core.models import Claim, JobRow, Outcome, PauseScope
+from rota.core.units import DAY
 from rota.errors import is_store_fault
 from rota.tasks.outcomes import Fail, Retry, Snooze
-from rota.tasks.workflows.definitions import Suspended
+from rota.tasks.workflows.definitions import Suspended, UnstorableValue
 from rota.tasks.workflows.run import Wait
 from rota.worker.errors import format_error, unwrap_group
 
@@ -78,14 +80,21 @@ def decide_wait(wait: Wait, error: BaseException) -> Decision:
     return Decision("release", wait=wait, exception=None if other is None else unwrap_group(other))
 
 
-def decide_unstorable_result(returned: str) -> Decision:
-    """Dead-letter a workflow's child whose result cannot be stored, because its parent needs that result."""
+def decide_unstorable_result(returned: str, cause: object) -> Decision:
+    """Dead-letter a job that keeps its result but cannot store it. A retry would only repeat the work."""
     return decide_error(
-        Fail(
-            f"the result, a {returned}, cannot be stored for the parent job: annotate the task's return type, and "
-            "return references to large data"
+        UnstorableValue(
+            f"the task finished, but its result, a {returned}, cannot be stored ({cause}): annotate the task's return "
+            "type, and return references to large data"
         )
     )
+
+
+def decide_incompatible(failure: Decision, claim: Claim, now: int) -> Decision:
+    """Leave a job to another version of the app, until it is older than any deployment. `now` is in microseconds."""
+    if now - claim.enqueued_at > DAY:
+        return failure
+    return replace(defer(claim.releases, random.random()), exception=failure.exception)
 
 
 def decide_timeout(timeout: float | None, cause: BaseException | None) -> Decision:
@@ -104,6 +113,16 @@ def defer(releases: int, random: float) -> Decision:
 def is_last_attempt(claim: Claim) -> bool:
     """Return whether a failure or a crash would dead-letter the job."""
     return claim.attempts == claim.max_attempts
+
+
+def shows_outcome(job: JobRow, claim: Claim, outcome: Outcome | None) -> bool:
+    """Return whether a stored job shows that a claim on it was settled with this outcome."""
+    if outcome in ("retry", "fail"):
+        failures = json.loads(job.failures or "[]")
+        return any(failure["at"] - failure["duration"] == claim.claimed_at for failure in failures)
+    if outcome == "ack":
+        return job.state == "done" and job.attempts == claim.attempts
+    return outcome == "release" and job.releases > claim.releases
 
 
 class Prefetch:

@@ -137,11 +137,18 @@ class Worker:
             self._dispatchers.values(), self._store_services, self._hooks, self.events, self._fail
         )
         self._reporter = Reporter(
-            session.engine, self._options.worker_id, self._consumers, self.metrics, self.events, turnstile
+            session.engine,
+            self._options.worker_id,
+            self._consumers,
+            self.metrics,
+            self.events,
+            turnstile,
+            self._restore,
         )
+        self._scheduler = Scheduler(self._registry, store, turnstile)
         self._maintenance = [
             Sweeper(store, names, turnstile),
-            Scheduler(self._registry, store, turnstile),
+            self._scheduler,
             BatchMaintainer(session, turnstile),
         ]
 
@@ -203,6 +210,11 @@ class Worker:
                 for dispatcher in dispatchers
             ),
         )
+
+    def _restore(self) -> None:
+        for consumer in self._consumers.values():
+            consumer.restore_options()
+        self._scheduler.restore()
 
     def _admit(self, execution: Execution) -> bool:
         return self._is_accepting and self._recycler.admit(execution)

@@ -55,6 +55,16 @@ def test_workers_are_listed_until_they_stop(store: Any, clock: ManualClock, repo
     assert [worker.id for worker in store.workers()] == ["b"]
 
 
+def test_registration_time_survives_later_reports(engine: Engine, clock: ManualClock, report: Report) -> None:
+    """Contract: W1."""
+    started_at = engine.now()
+    report(worker="a")
+    clock.advance(10)
+    report(worker="a")
+
+    assert [engine.monitoring.registered_at(worker) for worker in "ab"] == [started_at, None]
+
+
 def test_worker_reports_its_running_jobs(store: Any, report: Report) -> None:
     """Contract: W1."""
     report(busy=1, running=[(17, "mail", None, 999 * MICROSECONDS)])

@@ -161,3 +161,13 @@ def test_pauses_are_persisted(open_store: Callable[..., Any], store: Any) -> Non
     assert claimed(later) == [1]
     assert later.resume("a")
     assert claimed(queue) == [2]
+
+
+def test_paused_group_keeps_only_its_pause_after_its_last_job(queue: Any) -> None:
+    """Contract: L8."""
+    queue.enqueue("last", group="a")
+    job = queue.claim_one()
+    queue.pause("a")
+    assert job.ack()
+
+    assert [(group.name, group.jobs, group.last_claimed_at) for group in queue.groups()] == [("a", 0, None)]

@@ -30,7 +30,7 @@ def consume(transport: Any, n: int = 1000) -> list[str]:
 
 
 def test_lease_describes_its_event(transport: Any, clock: ManualClock) -> None:
-    """Contract: T."""
+    """Contract: T1."""
     seq = transport.publish("ada", "event")
 
     lease = transport.claim("worker", visibility=10)

@@ -227,3 +227,14 @@ def test_deduplicated_job_is_locked_until_commit(store: Any, queue: Any, in_thre
     except EngineBusy:
         job = None
     assert (job or queue.claim_one()).id == job_id
+
+
+def test_dead_job_keeps_its_key_and_can_be_redriven(queue: Any) -> None:
+    """Contract: Q15."""
+    job_id = queue.enqueue("export", unique_key="k", unique_for=86400)
+    assert queue.claim_one().fail()
+
+    assert queue.enqueue("again", unique_key="k", unique_for=86400) == job_id
+    queue.redrive([job_id])
+
+    assert queue.claim_one().id == job_id

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
 
 import rota
+from support.wait import until
 
 
 @pytest.fixture
@@ -86,3 +88,23 @@ def test_cancel_racing_with_the_last_ack_never_runs_the_callback(
         assert callbacks(store) == 0
 
     assert callbacks(store) == 0
+
+
+def test_batch_that_is_cancelled_during_its_check_has_no_callback(store: rota.Store, postgres_url: str) -> None:
+    """The check reads the batch, and locks it in a later statement. Contract: B2."""
+    queue = store.queue("parts")
+    batch = queue.enqueue_batch(["x"], rota.JobSpec("then", queue="then"))
+    (job,) = queue.claim_batch("worker", 1)
+    with ThreadPoolExecutor() as threads, psycopg.connect(postgres_url) as connection:
+        connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+        assert job.ack(tx=connection)  # This leaves the check to maintenance.
+        connection.commit()
+
+        connection.execute("LOCK rota.batches IN EXCLUSIVE MODE")  # It admits reads, but no row locks.
+        count = threads.submit(callbacks, store)
+        waiters = "SELECT FROM pg_locks WHERE relation = 'rota.batches'::regclass AND NOT granted"
+        until(lambda: connection.execute(waiters).rowcount)
+        connection.execute("SELECT rota.cancel_batch(NULL, %s)", [batch.id])
+        connection.commit()
+
+        assert count.result() == 0

@@ -13,6 +13,7 @@ import pytest
 
 import rota
 from rota.errors import EngineBusy, OutcomeUnknown, TransactionAborted, TransactionError
+from rota.testing import ManualClock
 from support.wait import WAIT_TIMEOUT
 
 
@@ -181,3 +182,49 @@ def test_lost_connection_does_not_hide_an_exception(store: Any, queue: Any, post
         interrupted()
 
     assert payloads(queue) == []
+
+
+@pytest.mark.parametrize(
+    ("session", "options", "expected"),
+    [
+        ("0", {}, "1min"),
+        ("2h", {}, "1min"),
+        ("45s", {}, "45s"),
+        ("0", {"idle_transaction_timeout": 90}, "90s"),
+        ("2h", {"idle_transaction_timeout": 0}, "2h"),
+    ],
+)
+@pytest.mark.parametrize("call", ["ack", "heartbeat"])
+def test_idle_time_is_limited_once_a_job_is_locked(
+    postgres_url: str, session: str, options: Any, expected: str, call: str
+) -> None:
+    """Contract: X2, X4."""
+    with rota.open(postgres_url, **options) as store, psycopg.connect(postgres_url, autocommit=True) as connection:
+
+        def setting() -> Any:
+            return connection.execute("SHOW idle_in_transaction_session_timeout").fetchall()[0][0]
+
+        connection.execute("SELECT set_config('idle_in_transaction_session_timeout', %s, false)", [session])
+        store.queue().enqueue("job")
+        job = store.queue().claim_one()
+        with connection.transaction():
+            store.queue().enqueue("next", tx=connection)
+            assert setting() == session
+            getattr(job, call)(tx=connection)
+            assert setting() == expected
+        assert setting() == session
+
+
+def test_job_of_a_frozen_transaction_is_redelivered(postgres_url: str) -> None:
+    """Contract: X2."""
+    clock = ManualClock()
+    with (
+        rota.open(postgres_url, clock=clock, idle_transaction_timeout=0.2) as store,
+        contextlib.closing(psycopg.connect(postgres_url)) as frozen,
+    ):
+        queue: Any = store.queue("ledger", ordered=True)
+        first = queue.enqueue("first", group="account")
+        queue.claim_one(visibility=3).ack(tx=frozen)
+        clock.advance(4)
+
+        assert queue.claim_one(wait=WAIT_TIMEOUT).id == first

@@ -1,5 +1,6 @@
 """Creating and opening the database file, and what happens when it is replaced."""
 
+import errno
 import os
 import shutil
 import sqlite3
@@ -151,3 +152,30 @@ def test_a_claim_from_before_a_restore_settles_nothing(queue: Any, path: Path, c
 
     assert [stale.heartbeat(), stale.retry(), stale.ack()] == [False] * 3
     assert current.ack()
+
+
+@pytest.mark.parametrize("suffix", ["", "-wal"])
+@pytest.mark.parametrize(
+    ("error", "raised", "message"),
+    [
+        (TimeoutError("from a signal handler"), TimeoutError, "from a signal handler"),
+        (OSError(errno.EIO, "Input/output error"), rota.EngineUnavailable, "Input/output error"),
+    ],
+)
+def test_failed_file_check_is_not_mistaken_for_a_replaced_file(
+    open_store: OpenStore, monkeypatch: pytest.MonkeyPatch, suffix: str, error: OSError, raised: Any, message: str
+) -> None:
+    queue, real_stat = open_store(durability="full").queue(), os.stat
+
+    def failing_stat(path: Any, **options: Any) -> os.stat_result:
+        if str(path).endswith(f"rota.db{suffix}"):
+            raise error
+        return real_stat(path, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", failing_stat)
+        with pytest.raises(raised, match=message) as caught:
+            queue.enqueue("refused")
+
+    assert not getattr(caught.value, "permanent", False)
+    assert queue.enqueue("accepted")

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import re
+import time
 from collections.abc import Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from typing import Any
 
 import pytest
 import redis
 
 import rota
+from rota.cli.commands.doctor import find_problems
 from support.valkey import Sentinel, Server
 from support.wait import WAIT_TIMEOUT, until
 
@@ -109,3 +114,66 @@ def test_writes_leave_an_old_primary_that_still_accepts_them(replica: Server, se
         sentinel.execute("SENTINEL", "MONITOR", "mymaster", "127.0.0.1", replica.port, 1)
 
         until(lambda: store.queue("mail").enqueue("after") and payloads(replica))
+
+
+def fail_over_coordinated(primary: Server, sentinel: Sentinel) -> None:
+    reply = sentinel.execute("SENTINEL", "FAILOVER", "mymaster", "COORDINATED")
+    if "wrong number of arguments" in str(reply):  # Only Valkey 9 has it.
+        fail_over_with_a_pause(primary, sentinel)
+    else:
+        assert reply == b"OK"
+
+
+def fail_over_with_a_pause(primary: Server, sentinel: Sentinel) -> None:
+    def has_caught_up() -> bool:
+        return len(set(re.findall(rb"(?:,|master_repl_)offset[=:](\d+)", primary.execute("INFO", "replication")))) == 1
+
+    primary.execute("CLIENT", "PAUSE", 600_000, "WRITE")
+    until(has_caught_up)
+    assert sentinel.execute("SENTINEL", "FAILOVER", "mymaster") == b"OK"
+    until(lambda: sentinel.primary_port() != primary.port)
+    primary.execute("REPLICAOF", "127.0.0.1", sentinel.primary_port())
+    primary.execute("CLIENT", "UNPAUSE")
+
+
+@pytest.mark.parametrize("fail_over", [fail_over_coordinated, fail_over_with_a_pause])
+def test_planned_failover_loses_no_job(primary: Server, replica: Server, fail_over: Any) -> None:
+    acknowledged: list[int] = []
+    with (
+        closing(primary.start_replica()),
+        closing(Sentinel(primary, replicas=2)) as sentinel,
+        rota.open(sentinel.url(), replicas=1) as store,
+        ThreadPoolExecutor() as threads,
+    ):
+        assert any("COORDINATED" in warning for warning in find_problems(store.diagnostics()))
+
+        def enqueue(count: int) -> None:
+            for _ in range(count):
+                with suppress(rota.OutcomeUnknown, rota.EngineUnavailable):
+                    acknowledged.append(store.queue("mail").enqueue("job"))
+                time.sleep(0.01)
+
+        enqueue(10)
+        failover = threads.submit(fail_over, primary, sentinel)
+        until(
+            lambda: enqueue(1) or (failover.done() and (failover.result() or sentinel.primary_port() != primary.port))
+        )
+        count = len(acknowledged)
+        until(lambda: enqueue(1) or len(acknowledged) > count + 50)
+
+        with rota.open(sentinel.url()) as reader:
+            assert {job.id for job in reader.queue("mail").jobs(limit=100_000)} >= set(acknowledged)
+            primary.crash()
+            count = len(acknowledged)
+            until(lambda: enqueue(1) or len(acknowledged) > count)
+
+
+@pytest.mark.parametrize(("required", "warning"), [(0, "asynchronous"), (1, None), (2, "1 of 2 required")])
+def test_doctor_compares_required_and_connected_replicas(
+    primary: Server, replica: Server, required: int, warning: str | None
+) -> None:
+    with rota.open(primary.url(), replicas=required) as store:
+        warnings = [text for text in find_problems(store.diagnostics()) if "replica" in text]
+
+    assert len(warnings) == (warning is not None)
+    assert warning is None or warning in warnings[0]

@@ -96,3 +96,19 @@ def test_a_queue_in_a_newer_storage_format_is_refused(server: Server) -> None:
 
         with pytest.raises(rota.SchemaMismatch, match="99"):
             queue.claim_one()
+
+
+@pytest.mark.parametrize("unique_for", [0, 60])
+@pytest.mark.parametrize("outcome", ["ack", "fail"])
+def test_kept_job_leaves_no_unique_key_behind(server: Server, outcome: str, unique_for: int) -> None:
+    clock = ManualClock()
+    with rota.open(server.url(), clock=clock) as store:
+        queue = store.queue("mail", keep_done=3600)
+        queue.enqueue("job", unique_key="k", unique_for=unique_for)
+        assert "rota:{store}:queue:mail:unique_keys" in list_keys(server)
+        assert getattr(queue.claim_one(), outcome)()
+        clock.advance(unique_for)
+        queue.sweep_expired()
+
+        assert len(queue.jobs()) == 1
+        assert "rota:{store}:queue:mail:unique_keys" not in list_keys(server)

@@ -649,7 +649,9 @@ CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bi
 CREATE FUNCTION rota.finish_load(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.get_job(p_queue text, p_id bigint) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.heartbeat(p_now bigint, p_queue text, p_leases json, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.limit_idle_time(p_milliseconds bigint) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.limit_usage(p_now bigint, p_keys text[]) RETURNS TABLE(key text, max_running integer, rate text, running bigint, next_start_at bigint) LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.list_checkpointed(p_limit bigint, p_before bigint) RETURNS TABLE(o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE TABLE rota.checkpoints (
     job_id bigint NOT NULL,
     at bigint NOT NULL,
@@ -869,7 +871,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, 'f3fae80917c0fd6a', '2026-12-25 20:07:08.861439+00', false, '2026-12-25 20:07:08.706857+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '5d953e34057e94b7', '2026-12-25 20:23:50.287521+00', false, '2026-12-25 20:23:49.548031+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

@@ -261,3 +261,38 @@ def test_hooks_get_the_tasks_own_exception_despite_custom_constructors_and_signa
         "JSONDecodeError: bad: line 1 column 1 (char 0)",
         "NoUser: no user ada",
     ]
+
+
+FAILS_TO_START_APP = """
+import os, signal, sys
+import rota
+
+if __name__ != "__main__":
+    with open("starts", "a") as starts:
+        number = starts.tell()
+        starts.write("x")
+    if (sys.argv[2], number) == ("killed", 0):
+        signal.raise_signal(signal.SIGKILL)
+    if (sys.argv[2], number) == ("replacement fails", 1):
+        raise ConnectionError
+
+app = rota.App(sys.argv[1])
+
+@app.task(processes=True, max_attempts=1)
+def render() -> None: ...
+
+if __name__ == "__main__":
+    app.enqueue_many([render.item()] * 2)
+    while app.store.queue().stats().pending:
+        app.run(burst=True, concurrency=1, max_jobs=1)
+    print(app.store.queue().stats().dead)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["killed", "replacement fails"])
+def test_child_that_dies_while_starting_is_replaced(tmp_path: Path, fault: str) -> None:
+    """Contract: K11."""
+    result = run_script(tmp_path, FAILS_TO_START_APP, "sqlite:///jobs.db", fault)
+    assert result.stdout == "0\n", result.stderr
+    assert result.stderr.count("process_start_failed") == 1

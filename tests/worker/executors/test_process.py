@@ -33,14 +33,12 @@ def record(result: rota.Result[Any]) -> Any:
     return result.record()
 
 
-def test_every_outcome_crosses_the_process_boundary(
-    running: Callable[..., WorkerThread], caplog: pytest.LogCaptureFixture
-) -> None:
+def test_every_outcome_crosses_the_process_boundary(running: Callable[..., WorkerThread]) -> None:
     calls = {"return": 5, "raise": "x", "retry": "y", "fail": "z", "snooze": 100, "die": None, "exit": None}
     calls |= {"result that cannot be sent": 1, "result that cannot be received": 1, "snooze without delay": None}
     jobs = {mode: act.using(group=mode).enqueue(mode, value) for mode, value in calls.items()}
     running(app)
-    until(lambda: counts(app) == {"acked": 3, "retried": 5, "failed": 1, "released": 1})
+    until(lambda: counts(app) == {"acked": 1, "retried": 5, "failed": 3, "released": 1})
     until(lambda: {group.name for group in app.store.queue("q").groups(paused=True)} == {"retry", "snooze"})
     number, pid = jobs["return"].get(wait=0)  # type: ignore[misc]
     assert (number, pid != os.getpid()) == (5, True)
@@ -54,11 +52,8 @@ def test_every_outcome_crosses_the_process_boundary(
     assert "no attribute 'delay'" in record(jobs["snooze without delay"]).last_error
     assert "died: killed by SIGKILL" in record(jobs["die"]).last_error
     assert "died: exit status 3" in record(jobs["exit"]).last_error
-    for mode in ("result that cannot be sent", "result that cannot be received"):
-        # The work is done, and must not be done again.
-        assert (record(jobs[mode]).state, record(jobs[mode]).result) == ("done", None)
-    dropped = [log for log in caplog.records if log.__dict__.get("event") == "result_dropped"]
-    assert {log.__dict__["returned"] for log in dropped} == {"function", "Unloadable"}
+    assert "a function, cannot be stored" in record(jobs["result that cannot be sent"]).last_error
+    assert "a Unloadable, cannot be stored" in record(jobs["result that cannot be received"]).last_error
 
 
 def test_one_child_runs_tasks_of_the_app_and_its_libraries(

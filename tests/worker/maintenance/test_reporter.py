@@ -79,17 +79,18 @@ def test_worker_reports_its_running_jobs_and_deregisters(store: rota.Store, runn
     assert store.workers() == []
 
 
-def test_unknown_tasks_are_reported_after_repeated_releases(manual_store: rota.Store, running: Any) -> None:
+def test_unrunnable_jobs_are_reported_after_repeated_releases(manual_store: rota.Store, running: Any) -> None:
     """Contract: W1."""
     app, queue = rota.App(manual_store), manual_store.queue("q")
     app.task(queue="q", name="known")(lambda: None)
-    queue.enqueue_many([rota.JobSpec(1, name="refund"), rota.JobSpec(1, name="new")])
+    queue.enqueue_many([rota.JobSpec({"extra": 1}, name=name) for name in ("refund", "known", "new")])
     for _ in range(2):
-        assert queue.claim_one("other worker").release()
+        assert all(job.release() for job in queue.claim_batch("other worker", 2))
 
     run = running(app)
 
     until(lambda: [worker.unknown for worker in manual_store.workers()] == [[("q", "refund")]])
+    until(lambda: [worker.unreadable for worker in manual_store.workers()] == [[("q", "known")]])
     run.stop()
 
 

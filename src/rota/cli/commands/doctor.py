@@ -77,7 +77,7 @@ def find_problems(report: Diagnostics) -> Iterator[str]:
         )
     checks = {
         "sqlite": [_check_sqlite],
-        "valkey": [_check_valkey],
+        "valkey": [_check_valkey, _check_valkey_replication],
         "postgresql": [_check_postgres, _check_replication, _check_vacuum],
     }
     for check in checks[report["engine"]]:
@@ -108,6 +108,24 @@ def _check_valkey(report: Diagnostics) -> Iterator[str]:
         yield "the server is nearly out of memory, and will then reject new jobs: raise maxmemory"
     if report.get("notifications") == "refused":
         yield "the server refuses Pub/Sub, so workers fall back to polling: grant the ACL user access to Rota's channel"
+
+
+def _check_valkey_replication(report: Diagnostics) -> Iterator[str]:
+    connected, required = report["connected_replicas"], report["required_replicas"]
+    if connected is None:
+        return
+    if connected < required:
+        yield (
+            f"enqueues raise OutcomeUnknown, because {connected} of {required} required replicas are connected: start "
+            "them, or lower replicas="
+        )
+    elif connected and not required:
+        yield "replication is asynchronous, so a failover can lose recent jobs: add replicas=1 to the URL"
+    if report["topology"] == "sentinel" and connected > required:
+        yield (
+            f"writes wait for {required} of {connected} replicas, so a plain SENTINEL FAILOVER loses acknowledged "
+            "jobs: add COORDINATED (Valkey 9), or pause writes first (see the Sentinel guide)"
+        )
 
 
 def _check_postgres(report: Diagnostics) -> Iterator[str]:

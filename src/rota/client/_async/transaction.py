@@ -72,6 +72,7 @@ class AsyncTransaction(TransactionState):
         try:
             yield
         except BaseException:
+            self._has_undone_savepoint = True
             if self._transaction is not None:
                 await runtime.call(transaction, transaction.rollback_to, name)
             raise

@@ -73,6 +73,7 @@ class Transaction(TransactionState):
         try:
             yield
         except BaseException:
+            self._has_undone_savepoint = True
             if self._transaction is not None:
                 runtime.call(transaction, transaction.rollback_to, name)
             raise

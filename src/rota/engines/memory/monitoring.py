@@ -23,6 +23,10 @@ class MemoryMonitoring:
     def workers(self) -> tuple[int, list[WorkerRow]]:
         return self._run(lambda store: (store.now, sorted(store.workers.values())))
 
+    def registered_at(self, worker_id: str) -> int | None:
+        worker = self._run(lambda store: store.workers.get(worker_id))
+        return None if worker is None else worker.started_at
+
     def metrics(
         self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
     ) -> list[MetricRow]:

@@ -78,6 +78,8 @@ class Config:
     create: bool
     migrate: bool
     notify: bool
+    idle_transaction_timeout: float
+    """Seconds that a transaction may be idle once it has locked a leased job, or 0 for no limit."""
     pool: PoolConfig
 
     @property
@@ -120,6 +122,7 @@ def from_url(location: str, options: Options) -> Config:
         create=options.boolean("create", False),
         migrate=options.boolean("migrate", False),
         notify=options.boolean("notify", True),
+        idle_transaction_timeout=options.seconds("idle_transaction_timeout", 60),
         pool=pool,
     )
     options.reject_unknown()

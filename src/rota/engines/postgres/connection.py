@@ -26,6 +26,7 @@ from psycopg.waiting import wait_select
 
 from rota.core import forks
 from rota.core.notifier import ThreadEvent
+from rota.core.timeouts import reply_timeout
 from rota.engines.base.statements import Statement
 from rota.engines.base.threads import BackgroundThread
 from rota.engines.postgres.errors import PostgresErrors
@@ -106,7 +107,7 @@ class Connection(psycopg.Connection[Any]):
         if statement.slow:
             timeout = max(timeout, SLOW_STATEMENT_TIMEOUT)
         cursor = self._cursor
-        with self.time_limit(timeout):
+        with self.time_limit(min(timeout, reply_timeout.get())):
             cursor.execute(with_schema(statement.text, self.schema), values, prepare=None if prepare else False)
         return cursor.fetchall() if statement.returns_rows else cursor.rowcount
 
@@ -122,7 +123,7 @@ class Connection(psycopg.Connection[Any]):
             if error.sqlstate is None and isinstance(error, psycopg.OperationalError):
                 self.close()
             if self._was_aborted:
-                raise psycopg.OperationalError(f"no reply within socket_timeout ({timeout:g} seconds)") from None
+                raise psycopg.OperationalError(f"no reply within {timeout:g} seconds (see socket_timeout)") from None
             raise
         finally:
             self.deadline = None

@@ -12,6 +12,7 @@ from rota.engines.postgres.queries import decode_pause
 
 REPORT = Statement(f"SELECT queue, ready FROM {{schema}}.report(%s, %s, %s, {JSON}, {JSON})")
 # The outer joins return the time even if there are no rows.
+REGISTERED_AT = Statement("SELECT started_at FROM {schema}.workers WHERE id = %s")
 WORKERS = Statement(
     f"""SELECT now, {column_list(WorkerRow._fields)}
     FROM {{schema}}.clock(%s) now LEFT JOIN {{schema}}.workers ON true ORDER BY id"""
@@ -60,6 +61,11 @@ class PostgresMonitoring:
     def workers(self) -> Steps[tuple[int, list[WorkerRow]]]:
         rows = yield WORKERS, (self._now(),)
         return rows[0][0], [WorkerRow._make(row) for _, *row in rows if row[0] is not None]
+
+    @read_operation
+    def registered_at(self, worker_id: str) -> Steps[int | None]:
+        rows = yield REGISTERED_AT, (worker_id,)
+        return int(rows[0][0]) if rows else None
 
     @read_operation
     def metrics(

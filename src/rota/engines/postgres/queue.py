@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
@@ -26,7 +27,7 @@ from rota.core.models import (
     Suspects,
 )
 from rota.engines.base.operations import Executor, operation, read_operation
-from rota.engines.base.statements import Steps
+from rota.engines.base.statements import Statement, Steps, rewrite
 from rota.engines.postgres import admin, checkpoints, claim, enqueue, queries, settle
 from rota.engines.postgres.parameters import InjectedClock
 
@@ -43,6 +44,7 @@ class PostgresQueue:
         options: Explicit options, which the first write stores.
         channel: Where this process listens for changes to jobs, or `None` if notifications are disabled.
         in_transaction: Whether `executor` is a transaction, which may hold its locks for a long time.
+        idle_timeout: Seconds that the transaction may be idle after locking a leased job, or 0 for no limit.
     """
 
     def __init__(
@@ -54,6 +56,7 @@ class PostgresQueue:
         channel: str | None,
         *,
         in_transaction: bool = False,
+        idle_timeout: float = 0,
     ) -> None:
         self.executor = executor
         self.name = name
@@ -61,11 +64,23 @@ class PostgresQueue:
         self._unsaved_options = options
         self._channel = channel
         self._in_transaction = in_transaction
+        self._idle_timeout = idle_timeout
 
-    def bind(self, transaction: Executor) -> PostgresQueue:
+    def bind(self, transaction: Executor, idle_timeout: float) -> PostgresQueue:
         """Return a copy of this queue whose operations run in a transaction."""
         executor = _OptionsFirst(self, transaction) if self._unsaved_options else transaction
-        return PostgresQueue(executor, self._now, self.name, {}, self._channel, in_transaction=True)
+        return PostgresQueue(
+            executor, self._now, self.name, {}, self._channel, in_transaction=True, idle_timeout=idle_timeout
+        )
+
+    def _limit_idle_time(self, steps: Steps[T]) -> Steps[T]:
+        """Apply the idle timeout without another round trip. Each statement must be a `SELECT` without `FROM`."""
+
+        def extend(statement: Statement, values: Sequence[Any]) -> tuple[Statement, Sequence[Any]]:
+            text = statement.text + " FROM {schema}.limit_idle_time(%s)"
+            return statement._replace(text=text), (*values, math.ceil(self._idle_timeout * 1000))
+
+        return rewrite(steps, extend) if self._idle_timeout else steps
 
     def save_options(self) -> Steps[None]:
         """Store this handle's explicit options, once."""
@@ -106,17 +121,21 @@ class PostgresQueue:
 
     @operation
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Steps[list[bool]]:
-        return settle.settle_jobs(self._now(), self.name, settlements, strict, self._in_transaction)
+        return self._limit_idle_time(
+            settle.settle_jobs(self._now(), self.name, settlements, strict, self._in_transaction)
+        )
 
     @operation
     def heartbeat(
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
-        return settle.heartbeat(self._now(), self.name, claims, extend, progress, self._in_transaction)
+        return self._limit_idle_time(
+            settle.heartbeat(self._now(), self.name, claims, extend, progress, self._in_transaction)
+        )
 
     @operation
     def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
-        return checkpoints.save(self._now(), self.name, claim, name, value)
+        return self._limit_idle_time(checkpoints.save(self._now(), self.name, claim, name, value))
 
     @operation
     def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:

@@ -69,7 +69,7 @@ class BaseTransaction(ABC):
     def queue(self, queue: QueueEngine) -> QueueEngine:
         """Bind a queue to this transaction."""
         assert isinstance(queue, PostgresQueue)
-        return queue.bind(self)
+        return queue.bind(self, self._context.config.idle_transaction_timeout)
 
     @property
     def schedules(self) -> ScheduleEngine:

@@ -137,13 +137,19 @@ class DatabaseFile:
         now = monotonic()
         if now < self._next_check_at:
             return
-        wal_ids = set(self._wal_ids.values())
-        with suppress(OSError):
+        wal_ids = set(self._wal_ids.values()) - {None}
+        try:
             status = os.stat(self.path)
-            if (status.st_dev, status.st_ino) == self.id and wal_ids <= {file_id(self._wal_path)}:
+            if _identify(status) == self.id and (not wal_ids or wal_ids == {_identify(os.stat(self._wal_path))}):
                 self._modified_at = status.st_mtime_ns
                 self._next_check_at = now + CHECK_INTERVALS[self.durability]
                 return
+        except (FileNotFoundError, NotADirectoryError):
+            pass
+        except OSError as error:
+            if error.errno is None:  # A signal handler raised it, such as a `TimeoutError`.
+                raise
+            raise EngineUnavailable(f"cannot access {self.path}: {error.strerror}, so nothing was changed") from error
         raise EngineUnavailable(
             f"{self.path} or its WAL was deleted or replaced while the store was open, so nothing was changed: "
             "restart the process, or close and reopen the store",
@@ -198,7 +204,12 @@ class DatabaseFile:
 def file_id(path: str) -> FileId | None:
     """Identify the file currently at `path`, if there is one."""
     try:
-        status = os.stat(path)
-    except OSError:
+        return _identify(os.stat(path))
+    except OSError as error:
+        if error.errno is None:  # A signal handler raised it.
+            raise
         return None
+
+
+def _identify(status: os.stat_result) -> FileId:
     return status.st_dev, status.st_ino

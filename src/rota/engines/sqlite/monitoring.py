@@ -32,6 +32,12 @@ class SqliteMonitoring:
         return self._executor.read(_list_workers)
 
     @read_only
+    def registered_at(self, worker_id: str) -> int | None:
+        query = "SELECT started_at FROM rota_workers WHERE id = :id"
+        started_at: int | None = self._executor.read(lambda db: db.scalar(query, id=worker_id))
+        return started_at
+
+    @read_only
     def metrics(
         self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
     ) -> list[MetricRow]:

@@ -19,6 +19,7 @@ from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode
 from redis.retry import Retry
 
+from rota.core.timeouts import reply_timeout
 from rota.engines.valkey.config import Config
 from rota.engines.valkey.diagnostics import check_server
 from rota.engines.valkey.errors import DRIVER_ERRORS, ValkeyErrors
@@ -293,6 +294,9 @@ def stringify(command: Sequence[Any]) -> list[str | bytes]:
 def send(connection: Connection, *command: Any) -> Any:
     """Send a command exactly once, and return its reply."""
     connection.send_command(*stringify(command), check_health=False)
+    if (timeout := reply_timeout.get()) < (connection.socket_timeout or 0) and not connection.can_read(timeout):
+        connection.disconnect()
+        raise redis.TimeoutError(f"no reply within {timeout:g} seconds")
     try:
         return connection.read_response()
     except redis.ConnectionError as error:

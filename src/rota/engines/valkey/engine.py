@@ -41,6 +41,7 @@ class ValkeyEngine(ServerEngine):
         super().__init__(now)
         self.url = config.url
         self.store_id = config.store_id
+        self._config = config
         self.database = config.endpoint.database
         self.keyspace = Keyspace(config.prefix, self.injected_now, is_cluster=config.is_cluster)
         errors = ValkeyErrors(config.url, config.secrets)
@@ -111,6 +112,8 @@ class ValkeyEngine(ServerEngine):
         if limit := server["memory_limit_bytes"]:
             server["memory_usage"] = yield from memory_usage(self.keyspace, server["memory_bytes"], limit)
         return server | {
+            "topology": self._config.endpoint.topology,
+            "required_replicas": self._config.replicas,
             "store_id": self.store_id,
             "clock_ahead_seconds": self.clock.offset_seconds,
             "notifications": self.notifier.state,

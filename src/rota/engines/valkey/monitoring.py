@@ -58,6 +58,11 @@ class ValkeyMonitoring:
         )
 
     @read_operation
+    def registered_at(self, worker_id: str) -> Steps[int | None]:
+        started_at: int | None = yield self._keyspace.call("registered_at", worker=worker_id)
+        return started_at
+
+    @read_operation
     def metrics(
         self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
     ) -> Steps[list[MetricRow]]:

@@ -24,7 +24,7 @@ class UsageError(Fail):
 
 
 class UnstorableValue(UsageError):
-    """A step's value cannot be stored. The message may quote it, and so stays out of the logs."""
+    """A step's value or a job's result cannot be stored. The message may quote it, and so stays out of the logs."""
 
 
 class StepFailed(Fail):

@@ -173,8 +173,8 @@ class InlineExecutor:
             error.add_note(f"job {execution.claim.id} was dead-lettered, because this was its last attempt")
             return error
         job = execution.job
-        if error is None and job.task is not None and job.task.keep_done:
-            # A worker only logs a result that cannot be stored, but a test should see why.
+        if error is None and job.task is not None and job.claim.keep_done:
+            # If the result could not be stored, this raises the original error.
             job.context.encode_result(job.dump_result(decision.result))
         return None if isinstance(error, Retry | Snooze) else error
 

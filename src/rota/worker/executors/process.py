@@ -8,6 +8,7 @@ import multiprocessing
 import multiprocessing.util  # Registers its exit handler now, so that the worker's runs first and stops the children.
 import os
 import pickle
+import random
 import signal
 import sys
 import threading
@@ -15,7 +16,6 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from rota.client.claims import announce_settlement
-from rota.core.checkpoints import PARENT_HEADER
 from rota.core.clock import monotonic
 from rota.errors import PayloadError
 from rota.tasks.context import running_job
@@ -23,7 +23,7 @@ from rota.tasks.registry import Registry
 from rota.tasks.workflows.run import is_worker_stopping
 from rota.worker import django
 from rota.worker.config import WorkerOptions
-from rota.worker.errors import ProcessStartError, RemoteError, UnreadablePayload, WorkerLost
+from rota.worker.errors import IncompatiblePayload, ProcessStartError, RemoteError, WorkerLost
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors import child, log_relay
@@ -42,8 +42,8 @@ from rota.worker.executors.messages import (
     Stopping,
 )
 from rota.worker.executors.thread import ThreadExecutor
-from rota.worker.observability.logs import INFO, log, log_dropped_result
-from rota.worker.policy import Decision, decide_error, decide_unstorable_result
+from rota.worker.observability.logs import INFO, WARNING, log, log_job
+from rota.worker.policy import Decision, decide_error, decide_unstorable_result, defer
 from rota.worker.runtime.threads import ThreadPool
 
 POLL_INTERVAL = 0.1
@@ -87,6 +87,8 @@ class ChildProcess:
             if execution.interruption or -(self._process.exitcode or 0) in child.STOP_SIGNALS:
                 # Not a broken import: until it has started, a child also receives the terminal's Ctrl-C.
                 raise
+            if -(self._process.exitcode or 0) == getattr(signal, "SIGKILL", None):
+                raise ProcessStartError(f"a child process was {status} while starting", transient=True) from None
             hint = "see its output on stderr"
             if execution.handler.function.__module__ == "__main__":
                 hint += ", and move the task to its own module, because __main__ cannot always be imported"
@@ -98,7 +100,7 @@ class ChildProcess:
         running_job.set(job)  # For the filters that see relayed log records.
         if job.store_codec is not None:
             if isinstance(job.payload, PayloadError):
-                return decide_error(UnreadablePayload(job.payload))
+                return decide_error(IncompatiblePayload(job.payload))
             claim = claim._replace(payload=json.dumps(job.payload))
         self.jobs_run += 1
         try:
@@ -188,10 +190,8 @@ def _restore_decision(execution: Execution, message: Finished) -> Decision:
         value = pickle.loads(message.value)
     except Exception:
         value = None
-        if message.traceback is None:
-            if PARENT_HEADER in execution.job.headers:
-                return decide_unstorable_result(message.value_type)
-            log_dropped_result(execution, message.value_type, "PickleError")
+        if message.traceback is None and execution.claim.keep_done:
+            return decide_unstorable_result(message.value_type, "it cannot be pickled")
     if message.traceback is None:
         decision.result = value
         return decision
@@ -213,6 +213,8 @@ class ProcessPool:
         self._idle: list[ChildProcess] = []
         self._busy: set[ChildProcess] = set()
         self._is_closed = False
+        self.has_run_jobs = False
+        """Whether any child has started successfully."""
 
     def acquire(self) -> ChildProcess:
         """Return an idle child, or start a new one."""
@@ -297,7 +299,10 @@ class ProcessExecutor(ThreadExecutor):
             if self._admit(execution) and execution.interruption is None:
                 return self._run_in_child(execution)
         except ProcessStartError as error:
-            self._on_fatal(error)
+            if error.transient or self._pool.has_run_jobs:
+                log_job(WARNING, "process_start_failed", execution, error=error)
+                return defer(execution.claim.releases, random.random())
+            self._on_fatal(error)  # The app is probably broken, and every job would fail the same way.
         except EOFError:
             pass  # The child was killed before it received the job.
         except Exception as error:
@@ -313,6 +318,7 @@ class ProcessExecutor(ThreadExecutor):
                 process.wait_until_ready(execution)
             if execution.interruption is not None:
                 return Decision("release")
+            self._pool.has_run_jobs = True
             decision = execution.context.run(execute, execution, self._events, lambda _: process.run(execution))
             execution.stop_timer()
             # An interrupted task may leave subprocesses or inconsistent state behind.

@@ -6,8 +6,9 @@ import heapq
 import json
 import os
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from rota.core import units
 from rota.core.clock import monotonic
@@ -15,22 +16,27 @@ from rota.core.models import NewMetric, WorkerReport
 from rota.engines.protocol import Engine
 from rota.errors import OutcomeUnknown, RotaError
 from rota.worker.consumer import Consumer
-from rota.worker.errors import UnknownTask
+from rota.worker.errors import IncompatiblePayload, UnknownTask
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.maintenance.base import MaintenanceService
+from rota.worker.observability.logs import WARNING, log
 from rota.worker.observability.metrics import Metrics, TaskKey, TaskMetrics, rota_version
 from rota.worker.service import Turnstile
 
 INTERVAL = 10.0
 MAX_LISTED = 20
-# During a deployment, a job may visit a few old workers before it reaches one that knows its task.
-UNKNOWN_TASK_MIN_RELEASES = 2
-UNKNOWN_TASK_RETENTION = 120.0
+# During a deployment, a job may visit a few old workers before it reaches one that can run it.
+UNRUNNABLE_MIN_RELEASES = 2
+UNRUNNABLE_RETENTION = 120.0
 
 
 class Reporter(MaintenanceService):
-    """Reports at start-up, every ten seconds, and once more to deregister the worker."""
+    """Reports at start-up, every ten seconds, and once more to deregister the worker.
+
+    If the worker's registration disappears, the store has lost its data, and the reporter calls `restore`. A missing
+    option or schedule would prove nothing, because an operator may have removed it.
+    """
 
     name = "reporter"
 
@@ -42,6 +48,7 @@ class Reporter(MaintenanceService):
         metrics: Metrics,
         events: Events,
         turnstile: Turnstile,
+        restore: Callable[[], None],
     ) -> None:
         super().__init__(turnstile)
         self._engine = engine
@@ -50,6 +57,9 @@ class Reporter(MaintenanceService):
         self._metrics = metrics
         self._reported: dict[TaskKey, TaskMetrics] = {}
         self._unknown_tasks: dict[TaskKey, float] = {}
+        self._unreadable_tasks: dict[TaskKey, float] = {}
+        self._restore = restore
+        self._registered_at: int | None = None
         events.jobs_settled.subscribe(self._on_settled)
 
     def run(self) -> None:
@@ -60,7 +70,14 @@ class Reporter(MaintenanceService):
 
     def maintain(self) -> float:
         """Store the worker's status, and the metrics collected since the last report."""
+        registered_at = partial(self._engine.monitoring.registered_at, self._worker_id)
+        if self._registered_at is not None and registered_at() != self._registered_at:
+            log(WARNING, "store_reset", hint="the store has lost data: restoring queue options and schedules")
+            self._restore()
+            self._registered_at = None
         self._report(self._describe(), queues=list(self._consumers))
+        if self._registered_at is None:
+            self._registered_at = registered_at()
         return INTERVAL
 
     def _report(self, about: str | None, queues: list[str]) -> None:
@@ -78,15 +95,14 @@ class Reporter(MaintenanceService):
 
     def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
         for execution in executions:
-            is_unknown = execution.outcome == "release" and isinstance(execution.decision.exception, UnknownTask)
-            if is_unknown and execution.claim.releases >= UNKNOWN_TASK_MIN_RELEASES:
-                self._unknown_tasks[queue, execution.claim.name] = monotonic()
+            if execution.outcome == "release" and execution.claim.releases >= UNRUNNABLE_MIN_RELEASES:
+                if isinstance(execution.decision.exception, UnknownTask):
+                    self._unknown_tasks[queue, execution.claim.name] = monotonic()
+                elif isinstance(execution.decision.exception, IncompatiblePayload):
+                    self._unreadable_tasks[queue, execution.claim.name] = monotonic()
 
     def _describe(self) -> str:
         """Return the fields of `WorkerRecord` that only the worker knows, as JSON."""
-        for key, seen_at in self._unknown_tasks.copy().items():
-            if monotonic() - seen_at > UNKNOWN_TASK_RETENTION:
-                del self._unknown_tasks[key]
         leases = [execution for consumer in self._consumers.values() for execution in list(consumer.leases)]
         running = [execution for execution in leases if execution.started_at and execution.duration is None]
         oldest = heapq.nsmallest(MAX_LISTED, running, key=lambda execution: execution.claimed_at)
@@ -98,10 +114,19 @@ class Reporter(MaintenanceService):
                 "queues": list(self._consumers),
                 "concurrency": sum(consumer.config.concurrency for consumer in self._consumers.values()),
                 "busy": len(running),
-                "unknown": list(self._unknown_tasks)[:MAX_LISTED],
+                "unknown": _recent(self._unknown_tasks),
+                "unreadable": _recent(self._unreadable_tasks),
                 "running": [(job.claim.id, job.queue, job.claim.name, job.claim.claimed_at) for job in oldest],
             }
         )
+
+
+def _recent(tasks: dict[TaskKey, float]) -> list[TaskKey]:
+    """Forget the tasks that were last seen long ago, and list the others."""
+    for key, seen_at in tasks.copy().items():
+        if monotonic() - seen_at > UNRUNNABLE_RETENTION:
+            del tasks[key]
+    return list(tasks)[:MAX_LISTED]
 
 
 def _delta(key: TaskKey, total: TaskMetrics, reported: TaskMetrics) -> NewMetric:

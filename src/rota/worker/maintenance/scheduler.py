@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from queue import SimpleQueue
 
 from rota.client._sync.store import Store
 from rota.client.options import JobSpec
@@ -10,6 +11,7 @@ from rota.core import rules, schedules, units
 from rota.core.models import ScheduleRow
 from rota.core.notifier import queue_address
 from rota.errors import EngineBusy, PayloadError
+from rota.tasks.definitions import ScheduleDefinition
 from rota.tasks.registry import Registry
 from rota.worker.maintenance.base import MAX_INTERVAL, MaintenanceService
 from rota.worker.observability.logs import DEBUG, WARNING, log
@@ -31,12 +33,20 @@ class Scheduler(MaintenanceService):
         self._engine = store.session.engine
         self._registry_version: int | None = None
         self._declared: list[str] = []
+        self._restore_requests: SimpleQueue[None] = SimpleQueue()
         self._latest_time: int | None = None
         self._failed_versions: dict[str, int] = {}
 
     def maintain(self) -> float:
         """Fire a page of due schedules, and return the seconds until the next fire time."""
-        self._store_declared()
+        if (version := self._registry.version) != self._registry_version:
+            definitions = self._registry.schedules()
+            self._store_schedules(definitions)
+            self._declared, self._registry_version = [definition.name for definition in definitions], version
+        if not self._restore_requests.empty():
+            read = self._engine.schedules.read
+            self._store_schedules([item for item in self._registry.schedules() if read(item.name)[1] is None])
+            self._restore_requests.get()
         page_size = PAGE_SIZE
         while True:
             now, rows = self._engine.schedules.upcoming(self._declared, page_size)
@@ -55,12 +65,12 @@ class Scheduler(MaintenanceService):
             # The whole page is locked or broken, but later schedules may not be.
             page_size *= 2
 
-    def _store_declared(self) -> None:
-        """Store the schedules that the app declares in code."""
-        version = self._registry.version
-        if version == self._registry_version:
-            return
-        definitions = self._registry.schedules()
+    def restore(self) -> None:
+        """Store the declared schedules that the store has lost, at the next step. Thread-safe."""
+        self._restore_requests.put(None)
+        self.wake()
+
+    def _store_schedules(self, definitions: list[ScheduleDefinition]) -> None:
         for definition in definitions:
             try:
                 spec = self._registry.prepare(definition.spec)
@@ -73,14 +83,13 @@ class Scheduler(MaintenanceService):
                 self._store.schedules.put(definition.name, definition.when, spec, **definition.options, declared=True)
             except (PayloadError, ValueError) as error:
                 log(WARNING, "schedule_failed", schedule=definition.name, error=error)
-        self._declared = [definition.name for definition in definitions]
-        self._registry_version = version
 
     def _store_fixed_options(self, spec: JobSpec) -> None:
         """Store options such as `ordered` before a schedule's first job. This worker may not consume that queue."""
         queue = self._registry.queue_for(spec).context
         if queue.queue_options:
-            queue.engine.configure({})  # Any write stores the handle's options.
+            # The first write through a new handle stores its options.
+            self._engine.queue(queue.name, queue.queue_options).configure({})
 
     def _rewind(self) -> None:
         """Reset schedules that a wrong clock pushed far into the future."""

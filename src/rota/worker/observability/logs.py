@@ -13,7 +13,7 @@ from rota.errors import RotaError, is_store_fault
 from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.outcomes import Fail, Retry
 from rota.tasks.workflows.definitions import StepFailed, UnstorableValue
-from rota.worker.errors import UnknownTask, UnreadablePayload, WorkerLost, markers, user_traceback
+from rota.worker.errors import IncompatiblePayload, UnknownTask, UnreadablePayload, WorkerLost, markers, user_traceback
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 
@@ -69,14 +69,6 @@ def log_job(
     execution.context.copy().run(log, level, event, exception, **identity, **fields)
 
 
-def log_dropped_result(execution: Execution, returned: str, error: str) -> None:
-    """Warn that a result of type `returned` cannot be stored, unless the task keeps no results anyway."""
-    task = execution.handler.task
-    if task is None or task.keep_done:
-        hint = "annotate the task's return type, or return JSON; in a test, app.drain() raises the full error"
-        log_job(WARNING, "result_dropped", execution, error=error, returned=returned, hint=hint)
-
-
 class JobLogger:
     """Logs one line for each finished attempt."""
 
@@ -112,12 +104,21 @@ class JobLogger:
             self._log_failure(WARNING, "error_after_settlement", execution, duration=duration)
         elif execution.outcome == "ack":
             log_job(INFO, "job_succeeded", execution, duration=duration)
-        elif decision.wait is not None:
+        else:
+            self._log_release(execution, duration, delay)
+
+    def _log_release(self, execution: Execution, duration: float | None, delay: float | None) -> None:
+        decision = execution.decision
+        if decision.wait is not None:
             log_job(INFO, "job_suspended", execution, duration=duration, waits_for=decision.wait.key, delay=delay)
             if decision.exception is not None:
                 self._log_failure(WARNING, "error_during_suspension", execution)
         elif isinstance(decision.exception, UnknownTask):
             log_job(WARNING, "unknown_task", execution, delay=delay, hint=str(decision.exception))
+        elif isinstance(decision.exception, IncompatiblePayload):
+            see = self._session.command("show", execution.claim.id)
+            hint = "the payload does not fit this version of the code: finish the deployment, or fix the task"
+            log_job(WARNING, "unreadable_job", execution, delay=delay, hint=hint, see=see)
         elif decision.exception is not None and is_store_fault(decision.exception):
             log_job(WARNING, "job_deferred", execution, duration=duration, delay=delay, error=decision.exception)
         else:

@@ -135,6 +135,12 @@ function api.list_workers()
     return {now, util.map(db.call('HVALS', db.store_key('worker_rows')), cmsgpack.unpack)}
 end
 
+-- Request: worker
+function api.registered_at(_, request)
+    local worker = db.get_table(db.store_key('worker_rows'), request.worker)
+    return worker and worker[2]
+end
+
 -- Audit log
 
 -- An entry is stored as {id, time, fields}, with its ID as the score.

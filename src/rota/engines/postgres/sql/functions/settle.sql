@@ -175,3 +175,13 @@ BEGIN
             AND stage = 'running' AND (row_id IS NULL OR _is_leased(j, v_now)))
         FROM unnest(v_rows, v_leases) AS lease (row_id));
 END $$;
+
+-- Makes the server end this transaction if its client freezes, because a locked job cannot be redelivered. A stricter
+-- setting stays in effect.
+CREATE OR REPLACE FUNCTION limit_idle_time(p_milliseconds bigint) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    c_name constant text := 'idle_in_transaction_session_timeout';
+    v_current bigint := extract(epoch FROM current_setting(c_name)::interval) * 1000;
+BEGIN
+    RETURN set_config(c_name, least(nullif(v_current, 0), p_milliseconds, 2147483647)::text, true);
+END $$;
