@@ -36,7 +36,8 @@ def format_error(job: JobRecord) -> str:
     if job.worker_lost:
         return f"worker lost ({summary})"
     if summary and job.state != "dead" and 0 < count_old_failures(job) == len(job.failures):
-        return f"redriven after {summary}"
+        # A workflow's attempts also start over at each checkpoint.
+        return f"earlier: {summary}" if job.releases else f"redriven after {summary}"
     return summary
 
 

@@ -426,7 +426,7 @@ class AuditEntry:
 
 
 def count_old_failures(job: JobRecord) -> int:
-    """Count the entries of `job.failures` that predate the last redrive, which reset its attempts."""
+    """Count the entries of `job.failures` that predate the last redrive or checkpoint, which reset its attempts."""
     failed_attempts = job.attempts - 1 if job.state in ("processing", "done") else job.attempts
     return max(len(job.failures) - failed_attempts, 0)
 

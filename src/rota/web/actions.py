@@ -103,7 +103,8 @@ def _cancel(form: Form) -> Action:
     return Action(
         verb="Delete",
         subject=_describe_jobs(ids),
-        description="Cancels and deletes unfinished jobs. A running job may complete, but its result is discarded.",
+        description="Cancels and deletes unfinished jobs, and the children of workflows. A running job may complete, "
+        "but its result is discarded.",
         command=command_line("cancel", queue, *ids),
         queue=queue,
         run=run,

@@ -13,6 +13,7 @@ import pytest
 
 import rota
 from rota import current_job
+from support.faults import Faults
 from support.workers import SQLITE, logged
 
 
@@ -245,3 +246,25 @@ def test_a_step_replayed_with_other_arguments_is_reported(
     assert (calls, jobs.records()) == ([first], [])
     warnings = [(record.job_id, record.step) for record in logged(caplog, "step_arguments_changed")]
     assert warnings == [(result.id, "book")] * warns
+
+
+def test_an_outage_of_the_store_is_no_failure(app: rota.App, jobs: Any) -> None:
+    """Contract: F5."""
+    faults = Faults(jobs.store)
+
+    @app.task(max_attempts=1)
+    def flow() -> str:
+        try:
+            current_job().step("notify", jobs.store.queue("mail").enqueue, "hello")
+        except rota.StepFailed:
+            return "compensated"
+        return "completed"
+
+    result = flow.enqueue()
+    faults.fail_times("enqueue", 1, rota.EngineUnavailable("down"))
+    app.drain(raises=False)
+    assert result.record().state == "pending"
+    jobs.clock.advance(60)
+    app.drain()
+
+    assert result.get(0) == "completed"

@@ -103,7 +103,7 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
     if ctx.json:
         output.print_json(output.record_fields(job) | {"parent": job.parent, "steps": steps})
         return
-    now = ctx.store.now()
+    now, attempts_reset = ctx.store.now(), "its last checkpoint or redrive" if steps else "it was redriven"
     output.print_fields(
         {
             "job": job.id,
@@ -120,7 +120,7 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
             "batch": job.batch,
             "parent": job.parent and f"job {job.parent[1]} in {job.parent[0]}",
             "priority": job.priority or None,
-            "attempts": format_attempts(job) + (" since it was redriven" if count_old_failures(job) else ""),
+            "attempts": format_attempts(job) + (f" since {attempts_reset}" if count_old_failures(job) else ""),
             "releases": job.releases or None,
             "enqueued": format_timestamp(job.enqueued_at, now),
             "due": format_timestamp(job.run_at, now) if job.state == "pending" else None,
@@ -242,7 +242,8 @@ def run_now(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> Non
 def cancel(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
     """Cancel pending or running jobs.
 
-    A running job's worker finds out at its next heartbeat. To delete a dead job, use `rota purge ID`.
+    A running job's worker finds out at its next heartbeat. A workflow's children are cancelled too. To delete a dead
+    job, use `rota purge ID`.
     """
     queue, ids = ctx.select(targets, queue)
     _change_jobs(ctx, queue, ids, rota.Queue.cancel, message="Cancelled {}.", required="pending or running")

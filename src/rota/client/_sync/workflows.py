@@ -113,9 +113,9 @@ def find(session: Session, states: Sequence[State], limit: int, before: int | No
             for state in states:
                 where = JobFilter(state, ids=sorted(ids))
                 rows, _ = runtime.call(engine, queue.engine.list_jobs, where, limit + 1, None, True)
-                found += map(queue.record, rows)
-        # A job is found twice if its state changes between two calls.
-        found = sorted({job.id: job for job in found}.values(), key=lambda job: -job.id)
+                # A job is found twice if its state changes between two calls.
+                by_id = {job.id: job for job in (*found, *map(queue.record, rows))}
+                found = sorted(by_id.values(), key=lambda job: -job.id)[: limit + 1]
         if len(found) > limit:
             return JobPage(found[:limit], found[limit - 1].id)
         if len(candidates) < rules.CHUNK_SIZE:
