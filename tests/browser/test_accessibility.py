@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from playwright.sync_api import BrowserContext, Page
+from playwright.sync_api import BrowserContext, Page, expect
 
 import rota
 from rota.testing import ManualClock
 from rota.web.routes import GET_ROUTES
 from support.dashboard import Shop
+from support.workflows import start_sagas
 
 FOCUSABLE = """[...document.querySelectorAll("a[href], button, input, select, summary, [tabindex='0']")]
     .filter((element) => element.checkVisibility())"""
@@ -68,3 +69,17 @@ def test_refresh_does_not_shift_the_layout(page: Page, store: rota.Store, clock:
             page.clock.run_for(2_000)
             page.evaluate("refreshed")
             assert page.evaluate(LAYOUT) == before, url
+
+
+def test_workflow_pages_pass_axe_and_link_to_each_other(page: Page, store: rota.Store, axe: str) -> None:
+    start_sagas(store)
+    page.goto("/workflows")
+    for link in (page.get_by_role("link", name="Dead", exact=True), page.locator("tbody a")):
+        page.evaluate(axe)
+        assert page.evaluate(VIOLATIONS) == [], page.url
+        link.click()
+        page.wait_for_load_state()
+
+    expect(page.locator(".timeline .danger").first).to_contain_text("ConnectionError: card declined")
+    page.evaluate(axe)
+    assert page.evaluate(VIOLATIONS) == []

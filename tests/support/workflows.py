@@ -1,5 +1,6 @@
 """A workflow for the tests of the CLI and the dashboard."""
 
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import rota
@@ -45,5 +46,6 @@ def start_sagas(store: rota.Store, text: str = "card declined", queue: str = "sa
             rota.current_job().sleep(text, timedelta(days=2))
 
     ids = {"waiting": saga.enqueue(True).id, "dead": saga.enqueue(False).id}
-    app.drain(raises=False)
+    with ThreadPoolExecutor() as pool:  # Playwright runs an event loop in the test's thread.
+        pool.submit(app.drain, raises=False).result()
     return ids
