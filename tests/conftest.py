@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from support.postgres import Server
     from support.valkey import Server as ValkeyServer
 
-# These need a browser, so they only run when named explicitly: `pytest tests/browser`.
-collect_ignore = ["browser"]
+# These need a browser or a machine to themselves, so they only run when named, as in `pytest tests/browser`.
+collect_ignore = ["browser", "faults"]
 
 # Hundreds of tests start a Python subprocess. Without cached bytecode, each would recompile Rota.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

@@ -1,0 +1,185 @@
+"""Reads a history for violations of safety and of progress. Each check yields one message per violation."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
+from itertools import accumulate, pairwise
+
+from faults.history import Fault, History, Job
+from faults.workload import LEASE, LEDGER, MAX_RUNNING, QUEUES, RATE
+
+MAX_ATTEMPTS = 3
+RECOVERY_SECONDS = 10 * LEASE
+"""The time within which every queue finishes new work. It allows for a loaded machine: recovery takes about a lease."""
+
+
+def check(history: History) -> dict[str, list[str]]:
+    """Return the violations by the name of their check."""
+    return {check.__name__: found for check in CHECKS if (found := list(check(history)))}
+
+
+# Safety
+
+
+def nothing_lost(history: History) -> Iterator[str]:
+    """Every acknowledged job finishes under its own ID, and a job is done only if it ran to its end."""
+    jobs = {(job.queue, job.id): job for job in history.jobs}
+    for call in history.enqueues:
+        if call.id is not None and ((job := jobs.get((call.queue, call.id))) is None or job.key != call.key):
+            yield f"{call} is not in the store"
+    ended = {(event.queue, event.id) for event in history.events if event.kind == "end"}
+    for job in _consumed(history):
+        if job.state not in ("done", "dead"):
+            yield f"{job} never finished"
+        # A job that acks itself can be killed between that commit and its end.
+        elif job.state == "done" and (job.queue, job.id) not in ended and job.name != "book":
+            yield f"{job} is done without having run"
+        elif job.state == "done" and job.result not in (None, job.key):
+            yield f"{job} has another job's result"
+
+
+def no_phantom(history: History) -> Iterator[str]:
+    """No job exists twice or after being refused. That includes cron runs, children and transactional writes."""
+    allowed = {call.key for call in history.enqueues if call.outcome != "refused"}
+    for job in history.jobs:
+        if job.queue != "cron" and job.key.partition("/")[0] not in allowed:
+            yield f"{job} was refused or never enqueued"
+    for key, count in Counter(job.key for job in history.jobs).items():
+        if count > 1:
+            yield f"{key} exists {count} times"
+    stored = {(job.queue, job.id, job.key) for job in history.jobs}
+    yield from (f"{event} has no job" for event in history.events if event[2:] not in stored)
+
+
+def atomic_writes(history: History) -> Iterator[str]:
+    """A write that commits with an ack or a step exists if its job is done, and not if the ack never committed."""
+    booked = {job.key.removesuffix("/booked") for job in history.jobs if job.queue == LEDGER}
+    for job in history.jobs:
+        if job.name in ("book", "flow") and job.state == "done" and job.key not in booked:
+            yield f"{job} is done without its write"
+        elif job.name == "book" and job.state != "done" and job.key in booked:
+            yield f"{job} wrote without being done"
+
+
+def group_order(history: History) -> Iterator[str]:
+    """In an ordered group, no job starts before its predecessor has finished."""
+    first_start = {event.key: event.at for event in sorted(history.events, reverse=True) if event.kind == "start"}
+    # Concurrent enqueues are ordered by their commits, so only jobs from consecutive calls are compared.
+    calls = {call.key: call for call in history.enqueues if call.outcome == "stored"}
+    groups = defaultdict(list)
+    for job in sorted(history.jobs, key=lambda job: job.id):
+        if job.queue == "ordered" and job.key in calls:
+            groups[job.group].append(job)
+    for jobs in groups.values():
+        for first, second in pairwise(jobs):
+            is_sequential = calls[first.key].until < calls[second.key].at
+            if is_sequential and first_start.get(second.key, first.finished_at) < first.finished_at:
+                yield f"{second} overtook {first}"
+        for first, second in pairwise(sorted((job for job in jobs if job.state == "done"), key=_claim_time)):
+            if second.claimed_at < first.finished_at:
+                yield f"{second} ran beside {first}"
+
+
+def limits(history: History) -> Iterator[str]:
+    """Claims respect the rate limit, and the leases that ended in an ack respect the concurrency limit."""
+    limited = [job for job in history.jobs if job.state == "done" and job.queue == "concurrency-limit"]
+    changes = sorted([(job.claimed_at, 1) for job in limited] + [(job.finished_at, -1) for job in limited])
+    if (peak := max(accumulate(change for _, change in changes), default=0)) > MAX_RUNNING:
+        yield f"{peak} jobs ran at once"
+    starts = sorted(event.at for event in history.events if event.kind == "start" and event.queue == "rate-limit")
+    for first, last in zip(starts, starts[RATE.burst + RATE.count :], strict=False):
+        if last - first < RATE.per:
+            yield f"{RATE.burst + RATE.count + 1} jobs started between {first} and {last}"
+
+
+def one_outcome(history: History) -> Iterator[str]:
+    """A job's hook agrees with its stored outcome and runs once. Only a fault that costs leases can prevent it."""
+    hooks = defaultdict(list)
+    for event in history.events:
+        if event.kind.startswith("on_"):
+            hooks[event.key].append(event.kind)
+    for job in _consumed(history):
+        expected = {"done": ["on_success"], "dead": ["on_dead"]}.get(job.state, [])
+        is_excused = not hooks[job.key] and _leases_at_risk(history, job.claimed_at, job.finished_at + LEASE)
+        if hooks[job.key] != expected and not is_excused:
+            yield f"{job} had the hooks {hooks[job.key]}"
+
+
+# Progress
+
+
+def only_own_errors(history: History) -> Iterator[str]:
+    """No attempt fails because of the store or a deployment."""
+    for job in history.jobs:
+        if job.name != "poison" and (errors := [error for error in job.errors if "PlannedError" not in error]):
+            is_dead_child = job.name == "flow" and "ChildFailed" in errors[-1]
+            if not is_dead_child:
+                yield f"{job.key} in {job.queue} failed with {errors[-1][-400:]}"
+
+
+def dead_letters_explained(history: History) -> Iterator[str]:
+    """Each attempt of a dead letter ended in the task's own error, or in a fault that costs a lease."""
+    for job in history.jobs:
+        if job.state == "dead" and job.name != "poison":
+            own = sum("PlannedError" in error for error in job.errors)
+            if own + _leases_at_risk(history, job.enqueued_at, job.finished_at) < MAX_ATTEMPTS:
+                yield f"{job} died without a reason"
+
+
+def unrelated_work_continues(history: History) -> Iterator[str]:
+    """While a fault lasts, the queues that it spares finish new work."""
+    for fault in history.faults:
+        for queue in stalled_queues(history, fault.at, fault.until, fault.spares):
+            yield f"{queue} stood still during {_describe(fault)}"
+
+
+def work_resumes(history: History) -> Iterator[str]:
+    """After a fault, every queue finishes new work within `RECOVERY_SECONDS`, and no worker has given up."""
+    for fault in history.faults:
+        for queue in stalled_queues(history, fault.until, fault.until + RECOVERY_SECONDS, tuple(QUEUES)):
+            yield f"{queue} did not resume after {_describe(fault)}"
+    yield from (f"a worker exited with {code}" for code in history.exits)
+
+
+def stalled_queues(history: History, start: float, end: float, queues: tuple[str, ...]) -> list[str]:
+    """Return the queues in which no job was both enqueued and finished in this period."""
+    new = {call.key for call in list(history.enqueues) if call.at >= start}
+    finished = {
+        event.queue
+        for event in list(history.events)
+        if event.kind == "on_success" and start <= event.at <= end and (event.key in new or event.queue == "cron")
+    }
+    return [queue for queue in queues if queue not in finished]
+
+
+def _leases_at_risk(history: History, start: float, end: float) -> int:
+    """Count the leases that faults may have cost a job in this period. A lease outlives its fault."""
+    return sum(fault.leases for fault in history.faults if fault.at <= end and start <= fault.until + LEASE)
+
+
+def _consumed(history: History) -> list[Job]:
+    """Return the jobs that had to finish. The schedule keeps firing until the workers stop."""
+    return [job for job in history.jobs if job.queue != LEDGER and (job.queue != "cron" or job.state != "pending")]
+
+
+def _claim_time(job: Job) -> float:
+    return job.claimed_at
+
+
+def _describe(fault: Fault) -> str:
+    return f"the {fault.name} at {fault.at:.1f}"
+
+
+CHECKS: list[Callable[[History], Iterator[str]]] = [
+    nothing_lost,
+    no_phantom,
+    atomic_writes,
+    group_order,
+    limits,
+    one_outcome,
+    only_own_errors,
+    dead_letters_explained,
+    unrelated_work_continues,
+    work_resumes,
+]

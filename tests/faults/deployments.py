@@ -1,0 +1,225 @@
+"""The stores of a fault run, deployed as the operations guides advise, and the faults that each can suffer."""
+
+from __future__ import annotations
+
+import resource
+import shutil
+import sqlite3
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import psutil
+
+import rota
+from faults.fleet import Fleet
+from faults.workload import LEASE
+from support import postgres, valkey
+from support.proxy import Proxy
+from support.wait import until
+
+# By default, a call waits for its reply for as long as a lease lasts.
+TIMEOUTS = f"socket_timeout={LEASE}&connect_timeout=2"
+
+
+class Outage(NamedTuple):
+    """A fault of the store, which lasts for a `with` block."""
+
+    inject: Callable[[Fleet], AbstractContextManager[object]]
+    leases: int = 1
+    """How many leases it may cost one job."""
+    spares: tuple[str, ...] = ()
+    """The queues that must keep working meanwhile."""
+
+
+class Deployment(NamedTuple):
+    url: str
+    outages: dict[str, Outage]
+    shares_locks: bool = False
+    """Whether a frozen worker can hold a lock that all the others need."""
+
+
+@contextmanager
+def frozen(*processes: psutil.Process) -> Iterator[None]:
+    """Suspend processes and their children."""
+    suspended, remaining = [], list(processes)
+    while remaining:
+        with suppress(psutil.NoSuchProcess):
+            (process := remaining.pop()).suspend()
+            suspended.append(process)
+            remaining += process.children()
+    try:
+        yield
+    finally:
+        for process in suspended:
+            with suppress(psutil.NoSuchProcess):
+                process.resume()
+
+
+@contextmanager
+def killed(server: postgres.Server | valkey.Server) -> Iterator[None]:
+    server.crash()
+    try:
+        yield
+    finally:
+        server.start()
+
+
+def server_outages(current: Callable[[], postgres.Server | valkey.Server]) -> dict[str, Outage]:
+    return {
+        "server kill": Outage(lambda _: killed(current())),
+        "server freeze": Outage(lambda _: frozen(psutil.Process(current().process.pid))),
+    }
+
+
+def network_outages(*proxies: Proxy) -> dict[str, Outage]:
+    @contextmanager
+    def dead_connections(fleet: Fleet) -> Iterator[None]:
+        """Drop the traffic of the open connections permanently, as a firewall does when it forgets them."""
+        for proxy in proxies:
+            proxy.freeze()
+        yield
+
+    @contextmanager
+    def partition(fleet: Fleet) -> Iterator[None]:
+        for proxy in proxies:
+            proxy.silent = True
+        yield
+        for proxy in proxies:
+            # The proxy has discarded bytes, which TCP never would, so those connections must not continue.
+            proxy.cut()
+            proxy.silent = False
+
+    return {"silent connections": Outage(dead_connections), "network partition": Outage(partition)}
+
+
+def sqlite_file(stack: ExitStack, folder: Path) -> Deployment:
+    path = folder / "store.db"
+
+    @contextmanager
+    def long_transaction(fleet: Fleet) -> Iterator[None]:
+        with closing(sqlite3.connect(path, timeout=60)) as connection:
+            connection.execute("BEGIN IMMEDIATE")
+            yield
+
+    @contextmanager
+    def full_disk(fleet: Fleet) -> Iterator[None]:
+        def limit_files(size: int) -> None:
+            for process in fleet.processes():
+                with suppress(psutil.NoSuchProcess):
+                    process.rlimit(resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
+
+        limit_files(0)
+        yield
+        limit_files(resource.RLIM_INFINITY)
+
+    outages = {"long transaction": Outage(long_transaction), "full store": Outage(full_disk)}
+    return Deployment(f"sqlite:///{path}", outages, shares_locks=True)
+
+
+def postgres_pair(stack: ExitStack, folder: Path) -> Deployment:
+    """A primary and a synchronous standby."""
+    settings = ("synchronous_standby_names=*", "wal_keep_size=256MB", "wal_retrieve_retry_interval=200ms")
+    servers = [stack.enter_context(closing(postgres.Server(settings=settings))) for _ in range(2)]
+    proxies = [stack.enter_context(closing(Proxy(server.dsn()))) for server in servers]
+
+    def rebuild_standby() -> None:
+        primary, standby = servers
+        standby.stop()
+        shutil.rmtree(standby.data)
+        command = [
+            primary.binaries / "pg_basebackup",
+            "-d",
+            primary.dsn(),
+            "-D",
+            standby.data,
+            "-R",
+            "-N",
+            "-c",
+            "fast",
+        ]
+        owner = standby.folder.stat()
+        subprocess.run(command, check=True, cwd=standby.folder, user=owner.st_uid, group=owner.st_gid)
+        standby.start()
+
+    @contextmanager
+    def failover(fleet: Fleet) -> Iterator[None]:
+        servers[0].crash()
+        yield
+        servers.reverse()
+        servers[0].execute("SELECT pg_promote()")
+        rebuild_standby()
+
+    def configure(change: str) -> None:
+        servers[0].execute(f"ALTER SYSTEM {change}")
+        servers[0].execute("SELECT pg_reload_conf()")
+
+    @contextmanager
+    def read_only(fleet: Fleet) -> Iterator[None]:
+        """Refuse writes, as hosting providers do when the disk is nearly full."""
+        configure("SET default_transaction_read_only = on")
+        yield
+        configure("RESET default_transaction_read_only")
+
+    rebuild_standby()
+    hosts = ",".join(f"127.0.0.1:{proxy.port}" for proxy in proxies)
+    url = f"postgresql://postgres@{hosts}/postgres?{TIMEOUTS}"
+    rota.open(url, migrate=True).close()
+    outages = {"failover": Outage(failover), "full store": Outage(read_only)}
+    return Deployment(url, server_outages(lambda: servers[0]) | network_outages(*proxies) | outages)
+
+
+def valkey_server(stack: ExitStack, folder: Path) -> Deployment:
+    server = stack.enter_context(closing(valkey.Server(durable=True)))
+    proxy = stack.enter_context(closing(Proxy(server.url())))
+
+    @contextmanager
+    def out_of_memory(fleet: Fleet) -> Iterator[None]:
+        server.execute("CONFIG", "SET", "maxmemory", 1)
+        yield
+        server.execute("CONFIG", "SET", "maxmemory", 0)
+
+    outages = {"full store": Outage(out_of_memory, leases=0)}
+    return Deployment(f"{proxy.url}&{TIMEOUTS}", server_outages(lambda: server) | network_outages(proxy) | outages)
+
+
+def valkey_sentinel(stack: ExitStack, folder: Path) -> Deployment:
+    """A primary and a replica that every write waits for."""
+    servers = [stack.enter_context(closing(valkey.Server(durable=True))) for _ in range(2)]
+
+    def replicate() -> None:
+        primary, replica = servers
+        replica.execute("REPLICAOF", "127.0.0.1", primary.port)
+        until(lambda: b"master_link_status:up" in replica.execute("INFO", "replication"))
+
+    replicate()
+    sentinel = stack.enter_context(closing(valkey.Sentinel(servers[0])))
+
+    @contextmanager
+    def failover(fleet: Fleet) -> Iterator[None]:
+        servers[0].crash()
+        yield
+        until(lambda: sentinel.execute("SENTINEL", "FAILOVER", "mymaster") == b"OK")
+        servers.reverse()
+        until(lambda: int(sentinel.execute("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1]) == servers[0].port)
+        servers[1].start()
+        replicate()
+
+    @contextmanager
+    def missing_replica(fleet: Fleet) -> Iterator[None]:
+        with killed(servers[1]):
+            yield
+        replicate()
+
+    outages = {"failover": Outage(failover), "missing replica": Outage(missing_replica)}
+    return Deployment(f"{sentinel.url()}&replicas=1&{TIMEOUTS}", outages)
+
+
+DEPLOYMENTS: dict[str, Callable[[ExitStack, Path], Deployment]] = {
+    "sqlite": sqlite_file,
+    "postgresql": postgres_pair,
+    "valkey": valkey_server,
+    "sentinel": valkey_sentinel,
+}

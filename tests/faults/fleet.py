@@ -1,0 +1,66 @@
+"""The worker processes of a fault run."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+
+from faults.history import PIPE_VARIABLE
+from support.postgres import die_with_parent
+from support.wait import WAIT_TIMEOUT
+
+SIZE = 3
+
+
+class Fleet:
+    """Runs `rota worker` processes. Only `replace` restarts one, so that all other recovery is Rota's own."""
+
+    def __init__(self, url: str, pipe: Path, log: Path) -> None:
+        self.release = 0
+        self._environment = os.environ | {"ROTA_URL": url, PIPE_VARIABLE: str(pipe)}
+        # Workers log through a pipe, which keeps working while their disk is full.
+        with log.open("wb") as file:
+            self._log = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file)
+        self.workers = [self._start() for _ in range(SIZE)]
+
+    def _start(self) -> psutil.Popen:
+        return psutil.Popen(
+            [sys.executable, "-m", "rota", "worker", "faults.workload"],
+            cwd=Path(__file__).parents[1],
+            env=self._environment | {"FAULTS_RELEASE": str(self.release)},
+            stdout=self._log.stdin,
+            stderr=self._log.stdin,
+            preexec_fn=die_with_parent,
+        )
+
+    def processes(self) -> list[psutil.Process]:
+        """Return the workers and their children."""
+        return [process for worker in self.workers for process in (worker, *worker.children(recursive=True))]
+
+    def exited(self) -> list[psutil.Popen]:
+        return [worker for worker in self.workers if worker.poll() is not None]
+
+    def replace(self, worker: psutil.Popen) -> int:
+        """Wait for a worker to exit, start another, and return the exit code."""
+        code = worker.wait(WAIT_TIMEOUT)
+        self.workers[self.workers.index(worker)] = self._start()
+        return int(code)
+
+    def stop(self) -> None:
+        """Stop the workers gracefully, which lets them run their remaining hooks."""
+        for worker in self.workers:
+            worker.terminate()
+        for worker in self.workers:
+            worker.wait(WAIT_TIMEOUT)
+
+    def close(self) -> None:
+        for worker in self.workers:
+            with suppress(psutil.NoSuchProcess):
+                worker.kill()
+            worker.wait()
+        self._log.communicate(timeout=WAIT_TIMEOUT)

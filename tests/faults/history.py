@@ -1,0 +1,106 @@
+"""What a fault run records. All processes share the machine's clock, and times are POSIX seconds."""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+from dataclasses import dataclass, field
+from functools import cache
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+PIPE_VARIABLE = "FAULTS_PIPE"
+
+
+class Enqueue(NamedTuple):
+    """A producer's call. The key identifies the job in its payload."""
+
+    key: str
+    at: float
+    until: float
+    queue: str
+    outcome: Literal["stored", "refused", "unknown"]
+    id: int | None
+
+
+class Event(NamedTuple):
+    """Something that a worker saw."""
+
+    kind: Literal["start", "end", "on_success", "on_dead"]
+    at: float
+    queue: str
+    id: int
+    key: str
+
+
+class Fault(NamedTuple):
+    """An injected fault."""
+
+    name: str
+    at: float
+    until: float
+    leases: int
+    """How many leases it may cost one job."""
+    spares: tuple[str, ...]
+    """The queues that must keep working meanwhile."""
+
+
+class Job(NamedTuple):
+    """A job as the store holds it after the run."""
+
+    queue: str
+    id: int
+    key: str
+    name: str | None
+    group: str | None
+    state: str
+    attempts: int
+    errors: tuple[str, ...]
+    enqueued_at: float
+    claimed_at: float
+    """When its last attempt was claimed."""
+    finished_at: float
+    """Infinite for an unfinished job."""
+    result: object
+
+
+@dataclass
+class History:
+    """Everything that the checker sees."""
+
+    enqueues: list[Enqueue] = field(default_factory=list)
+    events: list[Event] = field(default_factory=list)
+    faults: list[Fault] = field(default_factory=list)
+    jobs: list[Job] = field(default_factory=list)
+    exits: list[int] = field(default_factory=list)
+    """The exit codes of workers that stopped by themselves."""
+
+
+def report(event: Event) -> None:
+    """Send an event to the test. A short write to a pipe is atomic, and survives `kill -9` and a full disk."""
+    os.write(_pipe(), json.dumps(event).encode() + b"\n")
+
+
+@cache
+def _pipe() -> int:
+    return os.open(os.environ[PIPE_VARIABLE], os.O_WRONLY)
+
+
+class Collector:
+    """Appends the events that workers report to a list."""
+
+    def __init__(self, pipe: Path, events: list[Event]) -> None:
+        os.mkfifo(pipe)
+        self._descriptor = os.open(pipe, os.O_RDWR)
+        self._thread = threading.Thread(target=self._read, args=(events,), daemon=True)
+        self._thread.start()
+
+    def _read(self, events: list[Event]) -> None:
+        with open(self._descriptor, "rb") as lines:
+            for line in iter(lines.readline, b"\n"):
+                events.append(Event(*json.loads(line)))
+
+    def close(self) -> None:
+        os.write(self._descriptor, b"\n")
+        self._thread.join()

@@ -1,0 +1,78 @@
+"""Concurrent producers that keep every queue busy, and record what became of each call."""
+
+from __future__ import annotations
+
+import itertools
+import random
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import rota
+from faults import workload
+from faults.history import Enqueue
+from faults.workload import KEEP, LEASE, app
+
+THREADS = 4
+ROUND_SECONDS = 0.25
+
+
+class Producers:
+    """Threads that enqueue at the same instants, each a random job per round."""
+
+    def __init__(self, enqueues: list[Enqueue], seed: int) -> None:
+        self.release = 0
+        """The version of the application that the producers run."""
+        self._newer_app = rota.App(app.store)  # It has no tasks, so it does not check arguments.
+        self._enqueues = enqueues
+        self._numbers = itertools.count()
+        self._stopping = threading.Event()
+        self._threads = [
+            threading.Thread(target=self._run, args=(random.Random(f"{seed}-{number}"),)) for number in range(THREADS)
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    def enqueue(self, queue: str, task: Any, *, group: str | None = None, **arguments: Any) -> Enqueue:
+        """Enqueue one job, without retrying."""
+        key, job_id = f"job-{next(self._numbers)}", None
+        outcome: Any = "stored"
+        started_at = time.time()
+        try:
+            job_id = task.using(queue=queue, group=group).enqueue(key=key, **arguments).id
+        except rota.OutcomeUnknown:
+            outcome = "unknown"
+        except rota.RotaError:
+            outcome = "refused"
+        self._enqueues.append(call := Enqueue(key, started_at, time.time(), queue, outcome, job_id))
+        return call
+
+    def stop(self) -> None:
+        self._stopping.set()
+        for thread in self._threads:
+            thread.join()
+
+    def _run(self, rng: random.Random) -> None:
+        while not self._stopping.wait(ROUND_SECONDS - time.time() % ROUND_SECONDS):
+            rng.choice(self._choices(rng))()
+
+    def _choices(self, rng: random.Random) -> list[Callable[[], object]]:
+        enqueue, work, short = self.enqueue, workload.work, rng.uniform(0, 0.1)
+        # A few jobs need heartbeats to survive, a few fail once, and a few always fail.
+        seconds = rng.choices([0, short, 1.5 * LEASE], [10, 9, 1])[0]
+        failures = rng.choices([0, 1, 3], [16, 3, 1])[0]
+        new_task = self._newer_app.by_name(f"new-in-{self.release}", keep_done=KEEP)
+        new_argument = self._newer_app.by_name("new_argument", keep_done=KEEP)
+        return [
+            lambda: enqueue("threads", work, seconds=seconds, failures=failures),
+            lambda: enqueue("async", workload.work_async, seconds=seconds),
+            lambda: enqueue("processes", workload.work_in_process, seconds=short),
+            lambda: enqueue("ordered", work, group=rng.choice("abc"), seconds=short, failures=failures),
+            lambda: enqueue("concurrency-limit", work, seconds=3 * short),
+            lambda: enqueue("rate-limit", work),
+            lambda: enqueue("transactions", workload.book),
+            lambda: enqueue("workflows", workload.flow),
+            lambda: enqueue("releases", new_task) and enqueue("releases", new_argument, release=self.release),
+            lambda: enqueue("partitioned", work, seconds=seconds),
+        ]

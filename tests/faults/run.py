@@ -1,0 +1,183 @@
+"""Runs real workers on a mixed workload, injects faults one after another, and checks the history.
+
+    PYTHONPATH=tests python -m faults.run postgresql --minutes 15
+
+The method follows Jepsen (https://jepsen.io): the checker sees only what producers, workers and the store reported.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import random
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+
+import click
+
+import rota
+from faults import checker, workload
+from faults.checker import RECOVERY_SECONDS
+from faults.deployments import DEPLOYMENTS, Deployment, Outage, frozen
+from faults.fleet import Fleet
+from faults.history import Collector, Fault, History, Job
+from faults.producers import Producers
+from faults.workload import LEASE, LEDGER, QUEUES, app
+from rota.core.checkpoints import WAKE_TASK
+from support.wait import until
+
+ALL_QUEUES = tuple(QUEUES)
+
+
+class Run:
+    """The producers, workers and history of one run."""
+
+    def __init__(self, stack: ExitStack, deployment: Deployment, folder: Path, seed: int) -> None:
+        self.history = History()
+        self._rng = random.Random(seed)
+        app.bind(deployment.url)
+        stack.callback(app.close)
+        self._store = app.store
+        stack.enter_context(closing(Collector(folder / "events", self.history.events)))
+        self._fleet = stack.enter_context(closing(Fleet(deployment.url, folder / "events", folder / "workers.log")))
+        until(self._all_workers_started)
+        self._producers = Producers(self.history.enqueues, seed)
+        stack.callback(self._producers.stop)
+        self.faults = deployment.outages | {
+            "worker kill": Outage(self._worker_kill, spares=ALL_QUEUES),
+            "worker freeze": Outage(self._worker_freeze, spares=() if deployment.shares_locks else ALL_QUEUES),
+            "poison job": Outage(self._poison_job, leases=2, spares=ALL_QUEUES),
+            "rolling deployment": Outage(self._rolling_deployment, leases=0, spares=("threads", "async", "cron")),
+        }
+        self._wait_for_work(time.time(), ALL_QUEUES)
+
+    def inject(self, name: str) -> None:
+        """Hold a fault for about a lease, and then wait until every queue has recovered."""
+        outage, started_at = self.faults[name], time.time()
+        with outage.inject(self._fleet):
+            time.sleep(self._rng.uniform(0.5, 1.5) * LEASE)
+            self._wait_for_work(started_at, outage.spares)
+        fault = Fault(name, started_at, time.time(), outage.leases, outage.spares)
+        self.history.faults.append(fault)
+        self._wait_for_work(fault.until, ALL_QUEUES)
+        print(f"{time.strftime('%X')} {name}: all queues recovered {time.time() - fault.until:.1f} s after its end")
+        self.history.exits += map(self._fleet.replace, self._fleet.exited())
+        _wait(self._all_workers_started, RECOVERY_SECONDS)
+
+    def finish(self) -> History:
+        """Let the workers drain the queues, and read the store."""
+        self._producers.stop()
+        queues = [self._store.queue(name) for name in QUEUES if name != "cron"]
+        # A job that an old release has put back may wait for a minute.
+        _wait(lambda: not any((stats := queue.stats()).pending or stats.processing for queue in queues), 120)
+        self._fleet.stop()
+        starts = sorted(event for event in self.history.events if event.kind == "start")
+        last_claims = {event.key: event.at for event in starts}
+        for name in (*QUEUES, LEDGER):
+            self.history.jobs += _read_jobs(self._store.queue(name), last_claims)
+        return self.history
+
+    def _wait_for_work(self, since: float, queues: tuple[str, ...]) -> None:
+        _wait(lambda: not checker.stalled_queues(self.history, since, math.inf, queues), RECOVERY_SECONDS)
+
+    @contextmanager
+    def _worker_kill(self, fleet: Fleet) -> Iterator[None]:
+        (worker := self._rng.choice(fleet.workers)).kill()
+        yield
+        fleet.replace(worker)
+
+    @contextmanager
+    def _worker_freeze(self, fleet: Fleet) -> Iterator[None]:
+        with frozen(self._rng.choice(fleet.workers)):
+            yield
+
+    @contextmanager
+    def _poison_job(self, fleet: Fleet) -> Iterator[None]:
+        if self._producers.enqueue("threads", workload.poison).outcome != "refused":
+            for _ in range(checker.MAX_ATTEMPTS):
+                _wait(fleet.exited, RECOVERY_SECONDS)
+                for worker in fleet.exited():
+                    fleet.replace(worker)
+        yield
+
+    @contextmanager
+    def _rolling_deployment(self, fleet: Fleet) -> Iterator[None]:
+        """Upgrade the producers first, which is the harder order."""
+        self._producers.release = fleet.release = fleet.release + 1
+        yield
+        for worker in list(fleet.workers):
+            worker.terminate()
+            if code := fleet.replace(worker):
+                self.history.exits.append(code)
+            _wait(self._all_workers_started, RECOVERY_SECONDS)
+
+    def _all_workers_started(self) -> bool:
+        return {worker.pid for worker in self._fleet.workers} <= {worker.process for worker in self._store.workers()}
+
+
+def _wait(condition: Callable[[], object], seconds: float) -> None:
+    """Wait for a condition, and leave it to the checker to complain if it stays false."""
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        with suppress(rota.RotaError):
+            if condition():
+                return
+        time.sleep(0.2)
+
+
+def _read_jobs(queue: rota.Queue, last_claims: dict[str, float]) -> Iterator[Job]:
+    for job in queue.jobs(limit=1_000_000):
+        if job.name != WAKE_TASK:
+            yield Job(
+                queue=queue.name,
+                id=job.id,
+                key=workload.key_of(job),
+                name=job.name,
+                group=job.group,
+                state=job.state,
+                attempts=job.attempts,
+                errors=tuple(failure.error for failure in job.failures),
+                enqueued_at=job.enqueued_at,
+                claimed_at=last_claims.get(workload.key_of(job), job.enqueued_at),
+                finished_at=job.done_at or job.died_at or math.inf,
+                result=job.result,
+            )
+
+
+def run(deployment: str, folder: Path, *, seed: int = 0, seconds: float = 0, only: Sequence[str] = ()) -> History:
+    """Inject each fault once, in random order, and repeat until `seconds` have passed. `only` selects faults."""
+    with ExitStack() as stack:
+        current = Run(stack, DEPLOYMENTS[deployment](stack, folder), folder, seed)
+        names, deadline = list(only or current.faults), time.monotonic() + seconds
+        rounds = (random.Random(seed + number).sample(names, len(names)) for number in itertools.count())
+        for count, name in enumerate(itertools.chain.from_iterable(rounds)):
+            if count >= len(names) and time.monotonic() > deadline:
+                break
+            current.inject(name)
+        return current.finish()
+
+
+@click.command(help="Run the fault test on one kind of deployment.")
+@click.argument("deployment", type=click.Choice(list(DEPLOYMENTS)))
+@click.option("--minutes", default=0.0, help="Keep injecting faults for this long, instead of each fault once.")
+@click.option("--seed", default=0)
+@click.option("--only", multiple=True, metavar="FAULT", help="Inject only this fault.")
+def main(deployment: str, minutes: float, seed: int, only: tuple[str, ...]) -> None:
+    folder = Path(tempfile.mkdtemp(prefix="rota-faults-"))
+    click.echo(f"Worker log: {folder / 'workers.log'}")
+    history = run(deployment, folder, seed=seed, seconds=60 * minutes, only=only)
+    violations = checker.check(history)
+    for name, messages in violations.items():
+        click.echo(f"\n{name}: {len(messages)}\n" + "\n".join(messages[:10]))
+    dead = sum(job.state == "dead" for job in history.jobs)
+    count = sum(map(len, violations.values()))
+    click.echo(f"{len(history.faults)} faults, {len(history.jobs)} jobs, {dead} dead letters, {count} violations")
+    sys.exit(bool(violations))
+
+
+if __name__ == "__main__":
+    main()

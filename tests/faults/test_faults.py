@@ -1,0 +1,100 @@
+"""Workers survive faults with their default options, and the checker notices when they do not."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from copy import deepcopy
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from faults import checker
+from faults.deployments import DEPLOYMENTS
+from faults.history import Event, Fault, History, Job
+from faults.run import run
+from faults.workload import LEDGER
+
+
+@pytest.mark.parametrize("deployment", DEPLOYMENTS)
+def test_work_is_safe_and_resumes_after_every_fault(deployment: str, tmp_path: Path) -> None:
+    history = run(deployment, tmp_path)
+
+    assert checker.check(history) == {}, f"see {tmp_path / 'workers.log'}"
+
+
+def done(history: History, **fields: Any) -> list[Job]:
+    jobs = [job for job in history.jobs if all(getattr(job, name) == value for name, value in fields.items())]
+    return sorted((job for job in jobs if job.state == "done"), key=lambda job: job.claimed_at)
+
+
+def change(history: History, job: Job, **fields: Any) -> None:
+    history.jobs[history.jobs.index(job)] = job._replace(**fields)
+
+
+def drop_events(history: History, matches: Callable[[Event], bool]) -> None:
+    history.events = [event for event in history.events if not matches(event)]
+
+
+def refuse_a_stored_job(history: History) -> None:
+    history.enqueues[0] = history.enqueues[0]._replace(outcome="refused", id=None)
+
+
+def start_too_early(history: History) -> None:
+    last = done(history, queue="ordered")[-1]
+    drop_events(history, lambda event: event.kind == "start" and event.key == last.key)
+    history.events.append(Event("start", 0, last.queue, last.id, last.key))
+
+
+def claim_all_at_once(history: History, queue: str) -> None:
+    for job in done(history, queue=queue):
+        change(history, job, claimed_at=0)
+
+
+def exceed_the_rate(history: History) -> None:
+    history.events += 20 * [next(event for event in history.events if event.queue == "rate-limit")]
+
+
+def repeat_a_hook(history: History) -> None:
+    history.events.append(next(event for event in history.events if event.kind == "on_success"))
+
+
+def stall_during_a_fault(history: History) -> None:
+    history.faults.append(Fault("worker kill", 0, math.inf, leases=0, spares=("async",)))
+    drop_events(history, lambda event: event.queue == "async")
+
+
+def stall_after_a_fault(history: History) -> None:
+    drop_events(history, lambda event: event.queue == "cron" and event.at > history.faults[0].until)
+
+
+PLANTED: list[tuple[str, Callable[[History], object]]] = [
+    ("nothing_lost", lambda history: history.jobs.remove(done(history, queue="async")[0])),
+    ("nothing_lost", lambda history: change(history, done(history)[0], state="pending", queue="async")),
+    ("nothing_lost", lambda history: drop_events(history, lambda event: event.kind == "end")),
+    ("no_phantom", refuse_a_stored_job),
+    ("no_phantom", lambda history: history.jobs.append(done(history, queue="cron")[0]._replace(id=0))),
+    ("atomic_writes", lambda history: history.jobs.remove(next(job for job in history.jobs if job.queue == LEDGER))),
+    ("group_order", start_too_early),
+    ("group_order", lambda history: claim_all_at_once(history, "ordered")),
+    ("limits", lambda history: claim_all_at_once(history, "concurrency-limit")),
+    ("limits", exceed_the_rate),
+    ("one_outcome", repeat_a_hook),
+    ("one_outcome", lambda history: drop_events(history, lambda event: event.kind == "on_success")),
+    ("only_own_errors", lambda history: change(history, done(history)[0], errors=("EngineFull: out of memory",))),
+    ("dead_letters_explained", lambda history: change(history, done(history)[0], state="dead")),
+    ("unrelated_work_continues", stall_during_a_fault),
+    ("work_resumes", stall_after_a_fault),
+    ("work_resumes", lambda history: history.exits.append(1)),
+]
+
+
+def test_checker_catches_planted_violations(tmp_path: Path) -> None:
+    history = run("sqlite", tmp_path, seconds=15, only=["rolling deployment"])
+    assert checker.check(history) == {}
+    assert {name for name, _ in PLANTED} == {check.__name__ for check in checker.CHECKS}
+
+    for number, (name, plant) in enumerate(PLANTED):
+        plant(planted := deepcopy(history))
+        assert name in checker.check(planted), number

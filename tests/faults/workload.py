@@ -1,0 +1,138 @@
+"""The application under test. Its options are the defaults, except that leases and backoff are scaled down."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import time
+from collections.abc import Iterator
+from typing import Annotated, Any
+
+from pydantic import Field
+
+import rota
+from faults.history import Event, report
+
+LEASE = 4
+MAX_RUNNING = 2
+RATE = rota.Rate(10, per=1, burst=2)
+RELEASE = int(os.environ.get("FAULTS_RELEASE", "0"))
+"""Each rolling deployment increases it."""
+KEEP = 24 * 3600
+LEDGER = "ledger"
+"""A queue without consumers. Its jobs are the writes that must happen exactly once."""
+QUEUES: dict[str, dict[str, Any]] = {
+    "threads": {},
+    "async": {},
+    "processes": {"concurrency": 1},
+    "ordered": {"ordered": True},
+    "concurrency-limit": {"max_running": MAX_RUNNING},
+    "rate-limit": {"rate": RATE},
+    "transactions": {},
+    "workflows": {},
+    "releases": {},
+    "partitioned": {"partitions": 8},
+    "cron": {},
+}
+
+app = rota.App(task_defaults={"backoff": 0.5, "keep_done": KEEP})
+for name, options in QUEUES.items():
+    app.queue(name, visibility=LEASE, **options)
+
+
+class PlannedError(Exception):
+    """A task's own failure. No other error may ever be recorded against a job."""
+
+
+def key_of(job: rota.CurrentJob | rota.JobRecord) -> str:
+    return str(job.headers.get("rota-fire-time") or job.payload.get("key"))
+
+
+def record(kind: Any, job: rota.CurrentJob) -> None:
+    # Limits and order are promises about leases, so an attempt starts when it is claimed.
+    at = job._job.claim.claimed_at / 1e6 if kind == "start" else time.time()
+    report(Event(kind, at, str(job.queue), job.id, key_of(job)))
+
+
+@app.around
+def record_attempt() -> Iterator[None]:
+    record("start", rota.current_job())
+    yield
+    record("end", rota.current_job())
+
+
+@app.on_success
+def record_success(job: rota.CurrentJob, result: object) -> None:
+    record("on_success", job)
+
+
+@app.on_dead
+def record_death(job: rota.CurrentJob, error: BaseException) -> None:
+    record("on_dead", job)
+
+
+@app.task(queue="threads")
+def work(key: str, seconds: float = 0, failures: int = 0) -> str:
+    time.sleep(seconds)
+    if rota.current_job().attempts <= failures:
+        raise PlannedError(key)
+    return key
+
+
+@app.task(queue="async")
+async def work_async(key: str, seconds: float) -> str:
+    await asyncio.sleep(seconds)
+    return key
+
+
+@app.task(queue="processes", processes=True)
+def work_in_process(key: str, seconds: float) -> str:
+    time.sleep(seconds)
+    return key
+
+
+@app.task(queue="transactions")
+def book(key: str) -> None:
+    with app.store.transaction() as tx:
+        tx.enqueue(LEDGER, {"key": f"{key}/booked"})
+        rota.current_job().ack(tx=tx)
+
+
+@rota.atomic(lambda: app.store.transaction())
+def book_step(tx: rota.Transaction, key: str) -> None:
+    tx.enqueue(LEDGER, {"key": f"{key}/booked"})
+
+
+@app.task(queue="workflows")
+def flow(key: str) -> str:
+    job = rota.current_job()
+    job.step("book", book_step, key)
+    job.sleep("rest", 0.1)
+    children = job.gather("children", [work.using(queue="workflows").item(f"{key}/{n}") for n in range(2)])
+    return job.step("join", lambda: children[0].removesuffix("/0"))
+
+
+@app.task(queue="releases", name=f"new-in-{RELEASE}", aliases=[f"new-in-{old}" for old in range(RELEASE)])
+def new_task(key: str) -> str:
+    """A task that the workers of earlier releases do not have."""
+    return key
+
+
+@app.task(queue="releases")
+def new_argument(key: str, release: Annotated[int, Field(le=RELEASE)]) -> str:
+    """A task whose argument the workers of earlier releases cannot read."""
+    return key
+
+
+@app.task(queue="threads")
+def poison(key: str) -> None:
+    time.sleep(0.2)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@app.task(queue="cron")
+def tick() -> None: ...
+
+
+app.schedule(1, tick.item())
