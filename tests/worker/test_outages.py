@@ -8,6 +8,7 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -139,17 +140,27 @@ def test_end_of_an_outage_is_logged_once(store: rota.Store, running: Any, caplog
 
 
 @pytest.mark.parametrize("engine", ["postgresql", "valkey"], indirect=True)
+@pytest.mark.parametrize("is_pool_stuck", [False, True])
 def test_leases_survive_silent_connections(
-    engine: str, request: pytest.FixtureRequest, frequent_renewals: None, monkeypatch: pytest.MonkeyPatch
+    engine: str,
+    is_pool_stuck: bool,
+    request: pytest.FixtureRequest,
+    frequent_renewals: None,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Contract: K8."""
     monkeypatch.setattr(heartbeat, "TIMEOUT_FRACTION", 0)
     url = request.getfixturevalue("postgres_url" if engine == "postgresql" else "valkey_url")
     proceed = threading.Event()
-    with proxy(url) as gateway, rota.open(url) as store, rota.open(gateway.url, socket_timeout=FOREVER) as remote:
+    with (
+        ThreadPoolExecutor() as threads,
+        proxy(url) as gateway,
+        rota.open(url) as store,
+        rota.open(gateway.url, socket_timeout=FOREVER, busy_timeout=FOREVER, pool_size=1) as remote,
+    ):
         app, queue = HandlerApp(remote), store.queue("q", max_attempts=1)
         app.handles("q", visibility=60, concurrency=1)(lambda payload: proceed.wait(FOREVER))
-        # A poll could use up the silent connection before the heartbeat meets it.
+        # A poll would get stuck on the silent connection before the heartbeat meets it.
         monkeypatch.setattr("rota.worker.poller.POLL_INTERVAL", FOREVER)
         job_id = queue.enqueue("long")
         run = WorkerThread(app)
@@ -160,6 +171,8 @@ def test_leases_survive_silent_connections(
 
         wait_for_renewals()
         gateway.freeze()
+        if is_pool_stuck:
+            threads.submit(remote.queues)
         wait_for_renewals()
         gateway.cut()
         proceed.set()

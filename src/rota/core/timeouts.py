@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 
 reply_timeout: ContextVar[float] = ContextVar("rota_reply_timeout", default=math.inf)
-"""Seconds after which an engine gives up on a reply in this context, and replaces its connections."""
+"""Seconds after which an engine gives up on a reply or a free connection, and replaces its connections."""
 
 
 @contextmanager

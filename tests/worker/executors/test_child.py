@@ -283,9 +283,8 @@ def render() -> None: ...
 
 if __name__ == "__main__":
     app.enqueue_many([render.item()] * 2)
-    while app.store.queue().stats().pending:
-        app.run(burst=True, concurrency=1, max_jobs=1)
-    print(app.store.queue().stats().dead)
+    app.run(burst=True, concurrency=1, max_jobs=1)
+    print(len(app.store.queue().jobs()))
 """
 
 

@@ -15,6 +15,7 @@ from psycopg.pq import TransactionStatus
 from psycopg_pool import ConnectionPool, PoolTimeout
 
 from rota.core import forks
+from rota.core.timeouts import reply_timeout
 from rota.engines.base.statements import Statement
 from rota.engines.postgres.config import Config
 from rota.engines.postgres.connection import Connection, ConnectionSet, connect
@@ -51,7 +52,7 @@ class Connector:
 
     def connect(self, _conninfo: str) -> Connection:
         """Open a connection. Runs in the pool's worker thread."""
-        if time.monotonic() < self._failed_at + RECONNECT_DELAY_AT_LIMIT and self._has_connections():
+        if time.monotonic() < self._failed_at + RECONNECT_DELAY_AT_LIMIT and self.has_connections():
             raise psycopg.OperationalError("the server has just refused an additional connection")
         try:
             connection = connect(self._config.parameters, self._config.schema, self._errors)
@@ -64,7 +65,7 @@ class Connector:
     def check(self, requested_at: float) -> None:
         """Raise an exception if a caller should stop waiting for a connection."""
         waited, limits = time.monotonic() - requested_at, self._config.pool
-        if self._has_connections():
+        if self.has_connections():
             # They are worth waiting for even after a failure, as at the server's connection limit.
             if waited > limits.busy_timeout:
                 raise self._errors.pool_exhausted(limits.busy_timeout)
@@ -74,7 +75,8 @@ class Connector:
             # libpq's timeout covers neither DNS nor the password function.
             raise self._errors.unavailable(TimeoutError("timed out while connecting"))
 
-    def _has_connections(self) -> bool:
+    def has_connections(self) -> bool:
+        """Return whether any connection is open."""
         return bool(self._connections.opened_by(os.getpid()))
 
 
@@ -168,6 +170,9 @@ class Pool:
                 checkout = Checkout(pool.getconn(timeout=wait), pool)
             except PoolTimeout:
                 pool.connector.check(requested_at)
+                if time.monotonic() - requested_at > reply_timeout.get() and pool.connector.has_connections():
+                    self.reset()  # Every connection may be waiting for a reply that will never come.
+                    raise self._errors.pool_exhausted(reply_timeout.get()) from None
                 wait = min(wait * 2, MAX_WAIT)
             except psycopg.OperationalError:
                 continue  # Another thread has reset the pool.

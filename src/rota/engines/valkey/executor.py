@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 from redis import Connection, ResponseError
 
 from rota.core import forks
+from rota.core.timeouts import reply_timeout
 from rota.engines.base.executor import PoolExecutor, back_off
 from rota.engines.base.statements import Statement
 from rota.engines.valkey.config import Config
@@ -140,8 +141,10 @@ class ValkeyExecutor(PoolExecutor):
 
     def _with_connection(self, key: str | bytes, call: Callable[[Node, Connection], T]) -> T:
         slots = self._slots.get()
-        if not slots.acquire(timeout=self._busy_timeout):
-            raise self._errors.pool_exhausted(self._busy_timeout)
+        if not slots.acquire(timeout=(timeout := min(self._busy_timeout, reply_timeout.get()))):
+            if timeout < self._busy_timeout:
+                self.reset()  # Every connection may be waiting for a reply that will never come.
+            raise self._errors.pool_exhausted(timeout)
         try:
             node, connection = self.acquire(key)
             if self._activity.get().is_idle:

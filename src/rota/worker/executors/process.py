@@ -301,7 +301,8 @@ class ProcessExecutor(ThreadExecutor):
         except ProcessStartError as error:
             if error.transient or self._pool.has_run_jobs:
                 log_job(WARNING, "process_start_failed", execution, error=error)
-                return defer(execution.claim.releases, random.random())
+                releases = execution.claim.releases
+                return defer(releases, random.random()) if releases else Decision("release")
             self._on_fatal(error)  # The app is probably broken, and every job would fail the same way.
         except EOFError:
             pass  # The child was killed before it received the job.
