@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 from rota.client._sync.batch import Batch
 from rota.client._sync.store import Store
 from rota.client.options import JobSpec, check_scheduled_job, queue_options
+from rota.client.records import JobRecord
 from rota.client.session import Target, check_codec
 from rota.core import rules, units, validation
 from rota.core.codecs import Codec
@@ -57,6 +58,8 @@ class App:
         modules: Modules that define more tasks, which the worker imports at start-up. A package is imported with all
             its submodules. See also `discover`.
         task_defaults: Defaults for the options of `task`, such as `{"max_attempts": 5, "timeout": 60}`.
+        redact: A function that takes a `JobRecord` and returns what the dashboard shows in place of its arguments. It
+            applies to `rota web --app` and is the default for `rota.web.app`.
         **store_options: Any options of `rota.open`, such as `codec`, `pool_size` or `password`.
 
     Raises:
@@ -82,12 +85,15 @@ class App:
         *,
         modules: Iterable[str] = (),
         task_defaults: Mapping[str, Any] | None = None,
+        redact: Callable[[JobRecord], Any] | None = None,
         **store_options: Any,
     ) -> None:
         if isinstance(modules, str):
             raise TypeError(f"modules must be a list of names, got {modules!r}: write [{modules!r}]")
         if not isinstance(task_defaults, Mapping | None):
             raise TypeError(f"task_defaults must be a dict of task options, got {task_defaults!r}")
+        if not (redact is None or callable(redact)):
+            raise TypeError(f"redact must be a function that takes a job, got {redact!r:.80}")
         if store is None:
             # This is what `rota.open` calls its first argument.
             store = store_options.pop("url", None)
@@ -95,6 +101,7 @@ class App:
         hints.check_options("App", [name for name in store_options if name in misplaced], (), misplaced)
         self._task_defaults = TaskOptions().merge(task_defaults or {}, "task_defaults")
         self._registry = Registry(Binding(store, **store_options), modules)
+        self._registry.redact = redact
         self._runners: dict[int, Runner] = {}
 
     # Definitions
@@ -500,6 +507,10 @@ class App:
         """
         stored_options = ("queue", "priority", "max_attempts", "backoff", "keep_done", "keep_dead")
         hints.check_options("by_name()", options, stored_options, hints.JOB_OPTIONS)
+        caller = sys._getframe(1)
+        # While a module is being imported, discovery could run into an import cycle.
+        if caller.f_code.co_name != "<module>" or caller.f_globals.get("__name__") == "__main__":
+            self._registry.root.discover()
         known = self._registry.root.find(name)
         if known is None:
             task = TaskReference(name, self._task_defaults.merge(options, "by_name()"))

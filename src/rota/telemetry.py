@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from rota.core.codecs import decode_headers
 from rota.core.models import Claim, EnqueueResult, NewJob
 
 if TYPE_CHECKING:
@@ -122,7 +123,7 @@ class ConsumerSpan(_JobSpan):
         """Start the span and make it current. Call this only if `is_enabled()`."""
         from opentelemetry import context, propagate, trace
 
-        extracted = propagate.extract(json.loads(claim.headers or "{}"), context.Context())
+        extracted = propagate.extract(decode_headers(claim.headers), context.Context())
         producer = trace.get_current_span(extracted).get_span_context()
         attributes = {
             "messaging.operation.type": "process",
@@ -138,5 +139,5 @@ class ConsumerSpan(_JobSpan):
 
 def _with_context(job: NewJob, carrier: dict[str, str]) -> NewJob:
     """Add the trace context to a job's headers, unless the caller supplied one."""
-    headers = json.loads(job.headers or "{}")
+    headers = decode_headers(job.headers)
     return job if carrier.keys() & headers.keys() else job._replace(headers=json.dumps(carrier | headers))

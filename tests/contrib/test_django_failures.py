@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 from unittest.mock import ANY
 
@@ -136,8 +138,8 @@ def test_an_unknown_task_waits_for_a_newer_worker(site: Project, caplog: pytest.
     del site.jobs.add
     try:
         assert site.drain() == 1
-        assert "Cannot import the task contrib.jobs.add" in caplog.text
-        with pytest.raises(framework.InvalidTask, match=r"cannot import the task of job \d+ \(READY\)"):
+        assert '"modules" in the OPTIONS' in caplog.text
+        with pytest.raises(framework.InvalidTask, match=r"job \d+ \(READY\) is for the unknown task"):
             site.backend.get_result(result.id)
         # No attempt was used up.
         (job,) = site.store.queue("default").jobs()
@@ -176,3 +178,19 @@ def test_a_worker_runs_sync_and_async_tasks_concurrently(site: Project) -> None:
         result.refresh()
     assert {str(result.status) for result in results} == {"SUCCESSFUL"}
     assert {worker for result in results for worker in result.worker_ids} == {"w2"}
+
+
+def test_stored_names_import_nothing(site: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither a job's name nor the class of its error."""
+    (tmp_path / "reset_database.py").write_text("class Done(Exception): ...")
+    monkeypatch.syspath_prepend(tmp_path)
+    queue, result = site.store.queue("default"), site.jobs.add.enqueue(1)
+    queue.claim_batch("worker", 1)[0].fail("reset_database.Done\nTraceback")
+    queue.enqueue({"args": [], "kwargs": {}}, name="reset_database.Done")
+
+    assert site.drain() == 1
+    result.refresh()
+    assert result.errors[0].exception_class_path == "reset_database.Done"
+    with pytest.raises(ImportError, match="import its module"):
+        _ = result.errors[0].exception_class
+    assert "reset_database" not in sys.modules

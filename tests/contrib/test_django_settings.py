@@ -142,6 +142,7 @@ USE_TZ = True
 INSTALLED_APPS = {apps}
 DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}}}
 TASKS = {{"default": {{"BACKEND": "rota.contrib.django.RotaBackend", "QUEUES": ["default", "mails"]}}}}
+TASKS["default"]["OPTIONS"] = {{"modules": ["contrib.jobs"]}}
 """
 
 

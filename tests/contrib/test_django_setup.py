@@ -81,5 +81,58 @@ import sys, django, django.conf
 sys.modules["celery"], sys.stderr = None, sys.stdout
 django.conf.settings.configure(INSTALLED_APPS=["rota.contrib.django", "plugin"])
 django.setup()
+from rota.contrib.django import app
+app.import_tasks()
 """
     assert "Skipping plugin.tasks" in run_python(tmp_path, "-c", script)
+
+
+LAZY_PROJECT = {
+    "settings.py": """
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}
+INSTALLED_APPS = ["rota.contrib.django", "shop"]
+TASKS = {"default": {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": {"modules": ["emails"]}}}
+""",
+    "emails.py": "print('emails')",
+    "shop/tasks.py": """
+from django.db import connection
+from rota.contrib.django import app
+
+connection.cursor().execute("SELECT 1")
+app.on_enqueue(lambda spec: print("hook"))
+print("tasks")
+""",
+    "main.py": """
+import asyncio, os, sys, django
+from contextlib import suppress
+from django.core.management import call_command
+
+os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
+django.setup()
+call_command("migrate", verbosity=0, skip_checks=False)
+
+from rota.contrib.django import app, framework
+
+@app.task
+def ping() -> None: ...
+
+print("started")
+with suppress(framework.TaskResultDoesNotExist):
+    eval(sys.argv[1])
+""",
+}
+
+
+@pytest.mark.parametrize(
+    ("first_use", "expected"),
+    [
+        ("ping.enqueue()", ["hook"]),
+        pytest.param("asyncio.run(ping.aenqueue())", ["hook"], marks=pytest.mark.long),
+        pytest.param("app.by_name('ping')", [], marks=pytest.mark.long),
+        pytest.param("framework.task_backends['default'].get_result('1')", [], marks=pytest.mark.long),
+        pytest.param("app.run(burst=True)", [], marks=pytest.mark.long),
+    ],
+)
+def test_tasks_are_discovered_on_first_use(tmp_path: Path, first_use: str, expected: list[str]) -> None:
+    write_files(tmp_path, LAZY_PROJECT)
+    assert run_python(tmp_path, "main.py", first_use).split() == ["started", "tasks", "emails", *expected]

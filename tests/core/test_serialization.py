@@ -350,7 +350,7 @@ def test_ambiguous_local_times_are_accepted(library: str, fold: int) -> None:
 
 def test_a_time_of_day_with_a_named_zone_is_rejected() -> None:
     """Its text has no offset, because that depends on the day, so it would come back without its zone."""
-    with pytest.raises(PayloadError, match="would arrive as"):
+    with pytest.raises(PayloadError, match="would arrive changed"):
         TypedCodec(time).encode(time(9, tzinfo=ZoneInfo("Europe/Prague")))
     assert TypedCodec(time).encode(time(9, tzinfo=UTC)) == '"09:00:00Z"'
 
@@ -358,7 +358,7 @@ def test_a_time_of_day_with_a_named_zone_is_rejected() -> None:
 def test_a_union_rejects_a_value_that_would_change_type() -> None:
     field = TypedCodec(made(str | date))
     assert field.decode(field.encode(field.type("2024-13-01"))).field == "2024-13-01"
-    with pytest.raises(PayloadError, match=r"payload.field: .* would arrive as '2024-12-01'"):
+    with pytest.raises(PayloadError, match=r"payload.field: date would arrive as str"):
         field.encode(field.type(date(2024, 12, 1)))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import psycopg
@@ -10,6 +11,8 @@ import pytest
 from runner import read_blocks
 
 import rota
+from rota.core import rules
+from rota.engines.postgres.migrations import data_tables
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations" / "postgresql.md"
 
@@ -21,10 +24,11 @@ def open_as(empty_postgres_url: str) -> Iterator[Callable[[str], rota.Store]]:
     (grants,) = [block.text for block in read_blocks(PAGE.read_text(encoding="utf-8")) if block.kind == "sql"]
     with psycopg.connect(empty_postgres_url, autocommit=True) as connection:
         connection.execute("CREATE ROLE shop LOGIN; CREATE ROLE reports LOGIN")
+        connection.execute("CREATE ROLE stranger; GRANT USAGE ON SCHEMA rota TO stranger")
         connection.execute(grants.encode())
     yield lambda role: rota.open(empty_postgres_url.replace("postgres@", f"{role}@"))
     with psycopg.connect(empty_postgres_url, autocommit=True) as connection:
-        connection.execute("DROP OWNED BY shop, reports; DROP ROLE shop, reports")
+        connection.execute("DROP OWNED BY shop, reports, stranger; DROP ROLE shop, reports, stranger")
 
 
 def test_application_can_write_and_reports_can_only_read(open_as: Callable[[str], rota.Store]) -> None:
@@ -53,3 +57,46 @@ def test_application_can_write_and_reports_can_only_read(open_as: Callable[[str]
         ):
             with pytest.raises(rota.EngineUnavailable, match="the role lacks a privilege"):
                 change()
+
+
+ARGUMENTS = {"bigint": "1", "integer": "1", "text": "'orders'", "boolean": "true", "json": "'{}'"}
+FUNCTIONS = """
+SELECT proname, prosecdef, coalesce(proargnames, '{}'), proargtypes::oid[]::regtype[]::text[]
+FROM pg_proc WHERE pronamespace = 'rota'::regnamespace
+"""
+
+
+@pytest.mark.parametrize("role", ["reports", "stranger"])
+def test_no_function_lets_a_read_only_role_write(
+    open_as: Callable[[str], rota.Store], empty_postgres_url: str, role: str
+) -> None:
+    """Every function is called with next year's time, when each of these jobs would be due for some change."""
+    with open_as("shop") as store:
+        orders = store.queue("orders")
+        for options in ({}, {"delay": 3600}, {"expires": 3600}):
+            orders.enqueue_many([rota.JobSpec(number, **options) for number in range(rules.CHUNK_SIZE + 1)])
+        orders.claim_batch("worker", rules.CHUNK_SIZE + 1)
+        next_year = str(int((store.now() + 365 * 86_400) * 1e6))
+
+    with psycopg.connect(empty_postgres_url, autocommit=True) as db:
+
+        def contents() -> list[object]:
+            tables = ["meta", *data_tables()]
+            return [db.execute(f"SELECT t::text FROM rota.{name} t ORDER BY 1".encode()).fetchall() for name in tables]
+
+        before, functions = contents(), db.execute(FUNCTIONS).fetchall()
+        db.execute(f"SET ROLE {role}; SET search_path = rota".encode())
+        answered = set()
+        for name, _, parameters, types in functions:
+            values = [
+                f"({next_year if parameter == 'p_now' else ARGUMENTS.get(type_, 'NULL')})::{type_}"
+                for parameter, type_ in zip(parameters, types, strict=False)
+            ]
+            with suppress(psycopg.DatabaseError):
+                db.execute(f"SELECT {name}({', '.join(values)})::text".encode())
+                answered.add(name)
+        db.execute("RESET ROLE")
+
+        assert contents() == before
+    assert {name for name, is_definer, *_ in functions if is_definer} == {"peek_ids", "protect_id_sequence"}
+    assert ("peek_ids" in answered) == (role == "reports")

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -178,3 +180,17 @@ def test_silent_and_malformed_clients_do_no_harm(store: rota.Store, running: Sta
         assert get(address, "/../etc/passwd")[0] == 404
         assert get(address, "/healthz", "POST")[0] == 501
     assert capfd.readouterr().err == ""
+
+
+def test_slow_clients_get_few_descriptors_and_do_not_block_probes(store: rota.Store, running: Start) -> None:
+    worker = HandlerApp(store)
+    worker.handles("mails")(lambda payload: None)
+    running(worker, health=0)
+    address, before = address_of(worker), len(os.listdir("/proc/self/fd"))
+    with ExitStack() as stack:
+        for number in range(200):
+            client = stack.enter_context(socket.create_connection(address))
+            client.sendall(b"GET /healthz HTTP/1.1\r\nX-Slow: " * (number % 2))
+
+        assert get(address, "/healthz")[0] == 200
+        assert len(os.listdir("/proc/self/fd")) - before - 200 < 50

@@ -7,6 +7,7 @@ import os
 import sys
 import threading
 import traceback
+from collections.abc import Callable
 from operator import attrgetter
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
@@ -54,6 +55,11 @@ def import_tasks(app: rota.App, target: str) -> None:
 def store_address(app: rota.App) -> tuple[Target, dict[str, Any]]:
     """Return the arguments with which the app would call `rota.open`."""
     return _registry(app).binding.address
+
+
+def redaction(app: rota.App) -> Callable[[rota.JobRecord], Any] | None:
+    """Return the app's `redact` function."""
+    return _registry(app).redact
 
 
 def worker_exit_code(app: rota.App) -> int:

@@ -174,9 +174,11 @@ class CliContext:
             self.audit(text, queue=queue)
         self.print_result(document, text)
 
-    def audit(self, outcome: str | None = None, *, queue: str | None = None, ids: Iterable[int] = ()) -> None:
+    def audit(
+        self, outcome: str | None = None, *, queue: str | None = None, ids: Iterable[int] = (), args: Sequence[str] = ()
+    ) -> None:
         """Add this command to the audit log. The change has already happened, so a failure is only a warning."""
-        command = shlex.join(["rota", *_without_store_options(self.args)])
+        command = shlex.join(["rota", *_without_store_options(args or self.args)])
         try:
             self.store.log_action(current_user(), command, queue=queue, outcome=outcome, ids=ids)
         except rota.RotaError as error:

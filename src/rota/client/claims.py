@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from rota.client import options
 from rota.client.context import QueueContext
 from rota.client.session import Tx
 from rota.core import rules, units
-from rota.core.codecs import decode_payload
+from rota.core.codecs import decode_headers, decode_payload, headers_error
 from rota.core.models import Claim, JobRow, Outcome, PauseScope, Settlement
 from rota.core.tracebacks import clean_error
 from rota.core.units import Duration, optional_seconds, seconds
@@ -38,7 +37,7 @@ class ClaimedJob:
     def payload(self) -> Any:
         """The decoded payload, or a `PayloadError` instance if the codec cannot decode it."""
         if self._payload is _NOT_DECODED:
-            self._payload = decode_payload(self.context.codec, self.claim.payload)
+            self._payload = headers_error(self.claim.headers) or decode_payload(self.context.codec, self.claim.payload)
         return self._payload
 
     @property
@@ -59,7 +58,7 @@ class ClaimedJob:
     @property
     def headers(self) -> dict[str, str]:
         """A copy of the job's headers."""
-        return dict(json.loads(self.claim.headers or "{}"))
+        return decode_headers(self.claim.headers)
 
     @property
     def priority(self) -> int:

@@ -9,11 +9,13 @@ from rota.client._sync.store import Store
 from rota.client.session import Random, Session, StoreUrl, Target
 from rota.core.clock import Clock
 from rota.core.codecs import MAX_PAYLOAD_BYTES, Codec
+from rota.core.redaction import hides_locals
 
 if TYPE_CHECKING:
     from rota.client._async.store import AsyncStore
 
 
+@hides_locals
 def open(
     url: str | Target | None = None,
     *,
@@ -89,7 +91,7 @@ class PendingStore:
     """A store that opens when it is awaited or entered."""
 
     def __init__(self, connect: Callable[[], Session]) -> None:
-        self._connect = connect
+        self._connect = hides_locals(connect)
         self._store: AsyncStore | None = None
 
     async def _open(self) -> AsyncStore:

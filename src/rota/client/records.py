@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple
 
 from rota.client.options import JobSpec
 from rota.core import checkpoints, explain, metrics, rules, tracebacks
-from rota.core.codecs import Codec, decode_payload
+from rota.core.codecs import JSON, Codec, decode_headers, decode_payload, from_text, headers_error
 from rota.core.models import (
     AuditRow,
     BatchRow,
@@ -440,14 +440,15 @@ def is_late(schedule: Schedule, now: float) -> bool:
 
 
 def job_record(row: JobRow, queue: str, codec: Codec, result_codec: Codec) -> JobRecord:
+    progress = rules.read_progress(row.progress)
     return JobRecord(
         id=row.id,
         queue=queue,
         state=row.state,
         group=row.group,
         name=row.name,
-        payload=decode_payload(codec, row.payload),
-        headers=json.loads(row.headers or "{}"),
+        payload=headers_error(row.headers) or decode_payload(codec, row.payload),
+        headers=decode_headers(row.headers),
         priority=row.priority,
         attempts=row.attempts,
         max_attempts=row.max_attempts,
@@ -465,8 +466,8 @@ def job_record(row: JobRow, queue: str, codec: Codec, result_codec: Codec) -> Jo
         unique_key=row.unique_key,
         batch=row.batch,
         last_error=row.last_error,
-        failures=[_failure(failure) for failure in json.loads(row.failures or "[]")],
-        progress=None if row.progress is None else Progress(*json.loads(row.progress)),
+        failures=[_failure(failure) for failure in rules.read_failures(row.failures)],
+        progress=None if progress is None else Progress(*progress),
         result=None if row.result is None else decode_payload(result_codec, row.result),
         reason=row.reason,
         cause=row.cause,
@@ -506,7 +507,7 @@ def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
             keep_dead=optional_seconds(options.keep_dead),
             unique_key=job.unique_key,
             unique_for=optional_seconds(job.unique_for),
-            headers=json.loads(job.headers or "{}"),
+            headers=decode_headers(job.headers),
         ),
         tz=spec.tz,
         missed=spec.missed,
@@ -644,6 +645,7 @@ def overview(row: OverviewRow, now: int, ready_limit: int) -> QueueOverview:
 
 
 def audit_entry(row: AuditRow) -> AuditEntry:
+    ids = from_text(JSON, row.ids)
     return AuditEntry(
         id=row.id,
         at=seconds(row.at),
@@ -651,7 +653,7 @@ def audit_entry(row: AuditRow) -> AuditEntry:
         command=row.command,
         queue=row.queue,
         outcome=row.outcome,
-        ids=json.loads(row.ids),
+        ids=[id for id in ids if isinstance(id, int)] if isinstance(ids, list) else [],
     )
 
 

@@ -13,15 +13,18 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple, cast, get_args
 
+from rota.client.options import queue_options
 from rota.client.session import check_complete
-from rota.core import rules
+from rota.core import deferred, rates, rules, schedules, validation
 from rota.core.codecs import JSON, Unencoded
-from rota.core.dump import RECORD_TYPES, DumpedJob, DumpedLimit, DumpedQueue, DumpKind
-from rota.core.models import JobRow, QueueOptions
+from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedLimit, DumpedQueue, DumpedRate, DumpKind
+from rota.core.models import AuditRow, JobRow, QueueOptions, ScheduleRow
 from rota.core.tracebacks import error_cause
 from rota.engines.protocol import Engine
+from rota.errors import RotaError
 
 _FORMAT_VERSION = 2
+_MAX_ID = 2**53  # The largest integer that Lua represents exactly.
 _FIRST_PAGE_SIZE = 10
 _MAX_PAGE_SIZE = 1_000
 _MAX_PAGE_CHARACTERS = 4_000_000
@@ -108,7 +111,13 @@ def load(target: Engine, contents: Dump, progress: Progress = lambda counts: Non
     loaded = _Fingerprint()
     counts: Counter[str] = Counter()
     for page in contents.pages:
-        _write_page(target, page, contents.last_id)
+        try:
+            _write_page(target, page, contents.last_id)
+        except (RotaError, ValueError):
+            raise
+        except Exception as error:
+            # An edited export can have values that are valid one by one, but that the engine cannot represent.
+            raise ValueError(f"{target.url} cannot store one of the {page.kind} records: {error!r}") from error
         loaded.add(page)
         counts[page.kind] += len(page.records)
         progress(counts)
@@ -201,7 +210,7 @@ def _normalize_job(engine: Engine, job: DumpedJob) -> DumpedJob:
     if row.state == "processing":
         row = _expire_lease(engine, job.queue, row)
     if row.failures:
-        row = row._replace(failures=json.dumps(json.loads(row.failures), ensure_ascii=False, sort_keys=True))
+        row = row._replace(failures=json.dumps(rules.read_failures(row.failures), ensure_ascii=False, sort_keys=True))
     if isinstance(row.payload, Unencoded):
         row = row._replace(payload=JSON.encode(row.payload.value))
     return job._replace(row=row)
@@ -341,7 +350,7 @@ def read_export(lines: Iterable[str]) -> Dump:
     lines = iter(lines)
     header = next(lines, "")
     match _parse_line(header):
-        case {"rota": version, "last_id": int(last_id)} if version == _FORMAT_VERSION:
+        case {"rota": version, "last_id": int(last_id)} if version == _FORMAT_VERSION and 0 <= last_id <= _MAX_ID:
             return Dump(last_id, _paginate(_parse_records(header, lines)))
     raise ValueError(f"line 1 is not the header of an export from this version of Rota: {header[:60]!r}")
 
@@ -360,21 +369,53 @@ def _parse_records(header: str, lines: Iterator[str]) -> Iterator[tuple[str, Any
             case [(kind, fields)] if kind in adapters:
                 try:
                     record = adapters[kind].validate_python(fields)
+                    _check_record(record)
                 except ValidationError as error:
                     detail = error.errors()[0]
                     path = ".".join(map(str, (kind, *detail["loc"])))
                     raise ValueError(f"line {number}, {path}: {detail['msg']}") from None
+                except (ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
+                    raise ValueError(f"line {number} is not a valid {kind}: {error}") from None
             case _:
-                raise ValueError(f"line {number} is not a valid record: {line[:60]!r}")
+                raise ValueError(f"line {number} is not a valid record: export the store again")
         checksum.update(line.rstrip().encode())
         yield kind, record
     raise ValueError("the export is truncated: export the store again")
+
+
+def _check_record(record: Any) -> None:
+    """Check what a record's field types do not express, such as nested JSON. Any exception means that it is invalid."""
+    _check_values(record)
+    if hasattr(record, "queue") and not isinstance(record, AuditRow | DumpedRate):
+        validation.name(record.queue, "queue")
+    match record:
+        case DumpedLimit(rate=str(rate)):
+            rates.parse(rate)
+        case DumpedQueue(name, options):
+            validation.name(name, "queue")
+            queue_options(**{option: value for option, value in options.items() if option != "transport"})
+        case DumpedJob(row=row) if not isinstance(row.payload, str):
+            raise TypeError("its payload is not a string")
+        case DumpedBatch(callback=str(callback)):
+            deferred.decode(callback)
+        case ScheduleRow():
+            schedules.read_spec(record)
+
+
+def _check_values(value: object) -> None:
+    if isinstance(value, tuple | list):
+        for member in value:
+            _check_values(member)
+    elif isinstance(value, int) and value.bit_length() > 63:
+        raise ValueError("it has a number that is out of range")
+    elif isinstance(value, str) and ("\0" in value or not validation.is_utf8(value)):
+        raise ValueError("it has text with NUL or a lone surrogate")
 
 
 def _parse_line(line: str) -> dict[str, Any]:
     """Return the line's JSON object, or an empty dict if it has none."""
     try:
         document = json.loads(line)
-    except ValueError:
+    except (ValueError, RecursionError):
         return {}
     return document if isinstance(document, dict) else {}

@@ -101,10 +101,11 @@ class Unencoded(NamedTuple):
 def to_text(codec: Codec, obj: Any, limit: int) -> str:
     """Encode a value, and check that the text is storable and at most `limit` bytes long."""
     text = codec.encode(obj)
+    # Messages name a codec by its class, because its repr may include a key.
     if type(text) is not str:
-        raise PayloadError(f"{codec!r}.encode must return a str, got {type(text).__name__}")
+        raise PayloadError(f"{type(codec).__name__}.encode must return a str, got {type(text).__name__}")
     if "\0" in text or not is_utf8(text):
-        raise PayloadError(f"{codec!r}.encode returned text with NUL or a lone surrogate, which cannot be stored")
+        raise PayloadError(f"{type(codec).__name__}.encode returned NUL or a lone surrogate, which cannot be stored")
     size = len(text.encode())
     if size > limit:
         raise PayloadTooLarge(
@@ -121,7 +122,7 @@ def from_text(codec: Codec, text: str) -> Any:
     except PayloadError as error:
         return error
     except Exception as cause:
-        wrapped = PayloadError(f"{codec!r} cannot decode the stored payload: {type(cause).__name__}: {cause}")
+        wrapped = PayloadError(f"{type(codec).__name__} cannot decode the payload: {type(cause).__name__}: {cause}")
         wrapped.__cause__ = cause
         return wrapped
 
@@ -131,16 +132,28 @@ def decode_payload(codec: Codec, stored: str | Unencoded) -> Any:
     return stored.value if isinstance(stored, Unencoded) else from_text(codec, stored)
 
 
+def decode_headers(text: str | None) -> dict[str, str]:
+    """Parse a job's stored headers. Corrupt ones count as empty, and `headers_error` reports them."""
+    headers = from_text(JSON, text) if text else {}
+    return headers if isinstance(headers, dict) and all(isinstance(value, str) for value in headers.values()) else {}
+
+
+def headers_error(text: str | None) -> PayloadError | None:
+    """Return the error that stands in for the payload of a job whose stored headers are corrupt."""
+    is_corrupt = text not in (None, "", "{}") and not decode_headers(text)
+    return PayloadError("the job's stored headers are corrupt: delete it and enqueue it again") if is_corrupt else None
+
+
 def _find_problem(value: Any, depth: int) -> str | None:
     """Describe the first value that JSON cannot represent exactly, as `"<path>: <reason>"`."""
     if isinstance(value, str):
-        return None if is_utf8(value) else f": {value!r:.80} contains a lone surrogate"
+        return None if is_utf8(value) else ": the text contains a lone surrogate"
     if isinstance(value, int) or value is None:
         return None
     if isinstance(value, float):
         return None if math.isfinite(value) else f": {value!r} is not a finite number"
     if not isinstance(value, (dict, list)):
-        return f": {type(value).__name__} is not a JSON type, got {value!r:.80}"
+        return f": {type(value).__name__} is not a JSON type"
     if depth == 0:
         return f": nested deeper than {MAX_DEPTH} levels, or contains itself"
     is_dict = isinstance(value, dict)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from rota.core.codecs import to_json
+from rota.core.codecs import decode_headers, to_json
 from rota.core.models import JobOptions, NewJob
 from rota.core.rules import BATCH_HEADER
 
@@ -33,6 +33,6 @@ def decode(text: str) -> NewJob:
 
 def callback_job(callback: NewJob, batch_id: int, *, needs_group: bool) -> NewJob:
     """Return the job to enqueue for a finished batch. In a transport, it gets a group of its own if it has none."""
-    headers = json.loads(callback.headers or "{}") | {BATCH_HEADER: str(batch_id)}
+    headers = decode_headers(callback.headers) | {BATCH_HEADER: str(batch_id)}
     group = str(batch_id) if needs_group and callback.group is None else callback.group
     return callback._replace(headers=to_json(headers), group=group)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple, get_args
 
 from rota.core import cron, deferred, units, validation
-from rota.core.codecs import JSON
+from rota.core.codecs import JSON, decode_headers
 from rota.core.models import NewJob, ScheduleRow
 from rota.core.units import HOUR, MICROSECONDS, Duration
 
@@ -51,7 +51,7 @@ class ScheduleSpec(NamedTuple):
 
     def job_at(self, fire_time: int, random: float = 0.0) -> NewJob:
         """Build the job for a fire time. `random`, from `[0, 1)`, scales the jitter."""
-        headers = json.loads(self.job.headers or "{}") | {FIRE_TIME_HEADER: cron.format_fire_time(fire_time)}
+        headers = decode_headers(self.job.headers) | {FIRE_TIME_HEADER: cron.format_fire_time(fire_time)}
         job = self.job._replace(headers=JSON.encode(headers))
         if self.jitter:
             # Shift the expiry too, so that jitter does not shorten the job's lifetime.
@@ -102,13 +102,13 @@ def make_spec(
 
 def read_spec(row: ScheduleRow) -> ScheduleSpec:
     """Parse a stored definition. Raise `ValueError` if an incompatible version of Rota wrote it."""
-    stored = json.loads(row.definition)
     try:
+        stored = json.loads(row.definition)
         return ScheduleSpec(**stored | {"job": deferred.from_document(stored["job"])})
-    except (KeyError, TypeError) as error:
+    except (KeyError, TypeError, ValueError, RecursionError) as error:
         raise ValueError(
-            f"the schedule {row.name!r} was stored by another version of Rota and cannot be read ({error}): "
-            "upgrade this program, or put the schedule again"
+            f"the schedule {row.name!r} cannot be read ({error}): if another version of Rota stored it, upgrade "
+            "this program, and otherwise delete the schedule and put it again"
         ) from error
 
 

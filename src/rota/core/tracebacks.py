@@ -13,16 +13,17 @@ _TAIL_LENGTH = 40_000
 _MAX_CAUSE_CHARACTERS = 300
 _MAX_CAUSE_BYTES = 600  # Fits in a PostgreSQL index entry alongside the longest queue name.
 
+# Errors quote user input, so these patterns must run in linear time. Anchors and atomic groups limit backtracking.
 # Inside an exception group, lines are prefixed with "|" or "+".
 _TRACEBACK_HEADER = re.compile(r"^[ |+]*(?:Exception Group )?Traceback \(most recent call last\):\n", re.MULTILINE)
 _EXCEPTION_LINE = re.compile(r"^(?: *\| )?([\w.<>]+(?::.*)?)$", re.MULTILINE)
 # The marker that a worker leaves in a truncated traceback, and the partial line after it.
 _TRUNCATION_MARKER = re.compile(r"^\[… \d+ characters [a-z ]+ …\]\n.*\n", re.MULTILINE)
-_FRAME = re.compile(r'File "(.+)", line (\d{1,9}), in (.+)')
+_FRAME = re.compile(r'^[ |+]*File "(.+)", line (\d{1,9}), in (.+)', re.MULTILINE)
 _LIBRARY_ROOT = re.compile(r".*[/\\](?:(?:site|dist)-packages|lib[/\\]python3[^/\\]*|Lib)[/\\][^/\\]*|<frozen")
-_EXCEPTION_TYPE = re.compile(r"^((?:\w+\.)*[A-Z][\w.<>]*)(?:: |$)")
+_EXCEPTION_TYPE = re.compile(r"^(?=(?:\w+\.)*[A-Z])([\w.<>]+)(?:: |$)")
 _QUOTED = re.compile(r"""(?<!\w)(?:'[^']*'|"[^"]*"|`[^`]*`)(?!\w)""")
-_CAUSE_WITH_LOCATION = re.compile(r"(.+?) \((.+, .+:\d+)\)")
+_CAUSE_WITH_LOCATION = re.compile(r"(?>(.+?) \()((?>.+?, ).+:\d+)\)")
 
 
 def clean_error(error: str | BaseException | None, name: str = "error") -> str | None:

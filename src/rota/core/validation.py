@@ -11,6 +11,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 MAX_NAME = 255
+MAX_HEADER_BYTES = 64 * 1024
 MAX_CHANNEL_PAYLOAD = 7_000  # Leaves room for the channel name within PostgreSQL's NOTIFY limit.
 
 _CONTROL_OR_SURROGATE = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -51,7 +52,12 @@ def headers(value: Mapping[str, str] | None) -> dict[str, str] | None:
         return None
     if not isinstance(value, Mapping):
         raise TypeError(f"headers must be a dict of str to str, got {value!r}")
-    return {name(key, "header name"): _text(text, f"headers[{key!r}]") for key, text in value.items()} or None
+    checked = {name(key, "header name"): _text(text, f"headers[{key!r}]") for key, text in value.items()}
+    if (size := sum(len(f"{key}{text}".encode()) for key, text in checked.items())) > MAX_HEADER_BYTES:
+        raise ValueError(
+            f"headers must have at most {MAX_HEADER_BYTES} bytes in UTF-8, got {size}: put large values in the payload"
+        )
+    return checked or None
 
 
 def channel_payload(value: str | None) -> str | None:

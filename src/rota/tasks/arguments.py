@@ -12,7 +12,7 @@ Kwargs = dict[str, Any]
 
 
 class PayloadMismatch(TypeError):
-    """A job's payload does not match its task's signature. The message quotes the payload, so do not log it."""
+    """A job's payload does not match its task's signature. A custom validator's message may quote the payload."""
 
 
 class Signature(Protocol):

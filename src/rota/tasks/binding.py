@@ -55,8 +55,8 @@ class Binding:
             return self.opened
         with self._lock.get():
             if self.opened is None:
-                target, options = self.address
-                self.opened = connect.open(target, **options)
+                # No variable holds the address, because error trackers would upload it.
+                self.opened = connect.open(self.address[0], **self.address[1])
             return self.opened
 
     async def open(self) -> Store:

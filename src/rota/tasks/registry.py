@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 import weakref
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from importlib import import_module
@@ -52,6 +52,8 @@ class Registry:
         own_binding: The store that this app was configured with. `binding` is the one that it uses.
         parents: The registries that include this one.
         transactions: A web framework's transactions, which enqueues join unless they are given `tx=`.
+        discovery: A web framework's function that imports the project's tasks, until it has run.
+        redact: The `redact` argument of `App`.
         hook_middleware: Middleware that integrations wrap around each call of an outcome hook.
         version: A counter that changes with every definition.
     """
@@ -60,6 +62,8 @@ class Registry:
         self.own_binding = binding
         self.parents: list[Registry] = []
         self.transactions: AmbientTransactions | None = None
+        self.discovery: Callable[[], None] | None = None
+        self.redact: Callable[[Any], Any] | None = None
         self.version = 0
         self._included: list[Registry] = []
         self._modules: list[tuple[str, str | None]] = [(module, None) for module in modules]
@@ -173,8 +177,16 @@ class Registry:
 
     # Worker start-up
 
+    def discover(self) -> None:
+        """Run the framework's discovery. Producers need it too, for the hooks and queue options."""
+        # Concurrent callers wait for each other in the import system.
+        if discovery := self.discovery:
+            discovery()
+            self.discovery = None
+
     def import_modules(self) -> None:
         """Import the listed and discovered task modules. Raise ValueError if discovery finds nothing in a package."""
+        self.discover()
         for registry in self.walk():
             for package, module in registry._modules:
                 if not import_tree(package, module):
@@ -251,10 +263,15 @@ class Registry:
 
     def prepare(self, spec: JobSpec[Any]) -> JobSpec[Any]:
         """Run the `on_enqueue` hooks for a job, and return the spec to store."""
+        self.discover()
         return run_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec)
 
     async def aprepare(self, spec: JobSpec[Any]) -> JobSpec[Any]:
         """Async version of `prepare`."""
+        if self.discovery is not None:
+            import asyncio
+
+            await asyncio.to_thread(self.discover)  # On the loop, a module could not use Django's ORM.
         return await arun_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec)
 
     # Queues

@@ -26,7 +26,7 @@ def app(store: str | Store | AsyncStore | App, *, authorize: Authorize, redact: 
             `"run-now"`, `"signal"`, `"redrive"`, `"purge"`, `"pause"`, `"resume"`, `"configure"`, `"schedule"` or
             `"batch"`. The dashboard has no other access control.
         redact: A function that takes a `JobRecord` and returns what to show and search in place of its arguments.
-            Setting it also hides job results and the arguments of schedules.
+            Setting it also hides job results and the arguments of schedules. Defaults to the app's `redact`.
 
     Returns:
         An application that can be mounted at any path.
@@ -43,4 +43,5 @@ def app(store: str | Store | AsyncStore | App, *, authorize: Authorize, redact: 
     if not callable(authorize):
         raise TypeError(f"authorize must be a function (request, action) -> bool, got {authorize!r:.80}")
     rota_app = store if isinstance(store, App) else App(store)
+    redact = redact or rota_app._registry.redact  # noqa: SLF001
     return create_application(Dashboard(rota_app, authorize, redact))

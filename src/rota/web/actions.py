@@ -148,7 +148,8 @@ def _signal(form: Form) -> Action:
         verb="Send",
         subject=f"“{name}” to job {job_id}",
         description="The value must match the signal's type. It cannot be changed afterwards.",
-        command=command_line("signal", job_id, name, form.get("value") or "JSON", queue=queue),
+        # The value stays out of the audit log, which is neither encrypted nor redacted.
+        command=command_line("signal", job_id, name, "JSON", queue=queue),
         queue=queue,
         run=run,
         next_page=_job_list(form),

@@ -42,7 +42,7 @@ async def load_alerts(store: AsyncStore, health: StoreSnapshot, now: float) -> l
         *_lost_workers(health, now),
         *_collapse(list(_pauses(health, now)), "{} queues have paused jobs", "/queues"),
         *_backlogs(health),
-        *_late_schedules(await store.schedules.list(limit=_MAX_SCHEDULES), health, now),
+        *_late_schedules(await _readable_schedules(store), health, now),
     ]
     return sorted(alerts, key=lambda alert: _TONES.index(alert.tone))
 
@@ -176,6 +176,13 @@ def _paused_groups(queue: str, groups: Sequence[Group]) -> Alert:
     title = f"Group {first.name} in {queue} is paused"
     detail = _with_reason(f"{pluralize(first.jobs, 'job', first.jobs >= GROUP_COUNT_LIMIT)} blocked.", first.reason)
     return Alert("warning", title, detail, "/jobs", {"queue": queue, "group": first.name})
+
+
+async def _readable_schedules(store: AsyncStore) -> list[Schedule]:
+    try:
+        return await store.schedules.list(limit=_MAX_SCHEDULES)
+    except ValueError:  # The Schedules page names the one that cannot be read.
+        return []
 
 
 def _late_schedules(schedules: Sequence[Schedule], health: StoreSnapshot, now: float) -> list[Alert]:

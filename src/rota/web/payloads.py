@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from rota import JobRecord
@@ -32,6 +33,11 @@ class Redactor:
                 _logger.exception("redact failed for job %s in queue %s", job.id, job.queue)
                 self._has_logged = True
             return "Hidden because redact failed. See the server log."
+
+
+def without_values(job: JobRecord) -> JobRecord:
+    """Drop the large parts of a job that is only needed for a row in a list."""
+    return replace(job, payload=None, result=None, failures=[])
 
 
 def format_inline(payload: Any) -> str:

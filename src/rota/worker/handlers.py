@@ -17,7 +17,7 @@ from rota.client._sync import workflows
 from rota.client.await_guard import AwaitGuard
 from rota.core.checkpoints import NO_VALUE, WAKE_TASK
 from rota.core.clock import monotonic
-from rota.core.codecs import Codec
+from rota.core.codecs import Codec, headers_error
 from rota.core.models import Claim
 from rota.errors import PayloadError
 from rota.tasks.arguments import PayloadMismatch
@@ -182,6 +182,8 @@ class TaskHandler(Handler):
 
     def call(self, job: HandledJob) -> Any:
         """Call the task."""
+        if corrupt := headers_error(job.claim.headers):
+            raise UnreadablePayload(corrupt)
         try:
             args, kwargs = self.task.signature.decode(job.claim.payload, job.store_codec)
         except PayloadMismatch as error:
@@ -255,6 +257,8 @@ class UnknownTaskHandler(Handler):
 
 def _unknown_task_error(job: HandledJob) -> UnknownTask:
     hint = "restart the worker if the task is new, or add its module to App(modules=…)"
+    if django.is_set_up():
+        hint += ' or to "modules" in the OPTIONS of TASKS'
     main = sys.modules["__main__"]
     if file := getattr(main, "__file__", None):
         name = inspect.getmodulename(file) if main.__spec__ is None else main.__spec__.name

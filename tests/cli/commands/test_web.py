@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 import uvicorn
+from starlette.testclient import TestClient
 
 import rota
 from rota.cli import main
@@ -57,3 +58,25 @@ def test_missing_dependency_names_the_extra(missing: str, tmp_path: Path) -> Non
 
     assert (ended.returncode, ended.stderr.count("\n")) == (ExitCode.USAGE, 1)
     assert f"needs the package {missing}: pip install 'rota[web]'" in ended.stderr
+
+
+def test_the_apps_redaction_applies(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    pages = []
+
+    def visit(server: uvicorn.Server, sockets: object) -> None:
+        pages.append(TestClient(server.config.app).get(f"/jobs?token={'x' * 16}").text)
+
+    monkeypatch.setattr(uvicorn.Server, "run", visit)
+    monkeypatch.setenv("ROTA_WEB_TOKEN", "x" * 16)
+    monkeypatch.delenv("ROTA_URL", raising=False)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "clinic.py").write_text("import rota\napp = rota.App(redact=lambda job: 'withheld')")
+    with rota.open() as store:
+        store.queue("default").enqueue("diagnosis")
+
+    assert main(["web", "--port", "0", "--app", "clinic"]) == ExitCode.OK
+    assert "withheld" in pages[0]
+    assert "diagnosis" not in pages[0]

@@ -8,15 +8,18 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import redis
 
 import rota
 from rota import JobSpec
+from rota.cli import main
 from rota.core.models import WorkerReport
 from rota.testing import ManualClock
 from support.valkey import Server
 from support.wait import WAIT_TIMEOUT, until
 
 GUIDE = Path(__file__).parents[3] / "docs/operations/redis.md"
+(DOCUMENTED_RULES,) = re.findall(r"^ACL SETUSER shop on >\S+ (.+)$", GUIDE.read_text("utf-8"), re.MULTILINE)
 
 Grant = Callable[[str], str]
 
@@ -56,12 +59,23 @@ def test_writes_succeed_without_pubsub_or_info(grant: Grant, rules: str) -> None
         assert queue.stats().done == 10
 
 
-def test_the_documented_user_is_denied_nothing(valkey_server: Server, grant: Grant) -> None:
-    (rules,) = re.findall(r"^ACL SETUSER shop on >\S+ (.+)$", GUIDE.read_text("utf-8"), re.MULTILINE)
+def test_the_documented_user_cannot_change_functions(valkey_server: Server, grant: Grant) -> None:
     valkey_server.execute("FUNCTION", "FLUSH")
+    url = grant(DOCUMENTED_RULES)
+    with rota.open(url, prefix="shop:") as store:
+        assert store.queue("mail").enqueue("through a script")
+    with redis.Redis("127.0.0.1", valkey_server.port, username="shop", password="secret") as client:
+        for command in (["LOAD", "REPLACE", "code"], ["DELETE", "name"], ["RESTORE", "dump"], ["FLUSH"]):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.execute_command("FUNCTION", *command)
+
+
+def test_the_documented_user_is_denied_nothing(valkey_server: Server, valkey_url: str, grant: Grant) -> None:
+    valkey_server.execute("FUNCTION", "FLUSH")
+    assert main(["migrate", "--url", f"{valkey_url}&prefix=shop:"]) == 0
     valkey_server.execute("ACL", "LOG", "RESET")
 
-    with rota.open(grant(rules), prefix="shop:") as store:
+    with rota.open(grant(DOCUMENTED_RULES), prefix="shop:") as store:
         listener = store.listen("news", timeout=WAIT_TIMEOUT)
         queue = store.queue("mail", partitions=2)
         queue.enqueue("x")

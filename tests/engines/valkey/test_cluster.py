@@ -258,3 +258,10 @@ def test_gather_refuses_partitioned_queues_before_any_effect(cluster: Cluster) -
         with pytest.raises(rota.Fail, match="use queues without partitions"):
             app.drain()
         assert [job.name for name in store.queues() for job in store.queue(name).jobs()] == ["parent"]
+
+
+def test_migrating_loads_the_functions_into_every_primary(cluster: Cluster) -> None:
+    for server in cluster.servers:
+        server.execute("FUNCTION", "FLUSH")
+    rota.open(cluster.url(), migrate=True).close()
+    assert all(server.execute("FUNCTION", "LIST") for server in cluster.servers)

@@ -594,6 +594,13 @@ CREATE FUNCTION rota._rate_full_at(p_now bigint, p_full_at bigint, p_interval bi
     AS $$
     SELECT greatest(least(p_full_at, p_now + p_burst * p_interval), p_now - least(p_interval / 2, 100000))
 $$;
+CREATE FUNCTION rota._read_failures(p_failures text) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE
+    AS $$
+BEGIN
+    RETURN '[]'::jsonb || coalesce(p_failures, '[]')::jsonb;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN '[]';
+END $$;
 CREATE FUNCTION rota._refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._release_dead_members(p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
@@ -871,7 +878,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '5d953e34057e94b7', '2026-12-25 20:23:50.287521+00', false, '2026-12-25 20:23:49.548031+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '2ef9c3026eaefb42', '2026-12-25 20:32:27.684659+00', false, '2026-12-25 20:32:26.984461+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

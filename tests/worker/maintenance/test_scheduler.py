@@ -187,7 +187,7 @@ def test_schedule_from_a_newer_version_does_not_delay_others(manual_store: rota.
     clock.advance(EVERY)
     worker.drain()
     assert [job.payload for job in manual_store.queue("default").jobs()] == ["b"]
-    with pytest.raises(ValueError, match="'a' was stored by another version of Rota"):
+    with pytest.raises(ValueError, match=r"'a' cannot be read.*another version of Rota"):
         schedules.run_now("a")
 
     schedules.put("a", EVERY, rota.JobSpec("a"))

@@ -273,7 +273,9 @@ def signal(ctx: CliContext, job_id: int, name: str, value: str | None, queue: st
         is_delivered, message = handle.signal(job_id, name, _parse_signal(value)), f"Sent {name!r} to job {job_id}."
     if not is_delivered:
         raise NotFound(f"job {job_id} is not waiting for {name!r} (see {inline_command('show', job_id)})")
-    ctx.audit(message, queue=handle.name, ids=[job_id])
+    # The value stays out of the audit log, which is neither encrypted nor redacted.
+    args = ["signal", str(job_id), name] if value is None else ["signal", str(job_id), name, "JSON"]
+    ctx.audit(message, queue=handle.name, ids=[job_id], args=args)
     if awaited and name not in awaited:
         message += f" It is still waiting for the signal {awaited[-1]!r}."
     ctx.print_result(True, message)

@@ -15,7 +15,8 @@ from rota.cli.context import CliContext
 def migrate(ctx: CliContext, sql: bool) -> None:
     """Create or upgrade the database schema.
 
-    This is idempotent and safe to run concurrently, for example on every deployment.
+    This is idempotent and safe to run concurrently, for example on every deployment. On Redis and Valkey, it loads
+    Rota's server functions.
     """
     if sql:
         click.echo(_pending_sql(ctx))

@@ -11,7 +11,7 @@ from importlib.util import find_spec
 import click
 
 import rota
-from rota.cli import options, output
+from rota.cli import apps, options, output
 from rota.cli.context import CliContext, current_user
 from rota.cli.errors import CommandError
 from rota.core.redaction import store_location
@@ -85,7 +85,8 @@ def _create_app(ctx: CliContext) -> rota.App:
         output.warn(str(error))
     target, store_options = ctx.address
     store_options = {**store_options, "create": False}
-    return rota.App(target, **store_options)
+    redact = apps.redaction(apps.load_app(ctx.app)) if ctx.app else None
+    return rota.App(target, redact=redact, **store_options)
 
 
 def _listen(host: str, port: int) -> socket.socket:

@@ -43,6 +43,8 @@ T = TypeVar("T")
 
 _UNFINISHED: tuple[State, ...] = ("pending", "processing")
 _PAGE_SIZE = 1_000
+_FIRST_PAGE_SIZE = 10
+_MAX_PAGE_CHARACTERS = 4_000_000
 _SAMPLE_PAGE_SIZE = 100
 _MAX_SEARCHED_JOBS = 2_000
 _MAX_RETRYING_SAMPLE = 1_000
@@ -957,28 +959,28 @@ class AsyncQueue:
         self, selection: JobFilter, limit: int, after: int | None = None, newest_first: bool = False
     ) -> AsyncIterator[JobRow]:
         """Yield up to `limit` matching jobs, reading as many pages as that takes."""
+        size = _FIRST_PAGE_SIZE
         while limit > 0:
-            rows, after = await self._read(
-                self._engine.list_jobs, selection, min(limit, _PAGE_SIZE), after, newest_first
-            )
+            rows, after = await self._read(self._engine.list_jobs, selection, min(limit, size), after, newest_first)
             for row in rows:
                 yield row
             if after is None:
                 return
-            limit -= len(rows)
+            limit, size = limit - len(rows), _next_page_size(rows, _PAGE_SIZE)
 
     async def _sample(
         self, selection: JobFilter, limit: int, after: int | None, newest_first: bool
     ) -> tuple[list[JobRow], int | None]:
         """Like the engine's `list_jobs`, but also stop early if the payloads are large."""
         sample: list[JobRow] = []
-        characters = 0
+        characters, size = 0, _FIRST_PAGE_SIZE
         while len(sample) < limit and characters < _MAX_SAMPLE_CHARACTERS:
-            rows, after = await self._read(self._engine.list_jobs, selection, _SAMPLE_PAGE_SIZE, after, newest_first)
+            rows, after = await self._read(self._engine.list_jobs, selection, size, after, newest_first)
             sample += rows
             characters += sum(len(str(row.payload)) for row in rows)
-            if after is None or len(rows) < _SAMPLE_PAGE_SIZE:
+            if after is None or len(rows) < size:
                 break
+            size = min(_next_page_size(rows, _SAMPLE_PAGE_SIZE), limit - len(sample))
         return sample, after
 
     async def _lookup(self, state: State, ids: list[int]) -> AsyncIterator[JobRow]:
@@ -986,6 +988,12 @@ class AsyncQueue:
         for chunk in _chunks(ids):
             async for row in self._scan(JobFilter(state, ids=chunk), len(chunk)):
                 yield row
+
+
+def _next_page_size(rows: list[JobRow], maximum: int) -> int:
+    """Return how many jobs like these can be read at once without using much memory."""
+    largest = max((len(row.payload) for row in rows if isinstance(row.payload, str)), default=0)
+    return max(min(_MAX_PAGE_CHARACTERS // (largest + 1), maximum), 1)
 
 
 def _chunks(ids: list[int]) -> list[list[int]]:

@@ -45,7 +45,7 @@ async def current_wait(context: QueueContext, job: JobRow) -> CheckpointRow | No
     wait = (await load(context, job.id, rules.WAITING_CHECKPOINT)).get(rules.WAITING_CHECKPOINT)
     if wait is None or wait.value in await load(context, job.id, wait.value):
         return None
-    has_failed = job.attempts and any(failure["at"] >= wait.at for failure in json.loads(job.failures or "[]"))
+    has_failed = job.attempts and any(failure["at"] >= wait.at for failure in rules.read_failures(job.failures))
     return None if has_failed else wait
 
 

@@ -46,7 +46,7 @@ def current_wait(context: QueueContext, job: JobRow) -> CheckpointRow | None:
     wait = (load(context, job.id, rules.WAITING_CHECKPOINT)).get(rules.WAITING_CHECKPOINT)
     if wait is None or wait.value in load(context, job.id, wait.value):
         return None
-    has_failed = job.attempts and any(failure["at"] >= wait.at for failure in json.loads(job.failures or "[]"))
+    has_failed = job.attempts and any(failure["at"] >= wait.at for failure in rules.read_failures(job.failures))
     return None if has_failed else wait
 
 

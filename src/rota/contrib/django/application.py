@@ -13,8 +13,10 @@ from django.db.backends.signals import connection_created
 from rota.app import App
 from rota.client._sync.store import Store
 from rota.contrib.django.config import load_config, rota_aliases
+from rota.contrib.django.discovery import import_tasks
 from rota.contrib.django.handlers import adapt_hook, django_task_handlers
 from rota.contrib.django.transactions import DjangoTransactions
+from rota.core.redaction import hides_locals
 from rota.errors import EngineBusy, SchemaMismatch
 from rota.tasks.binding import Binding
 from rota.tasks.hooks import Hook, HookName, check_hook
@@ -50,10 +52,11 @@ class DjangoApp(App):
 
     def __init__(self, alias: str) -> None:
         config = load_config(alias)
-        super().__init__(task_defaults=config.task_defaults)
+        super().__init__(task_defaults=config.task_defaults, redact=config.redact)
         self.alias = alias
         self._registry.binding = _SettingsBinding(alias)
         self._registry.transactions = DjangoTransactions(alias)
+        self._registry.discovery = lambda: import_tasks(config.modules)
         self._django_handlers = django_task_handlers(alias)
         for name, options in config.queues.items():
             try:
@@ -61,6 +64,10 @@ class DjangoApp(App):
             except (TypeError, ValueError) as error:
                 raise ImproperlyConfigured(f"TASKS[{alias!r}], queue {name!r}: {error}") from None
         self.serve_django_tasks(config.queues)
+
+    def import_tasks(self) -> None:
+        """Import the project's task modules, unless that has been done."""
+        self._registry.discover()
 
     def serve_django_tasks(self, queues: Iterable[str]) -> None:
         """Have the worker run the `django.tasks` tasks in these queues."""
@@ -82,6 +89,7 @@ class _SettingsBinding(Binding):
         self._opened_for: object = None
 
     @property
+    @hides_locals
     def store(self) -> Store:
         config = load_config(self._alias)
         database = connections.settings.get(config.database)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import re
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
@@ -21,6 +20,7 @@ from rota.client.records import JobRecord
 from rota.contrib.django import results
 from rota.contrib.django.application import get_app
 from rota.contrib.django.config import Config, InMemoryDatabase
+from rota.contrib.django.discovery import find_task
 from rota.contrib.django.framework import (
     DEFAULT_TASK_QUEUE_NAME,
     BaseTaskBackend,
@@ -45,6 +45,8 @@ class RotaBackend(BaseTaskBackend):
     - `url`: a separate store instead, such as Redis. Jobs are then enqueued when the transaction commits.
     - `store`: options of `rota.open`, such as `{"schema": "jobs"}`.
     - `queues`: options of `App.queue` by queue name, such as `{"mail": {"rate": "10/s"}}`.
+    - `modules`: task modules other than each application's `tasks`, such as `["shop.emails"]`.
+    - `redact`: the dotted path of a function that hides arguments in the dashboard (see `App`).
     - `max_attempts`, `backoff`, `timeout`, `keep_done`, `keep_dead`, `retry_on` and `fail_on`: defaults
       for all tasks (see `App.task`). Unless set, `django.tasks` tasks get one attempt and keep results for a day.
     """
@@ -136,10 +138,11 @@ class RotaBackend(BaseTaskBackend):
 
         Raises:
             TaskResultDoesNotExist: If the job is unknown, uncommitted or no longer kept.
-            InvalidTask: If the task's function cannot be imported.
+            InvalidTask: If the project does not declare the job's task.
         """
         if not self.supports_get_result:
             return super().get_result(result_id)
+        get_app(self.alias).import_tasks()
         if match := _RESULT_ID.fullmatch(str(result_id)):
             job_id, token = int(match[1]), match[2]
             for job in self._candidates(job_id, token):
@@ -169,7 +172,7 @@ class RotaBackend(BaseTaskBackend):
             messages.append(checks.Error(f"{setting}: {error}", id="rota.E001"))
         if not apps.is_installed("rota.contrib.django"):
             problem = f"{setting}: rota.contrib.django is not in INSTALLED_APPS"
-            hint = "It provides task discovery, Rota's migrations and the rota_worker command."
+            hint = "It provides Rota's migrations and the rota_worker command."
             messages.append(checks.Warning(problem, hint, id="rota.W001"))
         return messages
 
@@ -187,9 +190,7 @@ def _index_by_token(spec: JobSpec[Any], token: str) -> None:
 
 
 def _check_importable(task: Any) -> None:
-    module = sys.modules.get(task.func.__module__)
-    imported = getattr(module, task.func.__qualname__, None)
-    if getattr(imported, "func", None) is not task.func or task.func.__module__ == "__main__":
+    if getattr(find_task(task.module_path), "func", None) is not task.func or task.func.__module__ == "__main__":
         raise InvalidTask(
             f"a worker cannot import this task as {task.module_path}: define it at the top level of a module"
         )

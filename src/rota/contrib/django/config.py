@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import functools
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 from urllib.parse import quote, urlencode
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.db import DEFAULT_DB_ALIAS, connections
+from django.utils.module_loading import import_string
 
 from rota.contrib.django.framework import (
     DEFAULT_TASK_BACKEND_ALIAS,
@@ -22,7 +23,7 @@ from rota.tasks import hints
 from rota.tasks.options import TaskOptions
 
 _TASK_OPTIONS = ("max_attempts", "backoff", "timeout", "keep_done", "keep_dead", "retry_on", "fail_on")
-_OPTIONS = ("database", "url", "store", "queues", *_TASK_OPTIONS)
+_OPTIONS = ("database", "url", "store", "queues", "modules", "redact", *_TASK_OPTIONS)
 # Code written for django.tasks expects no retries, and a result that it can read.
 _DJANGO_TASK_DEFAULTS = TaskOptions(max_attempts=1, keep_done=86_400)
 
@@ -37,6 +38,8 @@ class Config:
     Attributes:
         database: The alias of the database that holds the jobs, or None if the store has its own URL.
         queues: The options of `App.queue` for each queue.
+        modules: The task modules to import in addition to each application's `tasks`.
+        redact: The `redact` argument of `App`.
         task_defaults: The defaults for Rota tasks.
         django_task_options: The options of all `django.tasks` tasks.
     """
@@ -54,6 +57,13 @@ class Config:
         self.store_options: dict[str, Any] = options.get("store", {})
         self.queues: dict[str, dict[str, Any]] = {name: {} for name in sorted(queues) or [DEFAULT_TASK_QUEUE_NAME]}
         self.queues.update(options.get("queues", {}))
+        self.modules: list[str] = options.get("modules", [])
+        if isinstance(self.modules, str):
+            raise InvalidTaskBackend(f"TASKS[{alias!r}]: modules must be a list of names: write [{self.modules!r}]")
+        redact = options.get("redact")
+        self.redact: Callable[[Any], Any] | None = (
+            (lambda job: import_string(redact)(job)) if isinstance(redact, str) else redact
+        )
         self._url: str = options.get("url", "")
 
     @property

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import logging
 from inspect import iscoroutinefunction
 from typing import Any, NoReturn
 
@@ -12,13 +11,12 @@ from django.utils import timezone
 
 from rota.contrib.django import results
 from rota.contrib.django.config import load_config
+from rota.contrib.django.discovery import find_task
 from rota.contrib.django.framework import TaskContext, TaskResultStatus, signals, task_backends
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import JobHandler
 from rota.tasks.hooks import Hook
 from rota.tasks.outcomes import Fail, Retry, Snooze
-
-logger = logging.getLogger(__name__)
 
 
 def django_task_handlers(alias: str) -> list[JobHandler]:
@@ -48,15 +46,8 @@ def django_task_handlers(alias: str) -> list[JobHandler]:
 
 
 def _is_task(path: str | None, *, is_async: bool) -> bool:
-    if path is None or "." not in path:
-        return False
-    try:
-        return iscoroutinefunction(results.import_task(path).func) == is_async
-    except Exception:
-        # Both handlers are asked, so only one of them logs.
-        if is_async:
-            logger.warning("Cannot import the task %s", path, exc_info=True)
-        return False
+    task = find_task(path)
+    return task is not None and iscoroutinefunction(task.func) == is_async
 
 
 def adapt_hook(hook: Hook) -> Hook:

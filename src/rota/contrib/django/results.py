@@ -9,9 +9,9 @@ from typing import Any
 
 from django.conf import settings
 from django.utils import timezone
-from django.utils.module_loading import import_string
 
-from rota.contrib.django.framework import InvalidTask, Task, TaskError, TaskResult, TaskResultStatus, normalize_json
+from rota.contrib.django.discovery import find_imported, find_task
+from rota.contrib.django.framework import InvalidTask, TaskError, TaskResult, TaskResultStatus, normalize_json
 from rota.worker.errors import format_error
 
 # Holds the random part of a result ID, and marks a job as a django.tasks call.
@@ -25,24 +25,40 @@ _STATUS = {
     "dead": TaskResultStatus.FAILED,
 }
 # A stored error starts with a line that holds the exception's import path.
-_EXCEPTION = re.compile(r"(\S+\.\S+)\n")
+_EXCEPTION = re.compile(r"(?=\S+\.\S)(\S+)\n")
 
 
 class TaskAborted(Exception):
     """The error in a `TaskResult` if the task raised nothing, for example because its worker crashed."""
 
 
+class _StoredError(TaskError):
+    """A `TaskError` that does not import its exception's module, because the path comes from the store."""
+
+    @property
+    def exception_class(self) -> type[BaseException]:
+        found = find_imported(self.exception_class_path)
+        if not (isinstance(found, type) and issubclass(found, BaseException)):
+            raise ImportError(
+                f"{self.exception_class_path} is not an exception that this process has imported: import its module, "
+                "or use exception_class_path"
+            )
+        return found
+
+
 def from_job(job: Any, backend: str) -> Any:
     """Build a `TaskResult` from a job record, or from a claimed job, which carries only its latest error.
 
     Raises:
-        InvalidTask: If the task's function cannot be imported.
+        InvalidTask: If the project does not declare the job's task.
     """
     state, failures = getattr(job, "state", "processing"), getattr(job, "failures", [])
-    try:
-        task = import_task(job.name)
-    except Exception as error:
-        raise InvalidTask(f"cannot import the task of job {job.id} ({_STATUS[state]}): {error}") from error
+    task = find_task(job.name)
+    if task is None:
+        raise InvalidTask(
+            f"job {job.id} ({_STATUS[state]}) is for the unknown task {job.name!r}: if it is defined outside a tasks "
+            'module, add its module to "modules" in the OPTIONS of TASKS'
+        )
     attempts = [(failure.at - failure.seconds, failure.worker_id) for failure in failures]
     errors = [failure.error for failure in failures] or ([job.last_error] if job.last_error else [])
     finished_at: float | None = None
@@ -94,14 +110,6 @@ def result_id(job_id: int, token: str) -> str:
     return f"{job_id}-{token}"
 
 
-def import_task(path: str | None) -> Any:
-    """Import a task. Raise ImportError for any other object, so that a stored name cannot call arbitrary code."""
-    task = import_string(path or "")
-    if not isinstance(task, Task):
-        raise ImportError(f"{path} is a {type(task).__name__}, not a task")
-    return task
-
-
 def to_json(value: Any) -> Any:
     """Normalize a value to plain JSON data, raising TypeError or ValueError as Django's own backends do."""
     try:
@@ -118,9 +126,9 @@ def encode_error(error: BaseException) -> str:
 def decode_error(text: str) -> Any:
     """Parse a stored error into a `TaskError`. Errors from the worker or an operator have no import path."""
     if match := _EXCEPTION.match(text):
-        return TaskError(exception_class_path=match[1], traceback=text[match.end() :])
-    path = "builtins.TimeoutError" if text.startswith("timed out") else f"{__package__}.{TaskAborted.__name__}"
-    return TaskError(exception_class_path=path, traceback=text)
+        return _StoredError(exception_class_path=match[1], traceback=text[match.end() :])
+    path = "builtins.TimeoutError" if text.startswith("timed out") else f"{__name__}.{TaskAborted.__name__}"
+    return _StoredError(exception_class_path=path, traceback=text)
 
 
 def to_datetime(seconds: float | None) -> datetime | None:

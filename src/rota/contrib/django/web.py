@@ -58,7 +58,7 @@ def view(
         return await allowed if inspect.isawaitable(allowed) else allowed
 
     def dashboard(request: HttpRequest, path: str = "") -> HttpResponse:
-        target = _default_store() if store is None else store
+        target = _project_app() if store is None else store
         if target not in apps:
             apps.clear()
             apps[target] = rota.web.app(target, authorize=allow, redact=redact)
@@ -70,11 +70,11 @@ def view(
     return exempt
 
 
-def _default_store() -> Store:
+def _project_app() -> App:
     # A project that passes its own store does not need django.tasks.
     from rota.contrib.django.application import get_app
 
-    return get_app().store
+    return get_app()
 
 
 async def _call_asgi(app: Any, request: HttpRequest, path: str) -> HttpResponse:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 from rota.core.models import (
     JobRow,
@@ -106,12 +107,40 @@ def add_failure(
         "duration": now - claimed_at,
         "error": error or FAILED,
     }
-    return json.dumps([*json.loads(failures or "[]"), failure][-MAX_FAILURES:], ensure_ascii=False)
+    return json.dumps([*read_failures(failures), failure][-MAX_FAILURES:], ensure_ascii=False)
+
+
+def read_failures(text: str | None) -> list[dict[str, Any]]:
+    """Parse a job's JSON list of failures. Corrupt entries are dropped, so that they cannot keep it from settling."""
+    failures = _parse_json(text)
+    return [failure for failure in failures if _is_failure(failure)] if isinstance(failures, list) else []
+
+
+def _parse_json(text: str | None) -> Any:
+    try:
+        return json.loads(text) if text else None
+    except (ValueError, RecursionError):
+        return None
+
+
+def _is_failure(entry: object) -> bool:
+    match entry:
+        case {"at": int(), "duration": int(), "worker_id": str(), "error": str()}:
+            return True
+    return False
+
+
+def read_progress(text: str | None) -> tuple[float, str] | None:
+    """Parse the output of `encode_progress`. Return None if there is none, or it is corrupt."""
+    match _parse_json(text):
+        case [int() | float() as done, str(message)] if 0 <= done <= 1:
+            return done, message
+    return None
 
 
 def last_failure_time(job: JobRow) -> int | None:
     """Return when a worker last reported a failure of the job, if one did."""
-    failures = json.loads(job.failures or "[]")
+    failures = read_failures(job.failures)
     return int(failures[-1]["at"]) if failures else None
 
 

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable
 
+from rota.core.redaction import clear_locals
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, StoreClosed
 
 MAX_REDACTED_TOKENS = 16
@@ -52,6 +53,7 @@ class ErrorTranslator(ABC):
 
     def cause(self, error: BaseException) -> BaseException | None:
         """Return the exception for `raise ... from`, or None if its traceback would reveal a password."""
+        clear_locals(error)
         text = f"{error} {error.__cause__} {error.__context__}"
         return error if self._redact(text) == text else None
 

@@ -26,6 +26,7 @@ from psycopg.waiting import wait_select
 
 from rota.core import forks
 from rota.core.notifier import ThreadEvent
+from rota.core.redaction import hides_locals
 from rota.core.timeouts import reply_timeout
 from rota.engines.base.statements import Statement
 from rota.engines.base.threads import BackgroundThread
@@ -210,6 +211,7 @@ class Watchdog:
                 yield deadline
 
 
+@hides_locals
 def connect(parameters: dict[str, Any], schema: str, errors: PostgresErrors) -> Connection:
     """Open a connection. Raises `EngineUnavailable` on failure."""
     if callable(password := parameters.get("password")):

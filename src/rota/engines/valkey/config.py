@@ -84,6 +84,8 @@ class Config:
     prefix: str
     """The start of every key and channel name. Ends with a colon."""
     functions: bool
+    migrate: bool
+    """Load the functions into every node of a cluster at once, for users that may not load them on demand."""
     durability: str | None
     replicas: int
     pool: PoolConfig
@@ -171,7 +173,6 @@ def from_client(client: object, options: Options) -> Config:
 def _build(url: str, endpoint: Endpoint, options: Options) -> Config:
     # Accepted so that an application can open every engine with the same options.
     options.boolean("create", True)
-    options.boolean("migrate", True)
     options.alias(global_keyprefix="prefix")
     prefix = options.take("prefix", DEFAULT_PREFIX)
     if not isinstance(prefix, str) or not PREFIX.fullmatch(prefix):
@@ -182,6 +183,7 @@ def _build(url: str, endpoint: Endpoint, options: Options) -> Config:
         endpoint=endpoint,
         prefix=prefix,
         functions=options.boolean("functions", True),
+        migrate=options.boolean("migrate", False),
         durability=options.choice("durability", ("full", "snapshot")),
         replicas=options.integer("replicas", 0),
         pool=PoolConfig.from_options(options),

@@ -169,7 +169,7 @@ def _encode_job(keyspace: Keyspace, job: DumpedJob) -> RoutedRecords:
     details = without_none(
         error=row.last_error,
         cause=row.cause or (row.last_error and error_cause(row.last_error)) or row.reason,
-        failures="\n".join(map(json.dumps, json.loads(row.failures or "[]"))) or None,
+        failures="\n".join(map(json.dumps, rules.read_failures(row.failures))) or None,
         progress=row.progress,
         result=row.result,
     )

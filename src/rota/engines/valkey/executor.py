@@ -119,7 +119,12 @@ class ValkeyExecutor(PoolExecutor):
         if self._config.is_cluster:
             for node in self._router.get().primaries():
                 with suppress(*DRIVER_ERRORS):
-                    node.release(node.acquire(), disconnect=False)
+                    connection = node.acquire()
+                    try:
+                        if self._config.migrate:
+                            self._functions.load(partial(send, connection))
+                    finally:
+                        node.release(connection, disconnect=self._config.migrate)
 
     def reset(self) -> None:
         """Replace the connection pools."""

@@ -59,7 +59,11 @@ class Functions:
         except ResponseError as error:
             # Scripts load even on a full server, so a new release can still drain it.
             if error_code(error) in ("OOM", "NOPERM") or is_unknown_command(error):
-                logger.warning("Falling back to slower Lua scripts: FUNCTION LOAD was refused (%s)", error_code(error))
+                logger.warning(
+                    "Falling back to slower Lua scripts: FUNCTION LOAD was refused (%s). To use functions, run "
+                    "`rota migrate` as an administrator and restart this process",
+                    error_code(error),
+                )
                 self._as_scripts = True
                 self.load(send)
             elif "already exists" not in str(error):

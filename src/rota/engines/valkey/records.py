@@ -172,7 +172,7 @@ def decode_job(reply: Sequence[Any]) -> JobRow:
         unique_key=record.unique_key or None,
         batch=record.batch or None,
         last_error=decode_text(last_error),
-        failures=failures and json.dumps([json.loads(line) for line in failures.splitlines()], ensure_ascii=False),
+        failures=decode_text(failures and b"[%b]" % failures.replace(b"\n", b",")),
         progress=decode_text(progress),
         result=decode_text(result),
         reason=DEAD_REASONS.get(record.state),

@@ -10,7 +10,7 @@ from rota import AsyncQueue, DeadLetterFilter, Explanation, JobRecord, QueueStat
 from rota.core import rules
 from rota.core.formatting import format_count
 from rota.web.context import PAGE_SIZE, Context, Page
-from rota.web.payloads import Redactor, format_inline
+from rota.web.payloads import Redactor, format_inline, without_values
 
 _TABS = {
     "pending": "Pending",
@@ -31,13 +31,15 @@ _BULK_ACTIONS = {
     "dead": {"redrive": "Retry", "purge": "Delete"},
 }
 _DEAD_LETTER_FILTERS = ("error", "cause", "since")
-_SEARCH_PAGE_SIZE = 100
-_MAX_SEARCH_PAGES = 10
+# Each job may have a megabyte of arguments, which takes several times as much memory to read.
+_JOBS_PER_QUERY = 10
+_MAX_ROW_CHARACTERS = 1_000
+_MAX_SEARCHED_JOBS = 1_000
 _MAX_SEARCH_CHARACTERS = 2_000_000
 
 
 class Row(NamedTuple):
-    """A job and its redacted arguments."""
+    """A job and the start of its redacted arguments."""
 
     job: JobRecord
     arguments: str
@@ -50,11 +52,7 @@ async def job_list(context: Context) -> Page:
     queue = context.store.queue(context.name("queue") or default)
     state, filters = _parse_filters(context)
     group, search, after = context.name("group"), context.text("search"), context.integer("after")
-    redactor = Redactor(context.dashboard.redact)
-    if search:
-        rows, cursor = await _search(queue, filters, after, redactor, search)
-    else:
-        rows, cursor = await _read_rows(queue, filters, after, redactor, PAGE_SIZE)
+    rows, cursor = await _read_rows(queue, filters, after, Redactor(context.dashboard.redact), search)
 
     allowed = await context.allowed(*{"pause", "resume", "purge", *_BULK_ACTIONS[state]})
     # `purge` cannot apply these filters, so "Delete all" would delete more than the list shows.
@@ -84,9 +82,10 @@ async def _count_tabs(queue: AsyncQueue, stats: QueueStats) -> dict[str, str]:
     """Return the count for each tab that has jobs. Engines do not count scheduled jobs, so this reads one page."""
     counts = {tab: getattr(stats, tab) for tab in _TABS if tab != "scheduled"}
     labels = {tab: format_count(count, count >= rules.COUNT_LIMIT) for tab, count in counts.items() if count}
-    scheduled = await queue.page("scheduled", limit=PAGE_SIZE, newest_first=True)
-    if scheduled.jobs:
-        labels["scheduled"] = format_count(len(scheduled.jobs), scheduled.next is not None)
+    filters = {"state": "scheduled", "newest_first": True}
+    scheduled, cursor = await _read_rows(queue, filters, None, Redactor(lambda job: None))
+    if scheduled:
+        labels["scheduled"] = format_count(len(scheduled), cursor is not None)
     return labels
 
 
@@ -106,32 +105,28 @@ def _parse_filters(context: Context) -> tuple[str | None, dict[str, Any]]:
 
 
 async def _read_rows(
-    queue: AsyncQueue, filters: dict[str, Any], after: int | None, redactor: Redactor, limit: int
+    queue: AsyncQueue, filters: dict[str, Any], after: int | None, redactor: Redactor, search: str | None = None
 ) -> tuple[list[Row], int | None]:
-    page = await queue.page(**filters, limit=limit, after=after)
-    return [Row(job, format_inline(redactor.arguments(job))) for job in page.jobs], page.next
+    """Return a page of rows and a cursor to continue from. A search examines a bounded number of jobs.
 
-
-async def _search(
-    queue: AsyncQueue, filters: dict[str, Any], after: int | None, redactor: Redactor, text: str
-) -> tuple[list[Row], int | None]:
-    """Search a bounded number of jobs, and return the matches and a cursor to continue from.
-
-    This matches the displayed text. `queue.page(search=…)` matches the stored payload, which would let a user guess
+    It matches the displayed text. `queue.page(search=…)` matches the stored payload, which would let a user guess
     redacted values character by character.
     """
-    matches: list[Row] = []
+    rows: list[Row] = []
     characters = 0
-    for _ in range(_MAX_SEARCH_PAGES):
-        rows, after = await _read_rows(queue, filters, after, redactor, _SEARCH_PAGE_SIZE)
-        matches += [row for row in rows if text.casefold() in row.arguments.casefold()]
-        if len(matches) > PAGE_SIZE:
-            return matches[:PAGE_SIZE], matches[PAGE_SIZE - 1].job.id
-        characters += sum(len(row.arguments) for row in rows)
+    for _ in range(_MAX_SEARCHED_JOBS // _JOBS_PER_QUERY):
+        page = await queue.page(**filters, limit=_JOBS_PER_QUERY, after=after)
         # A short page means that the engine has reached its own scan limit.
-        if after is None or len(rows) < _SEARCH_PAGE_SIZE or characters > _MAX_SEARCH_CHARACTERS:
+        after, is_short = page.next, len(page.jobs) < _JOBS_PER_QUERY
+        for job in page.jobs:
+            arguments = format_inline(redactor.arguments(job))
+            characters += len(arguments)
+            if not search or search.casefold() in arguments.casefold():
+                rows.append(Row(without_values(job), arguments[:_MAX_ROW_CHARACTERS]))
+        del page
+        if after is None or is_short or len(rows) >= PAGE_SIZE or (search and characters > _MAX_SEARCH_CHARACTERS):
             break
-    return matches, after
+    return (rows[:PAGE_SIZE], rows[PAGE_SIZE - 1].job.id) if len(rows) > PAGE_SIZE else (rows, after)
 
 
 async def _group_blocker(queue: AsyncQueue, group: str) -> Explanation | None:

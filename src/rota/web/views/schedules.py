@@ -9,14 +9,17 @@ from starlette.exceptions import HTTPException
 from rota import AsyncStore, JobRecord, Schedule
 from rota.core import cron
 from rota.web.context import PAGE_SIZE, Context, Page
-from rota.web.payloads import format_json
+from rota.web.payloads import format_json, without_values
 
 _UPCOMING_RUNS = 5
 
 
 async def schedule_list(context: Context) -> Page:
     """List the schedules by name, with their last and next runs."""
-    schedules = await context.store.schedules.list(limit=PAGE_SIZE + 1, after=context.name("after"))
+    try:
+        schedules = await context.store.schedules.list(limit=PAGE_SIZE + 1, after=context.name("after"))
+    except ValueError as error:
+        raise HTTPException(409, f"Cannot list the schedules: {error}.") from None
     values = {
         "rows": [(schedule, await _last_job(context.store, schedule)) for schedule in schedules[:PAGE_SIZE]],
         "cursor": schedules[PAGE_SIZE - 1].name if len(schedules) > PAGE_SIZE else None,
@@ -47,4 +50,5 @@ async def schedule_detail(context: Context) -> Page:
 async def _last_job(store: AsyncStore, schedule: Schedule) -> JobRecord | None:
     if schedule.last_job is None:
         return None
-    return await store.queue(schedule.item.queue or "default").get_job(schedule.last_job)
+    job = await store.queue(schedule.item.queue or "default").get_job(schedule.last_job)
+    return job and without_values(job)

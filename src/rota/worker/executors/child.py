@@ -25,6 +25,7 @@ from typing import Any
 from rota.client._sync.store import Store
 from rota.client.context import QueueContext
 from rota.core import forks, rules
+from rota.core.codecs import decode_headers
 from rota.core.models import Claim
 from rota.errors import reduce_error
 from rota.tasks.definitions import TaskDefinition
@@ -259,7 +260,7 @@ class ChildJob:
     @property
     def headers(self) -> Any:
         """A copy of the headers."""
-        return json.loads(self.claim.headers or "{}")
+        return decode_headers(self.claim.headers)
 
     @property
     def store(self) -> Store:

@@ -28,6 +28,8 @@ PROBE_TIMEOUT = 0.8
 SCRAPE_TIMEOUT = 2.0
 STATS_TTL = 1.0
 MAX_LOOP_BLOCK = 60.0
+# Each connection takes a thread and one of the file descriptors that jobs need.
+MAX_CONNECTIONS = 16
 
 
 class Response(NamedTuple):
@@ -131,11 +133,30 @@ class _Server(ThreadingTCPServer):
     daemon_threads = True
     # On Windows, this option would let two workers bind the same port.
     allow_reuse_address = sys.platform != "win32"
+    request_queue_size = socket.SOMAXCONN
 
     def __init__(self, address: tuple[str, int], routes: Mapping[str, Callable[[], Response]]) -> None:
         self.routes = routes
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+        self._slots = threading.Semaphore(MAX_CONNECTIONS)
+        self._connections: list[socket.socket] = []
         super().__init__(address, _RequestHandler)
+
+    def process_request(self, request: Any, client_address: Any) -> None:
+        if not self._slots.acquire(blocking=False):
+            # Refusing the new connection would let slow clients fail the probes. Stop waiting for the oldest requests
+            # instead. Those that have already arrived are still answered.
+            for connection in self._connections[: MAX_CONNECTIONS // 2]:
+                with suppress(OSError):
+                    connection.shutdown(socket.SHUT_RD)
+            self._slots.acquire()
+        self._connections.append(request)
+        super().process_request(request, client_address)
+
+    def close_request(self, request: Any) -> None:
+        super().close_request(request)
+        self._connections.remove(request)
+        self._slots.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         if not isinstance(sys.exception(), OSError):

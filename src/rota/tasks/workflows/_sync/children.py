@@ -24,6 +24,7 @@ from rota.client.options import JobSpec
 from rota.client.session import Session
 from rota.core import checkpoints, rules, tracebacks, units, validation
 from rota.core.checkpoints import ChildBatch, ChildOutcome, Children, Parent
+from rota.core.codecs import decode_headers
 from rota.core.models import JobRow, NewJob, QueueOptions
 from rota.errors import PayloadError, TransactionError
 from rota.tasks.outcomes import Fail
@@ -149,7 +150,7 @@ def _wake_job(parent_id: int, key: str) -> JobSpec[None]:
 def _plan_batches(run: Run, registry: Registry, name: str, items: Items) -> list[tuple[QueueContext, list[NewJob]]]:
     """Validate the children, and split them by queue. A batch cannot span partitions, so there also by group."""
     claim, parent_queue = run.job.claim, run.job.context
-    blocks_group = checkpoints.ORDERED_HEADER in json.loads(claim.headers or "{}") or (
+    blocks_group = checkpoints.ORDERED_HEADER in decode_headers(claim.headers) or (
         claim.group is not None and (_options(parent_queue)).ordered
     )
     grouped_queues = {registry.queue_for(item).context for item in items if item.group is not None}
@@ -194,7 +195,7 @@ def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[ChildOutcom
             expiries = [child.expires_at for child in children if child.expires_at and rules.is_live(child, now)]
             raise run.suspend(f"settled:{name}:{index}", _next_check(now, expiries))
         for child in children:
-            if parent := checkpoints.parent_of(json.loads(child.headers or "{}")):
+            if parent := checkpoints.parent_of(decode_headers(child.headers)):
                 outcomes[parent.position] = _outcome(name, batches[index].queue, child)
     return outcomes
 

@@ -52,6 +52,7 @@ BEGIN
         j.has_checkpoints := false;
         j.is_sentinel := false;
         j.is_lease_revoked := false;
+        j.has_lost_lease := false;
         j.group_key := _group_key(j.queue, j."group");
         IF v_record ->> 'parked_until' IS NOT NULL THEN
             j.stage := 'parked';

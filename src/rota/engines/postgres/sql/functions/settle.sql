@@ -7,10 +7,18 @@ CREATE OR REPLACE FUNCTION _can_settle(j jobs, p_now bigint, p_options queues) R
             AND j.token = ((_current_group_state(p_options, j.group_key)).last_claims -> '0' -> 1)::bigint
 $$;
 
+-- A corrupt history counts as empty, or it would fail every job that is settled in the same call.
+CREATE OR REPLACE FUNCTION _read_failures(p_failures text) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN '[]'::jsonb || coalesce(p_failures, '[]')::jsonb;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN '[]';
+END $$;
+
 -- Mirrors rota.core.rules.add_failure.
 CREATE OR REPLACE FUNCTION _add_failure(j jobs, p_now bigint, p_error text) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    v_failures jsonb := coalesce(j.failures, '[]')::jsonb || jsonb_build_object(
+    v_failures jsonb := _read_failures(j.failures) || jsonb_build_object(
         'attempt', j.attempts, 'at', p_now, 'worker_id', j.worker_id, 'duration', p_now - j.claimed_at,
         'error', coalesce(p_error, {FAILED}));
 BEGIN

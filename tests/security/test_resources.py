@@ -1,0 +1,43 @@
+"""Large jobs do not make the dashboard use much memory."""
+
+from __future__ import annotations
+
+import tracemalloc
+
+import pytest
+from starlette.testclient import TestClient
+
+import rota
+import rota.web
+from rota.core.validation import MAX_HEADER_BYTES
+
+PAGES = ["/", "/jobs", "/jobs?search=xx", "/jobs?search=y", "/failures", "/failures/redrive?queue=default&cause=broken"]
+
+
+def test_headers_have_a_size_limit() -> None:
+    with rota.open("memory://") as store:
+        queue = store.queue("mail")
+        queue.enqueue(1, headers={"a": "x" * (MAX_HEADER_BYTES - 1)})
+        with pytest.raises(ValueError, match="headers must have at most 65536 bytes"):
+            queue.enqueue(2, headers={"a": "x" * (MAX_HEADER_BYTES - 1), "b": ""})
+        assert queue.stats().pending == 1
+
+
+@pytest.mark.long
+def test_pages_hold_few_payloads_at_once(url: str) -> None:
+    with rota.open(url) as store:
+        queue = store.queue("default")
+        for number in range(180):
+            queue.enqueue({"text": "x" * 900_000}, delay=3600 if number >= 120 else None)
+        for job in queue.claim_batch("worker", 60):
+            job.fail("broken")
+        for job in queue.claim_batch("worker", 60):
+            job.retry("busy", delay=3600)
+        client = TestClient(rota.web.app(store, authorize=lambda request, action: True))
+        for path in PAGES:
+            tracemalloc.start()
+            try:
+                assert client.get(path).status_code == 200
+                assert tracemalloc.get_traced_memory()[1] < 50_000_000, path
+            finally:
+                tracemalloc.stop()
