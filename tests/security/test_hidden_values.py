@@ -13,7 +13,6 @@ import rota
 import rota.web
 from rota.cli import main
 from rota.testing import ManualClock
-from support.drain import drain
 
 SECRET = "4111-1111"
 
@@ -54,7 +53,8 @@ def test_stored_errors_quote_no_values(tmp_path: Path) -> None:
     app.store.queue("default", codec=rota.JsonCodec()).enqueue("not hex", name="charge")
     for task in (enqueues_wrong_type, enqueues_changing_value, enqueues_raw):
         task.enqueue()
-    drain(app, clock)
+    clock.advance(365 * 86_400)  # A payload that does not fit first waits for a deployment.
+    app.drain(raises=False)
 
     errors = [job.last_error or "" for job in queue.dead_letters()]
     app.close()
