@@ -13,7 +13,15 @@ from rota.errors import RotaError, is_store_fault
 from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.outcomes import Fail, Retry
 from rota.tasks.workflows.definitions import StepFailed, UnstorableValue
-from rota.worker.errors import IncompatiblePayload, UnknownTask, UnreadablePayload, WorkerLost, markers, user_traceback
+from rota.worker.errors import (
+    IncompatiblePayload,
+    RemoteError,
+    UnknownTask,
+    UnreadablePayload,
+    WorkerLost,
+    markers,
+    user_traceback,
+)
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 
@@ -143,7 +151,9 @@ def _describe_error(execution: Execution) -> tuple[str | None, BaseException | N
     if error is None:
         return None, None
     if isinstance(error, StepFailed):
-        return f"{error.error_type} in step {error.step!r}", error.__cause__ or error
+        # From a child process, the cause is only text, and lacks the integrations' markers.
+        original = None if isinstance(error.__cause__, RemoteError) else error.__cause__
+        return f"{error.error_type} in step {error.step!r}", original or error
     if isinstance(error, Retry | Fail) and error.__cause__ is not None and "\n" in (error.reason or ""):
         # The reason is the cause's traceback, which would otherwise be logged three times.
         error = error.__cause__
