@@ -28,6 +28,8 @@ spec:
               valueFrom: {secretKeyRef: {name: shop, key: ROTA_URL}}
             - name: ROTA_WEB_TOKEN
               valueFrom: {secretKeyRef: {name: shop, key: ROTA_WEB_TOKEN}}
+            - name: ROTA_METRICS_TOKEN
+              valueFrom: {secretKeyRef: {name: shop, key: ROTA_METRICS_TOKEN, optional: true}}
           ports:
             - {name: http, containerPort: 8300}
           readinessProbe:

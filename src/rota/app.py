@@ -23,7 +23,7 @@ from rota.tasks.binding import Binding
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference
 from rota.tasks.hooks import Hook, HookName
-from rota.tasks.options import ExceptionTypes, TaskOptions, timeout_seconds
+from rota.tasks.options import ExceptionTypes, RetryPolicy, TaskOptions, timeout_seconds
 from rota.tasks.registry import Registry
 from rota.tasks.resources import Resource
 from rota.tasks.result import Result, Results
@@ -119,7 +119,7 @@ class App:
         aliases: Iterable[str] = (),
         queue: str = ...,
         max_attempts: int | None = ...,
-        backoff: Duration = ...,
+        backoff: Duration | RetryPolicy = ...,
         timeout: Duration | None = ...,
         priority: int = ...,
         keep_done: Duration | None = ...,
@@ -146,8 +146,9 @@ class App:
             queue (str): The queue for the task's jobs. Defaults to `"default"`.
             max_attempts (int | None): Maximum number of attempts, including crashes. Defaults to 3. None retries
                 forever.
-            backoff (Duration): Maximum delay before the first retry, in seconds. It doubles with each attempt. Defaults
-                to 5.
+            backoff (Duration | Callable): Maximum delay before the first retry, in seconds. It doubles with each
+                attempt, up to an hour. Defaults to 5. Alternatively, a function `(attempt, error)` that returns the
+                exact delay, or None for the default.
             timeout (Duration | None): Time limit for each attempt, in seconds. Defaults to no limit.
             priority (int): Jobs with higher values run first. Defaults to 0.
             keep_done (Duration | None): How long results are kept, in seconds. Defaults to an hour if the function is
@@ -507,6 +508,8 @@ class App:
         """
         stored_options = ("queue", "priority", "max_attempts", "backoff", "keep_done", "keep_dead")
         hints.check_options("by_name()", options, stored_options, hints.JOB_OPTIONS)
+        if callable(options.get("backoff")):
+            raise TypeError("by_name() cannot store a backoff function with a job: put it on the worker's @app.task")
         caller = sys._getframe(1)
         # While a module is being imported, discovery could run into an import cycle.
         if caller.f_code.co_name != "<module>" or caller.f_globals.get("__name__") == "__main__":

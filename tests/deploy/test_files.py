@@ -16,7 +16,7 @@ from support.probes import Samples, samples
 from support.wait import until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
-MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json")
+MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json", "keda.yaml")
 
 
 @pytest.fixture(scope="module")

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import inspect
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from rota.client.options import job_options
 from rota.core import units, validation
-from rota.core.rules import DEFAULT_JOB_OPTIONS
+from rota.core.rules import DEFAULT_JOB_OPTIONS, MAX_BACKOFF
 from rota.core.units import Duration
 from rota.tasks import hints
 
 ExceptionTypes = type[BaseException] | tuple[type[BaseException], ...]
+RetryPolicy = Callable[[int, BaseException], Duration | None]
+"""Takes the number of the failed attempt and its error, and returns the delay before the next attempt."""
 
 
 class TaskOptions(NamedTuple):
@@ -19,7 +22,7 @@ class TaskOptions(NamedTuple):
 
     queue: str = "default"
     max_attempts: int | None = 3
-    backoff: Duration = 5
+    backoff: Duration | RetryPolicy = 5
     timeout: float | None = None
     priority: int = 0
     keep_done: Duration | None = None
@@ -33,10 +36,10 @@ class TaskOptions(NamedTuple):
         hints.check_options(owner, overrides, self._fields, hints.TASK_OPTIONS)
         options = self._replace(**overrides)
         validation.name(options.queue, "queue")
+        _check_backoff(options.backoff)
         job_options(
             DEFAULT_JOB_OPTIONS,
             max_attempts=options.max_attempts,
-            backoff=options.backoff,
             keep_done=options.keep_done,
             keep_dead=options.keep_dead,
         )
@@ -44,6 +47,11 @@ class TaskOptions(NamedTuple):
         _check_exception_types(options.retry_on, "retry_on")
         _check_exception_types(options.fail_on, "fail_on")
         return options._replace(timeout=timeout_seconds(options.timeout))
+
+    @property
+    def stored_backoff(self) -> Duration:
+        """The backoff stored with each job. A retry policy stays in the code, and falls back on the default."""
+        return units.seconds(DEFAULT_JOB_OPTIONS.backoff) if callable(self.backoff) else self.backoff
 
     def is_final(self, error: BaseException) -> bool:
         """Return whether this error dead-letters the job even if it has attempts left."""
@@ -55,6 +63,23 @@ class TaskOptions(NamedTuple):
 def timeout_seconds(timeout: Duration | None) -> float | None:
     """Validate a timeout and convert it to seconds."""
     return None if timeout is None else units.seconds(units.positive(timeout, "timeout"))
+
+
+def _check_backoff(backoff: Duration | RetryPolicy) -> None:
+    if not callable(backoff):
+        if units.not_negative(backoff, "backoff") > MAX_BACKOFF:
+            raise ValueError(
+                f"exponential backoff is capped at an hour, got backoff={backoff!r}: for longer delays, pass a "
+                "function, as in backoff=lambda attempt, error: 86400"
+            )
+        return
+    is_usable = not inspect.iscoroutinefunction(backoff)
+    try:
+        inspect.signature(backoff).bind(1, Exception())
+    except (TypeError, ValueError):
+        is_usable = False
+    if not is_usable:
+        raise TypeError(f"backoff must be seconds or a plain function (attempt, error) -> seconds, got {backoff!r}")
 
 
 def _check_exception_types(types: object, option: str) -> None:

@@ -167,7 +167,7 @@ class Enqueuer(Generic[P, R]):
             task.signature.dump(args, kwargs),
             name=task.name,
             max_attempts=task.options.max_attempts or math.inf,
-            backoff=task.options.backoff,
+            backoff=task.options.stored_backoff,
             keep_done=task.keep_done,
             keep_dead=task.options.keep_dead,
             **self._job_options,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 try:
     import jinja2  # noqa: F401
     from starlette.types import ASGIApp
@@ -12,12 +14,18 @@ from rota import App, AsyncStore, Store
 from rota.web.application import create_application
 from rota.web.context import Dashboard
 from rota.web.payloads import Redact
-from rota.web.security import Authorize
+from rota.web.security import Authorize, check_token
 
 __all__ = ["app"]
 
 
-def app(store: str | Store | AsyncStore | App, *, authorize: Authorize, redact: Redact | None = None) -> ASGIApp:
+def app(
+    store: str | Store | AsyncStore | App,
+    *,
+    authorize: Authorize,
+    redact: Redact | None = None,
+    metrics_token: str | None = None,
+) -> ASGIApp:
     """Create the dashboard as an ASGI application.
 
     Args:
@@ -27,12 +35,15 @@ def app(store: str | Store | AsyncStore | App, *, authorize: Authorize, redact: 
             `"batch"`. The dashboard has no other access control.
         redact: A function that takes a `JobRecord` and returns what to show and search in place of its arguments.
             Setting it also hides job results and the arguments of schedules. Defaults to the app's `redact`.
+        metrics_token: A bearer token that grants access to `/metrics` and nothing else. Defaults to the
+            `ROTA_METRICS_TOKEN` environment variable. Users who may `"read"` need no token.
 
     Returns:
         An application that can be mounted at any path.
 
     Raises:
         TypeError: If `store` is not a URL, a store or an app, or `authorize` is not a function.
+        ValueError: If the token has fewer than 16 characters.
 
     Example:
         ```python
@@ -42,6 +53,8 @@ def app(store: str | Store | AsyncStore | App, *, authorize: Authorize, redact: 
     """
     if not callable(authorize):
         raise TypeError(f"authorize must be a function (request, action) -> bool, got {authorize!r:.80}")
+    metrics_token = metrics_token or os.environ.get("ROTA_METRICS_TOKEN")
+    check_token(metrics_token, "metrics_token (ROTA_METRICS_TOKEN)")
     rota_app = store if isinstance(store, App) else App(store)
     redact = redact or rota_app._registry.redact  # noqa: SLF001
-    return create_application(Dashboard(rota_app, authorize, redact))
+    return create_application(Dashboard(rota_app, authorize, redact, metrics_token))

@@ -19,7 +19,8 @@ from rota.errors import EngineUnavailable, RotaError
 from rota.web.context import Context, Dashboard, Page
 from rota.web.render import render
 from rota.web.routes import GET_ROUTES, POST_ROUTES, View
-from rota.web.security import with_security_headers
+from rota.web.security import has_bearer_token, with_security_headers
+from rota.web.views.metrics import queue_gauges
 
 
 def create_application(dashboard: Dashboard) -> ASGIApp:
@@ -36,7 +37,8 @@ def create_application(dashboard: Dashboard) -> ASGIApp:
 
 async def _dispatch(dashboard: Dashboard, view: View, request: Request) -> Response:
     context = Context(dashboard, request)
-    if not await context.is_allowed("read"):
+    is_scraper = view is queue_gauges and has_bearer_token(request, dashboard.metrics_token)
+    if not is_scraper and not await context.is_allowed("read"):
         raise HTTPException(403, "You do not have permission to view this dashboard.")
     try:
         await dashboard.binding.open()
@@ -45,6 +47,8 @@ async def _dispatch(dashboard: Dashboard, view: View, request: Request) -> Respo
         if isinstance(error, EngineUnavailable) and error.permanent:
             # For example, the SQLite file was replaced. The next request reopens the store.
             await asyncio.to_thread(dashboard.binding.close)
+        if is_scraper:
+            return Response("The store is unavailable.\n", 503, media_type="text/plain")
         result = _unavailable_page(error, auto_refresh=request.method == "GET")
     return render(context, result) if isinstance(result, Page) else result
 

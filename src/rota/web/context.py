@@ -34,6 +34,7 @@ class Dashboard:
     app: App
     authorize: Authorize
     redact: Redact | None
+    metrics_token: str | None
     cache: QueryCache = field(default_factory=QueryCache)
 
     @property

@@ -61,6 +61,20 @@ def check_csrf(request: Request) -> None:
         )
 
 
+def check_token(token: str | None, name: str) -> None:
+    """Refuse a token that is short enough to be guessed."""
+    if token and len(token) < _MIN_TOKEN_LENGTH:
+        raise ValueError(
+            f"{name} has {len(token)} characters, but needs at least {_MIN_TOKEN_LENGTH}: use the output of "
+            "`openssl rand -hex 24`"
+        )
+
+
+def has_bearer_token(request: Request, token: str | None) -> bool:
+    """Return whether a request carries this token in its `Authorization` header."""
+    return bool(token) and _is_equal(request.headers.get("authorization", ""), f"Bearer {token}")
+
+
 def is_loopback(host: str | None) -> bool:
     """Return whether a host is `localhost` or a loopback address."""
     try:
@@ -83,11 +97,7 @@ class TokenAuth:
     """
 
     def __init__(self, *, port: int, read_only: bool, token: str | None = None, user: str | None = None) -> None:
-        if token and len(token) < _MIN_TOKEN_LENGTH:
-            raise ValueError(
-                f"ROTA_WEB_TOKEN has {len(token)} characters, but needs at least {_MIN_TOKEN_LENGTH}: use the output "
-                "of `openssl rand -hex 24`"
-            )
+        check_token(token, "ROTA_WEB_TOKEN")
         self.token = token or secrets.token_urlsafe(24)
         self._cookie = f"rota-{port}"
         self._read_only = read_only

@@ -60,6 +60,7 @@ class Handler:
         self.task = task
         self.task_name = None if task is None else task.name
         self.label = describe_function(function)
+        self.retry_policy = task.options.backoff if task and callable(task.options.backoff) else None
         self.is_async = is_async_function(function)
         self.executor: ExecutorKind = "asyncio" if self.is_async else "thread"
         self.hook_middleware = registry.hook_middleware

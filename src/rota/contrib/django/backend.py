@@ -121,7 +121,7 @@ class RotaBackend(BaseTaskBackend):
             priority=int(task.priority),
             run_at=run_at,
             max_attempts=options.max_attempts or math.inf,
-            backoff=options.backoff,
+            backoff=options.stored_backoff,
             keep_done=options.keep_done,
             keep_dead=options.keep_dead,
             headers={results.TOKEN_HEADER: token},

@@ -13,14 +13,12 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 from typing import Any, NamedTuple
 
-from prometheus_client import CollectorRegistry, generate_latest
-
 from rota.client.records import QueueStats
 from rota.core.clock import monotonic
 from rota.tasks.binding import Binding
 from rota.worker.observability.health import WorkerHealth
 from rota.worker.observability.metrics import TaskKey, TaskMetrics
-from rota.worker.observability.prometheus import WorkerCollector
+from rota.worker.observability.prometheus import CONTENT_TYPE, WorkerCollector, exposition
 from rota.worker.runtime.threads import call_in_daemon_thread
 
 # Kubernetes probes time out after a second by default, and Prometheus scrapes after ten.
@@ -83,9 +81,8 @@ class HealthServer:
         return Response(200, "ready\n")
 
     def _metrics(self) -> Response:
-        registry = CollectorRegistry()
-        registry.register(WorkerCollector(self._health(), self._task_metrics(), self._stats.get(SCRAPE_TIMEOUT)))
-        return Response(200, generate_latest(registry).decode(), "text/plain; version=0.0.4; charset=utf-8")
+        collector = WorkerCollector(self._health(), self._task_metrics(), self._stats.get(SCRAPE_TIMEOUT))
+        return Response(200, exposition(collector), CONTENT_TYPE)
 
     def _ping_loop(self) -> float:
         """Ping the event loop, and return the age of the oldest unanswered ping."""

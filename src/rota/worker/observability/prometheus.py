@@ -1,4 +1,4 @@
-"""The Prometheus collector behind `/metrics`."""
+"""The Prometheus collectors behind `/metrics`, in workers and in the dashboard."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import get_args
 
+from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
@@ -15,6 +16,8 @@ from rota.client.records import QueueStats
 from rota.core.models import Outcome, State
 from rota.worker.observability.health import WorkerHealth
 from rota.worker.observability.metrics import Histogram, TaskKey, TaskMetrics, rota_version
+
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 # Metric name, type, `QueueHealth` field and description.
 _QUEUE_METRICS: list[tuple[str, type[GaugeMetricFamily | CounterMetricFamily], str, str]] = [
@@ -40,7 +43,7 @@ class WorkerCollector(Collector):
         yield from self._worker_metrics()
         yield from self._task_metrics()
         if self.stats is not None:
-            yield from _store_metrics(self.stats)
+            yield from QueueCollector(self.stats).collect()
 
     def _worker_metrics(self) -> Iterator[Metric]:
         health = self.health
@@ -72,16 +75,32 @@ class WorkerCollector(Collector):
         yield from (jobs, dead, durations, waits)
 
 
-def _store_metrics(stats: Mapping[str, QueueStats]) -> Iterator[Metric]:
-    jobs = GaugeMetricFamily("rota_queue_jobs", "Jobs by state, capped at 10000.", labels=["queue", "state"])
-    age = GaugeMetricFamily("rota_queue_oldest_ready_seconds", "Age of the oldest ready job.", labels=["queue"])
-    paused = GaugeMetricFamily("rota_queue_paused", "Whether the queue is paused.", labels=["queue"])
-    for name, queue in stats.items():
-        for state in get_args(State):
-            jobs.add_metric([name, state], getattr(queue, state))
-        age.add_metric([name], queue.oldest_ready_age or 0)
-        paused.add_metric([name], queue.paused)
-    yield from (jobs, age, paused)
+@dataclass(eq=False)
+class QueueCollector(Collector):
+    """The gauges that describe queues rather than a worker."""
+
+    stats: Mapping[str, QueueStats]
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield every metric family."""
+        jobs = GaugeMetricFamily("rota_queue_jobs", "Jobs by state, capped at 10000.", labels=["queue", "state"])
+        ready = GaugeMetricFamily("rota_queue_ready_jobs", "Jobs that are due, capped at 10000.", labels=["queue"])
+        age = GaugeMetricFamily("rota_queue_oldest_ready_seconds", "Age of the oldest ready job.", labels=["queue"])
+        paused = GaugeMetricFamily("rota_queue_paused", "Whether the queue is paused.", labels=["queue"])
+        for name, queue in self.stats.items():
+            for state in get_args(State):
+                jobs.add_metric([name, state], getattr(queue, state))
+            ready.add_metric([name], queue.ready)
+            age.add_metric([name], queue.oldest_ready_age or 0)
+            paused.add_metric([name], queue.paused)
+        yield from (jobs, ready, age, paused)
+
+
+def exposition(collector: Collector) -> str:
+    """Render a collector's metrics as `CONTENT_TYPE`."""
+    registry = CollectorRegistry()
+    registry.register(collector)
+    return generate_latest(registry).decode()
 
 
 def _buckets(histogram: Histogram) -> list[tuple[str, float]]:

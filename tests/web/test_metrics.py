@@ -1,0 +1,47 @@
+"""The dashboard's queue gauges."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+import rota
+from support.probes import samples
+
+from .conftest import Client
+
+TOKEN = "0123456789abcdef"
+BEARER = {"Authorization": f"Bearer {TOKEN}"}
+
+
+def test_gauges_exist_without_a_worker(client: Client, store: rota.Store) -> None:
+    queue = store.queue("mail")
+    queue.enqueue_many([1, 2, 3, rota.JobSpec(4, delay=60)])
+    queue.claim_one()
+
+    gauges = samples(client.get("/metrics").text)
+
+    values = {(name, dict(labels).get("state")): value for (name, labels), value in gauges.items()}
+    assert values["rota_queue_ready_jobs", None] == 2
+    assert values["rota_queue_jobs", "pending"] == 3
+    assert values["rota_queue_jobs", "processing"] == 1
+
+
+def test_token_grants_only_the_gauges(make_client: Callable[..., Client]) -> None:
+    client = make_client(authorize=lambda request, action: False, metrics_token=TOKEN)
+
+    assert client.get("/metrics", headers=BEARER).status_code == 200
+    assert client.get("/metrics", headers={"Authorization": "Bearer wrong"}).status_code == 403
+    assert client.get("/jobs", headers=BEARER).status_code == 403
+    without_token = make_client(authorize=lambda request, action: False)
+    assert without_token.get("/metrics", headers={"Authorization": "Bearer None"}).status_code == 403
+    with pytest.raises(ValueError, match="at least 16"):
+        make_client(metrics_token="short")
+
+
+def test_outage_is_not_reported_as_empty_queues(make_client: Callable[..., Client], store: rota.Store) -> None:
+    client = make_client(metrics_token=TOKEN)
+    store.close()
+
+    assert client.get("/metrics").status_code == client.get("/metrics", headers=BEARER).status_code == 503
