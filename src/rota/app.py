@@ -23,11 +23,12 @@ from rota.tasks.binding import Binding
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference
 from rota.tasks.hooks import Hook, HookName
+from rota.tasks.microbatch import Batching, MicrobatchDefinition
 from rota.tasks.options import ExceptionTypes, RetryPolicy, TaskOptions, timeout_seconds
 from rota.tasks.registry import Registry
 from rota.tasks.resources import Resource
 from rota.tasks.result import Result, Results
-from rota.tasks.task import AsyncTask, Enqueuer, Task, TaskDecorator
+from rota.tasks.task import AsyncTask, Enqueuer, MicrobatchDecorator, Task, TaskDecorator
 
 if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
@@ -168,11 +169,61 @@ class App:
         merged = self._task_defaults.merge(options, "@app.task")
 
         def register(function: Any) -> Task[Any, Any, Any]:
-            definition = TaskDefinition(function, name, aliases, merged)
-            self._registry.add_task(definition)
-            return (AsyncTask if definition.is_async else Task)(self._registry, definition)
+            return self._add_task(TaskDefinition(function, name, aliases, merged))
 
         return register if function is None else register(function)
+
+    def microbatch(
+        self,
+        *,
+        size: int,
+        wait: Duration = 0.05,
+        max_calls: int = 1,
+        name: str | None = None,
+        aliases: Iterable[str] = (),
+        **options: Any,
+    ) -> MicrobatchDecorator:
+        """Turn a function that takes a list into a task that takes one item. Workers collect the items into calls.
+
+        The function returns None, or one result for each item. An exception in that list fails only its own job. If the
+        call itself raises, its jobs are retried in calls a tenth the size, and their last attempts run alone.
+
+        Args:
+            size: Maximum number of items in a call.
+            wait: Maximum number of seconds that an item waits for a call to fill.
+            max_calls: Maximum number of concurrent calls in each worker.
+            name: The name stored with each job. Defaults to the function's name.
+            aliases: Former names, so that jobs enqueued before a rename still run.
+            **options: The options of `task`, except `processes`. `timeout` limits the call, not the wait for it.
+
+        Returns:
+            A decorator for a sync or async function.
+
+        Raises:
+            TypeError: If an option does not exist, or the function does not take one list.
+            ValueError: If an option is out of range, or `max_attempts` is 1.
+
+        Example:
+            ```python
+            @app.microbatch(size=100, queue="gpu")
+            def embed(texts: list[str]) -> list[list[float]]:
+                return model.encode(texts).tolist()
+
+
+            vector = embed.enqueue("one text").get(wait=5)
+            ```
+        """
+        batching = Batching.validate(size, wait, max_calls)
+        merged = self._task_defaults._replace(processes=False).merge(options, "@app.microbatch")
+
+        def register(function: Any) -> Any:
+            return self._add_task(MicrobatchDefinition(function, name, aliases, merged, batching))
+
+        return register
+
+    def _add_task(self, definition: TaskDefinition) -> Task[Any, Any, Any]:
+        self._registry.add_task(definition)
+        return (AsyncTask if definition.is_async else Task)(self._registry, definition)
 
     def handler(
         self, queue: str, *, timeout: Duration | None = None, codec: Codec | None = None, cancel_on_lost: bool = True

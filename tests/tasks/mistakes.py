@@ -72,3 +72,24 @@ async def page() -> None:
 
     # Value of type "Coroutine[Any, Any, Report]" must be used. Are you missing an await?
     build_report("ada", month=MONTH)  # type: ignore[unused-coroutine]
+
+
+# Micro-batches
+
+
+@app.microbatch(size=10, queue="lengths")
+def measure(texts: list[str]) -> list[int | Exception]:
+    return [len(text) for text in texts]
+
+
+@app.microbatch(size=10, queue="lengths")
+async def index(texts: list[str]) -> None: ...
+
+
+length: int = measure.enqueue("text").get(30)
+
+# Argument 1 to "enqueue" of "Enqueuer" has incompatible type "list[str]"; expected "str"
+measure.enqueue(["text"])  # type: ignore[arg-type]
+
+# Argument 1 to "enqueue" of "Enqueuer" has incompatible type "int"; expected "str"
+index.enqueue(1)  # type: ignore[arg-type]

@@ -9,10 +9,12 @@ from typing import Any
 
 from rota.client._sync.batch import Batch
 from rota.core import rules
+from rota.tasks.outcomes import Fail
 from rota.tasks.workflows.api import WorkflowMethods
 
 running_job: ContextVar[Any] = ContextVar("rota_running_job", default=None)
 """The worker's handle for the job that runs in this context. `_DirectCall` shows its interface."""
+in_microbatch: ContextVar[bool] = ContextVar("rota_in_microbatch", default=False)
 
 
 @dataclass
@@ -139,6 +141,21 @@ class CurrentJob(WorkflowMethods):
         return f"<CurrentJob {self.id} {self.name!r}, attempt {self.attempts}>"
 
 
+class _NoSingleJob(CurrentJob):
+    """The placeholder in a micro-batch function. Log filters can read it, but nothing can act on it."""
+
+    __slots__ = ()
+
+    def _refuse(self, *args: Any, **kwargs: Any) -> Any:
+        raise Fail(
+            "a micro-batch call serves many jobs, so it has no steps, ack or progress: return each item's result, and "
+            "continue in a task that gathers the items"
+        )
+
+    step = loop = sleep = receive = gather = ack = progress = _refuse
+    astep = aloop = asleep = areceive = agather = aack = _refuse
+
+
 def current_job() -> CurrentJob:
     """Get the job that the calling task is running.
 
@@ -152,4 +169,5 @@ def current_job() -> CurrentJob:
             payments.charge(order, idempotency_key=str(rota.current_job().id))
         ```
     """
-    return CurrentJob(running_job.get())
+    job = running_job.get()
+    return _NoSingleJob(None) if job is None and in_microbatch.get() else CurrentJob(job)

@@ -15,7 +15,7 @@ from rota.core import validation
 from rota.core.codecs import Codec
 from rota.core.units import Duration
 from rota.tasks.arguments import Signature, UnknownSignature
-from rota.tasks.options import TaskOptions
+from rota.tasks.options import RetryPolicy, TaskOptions
 
 if TYPE_CHECKING:
     from rota.tasks.signature import TaskSignature
@@ -47,7 +47,7 @@ class TaskDefinition(TaskReference):
     """A task together with the function that runs it."""
 
     def __init__(self, function: Any, name: str | None, aliases: Iterable[str], options: TaskOptions) -> None:
-        _check_function(function, name, options)
+        check_function(function, name, options)
         if isinstance(aliases, str):
             raise TypeError(f"aliases must be a list of names, got {aliases!r}: write [{aliases!r}]")
         super().__init__(function.__name__ if name is None else name, options)
@@ -102,6 +102,7 @@ class JobHandler(NamedTuple):
     """Selects jobs by name. None accepts every job."""
     label: str | None = None
     """The handler's name in logs. Defaults to the function's name."""
+    retry_policy: RetryPolicy | None = None
 
 
 class ScheduleDefinition(NamedTuple):
@@ -130,7 +131,8 @@ def is_same_function(new: Any, old: Any) -> bool:
     return bool(new == old)
 
 
-def _check_function(function: Any, name: str | None, options: TaskOptions) -> None:
+def check_function(function: Any, name: str | None, options: TaskOptions) -> None:
+    """Refuse a callable that cannot be a task with these options."""
     is_generator = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
     if is_generator or not hasattr(function, "__code__"):
         raise TypeError(f"a task must be a plain or async function that returns, got {function!r}")

@@ -53,6 +53,11 @@ class TaskOptions(NamedTuple):
         """The backoff stored with each job. A retry policy stays in the code, and falls back on the default."""
         return units.seconds(DEFAULT_JOB_OPTIONS.backoff) if callable(self.backoff) else self.backoff
 
+    @property
+    def retry_policy(self) -> RetryPolicy | None:
+        """The function that chooses each retry's delay, if there is one."""
+        return self.backoff if callable(self.backoff) else None
+
     def is_final(self, error: BaseException) -> bool:
         """Return whether this error dead-letters the job even if it has attempts left."""
         if isinstance(error, self.fail_on):

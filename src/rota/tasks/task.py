@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, Literal, Never, ParamSpec, Protocol, TypeVar, overload
 
 from rota.client.options import JobSpec
@@ -17,6 +17,7 @@ from rota.tasks.registry import Registry
 from rota.tasks.result import Result
 
 P = ParamSpec("P")
+Item = TypeVar("Item")
 R = TypeVar("R", covariant=True)
 """The job's result. For an async function, the awaited value."""
 C = TypeVar("C", covariant=True)
@@ -219,3 +220,20 @@ class TaskDecorator(Protocol):
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
     @overload
     def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+
+
+class MicrobatchDecorator(Protocol):
+    """The decorator that `app.microbatch(...)` returns. It turns a function of a list into a task of one item."""
+
+    @overload
+    def __call__(
+        self, function: Callable[[list[Item]], Coroutine[Any, Any, None]], /
+    ) -> Task[[Item], None, Coroutine[Any, Any, None]]: ...
+    @overload
+    def __call__(
+        self, function: Callable[[list[Item]], Coroutine[Any, Any, Sequence[R | Exception]]], /
+    ) -> Task[[Item], R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def __call__(self, function: Callable[[list[Item]], None], /) -> Task[[Item], None, None]: ...
+    @overload
+    def __call__(self, function: Callable[[list[Item]], Sequence[R | Exception]], /) -> Task[[Item], R, R]: ...

@@ -14,8 +14,10 @@ from typing import Any
 from rota.core import units, validation
 from rota.core.units import Duration
 from rota.tasks.definitions import JobHandler
+from rota.tasks.microbatch import MicrobatchDefinition
 from rota.tasks.registry import Registry
 from rota.worker.handlers import Handler, QueueHandler, TaskHandler
+from rota.worker.microbatch import Collector, MicrobatchHandler
 
 DEFAULT_CONCURRENCY = 10
 DEFAULT_VISIBILITY = 30 * units.MICROSECONDS
@@ -109,6 +111,21 @@ class QueueConfig:
     mutable_options: dict[str, Any]
     """Stored queue options that the worker overwrites at start-up."""
 
+    @property
+    def collectors(self) -> list[Collector]:
+        """The collectors of the micro-batch tasks whose jobs arrive here without routing."""
+        return [handler.collector for handler in self.default_handlers if isinstance(handler, MicrobatchHandler)]
+
+    @property
+    def concurrency_hint(self) -> str | None:
+        """Advice, if the number of slots does not suit the queue's micro-batch tasks or their neighbours."""
+        size = max((collector.size for collector in self.collectors), default=0)
+        if self.concurrency < size:
+            return f"each item needs a slot, so calls cannot reach size={size}: raise the concurrency to {2 * size}"
+        if size and self.concurrency > DEFAULT_CONCURRENCY and len(self.collectors) < len(self.default_handlers):
+            return "the queue's other tasks can use all these slots too: give the micro-batch task its own queue"
+        return None
+
     def find_handler(self, name: str | None) -> Handler | None:
         """Return the handler for a job's name. Tasks take precedence over queue handlers."""
         if task := self.tasks.get(name):
@@ -119,8 +136,10 @@ class QueueConfig:
         return None
 
 
-def configure_queues(registry: Registry, options: WorkerOptions) -> list[QueueConfig]:
+def configure_queues(registry: Registry, options: WorkerOptions, *, is_inline: bool = False) -> list[QueueConfig]:
     """Import and check the app's tasks, and return the queues to consume.
+
+    With `is_inline`, jobs run one at a time, so micro-batch tasks get one item per call.
 
     Raises:
         TypeError: If a task's signature is not supported.
@@ -130,7 +149,10 @@ def configure_queues(registry: Registry, options: WorkerOptions) -> list[QueueCo
     registry.check()
     tasks: dict[str | None, TaskHandler] = {}
     for task in registry.tasks():
-        tasks |= dict.fromkeys([task.name, *task.aliases], TaskHandler(task, registry.root))
+        handler = TaskHandler(task, registry.root)
+        if isinstance(task, MicrobatchDefinition) and not is_inline:
+            handler = MicrobatchHandler(task, registry.root)
+        tasks |= dict.fromkeys([task.name, *task.aliases], handler)
 
     queues = {name: registry.find_handlers(name) for name in registry.queues()}
     for name in options.queues or ():
@@ -156,16 +178,22 @@ def _configure_queue(
     concurrency = concurrency or declared.get("concurrency")
     handlers = [QueueHandler(definition, registry.root) for definition in definitions]
     own_tasks = [handler for handler in dict.fromkeys(tasks.values()) if handler.task.options.queue == name]
-    only_processes = {handler.executor for handler in (*own_tasks, *handlers)} == {"process"}
     return QueueConfig(
         name=name,
         tasks=tasks,
         handlers=sorted(handlers, key=lambda handler: handler.accepts is None),  # The catch-all goes last.
         default_handlers=[*own_tasks, *handlers],
-        concurrency=concurrency or (cpu_count() if only_processes else DEFAULT_CONCURRENCY),
+        concurrency=concurrency or _default_concurrency([*own_tasks, *handlers]),
         max_processes=concurrency or cpu_count(),
         visibility=declared.get("visibility", DEFAULT_VISIBILITY),
         min_priority=declared.get("min_priority"),
         fixed_options=registry.fixed_options(name),
         mutable_options={option: declared[option] for option in _MUTABLE_QUEUE_OPTIONS if option in declared},
     )
+
+
+def _default_concurrency(handlers: list[Handler]) -> int:
+    if {handler.executor for handler in handlers} == {"process"}:
+        return cpu_count()
+    batched = sum(handler.task.batching.concurrency for handler in handlers if isinstance(handler, MicrobatchHandler))
+    return max(batched, DEFAULT_CONCURRENCY)

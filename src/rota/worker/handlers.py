@@ -20,7 +20,7 @@ from rota.core.clock import monotonic
 from rota.core.codecs import Codec, headers_error
 from rota.core.models import Claim
 from rota.errors import PayloadError
-from rota.tasks.arguments import PayloadMismatch
+from rota.tasks.arguments import Args, Kwargs, PayloadMismatch
 from rota.tasks.context import running_job
 from rota.tasks.definitions import JobHandler, TaskDefinition
 from rota.tasks.outcomes import Fail, Retry, Snooze
@@ -60,7 +60,7 @@ class Handler:
         self.task = task
         self.task_name = None if task is None else task.name
         self.label = describe_function(function)
-        self.retry_policy = task.options.backoff if task and callable(task.options.backoff) else None
+        self.retry_policy = None if task is None else task.options.retry_policy
         self.is_async = is_async_function(function)
         self.executor: ExecutorKind = "asyncio" if self.is_async else "thread"
         self.hook_middleware = registry.hook_middleware
@@ -181,16 +181,20 @@ class TaskHandler(Handler):
         if task.options.processes:
             self.executor = "process"
 
-    def call(self, job: HandledJob) -> Any:
-        """Call the task."""
+    def arguments(self, job: HandledJob) -> tuple[Args, Kwargs]:
+        """Decode the job's payload."""
         if corrupt := headers_error(job.claim.headers):
             raise UnreadablePayload(corrupt)
         try:
-            args, kwargs = self.task.signature.decode(job.claim.payload, job.store_codec)
+            return self.task.signature.decode(job.claim.payload, job.store_codec)
         except PayloadMismatch as error:
             raise IncompatiblePayload(error) from error
         except PayloadError as error:
             raise _unreadable(error, job.store_codec) from error
+
+    def call(self, job: HandledJob) -> Any:
+        """Call the task."""
+        args, kwargs = self.arguments(job)
         result = self.function(*args, **kwargs)
         # Only the result tells whether a plain decorator runs the async function or passes its coroutine on.
         if self._wraps_async and inspect.iscoroutine(result):
@@ -214,6 +218,7 @@ class QueueHandler(Handler):
         self.codec = definition.codec
         self.cancel_on_lost = definition.cancel_on_lost
         self.accepts = definition.accepts
+        self.retry_policy = definition.retry_policy
         self._takes_payload = definition.takes_payload
 
     def call(self, job: HandledJob) -> Any:

@@ -47,6 +47,7 @@ class Watchdog(Service):
         super().__init__()
         self.store_hung_since: float | None = None
         self._dispatchers = dispatchers
+        self._collectors = {dispatcher: dispatcher.consumer.config.collectors for dispatcher in dispatchers}
         self._store_services = store_services
         self._hooks = hooks
         self._on_fatal = on_fatal
@@ -74,6 +75,8 @@ class Watchdog(Service):
         for dispatcher in self._dispatchers:
             if dispatcher.running or dispatcher.buffer:
                 self._check_queue(dispatcher, now)
+            if self._collectors[dispatcher]:
+                self._check_hung(dispatcher)
             if dispatcher.abandoned:
                 self._check_event_loop(dispatcher, now)
         return max(self._next_check - monotonic(), 0)
@@ -138,12 +141,16 @@ class Watchdog(Service):
             dispatcher.interrupt(execution, "timeout")
         elif dispatcher.abandon(execution, "timeout"):
             log_job(WARNING, "handler_hung", execution, hint="only tasks with processes=True can be killed")
-            if (hung := len(dispatcher.abandoned)) > max(dispatcher.concurrency, MAX_HUNG_HANDLERS):
-                message = (
-                    f"{hung} handlers in queue {execution.queue!r} are still running after their timeout, so the "
-                    "worker must be restarted: add timeouts to their blocking calls, or use processes=True"
-                )
-                self._on_fatal(RuntimeError(message))
+            self._check_hung(dispatcher)
+
+    def _check_hung(self, dispatcher: Dispatcher) -> None:
+        hung = len(dispatcher.abandoned) + sum(len(collector.hung) for collector in self._collectors[dispatcher])
+        if hung > max(dispatcher.concurrency, MAX_HUNG_HANDLERS):
+            message = (
+                f"{hung} handlers in queue {dispatcher.consumer.name!r} are still running after their timeout, so the "
+                "worker must be restarted: add timeouts to their blocking calls, or use processes=True"
+            )
+            self._on_fatal(RuntimeError(message))
 
 
 def _started_tasks(executions: Sequence[Execution]) -> set[str]:

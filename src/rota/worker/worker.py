@@ -37,6 +37,7 @@ from rota.worker.maintenance.batches import BatchMaintainer
 from rota.worker.maintenance.reporter import Reporter
 from rota.worker.maintenance.scheduler import Scheduler
 from rota.worker.maintenance.sweeper import Sweeper
+from rota.worker.microbatch import MicrobatchHandler
 from rota.worker.observability.health import State, StopReason, WorkerHealth
 from rota.worker.observability.logs import INFO, WARNING, JobLogger, log, log_job
 from rota.worker.observability.metrics import Metrics
@@ -121,6 +122,10 @@ class Worker:
         context.run(run_on_loop.set, event_loop.blocking_runner(self._loop))
         context.run(is_worker_stopping.set, lambda: self.stop_reason is not None)
         context.run(running_app.set, self._registry.root)
+        for consumer in self._consumers.values():
+            for handler in consumer.config.tasks.values():
+                if isinstance(handler, MicrobatchHandler):
+                    handler.collector.context = context
         self._fetcher = Fetcher(
             self._dispatchers,
             poller=Poller(session.engine, names, turnstile),
@@ -279,6 +284,8 @@ class Worker:
             self.metrics.declare(config)
             tasks = {handler.task_name or handler.label for handler in config.default_handlers}
             log(INFO, "queue_registered", queue=name, concurrency=config.concurrency, tasks=sorted(tasks))
+            if hint := config.concurrency_hint:
+                log(WARNING, "microbatch_concurrency", queue=name, concurrency=config.concurrency, hint=hint)
         for schedule in self._registry.schedules():
             log(INFO, "schedule_registered", schedule=schedule.name, when=str(schedule.when))
         self.state = "working"

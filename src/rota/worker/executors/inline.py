@@ -125,7 +125,7 @@ class InlineExecutor:
                 return
             self._consumers = {
                 config.name: Consumer(config, self._registry, session, self._events, self._worker_id)
-                for config in configure_queues(self._registry, WorkerOptions())
+                for config in configure_queues(self._registry, WorkerOptions(), is_inline=True)
             }
             for consumer in self._consumers.values():
                 consumer.store_options()
