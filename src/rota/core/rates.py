@@ -10,7 +10,6 @@ from rota.core.units import MICROSECONDS, Duration
 
 _PERIODS = {"s": MICROSECONDS, "m": units.MINUTE, "h": units.HOUR, "d": units.DAY}
 _PATTERN = re.compile(r"(\d{1,10})/(\d{0,9}\.?\d{0,6})([smhd])(?: burst (\d{1,10}))?", re.ASCII)
-_MIN_INTERVAL = 100
 _HINT = "write it like '60/m', with s, m, h or d, or as rota.Rate(60, per=60, burst=5)"
 
 
@@ -23,10 +22,10 @@ class Rate:
         burst: Number of jobs that may start at once after an idle period.
 
     Raises:
-        ValueError: If an argument is not positive, or the rate exceeds 10,000 jobs per second.
+        ValueError: If an argument is not positive, or the rate exceeds 1,000,000 per second.
     """
 
-    __slots__ = ("burst", "count", "interval", "per")
+    __slots__ = ("burst", "count", "interval", "per", "unit")
 
     def __init__(self, count: int, per: Duration = 1, burst: int = 1) -> None:
         self.count = units.integer(count, "count", 1, units.MAX_INT32)
@@ -35,8 +34,10 @@ class Rate:
         self.per = units.seconds(period)
         self.interval = -(-period // count)
         """The interval between starts in microseconds, rounded up."""
-        if period < _MIN_INTERVAL * count:
-            raise ValueError(f"a rate must be at most 10,000 jobs per second, got {count} in {self.per:g} s")
+        self.unit = period / count
+        """The exact interval, for weighted amounts, which would multiply the rounding error."""
+        if period < count:
+            raise ValueError(f"a rate must be at most 1,000,000 per second, got {count} in {self.per:g} s")
         if self.interval * self.burst > units.MAX_TIME:
             raise ValueError(f"burst is too large for such a slow rate, got {burst}")
 

@@ -17,6 +17,7 @@ from rota.core.dump import DumpKind
 from rota.core.models import (
     AuditRow,
     BatchRow,
+    Charge,
     CheckpointRow,
     Claim,
     ClaimResult,
@@ -207,6 +208,9 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
 
         An orphan is a job that is gone but still has checkpoints. Engines record them on deletion instead of scanning.
         """
+
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> Charge | None:
+        """Apply `rules.spend` to a shared limit. Return `None` unless the queue lists that limit and it has a rate."""
 
     def cancel(self, job_id: int) -> bool:
         """Delete a pending or processing job. Return whether there was one."""

@@ -5,11 +5,13 @@ from __future__ import annotations
 import threading
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
 from rota.client._sync.batch import Batch
 from rota.core import rules
+from rota.tasks import spending
 from rota.tasks.outcomes import Fail
+from rota.tasks.spending import SpendingJob
 from rota.tasks.workflows.api import WorkflowMethods
 
 running_job: ContextVar[Any] = ContextVar("rota_running_job", default=None)
@@ -117,6 +119,34 @@ class CurrentJob(WorkflowMethods):
         """
         self._job.progress(done, text)
 
+    def spend(self, limit: str, amount: int, *, wait: bool = True) -> None:
+        """Charge an amount, such as a number of LLM tokens, to a rate limit that all workers share.
+
+        Callers are served in order: the call returns once the amounts charged before it have been paid off. If the
+        first call of an attempt would wait beyond half of the task's timeout, the job is released instead, without
+        consuming an attempt. In a task that is called directly, this does nothing.
+
+        Args:
+            limit: The name of a shared limit that has a rate, and that the job's queue lists in `limits`.
+            amount: The number of units, which may exceed the burst. A negative amount is a refund, and never waits.
+            wait: Pass False to correct an estimate after the fact.
+
+        Raises:
+            ValueError: If the amount is not a 32-bit integer, or the queue has no such limit.
+
+        Example:
+            ```python
+            job.spend("tokens", estimate)
+            answer = llm.complete(prompt)
+            job.spend("tokens", answer.tokens - estimate, wait=False)
+            ```
+        """
+        spending.spend(cast(SpendingJob, self._job), limit, amount, wait)
+
+    async def aspend(self, limit: str, amount: int, *, wait: bool = True) -> None:
+        """Async version of `spend`."""
+        await spending.aspend(cast(SpendingJob, self._job), limit, amount, wait)
+
     def ack(self, *, tx: Any = None) -> bool:
         """Acknowledge the job now, instead of leaving that to the worker.
 
@@ -148,12 +178,12 @@ class _NoSingleJob(CurrentJob):
 
     def _refuse(self, *args: Any, **kwargs: Any) -> Any:
         raise Fail(
-            "a micro-batch call serves many jobs, so it has no steps, ack or progress: return each item's result, and "
-            "continue in a task that gathers the items"
+            "a micro-batch call serves many jobs, so it has no steps, ack or other actions of one job: do this in "
+            "middleware, which runs for each item, or in a task that gathers the items"
         )
 
-    step = loop = sleep = receive = gather = ack = progress = _refuse
-    astep = aloop = asleep = areceive = agather = aack = _refuse
+    step = loop = sleep = receive = gather = ack = progress = spend = _refuse
+    astep = aloop = asleep = areceive = agather = aack = aspend = _refuse
 
 
 def current_job() -> CurrentJob:

@@ -36,6 +36,7 @@ class TrackedJob(ClaimedJob):
     workflow: Run | None = None
     owner: int | None = None
     yield_at = math.inf
+    has_spent = False
     is_final: Callable[[Claim, Exception], bool]
     _settled_in: object = None
     _lost: Any = None

@@ -215,7 +215,7 @@ def test_priority_does_not_bypass_the_group_rate(store: Any, clock: ManualClock)
 def test_invalid_limits_are_rejected(store: Any) -> None:
     """Contract: R2, C6."""
     invalid: list[dict[str, Any]] = [
-        {"rate": "10001/s"},
+        {"rate": "1000001/s"},
         {"rate": "60"},
         {"rate": "0/s"},
         {"rate_per_group": "1/week"},

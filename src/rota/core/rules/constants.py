@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import re
 
-from rota.core.models import (
-    JobOptions,
-    Reason,
-)
+from rota.core.models import JobOptions, Reason
 from rota.core.units import DAY, HOUR, MICROSECONDS
 
 FAILED: Reason = "failed"
@@ -33,6 +30,7 @@ MAX_BACKOFF = HOUR
 MAX_FAILURES = 5
 MAX_PARTITIONS = 16
 MAX_AUDIT_ENTRIES = 10_000
+MAX_DEBT = 36_500 * DAY  # Keeps an overdrawn rate within the integers that Lua represents exactly.
 MAX_LATENESS = 100_000  # How late a rate-limited claim can be without delaying the next.
 
 # Bounds that keep an operation's cost independent of the backlog.

@@ -5,19 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from rota.core.models import (
-    JobRow,
-    Pause,
-    Settlement,
-)
+from rota.core.models import JobRow, Pause, Settlement
 from rota.core.rates import Rate
-from rota.core.rules.constants import (
-    DEAD_JOB_PAUSE_PATTERN,
-    FAILED,
-    MAX_ATTEMPTS,
-    MAX_BACKOFF,
-    MAX_FAILURES,
-)
+from rota.core.rules.constants import DEAD_JOB_PAUSE_PATTERN, FAILED, MAX_ATTEMPTS, MAX_BACKOFF, MAX_FAILURES
 from rota.core.tracebacks import clean_error
 from rota.core.units import MAX_TIME, MICROSECONDS
 

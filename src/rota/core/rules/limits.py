@@ -2,51 +2,62 @@
 
 Rates use the generic cell rate algorithm (GCRA, ITU-T I.371), a token bucket stored as a single instant: the time at
 which the bucket is full again. Each claim advances it by `rate.interval`.
+
+`spend` can overdraw the bucket. A shared limit stores that overdraft as `debt`, to tell it from a clock that went back.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 
 from rota.core import rates
-from rota.core.models import (
-    LimitRow,
-    NextDue,
-    QueueOptions,
-)
+from rota.core.models import Charge, LimitRow, NextDue, QueueOptions
 from rota.core.rates import Rate
-from rota.core.rules.constants import (
-    MAX_LATENESS,
-)
+from rota.core.rules.constants import MAX_DEBT, MAX_LATENESS
 
 
-def max_full_at(rate: Rate, now: int) -> int:
-    """Return when a bucket that is empty now is full again."""
-    return now + rate.burst * rate.interval
+def max_full_at(rate: Rate, now: int, debt: int = 0) -> int:
+    """Return when a bucket that is empty now, and overdrawn by `debt`, is full again."""
+    return now + rate.burst * rate.interval + debt
 
 
-def full_at(stored: int, rate: Rate, now: int) -> int:
+def full_at(stored: int, rate: Rate, now: int, debt: int = 0) -> int:
     """Clamp a rate's stored instant before advancing it.
 
-    The upper bound discards debt left by a slower rate or a clock that went back. The lower bound lets a slightly late
+    The upper bound discards what a slower rate or a clock that went back has left. The lower bound lets a slightly late
     claim keep its place in the cadence.
     """
-    return max(min(stored, max_full_at(rate, now)), now - min(rate.interval // 2, MAX_LATENESS))
+    return max(min(stored, max_full_at(rate, now, debt)), now - min(rate.interval // 2, MAX_LATENESS))
 
 
-def available_starts(stored: int, rate: Rate, now: int) -> int:
-    """Return how many claims a rate allows now."""
-    return (max_full_at(rate, now) - full_at(stored, rate, now)) // rate.interval
+def available_starts(stored: int, rate: Rate, now: int, debt: int = 0) -> int:
+    """Return how many claims a rate allows now, which is negative while it is in debt."""
+    return (max_full_at(rate, now) - full_at(stored, rate, now, debt)) // rate.interval
 
 
-def next_start(stored: int, rate: Rate, now: int) -> int:
+def next_start(stored: int, rate: Rate, now: int, debt: int = 0) -> int:
     """Return when a rate allows the next claim, which may be in the past."""
-    return min(stored, max_full_at(rate, now)) - (rate.burst - 1) * rate.interval
+    return min(stored, max_full_at(rate, now, debt)) - (rate.burst - 1) * rate.interval
 
 
-def next_allowed_start(limits: Iterable[tuple[int, Rate | None]], now: int, since: int) -> int | None:
-    """Return when every `(stored, rate)` pair allows a claim, or `None` if they already did at `since`."""
-    starts = [next_start(stored, rate, now) for stored, rate in limits if rate is not None]
+def spend(stored: int, rate: Rate, now: int, debt: int, amount: int, max_wait: int | None) -> tuple[Charge, int, int]:
+    """Charge a weighted amount, or refund a negative one. Return the outcome, and the new instant and debt.
+
+    Nothing is charged if the wait exceeds `max_wait` while claims are throttled, so that the job can be released
+    without being claimed again at once.
+    """
+    current = max(min(stored, max_full_at(rate, now, debt)), now)
+    wait = max(current - now - math.ceil(rate.burst * rate.unit), 0)
+    if max_wait is not None and wait > max_wait and next_start(current, rate, now, debt) > now:
+        return Charge(wait, is_charged=False), stored, debt
+    charged = max(min(current + math.ceil(amount * rate.unit), now + MAX_DEBT), now)
+    return Charge(wait, is_charged=True), charged, max(charged - max_full_at(rate, now), 0)
+
+
+def next_allowed_start(limits: Iterable[tuple[int, Rate | None, int]], now: int, since: int) -> int | None:
+    """Return when every `(stored, rate, debt)` allows a claim, or `None` if they already did at `since`."""
+    starts = [next_start(stored, rate, now, debt) for stored, rate, debt in limits if rate is not None]
     return max((start for start in starts if start > since), default=None)
 
 

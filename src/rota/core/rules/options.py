@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from rota.core.models import (
-    QueueOptions,
-)
+from rota.core.models import QueueOptions
 
 _PARTITION_ALTERNATIVES = {
     "max_running": "max_running_per_group, or one partition",

@@ -7,18 +7,8 @@ from functools import cache
 from typing import get_args
 
 from rota.core.metrics import interval_start
-from rota.core.models import (
-    ErrorGroupRow,
-    JobFilter,
-    JobRow,
-    State,
-)
-from rota.core.rules.constants import (
-    COUNT_LIMIT,
-    FAILED,
-    HISTORY_MINUTES,
-    MINUTE_COUNT_LIMIT,
-)
+from rota.core.models import ErrorGroupRow, JobFilter, JobRow, State
+from rota.core.rules.constants import COUNT_LIMIT, FAILED, HISTORY_MINUTES, MINUTE_COUNT_LIMIT
 from rota.core.rules.lifecycle import last_failure_time
 from rota.core.tracebacks import error_cause
 from rota.core.units import MINUTE

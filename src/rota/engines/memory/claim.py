@@ -117,7 +117,7 @@ def next_due(store: StoreState, queue: QueueState, elapsed: int = 0) -> NextDue:
     next_timer = queue.timers.first()[0] if queue.timers else None
     due_at = queue.pauses[None].until if queue.is_paused else next_timer
     has_ready = queue.first_ready() is not None and not queue.is_paused
-    rates = [(limit.full_at, limit.rate) for limit in queue.limits]
+    rates = [(limit.full_at, limit.rate, limit.debt) for limit in queue.limits]
     starts_at = rules.next_allowed_start(rates, queue.now, queue.now - elapsed)
     has_running_limit = any(limit.max_running is not None for limit in queue.limits)
     return rules.next_due(

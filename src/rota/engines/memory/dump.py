@@ -140,7 +140,8 @@ def _dump_rates(store: StoreState) -> list[DumpedRate]:
 
 def _load_rate(store: StoreState, dumped: DumpedRate) -> None:
     if not dumped.queue:
-        store.limits[dumped.name].full_at = dumped.full_at
+        limit = store.limits[dumped.name]
+        limit.full_at, limit.debt = dumped.full_at, max(dumped.full_at - store.now, 0)
         return
     queue = store.queue(dumped.queue, create=True)
     if dumped.name:

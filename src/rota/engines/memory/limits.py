@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rota.core import rates, rules
-from rota.core.models import LimitRow
+from rota.core.models import Charge, LimitRow
 from rota.engines.memory.models import Limit
 from rota.engines.memory.state import QueueState, StoreState
 
@@ -17,8 +17,8 @@ def capacity(store: StoreState, queue: QueueState, n: int) -> int:
             n = min(n, limit.max_running - _count_running(store, limit))
         if limit.rate is not None:
             # Storing the clamped value lets the limiter recover from a clock that moved backward.
-            limit.full_at = rules.full_at(limit.full_at, limit.rate, store.now)
-            n = min(n, rules.available_starts(limit.full_at, limit.rate, store.now))
+            limit.full_at = rules.full_at(limit.full_at, limit.rate, store.now, limit.debt)
+            n = min(n, rules.available_starts(limit.full_at, limit.rate, store.now, limit.debt))
     return max(n, 0)
 
 
@@ -40,6 +40,15 @@ def consume_group_rate(queue: QueueState, group: str) -> None:
     queue.group_full_at.pop_until(queue.now - rules.MAX_LATENESS)
 
 
+def spend(store: StoreState, queue: QueueState, name: str, amount: int, max_wait: int | None) -> Charge | None:
+    """Charge a weighted amount to one of the queue's shared rate limits."""
+    limit = store.limits.get(name)
+    if limit is None or limit.rate is None or limit not in queue.limits:
+        return None
+    charge, limit.full_at, limit.debt = rules.spend(limit.full_at, limit.rate, store.now, limit.debt, amount, max_wait)
+    return charge
+
+
 def define(store: StoreState, name: str, max_running: int | None, rate: str | None) -> None:
     """Create or update a shared limit."""
     update(store.limits.setdefault(name, Limit(name)), max_running, rate, store.now)
@@ -48,9 +57,10 @@ def define(store: StoreState, name: str, max_running: int | None, rate: str | No
 def update(limit: Limit, max_running: int | None, rate: str | None, now: int) -> None:
     """Change a limit's settings, with immediate effect."""
     limit.max_running = max_running
-    limit.rate = None if rate is None else rates.parse(rate)
+    if rate != str(limit.rate):
+        limit.rate, limit.debt = None if rate is None else rates.parse(rate), 0
     if limit.rate is not None:
-        limit.full_at = rules.full_at(limit.full_at, limit.rate, now)
+        limit.full_at = rules.full_at(limit.full_at, limit.rate, now, limit.debt)
 
 
 def list_shared(store: StoreState) -> list[LimitRow]:
@@ -60,13 +70,16 @@ def list_shared(store: StoreState) -> list[LimitRow]:
 
 def to_row(store: StoreState, limit: Limit) -> LimitRow:
     """Return a limit's settings and current usage."""
-    rate, now = limit.rate, store.now
+    rate, now, debt = limit.rate, store.now, limit.debt
+    next_start_at = None
+    if rate is not None:
+        next_start_at = rules.next_start(rules.full_at(limit.full_at, rate, now, debt), rate, now, debt)
     return LimitRow(
         name=limit.name,
         max_running=limit.max_running,
         rate=None if rate is None else str(rate),
         running=0 if limit.max_running is None else _count_running(store, limit),
-        next_start_at=None if rate is None else rules.next_start(rules.full_at(limit.full_at, rate, now), rate, now),
+        next_start_at=next_start_at,
     )
 
 

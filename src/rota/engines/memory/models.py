@@ -187,6 +187,7 @@ class Limit:
     rate: Rate | None = None
     full_at: int = 0
     """When the rate's whole burst is available again. See `rules.full_at`."""
+    debt: int = 0
     queues: set[str] = field(default_factory=set)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, TypeVarTuple
 
 from rota.core.models import (
+    Charge,
     CheckpointRow,
     Claim,
     ClaimResult,
@@ -25,7 +26,7 @@ from rota.core.models import (
     StatsRow,
     Suspects,
 )
-from rota.engines.memory import admin, batches, checkpoints, claim, enqueue, options, queries, settle
+from rota.engines.memory import admin, batches, checkpoints, claim, enqueue, limits, options, queries, settle
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet
@@ -87,6 +88,9 @@ class MemoryQueue:
 
     def cancel(self, job_id: int) -> bool:
         return self._write(admin.cancel, job_id)
+
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> Charge | None:
+        return self._write(limits.spend, limit, amount, max_wait)
 
     def run_now(self, job_id: int) -> bool:
         return self._write(admin.run_now, job_id)

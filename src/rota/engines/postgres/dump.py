@@ -58,7 +58,7 @@ _LOADS: dict[DumpKind, str] = {
         SELECT queue, unique_key, job, coalesce(until, 0)
         FROM json_to_recordset({JSON}) AS k (queue text, unique_key text, job bigint, until bigint)
         ON CONFLICT DO NOTHING""",
-    "rate": f"SELECT {{schema}}.load_rates({JSON})",
+    "rate": f"SELECT {{schema}}.load_rates(now, {JSON}) FROM clock",
     "batch": f"SELECT {{schema}}.load_batches(now, {JSON}) FROM clock",
     "audit": f"""INSERT INTO {{schema}}.audit_log (at, who, command, queue, outcome, ids)
         SELECT at, who, command, queue, outcome, ids

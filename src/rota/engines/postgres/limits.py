@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rates, rules
-from rota.core.models import LimitRow
+from rota.core.models import Charge, LimitRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import JSON, to_json
 
@@ -18,12 +18,19 @@ SHARED_USAGE = Statement(
 QUEUE_USAGE = Statement(
     "SELECT * FROM {schema}.limit_usage(%s, (SELECT limit_keys FROM {schema}.queues WHERE name = %s))"
 )
+SPEND = Statement("SELECT * FROM {schema}.spend(%s, %s, %s, %s, %s)")
 EXISTS = Statement("SELECT 1 FROM {schema}.limits WHERE key = %s")
 
 
 def define(now: int | None, key: str, max_running: int | None, rate: str | None) -> Steps[None]:
     """Create or replace a limit."""
     yield DEFINE, (now, encode_limit(key, max_running, rate))
+
+
+def spend(now: int | None, queue: str, name: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
+    """Charge a weighted amount to one of a queue's shared rate limits."""
+    rows = yield SPEND, (now, queue, rules.shared_limit(name), amount, max_wait)
+    return Charge(*rows[0]) if rows else None
 
 
 def list_shared(now: int | None) -> Steps[list[LimitRow]]:
@@ -45,7 +52,10 @@ def check_defined(queue: str, names: Sequence[str]) -> Steps[None]:
 
 def encode_limit(key: str, max_running: int | None, rate: str | None) -> str:
     """Encode a row of the `limits` table as JSON."""
-    return to_json({"key": key, "max_running": max_running, "rate": rate, **rate_columns("rate", rate)})
+    unit = None if rate is None else rates.parse(rate).unit
+    return to_json(
+        {"key": key, "max_running": max_running, "rate": rate, "rate_unit": unit, **rate_columns("rate", rate)}
+    )
 
 
 def rate_columns(prefix: str, rate: str | None) -> dict[str, int]:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from rota.core.models import (
+    Charge,
     CheckpointRow,
     Claim,
     ClaimResult,
@@ -28,7 +29,7 @@ from rota.core.models import (
 )
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
-from rota.engines.postgres import admin, checkpoints, claim, enqueue, queries, settle
+from rota.engines.postgres import admin, checkpoints, claim, enqueue, limits, queries, settle
 from rota.engines.postgres.parameters import InjectedClock
 
 T = TypeVar("T")
@@ -152,6 +153,10 @@ class PostgresQueue:
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:
         return admin.cancel(self._now(), self.name, job_id)
+
+    @operation
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
+        return limits.spend(self._now(), self.name, limit, amount, max_wait)
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:

@@ -195,7 +195,7 @@ def _load_key(db: Database, key: DumpedKey) -> None:
 
 def _load_rate(db: Database, rate: DumpedRate) -> None:
     if not rate.queue:
-        limits.set_full_at(db, rules.shared_limit(rate.name), rate.full_at)
+        limits.set_state(db, rules.shared_limit(rate.name), rate.full_at, max(rate.full_at - db.now, 0))
         return
     queue = QueueHandle(rate.queue).open(db)
     if rate.name:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from rota.core import rates, rules
-from rota.core.models import Claim, LimitRow
+from rota.core.models import Charge, Claim, LimitRow
 from rota.core.rates import Rate
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.rows import HAS_VALID_LEASE, LEASED_JOBS, TIMERS, StoredQueue
@@ -20,6 +20,7 @@ class Limit(NamedTuple):
     max_running: int | None
     rate_text: str | None
     full_at: int
+    debt: int
 
     @property
     def rate(self) -> Rate | None:
@@ -31,7 +32,7 @@ def load(db: Database, keys: Sequence[str]) -> list[Limit]:
     if not keys:
         return []
     rows = db.all(
-        """SELECT id, key, max_running, rate, full_at FROM rota_limits
+        """SELECT id, key, max_running, rate, full_at, debt FROM rota_limits
         WHERE key IN (SELECT value FROM json_each(:keys)) ORDER BY key""",
         keys=to_json(keys),
     )
@@ -42,8 +43,8 @@ def available_capacity(db: Database, queue: StoredQueue, wanted: int) -> int:
     """Return how many of `wanted` jobs the queue's limits allow a claim to lease."""
     for limit in load(db, queue.limit_keys):
         if limit.rate is not None:
-            wanted = min(wanted, rules.available_starts(limit.full_at, limit.rate, db.now))
-            if limit.full_at > (latest := rules.max_full_at(limit.rate, db.now)):
+            wanted = min(wanted, rules.available_starts(limit.full_at, limit.rate, db.now, limit.debt))
+            if limit.full_at > (latest := rules.max_full_at(limit.rate, db.now, limit.debt)):
                 set_full_at(db, limit.key, latest)
         if limit.max_running is not None and wanted > 0:
             db.execute(f"DELETE FROM rota_limit_slots WHERE limit_id = :id AND NOT {SLOT_IS_USED}", id=limit.id)
@@ -56,7 +57,9 @@ def record_claims(db: Database, queue: StoredQueue, claims: Sequence[Claim]) -> 
     for limit in load(db, queue.limit_keys):
         if limit.rate is not None:
             set_full_at(
-                db, limit.key, rules.full_at(limit.full_at, limit.rate, db.now) + len(claims) * limit.rate.interval
+                db,
+                limit.key,
+                rules.full_at(limit.full_at, limit.rate, db.now, limit.debt) + len(claims) * limit.rate.interval,
             )
         if limit.max_running is not None:
             slots = [(limit.id, claim.id) for claim in claims]
@@ -70,6 +73,23 @@ def record_claims(db: Database, queue: StoredQueue, claims: Sequence[Claim]) -> 
 def set_full_at(db: Database, key: str, full_at: int) -> None:
     """Store the state of a limit's rate."""
     db.execute("UPDATE rota_limits SET full_at = :full_at WHERE key = :key", key=key, full_at=full_at)
+
+
+def set_state(db: Database, key: str, full_at: int, debt: int) -> None:
+    """Store the state of a shared rate that may be overdrawn."""
+    db.execute("UPDATE rota_limits SET full_at = :at, debt = :debt WHERE key = :key", key=key, at=full_at, debt=debt)
+
+
+def spend(db: Database, queue: StoredQueue, name: str, amount: int, max_wait: int | None) -> Charge | None:
+    """Charge a weighted amount to one of the queue's shared rate limits."""
+    if name not in queue.options.limits:
+        return None
+    (limit,) = load(db, [rules.shared_limit(name)])
+    if limit.rate is None:
+        return None
+    charge, full_at, debt = rules.spend(limit.full_at, limit.rate, db.now, limit.debt, amount, max_wait)
+    set_state(db, limit.key, full_at, debt)
+    return charge
 
 
 def usage(db: Database, queue: StoredQueue) -> list[LimitRow]:
@@ -163,7 +183,7 @@ def clamp_group_rates(db: Database, queue: StoredQueue) -> None:
 
 def has_clock_moved_back(db: Database, queue: StoredQueue) -> bool:
     """Return whether a rate's state lies implausibly far ahead, which the next claim will correct."""
-    states = [(limit.full_at, limit.rate) for limit in load(db, queue.limit_keys)]
+    states = [(limit.full_at - limit.debt, limit.rate) for limit in load(db, queue.limit_keys)]
     if queue.group_rate is not None:
         full_at = db.scalar("SELECT max(full_at) FROM rota_group_rates WHERE queue_id = :queue_id", queue_id=queue.id)
         states.append((full_at or 0, queue.group_rate))
@@ -191,14 +211,15 @@ def _to_row(db: Database, limit: Limit) -> LimitRow:
     running = 0 if limit.max_running is None else _count_running(db, limit)
     next_start_at = None
     if limit.rate is not None:
-        next_start_at = rules.next_start(rules.full_at(limit.full_at, limit.rate, db.now), limit.rate, db.now)
+        full_at = rules.full_at(limit.full_at, limit.rate, db.now, limit.debt)
+        next_start_at = rules.next_start(full_at, limit.rate, db.now, limit.debt)
     return LimitRow(rules.limit_name(limit.key), limit.max_running, limit.rate_text, running, next_start_at)
 
 
 def _upsert(db: Database, key: str, max_running: int | None, rate: str | None) -> None:
     db.execute(
         """INSERT INTO rota_limits (key, max_running, rate) VALUES (:key, :max_running, :rate)
-        ON CONFLICT (key) DO UPDATE SET max_running = :max_running, rate = :rate""",
+        ON CONFLICT (key) DO UPDATE SET max_running = :max_running, rate = :rate, debt = debt * (rate IS :rate)""",
         key=key,
         max_running=max_running,
         rate=rate,
@@ -208,7 +229,7 @@ def _upsert(db: Database, key: str, max_running: int | None, rate: str | None) -
 def _take_effect(db: Database, limit: Limit, queue_ids: Sequence[int]) -> None:
     """Make a new or changed limit account for earlier claims."""
     if limit.rate is not None:
-        set_full_at(db, limit.key, rules.full_at(limit.full_at, limit.rate, db.now))
+        set_full_at(db, limit.key, rules.full_at(limit.full_at, limit.rate, db.now, limit.debt))
     if limit.max_running is not None:
         for queue_id in queue_ids:
             db.execute(

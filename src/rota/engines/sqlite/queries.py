@@ -109,7 +109,7 @@ def _next_timer(db: Database, queue: StoredQueue) -> int | None:
 def _next_due(db: Database, queue: StoredQueue, timer_at: int | None, elapsed: int) -> NextDue:
     pause = get_pause(db, queue)
     queue_limits = limits.load(db, queue.limit_keys)
-    rates = [(limit.full_at, limit.rate) for limit in queue_limits]
+    rates = [(limit.full_at, limit.rate, limit.debt) for limit in queue_limits]
     return rules.next_due(
         db.now,
         pause.until if pause else timer_at,

@@ -7,6 +7,7 @@ from typing import Any, TypeVar, TypeVarTuple
 from rota.core.bulk import bulk_step
 from rota.core.models import (
     BatchRow,
+    Charge,
     CheckpointRow,
     Claim,
     ClaimResult,
@@ -32,6 +33,7 @@ from rota.engines.sqlite import (
     checkpoints,
     claim,
     enqueue,
+    limits,
     pauses,
     queries,
     search,
@@ -114,6 +116,9 @@ class SqliteQueue:
 
     def cancel(self, job_id: int) -> bool:
         return self._write(admin.cancel, job_id)
+
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> Charge | None:
+        return self._write(limits.spend, limit, amount, max_wait)
 
     def run_now(self, job_id: int) -> bool:
         return self._write(admin.run_now, job_id)

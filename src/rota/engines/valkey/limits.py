@@ -27,7 +27,7 @@ def encode_rate(text: str | None) -> dict[str, Any] | None:
     if text is None:
         return None
     rate = rates.parse(text)
-    return {"interval": rate.interval, "burst": rate.burst, "text": text}
+    return {"interval": rate.interval, "unit": rate.unit, "burst": rate.burst, "text": text}
 
 
 def decode_limit(reply: Sequence[Any]) -> LimitRow:

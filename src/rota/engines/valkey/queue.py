@@ -8,6 +8,7 @@ from itertools import count
 from typing import Any, TypeVar
 
 from rota.core.models import (
+    Charge,
     CheckpointRow,
     Claim,
     ClaimResult,
@@ -141,6 +142,12 @@ class ValkeyQueue:
     def cancel(self, job_id: int) -> Steps[bool]:
         prefix = yield from self._partition_of(job_id)
         return bool((yield self._keyspace.call("cancel", prefix, id=job_id)))
+
+    @operation
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
+        prefix = self._keyspace.queue_prefix(self.name)  # A partitioned queue has no limits.
+        reply = yield self._keyspace.call("spend", prefix, name=limit, amount=amount, max_wait=max_wait)
+        return Charge(reply[0], is_charged=bool(reply[1])) if reply else None
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:

@@ -230,6 +230,7 @@ class ChildJob:
     workflow: Run | None = None
     owner: int | None = None
     yield_at = math.inf
+    has_spent = False
     is_final: Callable[[Claim, Exception], bool]
 
     def __init__(

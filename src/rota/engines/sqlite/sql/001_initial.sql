@@ -189,7 +189,8 @@ CREATE TABLE rota_limits (
     key TEXT NOT NULL UNIQUE,  -- "shared:<name>" or "own:<queue ID>"
     max_running INTEGER,
     rate TEXT,
-    full_at INTEGER NOT NULL DEFAULT 0  -- when the rate's full burst is available again
+    full_at INTEGER NOT NULL DEFAULT 0,  -- when the rate's full burst is available again
+    debt INTEGER NOT NULL DEFAULT 0  -- how far a weighted amount has overdrawn it
 );
 
 -- The jobs claimed under a max_running limit. Claims prune the rows of jobs that are no longer running.

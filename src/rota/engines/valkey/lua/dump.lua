@@ -146,6 +146,9 @@ function LOAD.rate(queue, record)
     else
         local limit = record.limit and limits.get_shared(record.limit) or {}
         limit.full_at = record.full_at
+        if limit.rate then
+            limit.rate.debt = math.max(record.full_at - now, 0)
+        end
         limits.save(queue, limit)
     end
 end

@@ -1,16 +1,18 @@
 -- Concurrency limits and rate limits.
 --
--- Rates use the generic cell rate algorithm (GCRA), like rota.core.rules. A rate is {interval, burst, text}, and its
--- only state is "full_at": the time when the whole burst is available again. Each start adds one interval to it.
+-- Rates use the generic cell rate algorithm (GCRA), like rota.core.rules. A rate is {interval, unit, burst, text},
+-- and its state is "full_at": the time when the whole burst is available again. Each start adds one interval to it.
 --
--- A limit is {name, max_running, rate, full_at}. A queue's own limit has no name.
+-- A limit is {name, max_running, rate, full_at}. A queue's own limit has no name. The rate of a shared limit also has a
+-- "debt" once a weighted amount has overdrawn it.
 
 -- A start may be this late, or half an interval if that is less, without delaying the following ones.
 local MAX_LATENESS = 100000
+local MAX_DEBT = 36500 * 86400 * 1000000
 
 -- A value beyond one full burst is left over from a slower rate, or from a clock that went back.
 local function clamp(full_at, rate)
-    return math.min(full_at, now + rate.burst * rate.interval)
+    return math.min(full_at, now + rate.burst * rate.interval + (rate.debt or 0))
 end
 
 local function after_starts(full_at, rate, count)
@@ -121,11 +123,33 @@ end
 -- Request: name, max_running?, rate?
 function api.define_limit(store, request)
     local limit = limits.get_shared(request.name) or {name = request.name, full_at = 0}
-    limit.max_running, limit.rate = request.max_running, request.rate
+    limit.max_running = request.max_running
+    if not (limit.rate and request.rate and limit.rate.text == request.rate.text) then
+        limit.rate = request.rate
+    end
     if limit.rate then
         limit.full_at = after_starts(limit.full_at, limit.rate, 0)
     end
     limits.save(store, limit)
+end
+
+-- Request: name, amount, max_wait?. Returns {wait, is_charged}, or false if the queue has no such rate limit.
+function api.spend(queue, request)
+    for _, limit in ipairs(limits.of_queue(queue)) do
+        local rate = limit.rate
+        if limit.name == request.name and rate then
+            local full_at = math.max(clamp(limit.full_at, rate), now)
+            local wait = math.max(full_at - now - math.ceil(rate.burst * rate.unit), 0)
+            if request.max_wait and wait > request.max_wait and next_start(full_at, rate) > now then
+                return {wait, 0}
+            end
+            limit.full_at = math.max(math.min(full_at + math.ceil(request.amount * rate.unit), now + MAX_DEBT), now)
+            rate.debt = math.max(limit.full_at - now - rate.burst * rate.interval, 0)
+            limits.save(queue, limit)
+            return {wait, 1}
+        end
+    end
+    return false
 end
 
 function api.list_limits(store)

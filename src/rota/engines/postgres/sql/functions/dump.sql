@@ -91,9 +91,10 @@ BEGIN
 END $$;
 
 -- No group has been refreshed yet, so the groups table is still empty.
-CREATE OR REPLACE FUNCTION load_rates(p_rates json) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION load_rates(p_now bigint, p_rates json) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE limits SET rate_full_at = full_at
+    UPDATE limits SET rate_full_at = full_at,
+        rate_debt = CASE WHEN starts_with(key, 'shared:') THEN greatest(full_at - clock(p_now), 0) ELSE 0 END
     FROM json_to_recordset(p_rates) AS rate (limit_key text, full_at bigint) WHERE key = limit_key;
     WITH inserted AS (
         INSERT INTO groups (group_key, version, queue, rate_full_at)

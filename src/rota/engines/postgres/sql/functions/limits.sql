@@ -5,20 +5,23 @@
 --
 -- A rate limit stores one time: when its whole burst is available again. The functions mirror rota.core.rules.
 
-CREATE OR REPLACE FUNCTION _rate_full_at(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint)
-RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-    SELECT greatest(least(p_full_at, p_now + p_burst * p_interval), p_now - least(p_interval / 2, {MAX_LATENESS}))
+CREATE OR REPLACE FUNCTION _rate_full_at(
+    p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint, p_debt bigint DEFAULT 0
+) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT greatest(
+        least(p_full_at, p_now + p_burst * p_interval + p_debt), p_now - least(p_interval / 2, {MAX_LATENESS}))
 $$;
 
 -- When a rate allows the next claim, which may be in the past. NULL without a rate.
-CREATE OR REPLACE FUNCTION _next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint)
-RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-    SELECT least(p_full_at, p_now + p_burst * p_interval) - (p_burst - 1) * p_interval
+CREATE OR REPLACE FUNCTION _next_start(
+    p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint, p_debt bigint DEFAULT 0
+) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+    SELECT least(p_full_at, p_now + p_burst * p_interval + p_debt) - (p_burst - 1) * p_interval
 $$;
 
 CREATE OR REPLACE FUNCTION _available_starts(p_now bigint, l limits) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
     SELECT (p_now + l.rate_burst * l.rate_interval
-        - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst))
+        - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst, l.rate_debt))
         / l.rate_interval
 $$;
 
@@ -75,14 +78,14 @@ DECLARE
 BEGIN
     -- A claim that is too early finds out without locking, and so without writing.
     IF EXISTS (SELECT FROM _limits(p_keys) l
-        WHERE _available_starts(v_now, l) <= 0 AND rate_full_at <= v_now + rate_burst * rate_interval)
+        WHERE _available_starts(v_now, l) <= 0 AND rate_full_at - rate_debt <= v_now + rate_burst * rate_interval)
     THEN
         RETURN 0;
     END IF;
     FOREACH v_key IN ARRAY p_keys LOOP
         SELECT * INTO v_limit FROM limits WHERE key <= v_key ORDER BY key DESC LIMIT 1 FOR NO KEY UPDATE;
         v_now := clock(p_now);
-        IF v_limit.rate_full_at > v_now + v_limit.rate_burst * v_limit.rate_interval THEN
+        IF v_limit.rate_full_at - v_limit.rate_debt > v_now + v_limit.rate_burst * v_limit.rate_interval THEN
             -- The clock went back, so restart the wait from now.
             PERFORM _consume_rates(v_now, ARRAY[v_key], 0);
         END IF;
@@ -99,18 +102,45 @@ CREATE OR REPLACE FUNCTION _consume_rates(p_now bigint, p_keys text[], p_count b
 LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE limits
-    SET rate_full_at = _rate_full_at(p_now, rate_full_at, rate_interval, rate_burst) + p_count * rate_interval
+    SET rate_full_at = _rate_full_at(p_now, rate_full_at, rate_interval, rate_burst, rate_debt) + p_count * rate_interval
     WHERE rate IS NOT NULL AND ctid = ANY (ARRAY(
         SELECT (SELECT ctid FROM limits WHERE key <= wanted ORDER BY key DESC LIMIT 1) FROM unnest(p_keys) AS wanted));
 END $$;
 
+CREATE OR REPLACE FUNCTION spend(p_now bigint, p_queue text, p_key text, p_amount bigint, p_max_wait bigint)
+RETURNS TABLE (o_wait bigint, o_is_charged boolean) LANGUAGE plpgsql AS $$
+DECLARE
+    l limits;
+    v_now bigint;
+    v_full_at bigint;
+BEGIN
+    SELECT * INTO l FROM limits WHERE key <= p_key ORDER BY key DESC LIMIT 1 FOR NO KEY UPDATE;
+    IF l.rate IS NULL OR (p_key = ANY ((_queue_options(p_queue)).limit_keys)) IS NOT TRUE THEN
+        RETURN;
+    END IF;
+    v_now := clock(p_now);
+    v_full_at := greatest(least(l.rate_full_at, v_now + l.rate_burst * l.rate_interval + l.rate_debt), v_now);
+    o_wait := greatest(v_full_at - v_now - ceil(l.rate_burst * l.rate_unit)::bigint, 0);
+    o_is_charged := (o_wait > p_max_wait AND _available_starts(v_now, l) <= 0) IS NOT TRUE;
+    IF o_is_charged THEN
+        v_full_at := greatest(least(v_full_at + ceil(p_amount * l.rate_unit)::numeric, v_now + {MAX_DEBT}), v_now);
+        UPDATE limits
+        SET rate_full_at = v_full_at, rate_debt = greatest(v_full_at - v_now - rate_burst * rate_interval, 0)
+        WHERE key = p_key;
+    END IF;
+    RETURN NEXT;
+END $$;
+
+-- A changed rate takes effect at once, so it forgives any debt.
 CREATE OR REPLACE FUNCTION define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO limits AS l (key, max_running, rate, rate_interval, rate_burst)
-    SELECT key, max_running, rate, rate_interval, rate_burst FROM json_populate_record(NULL::limits, p_limit)
+    INSERT INTO limits AS l (key, max_running, rate, rate_interval, rate_burst, rate_unit)
+    SELECT key, max_running, rate, rate_interval, rate_burst, rate_unit FROM json_populate_record(NULL::limits, p_limit)
     ON CONFLICT (key) DO UPDATE SET max_running = excluded.max_running, rate = excluded.rate,
-        rate_interval = excluded.rate_interval, rate_burst = excluded.rate_burst,
-        rate_full_at = least(l.rate_full_at, coalesce(clock(p_now) + excluded.rate_burst * excluded.rate_interval, 0));
+        rate_interval = excluded.rate_interval, rate_burst = excluded.rate_burst, rate_unit = excluded.rate_unit,
+        rate_debt = CASE WHEN l.rate = excluded.rate THEN l.rate_debt ELSE 0 END,
+        rate_full_at = least(l.rate_full_at, coalesce(clock(p_now) + excluded.rate_burst * excluded.rate_interval, 0)
+            + CASE WHEN l.rate = excluded.rate THEN l.rate_debt ELSE 0 END);
 END $$;
 
 CREATE OR REPLACE FUNCTION limit_usage(p_now bigint, p_keys text[])
@@ -123,6 +153,6 @@ BEGIN
     SELECT l.key, l.max_running, l.rate,
         (SELECT count(*) FROM unnest(l.queues) AS queue_name, _scan_jobs(queue_name, '{running}') j
             WHERE l.max_running IS NOT NULL AND _is_leased(j, v_now)),
-        _rate_full_at(v_now, rate_full_at, rate_interval, rate_burst) - (rate_burst - 1) * rate_interval
+        _rate_full_at(v_now, rate_full_at, rate_interval, rate_burst, rate_debt) - (rate_burst - 1) * rate_interval
     FROM _limits(p_keys) l;
 END $$;

@@ -47,7 +47,7 @@ BEGIN
         o_due_at := least(_next_timer(p_queue, v_since), _next_dirty_group_start(o_now, v_options));
     END IF;
 
-    SELECT max(_next_start(o_now, rate_full_at, rate_interval, rate_burst)), count(max_running) > 0
+    SELECT max(_next_start(o_now, rate_full_at, rate_interval, rate_burst, rate_debt)), count(max_running) > 0
     INTO v_starts_at, o_has_running_limit FROM _limits(v_options.limit_keys);
     IF v_starts_at > v_since AND (o_due_at < v_starts_at OR NOT v_is_paused AND EXISTS (
         SELECT FROM _ranges(p_queue, 'ready', 'blocked') r WHERE _first_key(r) IS NOT NULL))
@@ -91,7 +91,7 @@ BEGIN
         END IF;
         -- After the clock went back, it takes a claim to restart the wait for a rate limit.
         IF v_throttled_until > o_now + v_options.group_rate_interval OR v_has_ready AND EXISTS (
-            SELECT FROM _limits(v_options.limit_keys) WHERE rate_full_at > o_now + rate_burst * rate_interval)
+            SELECT FROM _limits(v_options.limit_keys) WHERE rate_full_at - rate_debt > o_now + rate_burst * rate_interval)
         THEN
             o_due_at := o_now;
         END IF;

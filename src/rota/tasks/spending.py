@@ -1,0 +1,101 @@
+"""Charging weighted amounts, such as LLM tokens, to a shared rate limit."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Protocol
+
+from rota.core import units, validation
+from rota.core.clock import monotonic
+from rota.core.models import Charge
+from rota.errors import OutcomeUnknown
+from rota.tasks.workflows.run import Run, WorkflowJob, is_worker_stopping
+
+CHECK_INTERVAL = 0.1
+"""Seconds between checks for a lost lease or a shutdown while a job waits."""
+
+
+class SpendingJob(WorkflowJob, Protocol):
+    """What spending needs from the worker's job handle."""
+
+    has_spent: bool
+
+
+class Spending:
+    """One call of `CurrentJob.spend`. Until a run has spent anything, releasing its job repeats no paid work."""
+
+    def __init__(self, job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
+        self._job = job
+        self._limit = limit
+        self._amount = amount
+        self._waits = wait and amount >= 0
+        self._may_release = self._waits and not job.has_spent
+        self._has_manual_clock = job.context.session.controllable_clock is not None
+
+    def charge(self) -> Charge:
+        """Charge the amount, unless the job had better be released."""
+        if self._job.lost.is_set() and self._waits:
+            raise Run.of(self._job).suspend()
+        with suppress(OutcomeUnknown):
+            return self._send()
+        # Err on the side of the quota: a charge may count twice, and a refund may be lost.
+        return self._send() if self._amount >= 0 else Charge(0, is_charged=True)
+
+    def pauses(self, charge: Charge) -> Iterator[float]:
+        """Yield seconds to sleep until the earlier debt is repaid, or end the run and release the job."""
+        job = self._job
+        if not charge.is_charged:
+            raise Run.of(job).suspend()
+        job.has_spent = True
+        if not self._waits or self._has_manual_clock:
+            return
+        until = monotonic() + units.seconds(charge.wait)
+        while (remaining := until - monotonic()) > 0:
+            if job.lost.is_set() or (self._may_release and is_worker_stopping.get()()):
+                raise Run.of(job).suspend()
+            yield min(remaining, CHECK_INTERVAL)
+
+    def _send(self) -> Charge:
+        context = self._job.context
+        context.session.check_outside_transaction()
+        charge = context.engine.spend(self._limit, self._amount, self._max_wait())
+        if charge is None:
+            raise ValueError(
+                f"queue {context.name!r} has no shared rate limit {self._limit!r}: define it with "
+                f"store.limit({self._limit!r}, rate=…), and list it in app.queue({context.name!r}, limits=[…])"
+            )
+        if self._amount < 0:
+            context.session.notifier.wake(context.address)
+        return charge
+
+    def _max_wait(self) -> int | None:
+        seconds = 0 if self._has_manual_clock else self._job.yield_at - monotonic()
+        return max(round(seconds * units.MICROSECONDS), 0) if self._may_release and seconds < math.inf else None
+
+
+def spend(job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
+    """Implement `CurrentJob.spend`."""
+    if _check(job, limit, amount):
+        spending = Spending(job, limit, amount, wait)
+        for seconds in spending.pauses(spending.charge()):
+            time.sleep(seconds)
+
+
+async def aspend(job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
+    """Implement `CurrentJob.aspend`."""
+    from rota.client._async import runtime
+
+    if _check(job, limit, amount):
+        spending = Spending(job, limit, amount, wait)
+        for seconds in spending.pauses(await runtime.run_blocking(spending.charge)):
+            await runtime.sleep(seconds)
+
+
+def _check(job: SpendingJob, limit: str, amount: int) -> bool:
+    """Validate the arguments, and return whether there is a running job to charge."""
+    validation.name(limit, "limit")
+    units.integer(amount, "amount", -units.MAX_INT32, units.MAX_INT32)
+    return job.owner is not None

@@ -1,0 +1,72 @@
+"""Weighted rate limits."""
+
+from __future__ import annotations
+
+import random
+from fractions import Fraction
+from typing import Any
+
+import pytest
+
+from rota import Rate
+from rota.testing.clock import ManualClock
+
+
+def spend(queue: Any, amount: int, max_wait: int | None = None, limit: str = "tokens") -> Any:
+    return queue.context.engine.spend(limit, amount, max_wait)
+
+
+@pytest.mark.parametrize("rate", [Rate(2_000_000, per=60, burst=50_000), Rate(7_000_000, per=60, burst=900)], ids=str)
+def test_spending_agrees_with_a_token_bucket(store: Any, clock: ManualClock, rate: Rate) -> None:
+    """Contract: R6."""
+    store.limit("tokens", rate=rate)
+    queue = store.queue("llm", limits=["tokens"])
+    queue.enqueue("prompt")
+    rng, per_second, balance = random.Random(0), Fraction(rate.count) / Fraction(rate.per), Fraction(rate.burst)
+
+    for step in range(1, 60):
+        amount, seconds = rng.randint(-rate.burst, 3 * rate.burst), rng.choice([0, 0, 1, 8]) / 8
+        # Each amount is rounded up to a microsecond.
+        assert spend(queue, amount) == (pytest.approx(max(-balance, 0) / per_second * 1_000_000, abs=step + 1), True)
+        balance = min(min(balance - amount, rate.burst) + Fraction(seconds) * per_second, rate.burst)
+        clock.advance(seconds)
+
+
+def test_debt_stops_claims_until_it_is_repaid(store: Any, clock: ManualClock) -> None:
+    """Contract: R6."""
+    store.limit("tokens", rate="10/s burst 10")
+    queue = store.queue("llm", limits=["tokens"])
+    job_id = queue.enqueue("prompt")
+    assert spend(queue, 1_010) == (0, True)
+    store.limit("tokens", rate="10/s burst 10", max_running=5)
+
+    assert spend(queue, 5, max_wait=99_000_000) == (100_000_000, False)
+    assert queue.explain(job_id).until == queue.stats().next_due_at == pytest.approx(clock.now() + 100.1)
+    clock.advance(100.099999)
+    assert queue.claim_one() is None
+    clock.advance(0.000001)
+    assert queue.claim_one().id == job_id
+
+
+def test_changed_rate_forgives_debt(store: Any, clock: ManualClock) -> None:
+    """Contract: R6."""
+    store.limit("tokens", rate="1/d")
+    queue = store.queue("llm", limits=["tokens"])
+    queue.enqueue("prompt")
+    spend(queue, 2**31 - 1)
+    assert spend(queue, 0).wait == 36_499 * 86_400_000_000
+
+    store.limit("tokens", rate="10/s")
+    clock.advance(0.1)
+
+    assert queue.claim_one() is not None
+
+
+def test_only_a_listed_rate_limit_can_be_spent(store: Any) -> None:
+    """Contract: R6."""
+    store.limit("tokens", rate="10/s")
+    store.limit("slots", max_running=1)
+    queue = store.queue("llm", limits=["slots"])
+    queue.enqueue("prompt")
+
+    assert [spend(queue, 1, limit=name) for name in ("tokens", "slots", "unknown")] == [None] * 3

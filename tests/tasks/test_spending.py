@@ -1,0 +1,142 @@
+"""`job.spend`. Contract: R6."""
+
+from __future__ import annotations
+
+import itertools
+import random
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import rota
+from rota.client import transfer
+from rota.testing import ManualClock
+from support.wait import FOREVER, until
+from support.workers import WorkerThread, is_empty
+
+
+def llm_app(store: rota.Store, rate: str | rota.Rate, **queue_options: Any) -> rota.App:
+    store.limit("tokens", rate=rate)
+    app = rota.App(store)
+    app.queue("default", limits=["tokens"], **queue_options)
+    return app
+
+
+@pytest.mark.long
+def test_four_workers_use_the_quota_without_exceeding_it(url: str) -> None:
+    rate, rng = rota.Rate(600_000, per=60, burst=1_000), random.Random(0)
+    amounts = [rng.choice([20, 200, 2_000]) for _ in range(80)]
+    admitted: list[tuple[float, int]] = []
+
+    def ask(amount: int) -> None:
+        rota.current_job().spend("tokens", amount)
+        admitted.append((time.monotonic(), amount))
+
+    async def ask_async(amount: int) -> None:
+        await rota.current_job().aspend("tokens", amount)
+        admitted.append((time.monotonic(), amount))
+
+    with rota.open(url) as store:
+        apps = [llm_app(store, rate) for _ in range(4)]
+        tasks = [app.task(name="ask", keep_done=FOREVER)(f) for app, f in zip(apps, 2 * [ask, ask_async], strict=True)]
+        workers = [WorkerThread(app) for app in apps]
+        started_at = time.monotonic()
+        apps[0].enqueue_many(map(tasks[0].item, amounts))
+        until(lambda: is_empty(store.queue()))
+        for worker in workers:
+            worker.stop()
+        jobs = store.queue().jobs("done")
+
+    assert [(job.attempts, job.releases) for job in jobs] == [(1, 0)] * len(amounts)
+    # A busy machine delays wake-ups and so bunches them, but nothing is ever admitted early.
+    times, sizes = zip(*sorted(admitted), strict=True)
+    for at, total in zip(times, itertools.accumulate(sizes), strict=True):
+        assert total <= (at - started_at) * rate.count / rate.per + rate.burst + max(amounts)
+
+
+@pytest.mark.parametrize("in_step", [False, True])
+def test_manual_clock_releases_only_a_first_call(url: str, in_step: bool) -> None:
+    clock, calls = ManualClock(), []
+    with rota.open(url, clock=clock) as store:
+        app = llm_app(store, "10/s burst 10")
+
+        def work(number: int) -> None:
+            job = rota.current_job()
+            if number == 1 and not calls[1:]:
+                calls.append("overdrawn by another worker")
+                store.queue().context.engine.spend("tokens", 100, None)
+            try:
+                job.spend("tokens", 50)
+                job.spend("tokens", 50)
+            except Exception:
+                calls.append("caught")
+            calls.append(number)
+
+        @app.task(keep_done=FOREVER)
+        def ask(number: int) -> None:
+            rota.current_job().step("ask", work, number) if in_step else work(number)
+
+        results = app.enqueue_many(map(ask.item, range(3)))
+        for seconds in (0, 10, 10, 10):
+            clock.advance(seconds + 0.2)
+            app.drain()
+
+        assert calls == [0, "overdrawn by another worker", 1, 2]
+        assert [(result.record().attempts, result.record().releases) for result in results] == [(1, 0), (1, 1), (1, 0)]
+
+
+def overdraw_and_spend() -> None:
+    job = rota.current_job()
+    job._job.context.engine.spend("tokens", 10_000, None)
+    job.spend("tokens", 1)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"timeout": FOREVER}, pytest.param({"timeout": FOREVER, "processes": True}, marks=pytest.mark.long), {}],
+    ids=str,
+)
+def test_timeout_or_shutdown_releases_a_waiting_job(sqlite_file: Path, options: dict[str, Any]) -> None:
+    with rota.open(f"sqlite:///{sqlite_file}") as store:
+        app = llm_app(store, "1/s")
+        result = app.task(**options)(overdraw_and_spend).enqueue()
+        worker = WorkerThread(app, grace=FOREVER)
+        until(lambda: store.limits()[0].next_start_at > time.time() + 5_000)
+        if options:
+            until(lambda: result.record().releases)
+        worker.stop()
+
+        job = result.record()
+        assert (job.state, job.attempts, job.releases) == ("pending", 0, 1)
+
+
+def test_debt_survives_a_copy(url: str, tmp_path: Path) -> None:
+    with rota.open(source := f"sqlite:///{tmp_path}/source.db") as store:
+        app = llm_app(store, "1/s")
+        app.task(name="ask")(lambda: rota.current_job().spend("tokens", 3_600)).enqueue()
+        app.drain()
+
+    with rota.open(url) as target, rota.open(source) as store:
+        transfer.copy(store.session.engine, target.session.engine)
+        target.queue().enqueue("prompt")
+        assert target.queue().claim_one() is None
+        assert target.limits()[0].next_start_at > time.time() + 3_000
+
+
+@pytest.mark.parametrize(
+    ("limit", "amount", "message"),
+    [("words", 1, r"no shared rate limit 'words'.*limits=\["), ("tokens", 1.5, "amount"), ("tokens", 2**31, "amount")],
+)
+def test_mistakes_are_explained(limit: str, amount: Any, message: str) -> None:
+    with rota.open("memory://") as store:
+        app = llm_app(store, "1/s")
+        app.task(name="ask")(lambda: rota.current_job().spend(limit, amount)).enqueue()
+
+        with pytest.raises((TypeError, ValueError), match=message):
+            app.drain()
+
+
+def test_direct_call_charges_nothing() -> None:
+    assert rota.current_job().spend("tokens", 10) is None
