@@ -98,5 +98,5 @@ def test_no_function_lets_a_read_only_role_write(
         db.execute("RESET ROLE")
 
         assert contents() == before
-    assert {name for name, is_definer, *_ in functions if is_definer} == {"peek_ids", "protect_id_sequence"}
+    assert {name for name, is_definer, *_ in functions if is_definer} == {"enqueue", "peek_ids", "protect_id_sequence"}
     assert ("peek_ids" in answered) == (role == "reports")

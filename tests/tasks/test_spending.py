@@ -87,29 +87,36 @@ def test_manual_clock_releases_only_a_first_call(url: str, in_step: bool) -> Non
         assert [(result.record().attempts, result.record().releases) for result in results] == [(1, 0), (1, 1), (1, 0)]
 
 
+overdrawn_app = rota.App()
+overdrawn_app.queue("default", limits=["tokens"])
+
+
 def overdraw_and_spend() -> None:
     job = rota.current_job()
     job._job.context.engine.spend("tokens", 10_000, None)
     job.spend("tokens", 1)
 
 
-@pytest.mark.parametrize(
-    "options",
-    [{"timeout": FOREVER}, pytest.param({"timeout": FOREVER, "processes": True}, marks=pytest.mark.long), {}],
-    ids=str,
-)
-def test_timeout_or_shutdown_releases_a_waiting_job(sqlite_file: Path, options: dict[str, Any]) -> None:
+for name, options in {"thread": {}, "timeout": {"timeout": FOREVER}, "process": {"processes": True}}.items():
+    overdrawn_app.task(name=name, **options)(overdraw_and_spend)
+
+
+@pytest.mark.parametrize("name", ["thread", "timeout", pytest.param("process", marks=pytest.mark.long)])
+def test_timeout_or_shutdown_releases_a_waiting_job(sqlite_file: Path, name: str) -> None:
+    app = overdrawn_app
     with rota.open(f"sqlite:///{sqlite_file}") as store:
-        app = llm_app(store, "1/s")
-        result = app.task(**options)(overdraw_and_spend).enqueue()
+        store.limit("tokens", rate="1/s")
+        app.bind(store)
+        result = app.by_name(name).enqueue()
         worker = WorkerThread(app, grace=FOREVER)
         until(lambda: store.limits()[0].next_start_at > time.time() + 5_000)
-        if options:
+        if name == "timeout":
             until(lambda: result.record().releases)
         worker.stop()
 
         job = result.record()
         assert (job.state, job.attempts, job.releases) == ("pending", 0, 1)
+        app.close()
 
 
 def test_debt_survives_a_copy(url: str, tmp_path: Path) -> None:

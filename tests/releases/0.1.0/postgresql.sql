@@ -190,14 +190,16 @@ CREATE TABLE rota.limits (
     rate text,
     rate_interval bigint,
     rate_burst bigint,
+    rate_unit double precision,
     rate_full_at bigint DEFAULT 0 NOT NULL,
+    rate_debt bigint DEFAULT 0 NOT NULL,
     queues text[] DEFAULT '{}'::text[] NOT NULL
 )
 WITH (fillfactor='10');
 CREATE FUNCTION rota._available_starts(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE sql IMMUTABLE
     AS $$
     SELECT (p_now + l.rate_burst * l.rate_interval
-        - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst))
+        - _rate_full_at(p_now, l.rate_full_at, l.rate_interval, l.rate_burst, l.rate_debt))
         / l.rate_interval
 $$;
 CREATE FUNCTION rota._await_group_lock(p_queue text) RETURNS void LANGUAGE plpgsql AS '';
@@ -207,6 +209,9 @@ CREATE FUNCTION rota._candidate_ids(p_now bigint, p_queue text, f rota.job_filte
 CREATE FUNCTION rota._cap_group_waits(p_now bigint, p_options rota.queues) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._causes(p_queue text, f rota.job_filter) RETURNS SETOF text LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._check_batch(p_now bigint, p_batch bigint, p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._checked_headers(p_headers jsonb) RETURNS text LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._checked_name(p_value text, p_name text) RETURNS text LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._checked_time(p_seconds numeric, p_name text, p_may_be_negative boolean) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._choose_jobs(p_now bigint, p_options rota.queues, p_n bigint, p_required bigint, p_min_priority bigint, p_suspects text, OUT o_rows tid[], OUT o_has_successors boolean, OUT o_ends_claim boolean) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._close_gaps(p_keys nummultirange) RETURNS SETOF numrange LANGUAGE sql IMMUTABLE
     AS $$
@@ -331,6 +336,7 @@ CREATE FUNCTION rota._in_range(j rota.jobs, r rota.key_range) RETURNS boolean LA
 $$;
 CREATE FUNCTION rota._insert_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_redriven(p_now bigint, p_options rota.queues, f rota.finished_jobs) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._insert_unique_job(p_now bigint, p_options rota.queues, p_job rota.new_job, p_batch bigint, OUT o_id bigint, OUT o_is_duplicate boolean, OUT o_is_refused boolean) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_unique_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._inspect_group(p_options rota.queues, p_group_key text, p_state rota.groups, p_ranges rota.key_range[]) RETURNS TABLE(head_row tid, next_row tid, next_order numeric, running bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._invalidate_head(p_queue text, p_group text) RETURNS void LANGUAGE plpgsql AS '';
@@ -562,9 +568,9 @@ CREATE FUNCTION rota._metric_intervals(p_now bigint) RETURNS TABLE(resolution te
         ('day', p_now - p_now % 86400000000, p_now - 604800000000)
 $$;
 CREATE FUNCTION rota._next_dirty_group_start(p_now bigint, p_options rota.queues) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE
+CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint, p_debt bigint DEFAULT 0) RETURNS bigint LANGUAGE sql IMMUTABLE
     AS $$
-    SELECT least(p_full_at, p_now + p_burst * p_interval) - (p_burst - 1) * p_interval
+    SELECT least(p_full_at, p_now + p_burst * p_interval + p_debt) - (p_burst - 1) * p_interval
 $$;
 CREATE FUNCTION rota._next_timer(p_queue text, p_since bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
@@ -590,9 +596,10 @@ CREATE TABLE rota.scan_cursors (
 WITH (autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
 CREATE FUNCTION rota._range_rows(p_cursor rota.scan_cursors) RETURNS TABLE(row_id tid, kind text, low numeric, high numeric, new_entries bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._ranges(p_queue text, VARIADIC p_kinds text[]) RETURNS SETOF rota.key_range LANGUAGE plpgsql STABLE ROWS 4 AS '';
-CREATE FUNCTION rota._rate_full_at(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint) RETURNS bigint LANGUAGE sql IMMUTABLE
+CREATE FUNCTION rota._rate_full_at(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint, p_debt bigint DEFAULT 0) RETURNS bigint LANGUAGE sql IMMUTABLE
     AS $$
-    SELECT greatest(least(p_full_at, p_now + p_burst * p_interval), p_now - least(p_interval / 2, 100000))
+    SELECT greatest(
+        least(p_full_at, p_now + p_burst * p_interval + p_debt), p_now - least(p_interval / 2, 100000))
 $$;
 CREATE FUNCTION rota._read_failures(p_failures text) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE
     AS $$
@@ -606,6 +613,7 @@ CREATE FUNCTION rota._refresh_groups(p_now bigint, p_queue text) RETURNS text LA
 CREATE FUNCTION rota._release_dead_members(p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._replace_job(p_now bigint, p_queue text, p_id bigint, p_job rota.new_job) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._requeue(p_now bigint, p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
+CREATE FUNCTION rota._require(p_is_valid boolean, p_name text, p_rule text, p_value text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._reserve_capacity(p_now bigint, p_keys text[], p_n bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._retains_dead_members(p_batch bigint) RETURNS boolean LANGUAGE plpgsql STABLE STRICT AS '';
 CREATE FUNCTION rota._run_timers(p_now bigint, p_queue text, p_ranges rota.key_range[], OUT o_dead_ids bigint[], OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql AS '';
@@ -648,8 +656,9 @@ CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGU
 CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.enqueue(p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue(task text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT 'default'::text, "group" text DEFAULT NULL::text, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT 0, expires interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, on_conflict text DEFAULT 'return'::text, headers jsonb DEFAULT NULL::jsonb, max_attempts integer DEFAULT 3, backoff interval DEFAULT '00:00:05'::interval, keep_done interval DEFAULT '00:00:00'::interval, keep_dead interval DEFAULT NULL::interval) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue_jobs(p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
@@ -672,7 +681,7 @@ CREATE FUNCTION rota.list_jobs(p_now bigint, p_queue text, p_filter json, p_limi
 CREATE FUNCTION rota.load_batches(p_now bigint, p_batches json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.load_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.load_rates(p_rates json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.load_rates(p_now bigint, p_rates json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.log_action(p_now bigint, p_who text, p_command text, p_queue text, p_outcome text, p_ids text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.maintain_batches(p_now bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.next_due(p_now bigint, p_queue text, p_elapsed bigint, OUT o_now bigint, OUT o_due_at bigint, OUT o_has_running_limit boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
@@ -705,6 +714,7 @@ CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigi
     AS $$
     SELECT p_priority * -1e40 + p_time * 1e20 + p_sequence
 $$;
+CREATE FUNCTION rota.spend(p_now bigint, p_queue text, p_key text, p_amount bigint, p_max_wait bigint) RETURNS TABLE(o_wait bigint, o_is_charged boolean) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.stats(p_now bigint, p_queue text, OUT o_now bigint, OUT o_counts bigint[], OUT o_ready bigint, OUT o_oldest_at bigint, OUT o_retrying bigint, OUT o_due_at bigint, OUT o_pause text) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.store_options(p_now bigint, p_expected text, p_options json, p_own_limit json, p_requires_empty boolean) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sweep(p_now bigint, p_queue text, OUT o_expired bigint, OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql AS '';
@@ -874,11 +884,11 @@ INSERT INTO rota.jobs VALUES (54, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (66, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000066, NULL, NULL, 'worker', 73, 1800000033000000, 1800000333000000, NULL, 1, NULL, NULL, NULL, NULL, NULL, '{"rota-batch": "61"}', '"sum"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (68, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000068, NULL, NULL, 'worker', 74, 1800000033000000, 1800000333000000, NULL, 1, NULL, 67, NULL, NULL, NULL, NULL, '3', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (69, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000069, NULL, NULL, 'worker', 75, 1800000033000000, 1800000333000000, NULL, 1, NULL, 67, NULL, NULL, NULL, NULL, '4', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000071, NULL, NULL, 'worker', 76, 1800000033000000, 1800000333000000, NULL, 1, NULL, 70, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, 0, '{calls}');
-INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 1800000033500000, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '2ef9c3026eaefb42', '2026-12-25 20:32:27.684659+00', false, '2026-12-25 20:32:26.984461+00', 16386);
+INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000071, NULL, NULL, 'worker', 76, 1800000033000000, 1800000333000000, NULL, 1, NULL, 70, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
+INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
+INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
+INSERT INTO rota.meta VALUES (true, 1, 1, '53c214865f38d23c', '2026-12-25 20:37:28.548594+00', false, '2026-12-25 20:37:28.212628+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

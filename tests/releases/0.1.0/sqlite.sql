@@ -208,10 +208,11 @@ CREATE TABLE rota_limits (
     key TEXT NOT NULL UNIQUE,  -- "shared:<name>" or "own:<queue ID>"
     max_running INTEGER,
     rate TEXT,
-    full_at INTEGER NOT NULL DEFAULT 0  -- when the rate's full burst is available again
+    full_at INTEGER NOT NULL DEFAULT 0,  -- when the rate's full burst is available again
+    debt INTEGER NOT NULL DEFAULT 0  -- how far a weighted amount has overdrawn it
 );
-INSERT INTO "rota_limits" VALUES(1,'shared:api',2,'100/m',1800000033500000);
-INSERT INTO "rota_limits" VALUES(2,'own:3',5,NULL,0);
+INSERT INTO "rota_limits" VALUES(1,'shared:api',2,'100/m',1800000033500000,0);
+INSERT INTO "rota_limits" VALUES(2,'own:3',5,NULL,0,0);
 CREATE TABLE rota_meta (
     schema_version INTEGER NOT NULL,
     last_id INTEGER NOT NULL,  -- one sequence for job IDs, batch IDs and lease tokens

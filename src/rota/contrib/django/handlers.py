@@ -13,6 +13,7 @@ from rota.contrib.django import results
 from rota.contrib.django.config import load_config
 from rota.contrib.django.discovery import find_task
 from rota.contrib.django.framework import TaskContext, TaskResultStatus, signals, task_backends
+from rota.core.units import Duration
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import JobHandler
 from rota.tasks.hooks import Hook
@@ -38,10 +39,17 @@ def django_task_handlers(alias: str) -> list[JobHandler]:
             await sync_to_async(attempt.fail)(error)
         return await sync_to_async(attempt.succeed)(value)
 
-    timeout = load_config(alias).django_task_options.timeout
+    options = load_config(alias).django_task_options
+
+    def retry_policy(attempt: int, error: BaseException) -> Duration | None:
+        # `_Attempt` wraps the task's exception.
+        cause = error.__cause__ if isinstance(error, Retry) else None
+        return None if options.retry_policy is None else options.retry_policy(attempt, cause or error)
+
+    handler = functools.partial(JobHandler, timeout=options.timeout, label="django.tasks", retry_policy=retry_policy)
     return [
-        JobHandler(run, timeout=timeout, accepts=functools.partial(_is_task, is_async=False), label="django.tasks"),
-        JobHandler(arun, timeout=timeout, accepts=functools.partial(_is_task, is_async=True), label="django.tasks"),
+        handler(run, accepts=functools.partial(_is_task, is_async=False)),
+        handler(arun, accepts=functools.partial(_is_task, is_async=True)),
     ]
 
 

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import psycopg
 from psycopg import sql
 
-from rota.core import metrics, rules
+from rota.core import codecs, metrics, rules, units, validation
 from rota.errors import EngineUnavailable, SchemaMismatch
 
 COMPATIBLE_FROM = 1
@@ -70,10 +70,12 @@ def migration_scripts() -> list[str]:
 def functions_script() -> str:
     """Return the SQL that creates all functions, with each `{CONSTANT}` replaced by its value in `rota.core`."""
     text = "\n".join([*_read_directory("functions"), (_SQL / "settings.sql").read_text(encoding="utf-8")])
-    constants = vars(rules) | {
-        "MINUTE": metrics.INTERVALS["minute"],
-        "HOUR": metrics.INTERVALS["hour"],
-        "DAY": metrics.INTERVALS["day"],
+    constants = {
+        **vars(codecs),
+        **vars(rules),
+        **vars(units),
+        **vars(validation),
+        "DEFAULT_VISIBILITY": rules.DEFAULT_JOB_OPTIONS.visibility,
         "MINUTE_RETENTION": metrics.RETENTION["minute"],
         "HOUR_RETENTION": metrics.RETENTION["hour"],
         "DAY_RETENTION": metrics.RETENTION["day"],

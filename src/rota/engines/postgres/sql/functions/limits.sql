@@ -102,7 +102,8 @@ CREATE OR REPLACE FUNCTION _consume_rates(p_now bigint, p_keys text[], p_count b
 LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE limits
-    SET rate_full_at = _rate_full_at(p_now, rate_full_at, rate_interval, rate_burst, rate_debt) + p_count * rate_interval
+    SET rate_full_at = _rate_full_at(p_now, rate_full_at, rate_interval, rate_burst, rate_debt)
+        + p_count * rate_interval
     WHERE rate IS NOT NULL AND ctid = ANY (ARRAY(
         SELECT (SELECT ctid FROM limits WHERE key <= wanted ORDER BY key DESC LIMIT 1) FROM unnest(p_keys) AS wanted));
 END $$;

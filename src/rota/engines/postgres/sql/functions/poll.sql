@@ -91,7 +91,8 @@ BEGIN
         END IF;
         -- After the clock went back, it takes a claim to restart the wait for a rate limit.
         IF v_throttled_until > o_now + v_options.group_rate_interval OR v_has_ready AND EXISTS (
-            SELECT FROM _limits(v_options.limit_keys) WHERE rate_full_at - rate_debt > o_now + rate_burst * rate_interval)
+            SELECT FROM _limits(v_options.limit_keys)
+            WHERE rate_full_at - rate_debt > o_now + rate_burst * rate_interval)
         THEN
             o_due_at := o_now;
         END IF;

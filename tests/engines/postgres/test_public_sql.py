@@ -1,0 +1,166 @@
+"""The SQL function `rota.enqueue`. Contract: X8."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import psycopg
+import pytest
+from psycopg import sql
+from psycopg.types.json import Jsonb
+
+import rota
+
+TRIGGER = """
+CREATE TEMP TABLE pages (id integer PRIMARY KEY, version integer DEFAULT 0);
+CREATE FUNCTION pg_temp.reindex() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM rota.enqueue('reindex', jsonb_build_object('id', NEW.id), unique_key => 'page:' || NEW.id);
+    RETURN NULL;
+END $$;
+CREATE TRIGGER reindex AFTER INSERT OR UPDATE ON pages FOR EACH ROW EXECUTE FUNCTION pg_temp.reindex();
+"""
+
+
+@pytest.fixture
+def store(postgres_url: str) -> Iterator[rota.Store]:
+    with rota.open(postgres_url) as store:
+        yield store
+
+
+@pytest.fixture
+def db(postgres_url: str) -> Iterator[psycopg.Connection[Any]]:
+    with psycopg.connect(postgres_url, autocommit=True) as connection:
+        yield connection
+
+
+def enqueue(db: psycopg.Connection[Any], **arguments: Any) -> int:
+    arguments = {"task": "mail"} | arguments
+    named = sql.SQL(", ").join(sql.SQL("{} => %s").format(sql.Identifier(name)) for name in arguments)
+    values = [Jsonb(value) if isinstance(value, dict | list) else value for value in arguments.values()]
+    return int(db.execute(sql.SQL("SELECT rota.enqueue({})").format(named), values).fetchall()[0][0])
+
+
+def test_trigger_commits_with_its_rows_and_coalesces_updates(store: rota.Store, db: psycopg.Connection[Any]) -> None:
+    db.execute(TRIGGER)
+    with db.transaction(force_rollback=True):
+        db.execute("INSERT INTO pages VALUES (1)")
+    assert store.queue().jobs() == []
+
+    db.execute("INSERT INTO pages VALUES (2)")
+    for _ in range(100):
+        db.execute("UPDATE pages SET version = version + 1")
+
+    assert [(job.name, job.payload) for job in store.queue().claim_batch(n=10)] == [("reindex", {"id": 2})]
+
+
+@pytest.mark.parametrize("rows", [100, pytest.param(5_000, marks=pytest.mark.long)])
+def test_keyed_rows_use_one_transaction_id(store: rota.Store, db: psycopg.Connection[Any], rows: int) -> None:
+    db.execute(TRIGGER)
+    db.execute("INSERT INTO pages SELECT generate_series(1, %s)", [rows])
+
+    assert db.execute("SELECT count(*), count(DISTINCT xmin::text) FROM rota.jobs").fetchall() == [(rows, 1)]
+
+
+HOUR = timedelta(hours=1)
+OPTIONS = {
+    "group": "acme",
+    "run_at": datetime(2100, 1, 1, tzinfo=UTC),
+    "priority": -5,
+    "unique_for": HOUR,
+    "headers": {"request": "é"},
+}
+STORED = {"max_attempts": None, "backoff": HOUR / 2, "keep_done": HOUR, "keep_dead": 2 * HOUR}
+
+
+@pytest.mark.parametrize(("stored", "options"), [({}, {}), (STORED, OPTIONS)], ids=["defaults", "options"])
+def test_job_is_the_same_as_from_python(
+    store: rota.Store, db: psycopg.Connection[Any], stored: dict[str, Any], options: dict[str, Any]
+) -> None:
+    expected = rota.App(store).by_name("mail", **stored).using(**options).enqueue(to=["ada", 1.5]).record()
+    job = store.queue().get_job(enqueue(db, arguments={"to": ["ada", 1.5]}, **stored, **options))
+
+    assert job is not None
+    assert expected is not None
+    times = {"enqueued_at": job.enqueued_at, "run_at": options["run_at"].timestamp() if options else job.enqueued_at}
+    assert job == replace(expected, id=job.id, **times)
+
+
+def test_conflicts(store: rota.Store, db: psycopg.Connection[Any]) -> None:
+    first = enqueue(db, unique_key="k", delay=HOUR, expires=2 * HOUR)
+    with pytest.raises(psycopg.errors.UniqueViolation, match=f"job {first} .* 'k'"):
+        enqueue(db, unique_key="k", on_conflict="raise")
+
+    assert enqueue(db, unique_key="k", on_conflict="replace", arguments={"new": True}) == first
+    job = store.queue().claim_one()
+    assert job is not None
+    assert (job.payload, job.expires_at) == ({"new": True}, pytest.approx(job.enqueued_at + 7_200, abs=1e-3))
+
+
+BAD = [
+    ("task", None),
+    ("task", ""),
+    ("task", "x" * 256),
+    ("queue", "a\nb"),
+    ("queue", "events"),
+    ("group", "\x85"),
+    ("unique_key", ""),
+    ("arguments", [1]),
+    ("arguments", {"text": "x" * 2**20}),
+    ("delay", "170000 years"),
+    ("run_at", "infinity"),
+    ("run_at", "-infinity"),
+    ("priority", -(2**31)),
+    ("max_attempts", 0),
+    ("backoff", 2 * HOUR),
+    ("keep_done", -HOUR),
+    ("unique_for", -HOUR),
+    ("on_conflict", "skip"),
+    ("headers", ["a"]),
+    ("headers", {"a": 1}),
+    ("headers", {"": "a"}),
+    ("headers", {"a": "x" * 2**16}),
+]
+
+
+def test_bad_arguments_store_nothing(store: rota.Store, db: psycopg.Connection[Any]) -> None:
+    store.transport("events").publish("ada", 1)
+    for name, value in BAD:
+        with pytest.raises(psycopg.errors.InvalidParameterValue, match=r"\w must be .*, got "):
+            enqueue(db, **{name: value})
+
+    assert db.execute("SELECT count(*) FROM rota.jobs").fetchall() == [(1,)]
+
+
+def test_extreme_arguments_do_not_break_claims(store: rota.Store, db: psycopg.Connection[Any]) -> None:
+    far = "126000 years"
+    for extremes in ({"delay": far}, {"delay": f"-{far}"}, {"expires": far, "keep_dead": far, "priority": 2**31 - 1}):
+        enqueue(db, **extremes)
+    db.execute("SELECT rota.enqueue('mail', (repeat('{\"a\":', 2000) || '1e9999' || repeat('}', 2000))::jsonb)")
+
+    jobs = store.queue().claim_batch(n=10)
+
+    assert [isinstance(job.payload, rota.PayloadError) for job in jobs] == [False, False, True]
+    assert all(job.fail() for job in jobs)
+
+
+def test_only_granted_roles_can_enqueue_and_they_cannot_read(empty_postgres_url: str) -> None:
+    rota.open(empty_postgres_url, migrate=True).close()
+    with psycopg.connect(empty_postgres_url, autocommit=True) as db:
+        db.execute("CREATE ROLE billing; GRANT USAGE ON SCHEMA rota TO billing; SET ROLE billing")
+        try:
+            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                enqueue(db)
+            db.execute("RESET ROLE; GRANT EXECUTE ON FUNCTION rota.enqueue TO billing")
+            db.execute("UPDATE rota.meta SET functions_hash = 'outdated'")
+            rota.open(empty_postgres_url, migrate=True).close()
+
+            db.execute("SET ROLE billing")
+            assert enqueue(db, group="acme", unique_key="k")
+            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                db.execute("SELECT FROM rota.jobs")
+        finally:
+            db.execute("RESET ROLE; DROP OWNED BY billing; DROP ROLE billing")
