@@ -21,7 +21,7 @@ def python(code: str) -> str:
 @pytest.mark.parametrize("name", rota.__all__)
 def test_every_public_name_can_be_imported(name: str) -> None:
     assert getattr(rota, name) is not None
-    assert getattr(rota, name).__name__ == name
+    assert getattr(rota, name).__name__ == name.removesuffix("Handle")  # JobHandle is an alias of Job.
 
 
 def test_lazy_names_are_listed_and_unknown_names_raise() -> None:
