@@ -63,6 +63,7 @@ if TYPE_CHECKING:
         Schedule,
         SearchResult,
         Step,
+        StreamEntry,
         WorkerRecord,
     )
     from rota.core.clock import Clock
@@ -70,6 +71,7 @@ if TYPE_CHECKING:
     from rota.core.rates import Rate
     from rota.core.serialization import TypedCodec
     from rota.tasks.context import CurrentJob, current_job
+    from rota.tasks.log_handler import JobLogHandler
     from rota.tasks.outcomes import Fail, Retry, Snooze
     from rota.tasks.resources import Resource
     from rota.tasks.result import Result
@@ -109,6 +111,7 @@ _LAZY_IMPORTS = {
     "InMemoryTransport": "rota.client.in_memory",
     "Job": "rota.client._sync.job",
     "JobHandle": "rota.client._sync.job",
+    "JobLogHandler": "rota.tasks.log_handler",
     "JobPage": "rota.client.records",
     "JobRecord": "rota.client.records",
     "JobSpec": "rota.client.options",
@@ -134,6 +137,7 @@ _LAZY_IMPORTS = {
     "Step": "rota.client.records",
     "StepFailed": "rota.tasks.workflows.definitions",
     "Store": "rota.client._sync.store",
+    "StreamEntry": "rota.client.records",
     "Task": "rota.tasks.task",
     "Transaction": "rota.client._sync.transaction",
     "Transport": "rota.client._sync.transport",
@@ -180,6 +184,7 @@ __all__ = [
     "Job",
     "JobDead",
     "JobHandle",
+    "JobLogHandler",
     "JobPage",
     "JobRecord",
     "JobSpec",
@@ -212,6 +217,7 @@ __all__ = [
     "StepFailed",
     "Store",
     "StoreClosed",
+    "StreamEntry",
     "Task",
     "Transaction",
     "TransactionAborted",

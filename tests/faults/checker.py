@@ -37,6 +37,8 @@ def nothing_lost(history: History) -> Iterator[str]:
             yield f"{job} is done without having run"
         elif job.state == "done" and job.result not in (None, job.key):
             yield f"{job} has another job's result"
+        elif job.stream not in (None, job.key):
+            yield f"{job} has an incomplete stream"
 
 
 def no_phantom(history: History) -> Iterator[str]:

@@ -63,6 +63,8 @@ class Job(NamedTuple):
     finished_at: float
     """Infinite for an unfinished job."""
     result: object
+    stream: str | None
+    """What its last run emitted, if it is a finished streaming job."""
 
 
 @dataclass

@@ -34,13 +34,15 @@ class Producers:
         for thread in self._threads:
             thread.start()
 
-    def enqueue(self, queue: str, task: Any, *, group: str | None = None, **arguments: Any) -> Enqueue:
+    def enqueue(
+        self, queue: str, task: Any, *, group: str | None = None, parameter: str = "key", **arguments: Any
+    ) -> Enqueue:
         """Enqueue one job, without retrying."""
         key, job_id = f"job-{next(self._numbers)}", None
         outcome: Any = "stored"
         started_at = time.time()
         try:
-            job_id = task.using(queue=queue, group=group).enqueue(key=key, **arguments).id
+            job_id = task.using(queue=queue, group=group).enqueue(**{parameter: key}, **arguments).id
         except rota.OutcomeUnknown:
             outcome = "unknown"
         except rota.RotaError:
@@ -74,5 +76,7 @@ class Producers:
             lambda: enqueue("transactions", workload.book),
             lambda: enqueue("workflows", workload.flow),
             lambda: enqueue("releases", new_task) and enqueue("releases", new_argument, release=self.release),
+            lambda: enqueue("micro-batches", workload.work_in_batch, parameter="item"),
+            lambda: enqueue("streams", workload.answer),
             lambda: enqueue("partitioned", work, seconds=seconds),
         ]

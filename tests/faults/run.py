@@ -42,6 +42,7 @@ class Run:
         app.bind(deployment.url)
         stack.callback(app.close)
         self._store = app.store
+        self._store.limit("tokens", rate="1000/s burst 100")
         stack.enter_context(closing(Collector(folder / "events", self.history.events)))
         self._fleet = stack.enter_context(closing(Fleet(deployment.url, folder / "events", folder / "workers.log")))
         until(self._all_workers_started)
@@ -145,7 +146,14 @@ def _read_jobs(queue: rota.Queue, last_claims: dict[str, float]) -> Iterator[Job
                 claimed_at=last_claims.get(workload.key_of(job), job.enqueued_at),
                 finished_at=job.done_at or job.died_at or math.inf,
                 result=job.result,
+                stream=_last_run(queue, job.id) if (job.name, job.state) == ("answer", "done") else None,
             )
+
+
+def _last_run(queue: rota.Queue, job_id: int) -> str:
+    """Return what a reader has after discarding the entries of earlier runs."""
+    entries = list(queue.stream(job_id))
+    return "".join(entry.value for entry in entries if entry.run == entries[-1].run)
 
 
 def run(deployment: str, folder: Path, *, seed: int = 0, seconds: float = 0, only: Sequence[str] = ()) -> History:

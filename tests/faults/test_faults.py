@@ -73,6 +73,7 @@ PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("nothing_lost", lambda history: history.jobs.remove(done(history, queue="async")[0])),
     ("nothing_lost", lambda history: change(history, done(history)[0], state="pending", queue="async")),
     ("nothing_lost", lambda history: drop_events(history, lambda event: event.kind == "end")),
+    ("nothing_lost", lambda history: change(history, done(history, queue="streams")[0], stream="job")),
     ("no_phantom", refuse_a_stored_job),
     ("no_phantom", lambda history: history.jobs.append(done(history, queue="cron")[0]._replace(id=0))),
     ("atomic_writes", lambda history: history.jobs.remove(next(job for job in history.jobs if job.queue == LEDGER))),

@@ -32,6 +32,8 @@ QUEUES: dict[str, dict[str, Any]] = {
     "transactions": {},
     "workflows": {},
     "releases": {},
+    "micro-batches": {},
+    "streams": {"limits": ["tokens"]},
     "partitioned": {"partitions": 8},
     "cron": {},
 }
@@ -46,7 +48,7 @@ class PlannedError(Exception):
 
 
 def key_of(job: rota.CurrentJob | rota.JobRecord) -> str:
-    return str(job.headers.get("rota-fire-time") or job.payload.get("key"))
+    return str(job.headers.get("rota-fire-time") or job.payload.get("key") or job.payload["item"])
 
 
 def record(kind: Any, job: rota.CurrentJob) -> None:
@@ -111,6 +113,23 @@ def flow(key: str) -> str:
     job.sleep("rest", 0.1)
     children = job.gather("children", [work.using(queue="workflows").item(f"{key}/{n}") for n in range(2)])
     return job.step("join", lambda: children[0].removesuffix("/0"))
+
+
+@app.microbatch(size=5, wait=0.3, queue="micro-batches", backoff=lambda attempt, error: 0.1 * attempt)
+def work_in_batch(keys: list[str]) -> list[str]:
+    if any(key.endswith("00") for key in keys):
+        raise PlannedError
+    return keys
+
+
+@app.task(queue="streams")
+async def answer(key: str) -> str:
+    job = rota.current_job()
+    await job.aspend("tokens", 100)
+    for letter in key:
+        job.emit(letter)
+        await asyncio.sleep(0.05)
+    return key
 
 
 @app.task(queue="releases", name=f"new-in-{RELEASE}", aliases=[f"new-in-{old}" for old in range(RELEASE)])

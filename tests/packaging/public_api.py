@@ -25,6 +25,7 @@ PUBLIC_CONSTRUCTORS = {
     "DeadLetterFilter",
     "Fail",
     "InMemoryTransport",
+    "JobLogHandler",
     "JobSpec",
     "JsonCodec",
     "ManualClock",

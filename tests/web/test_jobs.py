@@ -10,6 +10,7 @@ import pytest
 import rota
 from rota import JobSpec
 from rota.testing import ManualClock
+from tasks import streaming_app
 
 from .conftest import Client
 
@@ -173,3 +174,12 @@ def test_tabs_show_their_counts(client: Client, store: rota.Store) -> None:
     store.queue().enqueue_many([1, rota.JobSpec(2, delay=60)])
 
     assert "Pending 2 Scheduled 1 Retrying Running" in client.text("/jobs")
+
+
+def test_job_page_shows_the_log_unless_it_is_redacted(store: rota.Store, make_client: Callable[..., Client]) -> None:
+    app = rota.App(store)
+    result = app.task(name="noisy", keep_done=60)(lambda: streaming_app.logger.info("<b>card 4242</b>")).enqueue()
+    app.drain()
+
+    assert "<b>card 4242</b>" in make_client().text(f"/jobs/{result.id}")
+    assert "4242" not in make_client(redact=lambda job: {}).text(f"/jobs/{result.id}")

@@ -214,6 +214,17 @@ class ChildCounts:
 
 
 @dataclass(frozen=True, slots=True)
+class StreamEntry:
+    """A value that a job has emitted."""
+
+    id: int
+    """Increases with each entry, with gaps. Pass it as `after` to resume."""
+    run: int
+    """Increases when the job runs again. After a retry, discard what the earlier runs emitted."""
+    value: Any
+
+
+@dataclass(frozen=True, slots=True)
 class Step:
     """A step, loop or wait in a workflow's timeline."""
 

@@ -159,6 +159,14 @@ class Settlement(NamedTuple):
     """
 
 
+class OutputRow(NamedTuple):
+    """A part of a running job's output. See `rota.core.output`."""
+
+    claim: Claim
+    name: str
+    value: str
+
+
 class CheckpointRow(NamedTuple):
     """A named value stored with a job. `rota.core.checkpoints` interprets it."""
 

@@ -32,6 +32,7 @@ from rota.core.models import (
     NewBatch,
     NewJob,
     NextDue,
+    OutputRow,
     OverviewRow,
     Position,
     QueueOptions,
@@ -167,6 +168,13 @@ class TransactionalQueueEngine(Protocol):
         succession is locked most of the time.
         """
 
+    def save_output(self, rows: Sequence[OutputRow]) -> None:
+        """Store the rows whose lease is valid as checkpoints, and wake the waiters on their jobs.
+
+        A stored value is only replaced by a greater one, and attempts are not reset. In a transaction, the rows may be
+        stored at once and survive a rollback.
+        """
+
     def signal(self, job_id: int, name: str, value: str) -> bool:
         """Insert a checkpoint, and make the job ready if it was released with `wake_on=name`.
 
@@ -201,7 +209,10 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
         """
 
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
-        """Return the checkpoints of these jobs whose names start with `prefix`, in any order."""
+        """Return the checkpoints of these jobs whose names start with `prefix`, in any order, without any output."""
+
+    def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
+        """Return the value of each of these checkpoints of a job, or `None` if it does not exist."""
 
     def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
         """Delete the checkpoints of these orphans, and return up to `rules.CHUNK_SIZE` other orphans.

@@ -9,10 +9,11 @@ from typing import Any, cast
 
 from rota.client._sync.batch import Batch
 from rota.core import rules
-from rota.tasks import spending
+from rota.tasks import output, spending
 from rota.tasks.outcomes import Fail
 from rota.tasks.spending import SpendingJob
 from rota.tasks.workflows.api import WorkflowMethods
+from rota.tasks.workflows.run import WorkflowJob
 
 running_job: ContextVar[Any] = ContextVar("rota_running_job", default=None)
 """The worker's handle for the job that runs in this context. `_DirectCall` shows its interface."""
@@ -119,6 +120,22 @@ class CurrentJob(WorkflowMethods):
         """
         self._job.progress(done, text)
 
+    def emit(self, value: Any) -> None:
+        """Append a value to the job's stream, which clients read with `Result.stream`.
+
+        This does not block: the worker stores the values every 0.1 seconds, and before a checkpoint or an ack. In a
+        task that is called directly, it does nothing.
+
+        Args:
+            value: Plain JSON data.
+
+        Raises:
+            PayloadError: If the value is not plain JSON, or the job's stream would exceed 1 MiB.
+            Fail: If the job is not kept when it is done. Annotate the task's return type, or set `keep_done`.
+        """
+        if self._job.owner is not None:
+            output.emit(cast(WorkflowJob, self._job), value)
+
     def spend(self, limit: str, amount: int, *, wait: bool = True) -> None:
         """Charge an amount, such as a number of LLM tokens, to a rate limit that all workers share.
 
@@ -182,7 +199,7 @@ class _NoSingleJob(CurrentJob):
             "middleware, which runs for each item, or in a task that gathers the items"
         )
 
-    step = loop = sleep = receive = gather = ack = progress = spend = _refuse
+    step = loop = sleep = receive = gather = ack = progress = emit = spend = _refuse
     astep = aloop = asleep = areceive = agather = aack = aspend = _refuse
 
 

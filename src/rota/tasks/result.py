@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from rota.client._sync.queue import Queue
 from rota.client.await_guard import AwaitGuard
-from rota.client.records import JobRecord
+from rota.client.records import JobRecord, StreamEntry
 from rota.core import units
 from rota.core.models import EnqueueResult
 from rota.core.units import Duration
@@ -126,6 +126,33 @@ class Result(AwaitGuard, Generic[R]):
         async for record in queue.watch(self.id):
             yield record
 
+    def stream(self, *, after: int | None = None) -> Iterator[StreamEntry]:
+        """Follow the values that the task passes to `CurrentJob.emit`, until the job finishes.
+
+        Args:
+            after: The `id` of the last entry that you have seen. By default, start with the first.
+
+        Returns:
+            An iterator over the entries of all the job's runs, in order. It waits for new ones.
+
+        Raises:
+            JobDead: After the last entry, if the job was dead-lettered.
+            ValueError: If the job was cancelled, or is no longer kept.
+            Fail: If a task would wait for an unfinished job in its own queue, which can deadlock the workers.
+        """
+        queue = self._queue()
+        if self._could_deadlock():
+            self._check_finished(queue.get_job(self.id))
+        return queue.stream(self.id, after=after)
+
+    async def astream(self, *, after: int | None = None) -> AsyncIterator[StreamEntry]:
+        """Async version of `stream`."""
+        queue = await self._async_queue()
+        if self._could_deadlock():
+            self._check_finished(await queue.get_job(self.id))
+        async for entry in queue.stream(self.id, after=after):
+            yield entry
+
     def cancel(self) -> bool:
         """Delete the job if it is waiting or running.
 
@@ -178,7 +205,7 @@ class Result(AwaitGuard, Generic[R]):
     async def _async_queue(self) -> AsyncQueue:
         return await self._registry.binding.async_queue(self._queue_name)
 
-    def _could_deadlock(self, wait: Duration) -> bool:
+    def _could_deadlock(self, wait: Duration = 1) -> bool:
         """Return whether the caller would wait while it holds one of the slots that this job needs."""
         job = running_job.get()
         # Hooks have no owner, and hold no slot.

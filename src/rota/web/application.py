@@ -27,7 +27,7 @@ def create_application(dashboard: Dashboard) -> ASGIApp:
     """Build the ASGI application that serves a dashboard."""
     routes = [
         Route(path, partial(_dispatch, dashboard, view), methods=[method])
-        for method, views in (("GET", GET_ROUTES), ("POST", POST_ROUTES))
+        for method, views in (("GET", GET_ROUTES | {"/metrics": queue_gauges}), ("POST", POST_ROUTES))
         for path, view in views.items()
     ]
     static = Mount("/static", StaticFiles(directory=Path(__file__).with_name("static")))

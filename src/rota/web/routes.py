@@ -17,7 +17,6 @@ from rota.web.views import (
     failures,
     job,
     jobs,
-    metrics,
     overview,
     queues,
     schedules,
@@ -46,7 +45,6 @@ GET_ROUTES: dict[str, View] = {
     "/schedules/detail": schedules.schedule_detail,
     "/workers": workers.worker_list,
     "/audit": audit.audit_log,
-    "/metrics": metrics.queue_gauges,
     "/search": search.search,
     "/actions/{action}": actions.confirm,
 }

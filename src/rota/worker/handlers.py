@@ -26,6 +26,8 @@ from rota.tasks.definitions import JobHandler, TaskDefinition
 from rota.tasks.outcomes import Fail, Retry, Snooze
 from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
+from rota.tasks.workflows._async import storage as async_storage
+from rota.tasks.workflows._sync import storage as sync_storage
 from rota.tasks.workflows.run import WorkflowJob, is_worker_stopping
 from rota.worker import django
 from rota.worker.errors import IncompatiblePayload, UnknownTask, UnreadablePayload, unwrap_group
@@ -82,9 +84,15 @@ class Handler:
                     job.returned = self._call(job)
             else:
                 job.returned = self._call(job)
+            decision = ACK if job.returned is None else Decision("ack", result=job.returned)
         except BaseException as error:
-            return self._decide(job, error)
-        return ACK if job.returned is None else Decision("ack", result=job.returned)
+            decision = self._decide(job, error)
+        if job.output is not None:
+            try:
+                sync_storage.flush_output(job)
+            except BaseException as error:
+                job.output.record_failure(error)
+        return _end(job, decision)
 
     async def arun(self, job: HandledJob) -> Decision:
         """Run an async handler. The caller provides a fresh asyncio task."""
@@ -95,9 +103,15 @@ class Handler:
                     job.returned = await self._acall(job)
             else:
                 job.returned = await self._acall(job)
+            decision = ACK if job.returned is None else Decision("ack", result=job.returned)
         except BaseException as error:
-            return self._decide(job, error)
-        return ACK if job.returned is None else Decision("ack", result=job.returned)
+            decision = self._decide(job, error)
+        if job.output is not None:
+            try:
+                await async_storage.flush_output(job)
+            except BaseException as error:
+                job.output.record_failure(error)
+        return _end(job, decision)
 
     def _call(self, job: HandledJob) -> Any:
         """Call the function. Middleware sees the error that ended a workflow's run, even if the workflow did not."""
@@ -167,6 +181,14 @@ class Handler:
         if isinstance(value, map | filter):
             raise TypeError(f"{self.label} returned a lazy {kind} that was never consumed: wrap it in list()")
         return value
+
+
+def _end(job: HandledJob, decision: Decision) -> Decision:
+    """End a run. A job does not succeed with an incomplete stream."""
+    job.has_ended = True
+    if job.output is not None and job.output.error is not None and decision.outcome == "ack":
+        return decide_error(job.output.error)
+    return decision
 
 
 class TaskHandler(Handler):

@@ -8,8 +8,10 @@ import threading
 from collections.abc import Callable
 from typing import Any, cast
 
+from rota.client._async import output as async_output
 from rota.client._async.job import AsyncJob
 from rota.client._async.queue import AsyncQueue
+from rota.client._sync import output as sync_output
 from rota.client._sync.job import Job
 from rota.client._sync.queue import Queue
 from rota.client._sync.store import Store
@@ -17,6 +19,7 @@ from rota.client.claims import ClaimedJob
 from rota.client.session import has_committed
 from rota.core.codecs import Codec
 from rota.core.models import Claim, Outcome
+from rota.core.output import Output
 from rota.errors import LeaseLost
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.workflows.run import Run
@@ -32,11 +35,13 @@ class TrackedJob(ClaimedJob):
     """The handler's return value, available while middleware unwinds."""
     settled_as: Outcome | None = None
     """Set from the moment the handler starts to settle the job itself."""
-    # See `WorkflowJob` for these four.
+    # See `WorkflowJob` for these.
     workflow: Run | None = None
+    output: Output | None = None
     owner: int | None = None
     yield_at = math.inf
     has_spent = False
+    has_ended = False
     is_final: Callable[[Claim, Exception], bool]
     _settled_in: object = None
     _lost: Any = None
@@ -84,12 +89,16 @@ class TrackedJob(ClaimedJob):
         """Acknowledge the job with the handler's return value."""
         if not self._can_complete(tx):
             return False
+        if self.output is not None:
+            sync_output.flush(self.context, [self.output], tx)
         return Queue(self.context).ack(cast(Job, self), self.dump_result(self.returned), tx=tx)
 
     async def acomplete(self, tx: Any) -> bool:
         """Like `complete`, for async transactions."""
         if not self._can_complete(tx):
             return False
+        if self.output is not None:
+            await async_output.flush(self.context, [self.output], tx)
         return await AsyncQueue(self.context).ack(cast(AsyncJob, self), self.dump_result(self.returned), tx=tx)
 
     def _can_complete(self, tx: Any) -> bool:

@@ -42,7 +42,7 @@ def test_configure_rejects_a_misspelled_queue(cli: Cli, store: rota.Store) -> No
 
 @pytest.mark.parametrize(
     "option",
-    ["--ordered=3", "--max-running-per-group=0", "--nonsense=1", "--on-dead=stop", "--rate=60", "--rate=99999/s"],
+    ["--ordered=3", "--max-running-per-group=0", "--nonsense=1", "--on-dead=stop", "--rate=60", "--rate=9999999/s"],
 )
 def test_invalid_options(cli: Cli, option: str) -> None:
     result = cli("configure", "q", option)

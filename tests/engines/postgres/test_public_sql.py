@@ -1,4 +1,4 @@
-"""The SQL function `rota.enqueue`. Contract: X8."""
+"""The SQL function `rota.enqueue`. Contract: X9."""
 
 from __future__ import annotations
 

@@ -693,6 +693,7 @@ CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue tex
 CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.read_output(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[]) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
@@ -707,6 +708,7 @@ CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues 
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.save_output(p_now bigint, p_queue text, p_rows json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.search_queues(p_now bigint, p_id bigint, p_name text) RETURNS TABLE(o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -884,11 +886,11 @@ INSERT INTO rota.jobs VALUES (54, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (66, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000066, NULL, NULL, 'worker', 73, 1800000033000000, 1800000333000000, NULL, 1, NULL, NULL, NULL, NULL, NULL, '{"rota-batch": "61"}', '"sum"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (68, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, false, false, false, 'parts', 'running', 180000033300000100000000000000000068, NULL, NULL, 'worker', 74, 1800000033000000, 1800000333000000, NULL, 1, NULL, 67, NULL, NULL, NULL, NULL, '3', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (69, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000069, NULL, NULL, 'worker', 75, 1800000033000000, 1800000333000000, NULL, 1, NULL, 67, NULL, NULL, NULL, NULL, '4', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, true, false, false, false, 'parts', 'running', 180000033300000100000000000000000071, NULL, NULL, 'worker', 76, 1800000033000000, 1800000333000000, NULL, 1, NULL, 70, NULL, NULL, NULL, NULL, '5', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '53c214865f38d23c', '2026-12-25 20:37:28.548594+00', false, '2026-12-25 20:37:28.212628+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '13ebd90130fe617c', '2026-12-25 20:46:34.548871+00', false, '2026-12-25 20:46:34.397956+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -1035,6 +1037,7 @@ CREATE INDEX jobs_retrying ON rota.jobs USING btree (queue, id) WHERE ((worker_i
 CREATE INDEX scan_ranges_by_xid ON rota.scan_ranges USING btree (queue, xid);
 CREATE INDEX schedules_due ON rota.schedules USING btree (next_at) WHERE (paused_at IS NULL);
 CREATE INDEX unique_keys_by_expiry ON rota.unique_keys USING btree (queue, until, unique_key) WHERE (until IS NOT NULL);
+CREATE INDEX workflows ON rota.checkpoints USING btree (job_id) WHERE (name < '~'::text);
 CREATE TRIGGER record_insert AFTER INSERT ON rota.dirty_groups REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
 ALTER TABLE rota.dirty_groups ENABLE ALWAYS TRIGGER record_insert;
 CREATE TRIGGER record_insert AFTER INSERT ON rota.finished_jobs REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();

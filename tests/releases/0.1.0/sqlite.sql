@@ -371,6 +371,7 @@ CREATE INDEX rota_dead_cause ON rota_finished_jobs (queue_id, cause) WHERE cause
 CREATE INDEX rota_dead_time ON rota_finished_jobs (queue_id, cause, finished_at, name) WHERE cause IS NOT NULL;
 CREATE INDEX rota_dead_group ON rota_finished_jobs (queue_id, group_name, cause, finished_at, name)
     WHERE cause IS NOT NULL AND group_name IS NOT NULL;
+CREATE INDEX rota_workflows ON rota_checkpoints (job_id) WHERE name < '~';
 CREATE INDEX rota_group_rates_time ON rota_group_rates (queue_id, full_at);
 CREATE INDEX rota_batches_name ON rota_batches (name) WHERE name IS NOT NULL;
 CREATE INDEX rota_batches_finished ON rota_batches (finished_at) WHERE finished_at IS NOT NULL;

@@ -97,11 +97,12 @@ def _job_row(job: rota.JobRecord, now: float) -> Row:
 @options.selection("[QUEUE] ID")
 @options.common
 def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
-    """Show a job's details, workflow steps and recent errors."""
+    """Show a job's details, workflow steps, log and recent errors."""
     job = _get_job(ctx, *ctx.select(targets, queue))
-    steps = ctx.store.queue(job.queue).steps(job.id)
+    handle = ctx.store.queue(job.queue)
+    steps, log = handle.steps(job.id), handle.logs(job.id)
     if ctx.json:
-        output.print_json(output.record_fields(job) | {"parent": job.parent, "steps": steps})
+        output.print_json(output.record_fields(job) | {"parent": job.parent, "steps": steps, "log": log})
         return
     now, attempts_reset = ctx.store.now(), "its last checkpoint or redrive" if steps else "it was redriven"
     output.print_fields(
@@ -132,6 +133,11 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
     if steps:
         output.echo()
         output.print_table([_step_row(step, now) for step in steps])
+    if log:
+        output.echo()
+        output.echo("Log", bold=True)
+        for line in "\n".join(log).split("\n"):
+            output.echo(f"  {line}")
     for failure in job.failures:
         when, duration = format_timestamp(failure.at, now), format_duration(failure.seconds)
         output.echo()

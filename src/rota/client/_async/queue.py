@@ -8,13 +8,23 @@ from dataclasses import replace
 from typing import Any, ParamSpec, TypeVar, get_args
 
 from rota.client import claims, options, records
-from rota.client._async import leases, runtime, workflows
+from rota.client._async import leases, output, runtime, workflows
 from rota.client._async.batch import AsyncBatch
 from rota.client._async.enqueue import store_batch, store_jobs
 from rota.client._async.job import AsyncJob
 from rota.client.context import QueueContext
 from rota.client.options import DeadLetterFilter, JobSpec
-from rota.client.records import ErrorGroup, Explanation, Group, JobPage, JobRecord, QueueStats, RedriveResult, Step
+from rota.client.records import (
+    ErrorGroup,
+    Explanation,
+    Group,
+    JobPage,
+    JobRecord,
+    QueueStats,
+    RedriveResult,
+    Step,
+    StreamEntry,
+)
 from rota.client.session import Tx
 from rota.core import rules, units, validation
 from rota.core.bulk import bulk_step
@@ -743,6 +753,33 @@ class AsyncQueue:
         while record is not None:
             yield record
             record = await self._wait_for_change(record, math.inf) if record.state in _UNFINISHED else None
+
+    def stream(self, id: int, *, after: int | None = None) -> AsyncIterator[StreamEntry]:
+        """Follow the values that a task emits, until its job finishes.
+
+        Args:
+            id: The job ID.
+            after: The `id` of the last entry that you have seen. By default, start with the first.
+
+        Returns:
+            An iterator over the entries of all the job's runs, in order. It waits for new ones.
+
+        Raises:
+            JobDead: After the last entry, if the job was dead-lettered.
+            ValueError: If the job does not exist or is cancelled.
+        """
+        return output.stream(self.context, options.job_id(id), units.integer(after or 0, "after", 0))
+
+    async def logs(self, id: int) -> list[str]:
+        """Read what `rota.JobLogHandler` has stored for a job.
+
+        Args:
+            id: The job ID.
+
+        Returns:
+            The formatted records of all the job's runs, oldest first.
+        """
+        return await output.read_log(self.context, options.job_id(id))
 
     async def _wait_for_change(self, previous: JobRecord, deadline: float) -> JobRecord | None:
         """Return the job once anything but its lease deadline has changed, or when `deadline` passes."""

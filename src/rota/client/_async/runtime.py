@@ -16,6 +16,9 @@ from rota.engines.protocol import Engine, EngineTransaction
 P = ParamSpec("P")
 T = TypeVar("T")
 
+Pending = Awaitable[T]
+"""What calling a function of this API returns."""
+
 IS_ASYNC = True
 CANCELLATIONS = (asyncio.CancelledError,)
 sleep = asyncio.sleep

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
+from typing import Annotated, ParamSpec, TypeVar
 
 from rota.client.context import QueueContext
 from rota.core.models import ClaimResult
@@ -13,6 +13,9 @@ from rota.engines.protocol import Engine, EngineTransaction
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+Pending = Annotated[T, "already available"]
+"""What calling a function of this API returns."""
 
 IS_ASYNC = False
 CANCELLATIONS = ()

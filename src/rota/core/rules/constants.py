@@ -18,6 +18,8 @@ REQUESTED_PAUSE_REASON = "job {} requested a pause"
 """The reason of a pause requested by a retry or release."""
 NO_SUCH_JOB = "the queue has no such job: it has finished, or it was never enqueued"
 WAITING_CHECKPOINT = "waiting"
+OUTPUT_PREFIX = "~"
+"""Starts the names of a job's output among its checkpoints, and sorts after all their names."""
 BATCH_HEADER = "rota-batch"
 
 DEFAULT_JOB_OPTIONS = JobOptions(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from rota.core import rules
-from rota.core.models import CheckpointRow, Claim
+from rota.core.models import CheckpointRow, Claim, OutputRow
 from rota.engines.memory import admin, settle
 from rota.engines.memory.models import Job, Resource
 from rota.engines.memory.state import QueueState, StoreState
@@ -20,13 +20,17 @@ def save(writes: WriteSet, queue: QueueState, claim: Claim, name: str, value: st
         return False
     version = writes.read_job(queue, job)
     lease = version.claim
-    if lease is None or lease.token != claim.token or rules.is_lease_expired(lease.claim_expires_at, queue.now):
+    if lease is None or not _is_valid(lease, claim, queue.now):
         return False
     writes.write_job(queue, job, version)
     if lease.claim_expires_at < queue.now + claim.visibility * 2 // 3:
         settle.heartbeat(writes, queue, [claim], None, ())
     writes.defer(_apply_save, queue, job, CheckpointRow(job.id, name, queue.now, value))
     return True
+
+
+def _is_valid(lease: Claim | None, claim: Claim, now: int) -> bool:
+    return lease is not None and lease.token == claim.token and not rules.is_lease_expired(lease.claim_expires_at, now)
 
 
 def _apply_save(queue: QueueState, job: Job, checkpoint: CheckpointRow) -> None:
@@ -60,7 +64,22 @@ def _apply_signal(store: StoreState, queue: QueueState, checkpoint: CheckpointRo
 def load(store: StoreState, queue: QueueState, job_ids: Sequence[int], prefix: str) -> list[CheckpointRow]:
     """Return the checkpoints of these jobs whose names start with a prefix."""
     rows = (row for job_id in job_ids for row in queue.checkpoints.get(job_id, {}).values())
-    return [row for row in rows if row.name.startswith(prefix)]
+    return [row for row in rows if row.name.startswith(prefix) and row.name < rules.OUTPUT_PREFIX]
+
+
+def save_output(store: StoreState, queue: QueueState, rows: Sequence[OutputRow]) -> None:
+    """Store the rows whose lease is valid."""
+    for claim, name, value in rows:
+        job = queue.jobs.get(claim.id)
+        if job is not None and _is_valid(job.claim, claim, queue.now):
+            (stored,) = read_output(store, queue, job.id, [name])
+            queue.put_checkpoint(CheckpointRow(job.id, name, queue.now, max(value, stored or "")))
+
+
+def read_output(store: StoreState, queue: QueueState, job_id: int, names: Sequence[str]) -> list[str | None]:
+    """Return a job's checkpoints by name."""
+    rows = queue.checkpoints.get(job_id, {})
+    return [rows[name].value if name in rows else None for name in names]
 
 
 def delete_orphans(store: StoreState, queue: QueueState, job_ids: Sequence[int]) -> list[int]:

@@ -128,7 +128,12 @@ def _summarize(store: StoreState, queue: QueueState) -> OverviewRow:
 
 
 def _checkpointed(store: StoreState, limit: int, before: int | None) -> list[tuple[str, int]]:
-    jobs = ((queue.name, job_id) for queue in store.queues_in_use() for job_id in queue.checkpoints)
+    jobs = (
+        (queue.name, job_id)
+        for queue in store.queues_in_use()
+        for job_id, names in queue.checkpoints.items()
+        if min(names) < rules.OUTPUT_PREFIX
+    )
     return heapq.nlargest(limit, (job for job in jobs if before is None or job[1] < before), key=lambda job: job[1])
 
 

@@ -19,6 +19,7 @@ from rota.core.models import (
     NewBatch,
     NewJob,
     NextDue,
+    OutputRow,
     Position,
     QueueOptions,
     RedriveRow,
@@ -82,6 +83,12 @@ class MemoryQueue:
 
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         return self._read(checkpoints.load, job_ids, prefix)
+
+    def save_output(self, rows: Sequence[OutputRow]) -> None:
+        self._write(checkpoints.save_output, rows)
+
+    def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
+        return self._read(checkpoints.read_output, job_id, names)
 
     def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
         return self._write(checkpoints.delete_orphans, job_ids)

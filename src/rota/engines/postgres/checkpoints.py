@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from rota.core.models import CheckpointRow, Claim
+from rota.core.models import CheckpointRow, Claim, OutputRow
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.parameters import BIGINTS, to_bigints
+from rota.engines.postgres.parameters import BIGINTS, JSON, to_bigints, to_json
 
 SAVE = Statement("SELECT {schema}.save_checkpoint(%s, %s, %s, %s, %s, %s, %s)")
 SIGNAL = Statement("SELECT {schema}.signal(%s, %s, %s, %s, %s)")
 LOAD = Statement(f"SELECT job_id, name, at, value FROM {{schema}}.list_checkpoints(%s, {BIGINTS}, %s)")
+SAVE_OUTPUT = Statement(f"SELECT {{schema}}.save_output(%s, %s, {JSON})")
+READ_OUTPUT = Statement(f"SELECT {{schema}}.read_output(%s, %s, {JSON})")
 DELETE_ORPHANS = Statement(f"SELECT {{schema}}.delete_orphans(%s, {BIGINTS})")
 
 
@@ -30,6 +32,17 @@ def load(queue: str, job_ids: Sequence[int], prefix: str) -> Steps[list[Checkpoi
     """Return the checkpoints of these jobs whose names start with a prefix."""
     rows = yield LOAD, (queue, to_bigints(job_ids), prefix)
     return [CheckpointRow._make(row) for row in rows]
+
+
+def save_output(now: int | None, queue: str, rows: Sequence[OutputRow]) -> Steps[None]:
+    """Store the rows whose lease is valid."""
+    records = [{"id": claim.id, "token": claim.token, "name": name, "value": value} for claim, name, value in rows]
+    yield SAVE_OUTPUT, (now, queue, to_json(records))
+
+
+def read_output(queue: str, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
+    """Return a job's checkpoints by name."""
+    return [value for (value,) in (yield READ_OUTPUT, (queue, job_id, to_json(list(names))))]
 
 
 def delete_orphans(queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:

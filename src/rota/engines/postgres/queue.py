@@ -20,6 +20,7 @@ from rota.core.models import (
     NewBatch,
     NewJob,
     NextDue,
+    OutputRow,
     Position,
     QueueOptions,
     RedriveRow,
@@ -145,6 +146,14 @@ class PostgresQueue:
     @read_operation
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
         return checkpoints.load(self.name, job_ids, prefix)
+
+    @operation
+    def save_output(self, rows: Sequence[OutputRow]) -> Steps[None]:
+        return self._limit_idle_time(checkpoints.save_output(self._now(), self.name, rows))
+
+    @read_operation
+    def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
+        return checkpoints.read_output(self.name, job_id, names)
 
     @operation
     def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:

@@ -3,23 +3,17 @@
 from collections.abc import Sequence
 
 from rota.core import rules
-from rota.core.models import CheckpointRow, Claim
+from rota.core.models import CheckpointRow, Claim, OutputRow
 from rota.engines.sqlite import placement
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.rows import HAS_VALID_LEASE, IDS, StoredQueue, get_job, get_live_job
 
+IS_NOT_OUTPUT = f"name < '{rules.OUTPUT_PREFIX}'"
+
 
 def save(db: Database, queue: StoredQueue, claim: Claim, name: str, value: str) -> bool:
     """Store a checkpoint if the lease is valid."""
-    row = db.first(
-        f"""SELECT attempts, valid_until FROM rota_jobs
-        WHERE id = :id AND queue_id = :queue_id AND token = :token AND claimed_at = :claimed_at
-            AND {HAS_VALID_LEASE}""",
-        id=claim.id,
-        queue_id=queue.id,
-        token=claim.token,
-        claimed_at=claim.claimed_at,
-    )
+    row = _find_lease(db, queue, claim)
     if row is None:
         return False
     attempts, deadline = row
@@ -31,6 +25,25 @@ def save(db: Database, queue: StoredQueue, claim: Claim, name: str, value: str) 
         )
     put(db, queue, CheckpointRow(claim.id, name, db.now, value))
     return True
+
+
+def save_output(db: Database, queue: StoredQueue, rows: Sequence[OutputRow]) -> None:
+    """Store the rows whose lease is valid."""
+    for claim, name, value in rows:
+        if _find_lease(db, queue, claim) is not None:
+            put(db, queue, CheckpointRow(claim.id, name, db.now, max(value, _get(db, claim.id, name) or "")))
+
+
+def read_output(db: Database, queue: StoredQueue, job_id: int, names: Sequence[str]) -> list[str | None]:
+    """Return a job's checkpoints by name."""
+    return db.column(
+        """SELECT (
+            SELECT value FROM rota_checkpoints WHERE job_id = :id AND name = wanted.value AND queue_id = :queue_id)
+        FROM json_each(:names) AS wanted""",
+        id=job_id,
+        names=to_json(list(names)),
+        queue_id=queue.id,
+    )
 
 
 def signal(db: Database, queue: StoredQueue, job_id: int, name: str, value: str) -> bool:
@@ -64,7 +77,8 @@ def load(db: Database, queue: StoredQueue, job_ids: Sequence[int], prefix: str) 
     """Return the checkpoints of these jobs whose names start with a prefix."""
     rows = db.all(
         f"""SELECT job_id, name, at, value FROM rota_checkpoints
-        WHERE job_id IN {IDS} AND substr(name, 1, length(:prefix)) = :prefix AND queue_id = :queue_id""",
+        WHERE job_id IN {IDS} AND {IS_NOT_OUTPUT} AND substr(name, 1, length(:prefix)) = :prefix
+            AND queue_id = :queue_id""",
         ids=to_json(list(job_ids)),
         prefix=prefix,
         queue_id=queue.id,
@@ -98,6 +112,20 @@ def list_orphans(db: Database, queue: StoredQueue) -> list[int]:
         queue_id=queue.id,
         limit=rules.CHUNK_SIZE,
     )
+
+
+def _find_lease(db: Database, queue: StoredQueue, claim: Claim) -> tuple[int, int] | None:
+    """Return the attempts and the deadline of a job, if its lease is valid."""
+    lease: tuple[int, int] | None = db.first(
+        f"""SELECT attempts, valid_until FROM rota_jobs
+        WHERE id = :id AND queue_id = :queue_id AND token = :token AND claimed_at = :claimed_at
+            AND {HAS_VALID_LEASE}""",
+        id=claim.id,
+        queue_id=queue.id,
+        token=claim.token,
+        claimed_at=claim.claimed_at,
+    )
+    return lease
 
 
 def _get(db: Database, job_id: int, name: str) -> str | None:

@@ -6,11 +6,14 @@ from collections.abc import Callable, Sequence
 from rota.core import metrics, rules
 from rota.core.models import AuditRow, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
 from rota.engines.sqlite import queries, unique_keys
+from rota.engines.sqlite.checkpoints import IS_NOT_OUTPUT
 from rota.engines.sqlite.database import MAX_INTEGER, Database, Executor, read_only, select_list, to_json
 from rota.engines.sqlite.options import read_queue
 from rota.engines.sqlite.pauses import IN_EFFECT
 
 IN_RANGE = "resolution = :resolution AND at >= :since AND at < :until AND (:queue IS NULL OR queue = :queue)"
+
+_WORKFLOW_CHECKPOINTS = f"rota_checkpoints INDEXED BY rota_workflows WHERE {IS_NOT_OUTPUT}"
 
 
 class SqliteMonitoring:
@@ -161,10 +164,11 @@ def _overview(db: Database, ready_limit: int) -> tuple[int, list[OverviewRow]]:
 def _checkpointed(db: Database, limit: int, before: int | None) -> list[tuple[str, int]]:
     # The recursion skips from job to job, however many checkpoints each has.
     return db.all(
-        """WITH RECURSIVE found (id) AS (
-            SELECT max(job_id) FROM rota_checkpoints WHERE job_id < :before
+        f"""WITH RECURSIVE found (id) AS (
+            SELECT max(job_id) FROM {_WORKFLOW_CHECKPOINTS} AND job_id < :before
             UNION ALL
-            SELECT (SELECT max(job_id) FROM rota_checkpoints WHERE job_id < found.id) FROM found WHERE id IS NOT NULL
+            SELECT (SELECT max(job_id) FROM {_WORKFLOW_CHECKPOINTS} AND job_id < found.id) FROM found
+            WHERE id IS NOT NULL
             LIMIT :limit)
         SELECT name, found.id FROM found CROSS JOIN rota_queues
         WHERE rota_queues.id = (SELECT queue_id FROM rota_checkpoints WHERE job_id = found.id)

@@ -20,6 +20,7 @@ from rota.core.models import (
     NewBatch,
     NewJob,
     NextDue,
+    OutputRow,
     Position,
     QueueOptions,
     RedriveRow,
@@ -108,6 +109,13 @@ class SqliteQueue:
     @read_only
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         return self._read(checkpoints.load, job_ids, prefix)
+
+    def save_output(self, rows: Sequence[OutputRow]) -> None:
+        self._write(checkpoints.save_output, rows)
+
+    @read_only
+    def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
+        return self._read(checkpoints.read_output, job_id, names)
 
     def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
         if job_ids:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rules
-from rota.core.models import CheckpointRow, Claim
+from rota.core.models import CheckpointRow, Claim, OutputRow
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
 from rota.engines.valkey.keyspace import Keyspace
@@ -24,6 +24,16 @@ def load(keyspace: Keyspace, queue: str, job_ids: Sequence[int], name_prefix: st
         ids = [job_ids[index] for index in indexes]
         rows += yield keyspace.call("list_checkpoints", prefix, ids=ids, name_prefix=name_prefix)
     return [CheckpointRow(job_id, name.decode(), at, value.decode()) for job_id, name, at, value in rows]
+
+
+def save_output(keyspace: Keyspace, queue: str, rows: Sequence[OutputRow]) -> Steps[None]:
+    """Store the rows whose lease is valid."""
+    records = [
+        {"id": claim.id, "token": claim.token, "name": name, "value": text.encode()} for claim, name, text in rows
+    ]
+    ids = [row.claim.id for row in rows]
+    for prefix, indexes in partitions.split_ids((yield from keyspace.partitions(queue)), ids).items():
+        yield keyspace.call("save_output", prefix, rows=[records[index] for index in indexes])
 
 
 def delete_orphans(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:

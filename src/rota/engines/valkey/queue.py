@@ -21,6 +21,7 @@ from rota.core.models import (
     NewBatch,
     NewJob,
     NextDue,
+    OutputRow,
     Position,
     QueueOptions,
     RedriveRow,
@@ -33,7 +34,7 @@ from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import admin, batches, checkpoints, claim, enqueue, partitions, queries, settle
 from rota.engines.valkey.keyspace import Keyspace
-from rota.engines.valkey.records import decode_options
+from rota.engines.valkey.records import decode_options, decode_text
 from rota.engines.valkey.replies import QueueMissing
 
 T = TypeVar("T")
@@ -131,6 +132,15 @@ class ValkeyQueue:
     @read_operation
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
         return checkpoints.load(self._keyspace, self.name, job_ids, prefix)
+
+    @operation
+    def save_output(self, rows: Sequence[OutputRow]) -> Steps[None]:
+        return checkpoints.save_output(self._keyspace, self.name, rows)
+
+    @read_operation
+    def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
+        prefix = yield from self._partition_of(job_id)
+        return list(map(decode_text, (yield self._keyspace.call("read_output", prefix, id=job_id, names=list(names)))))
 
     @operation
     def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:

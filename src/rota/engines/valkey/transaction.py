@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 
 from rota.core import rules
 from rota.core.forks import ProcessLocal
-from rota.core.models import Claim, EnqueueResult, NewBatch, NewJob, ScheduleRow, Settlement
+from rota.core.models import Claim, EnqueueResult, NewBatch, NewJob, OutputRow, ScheduleRow, Settlement
 from rota.engines.base.operations import operation
 from rota.engines.base.statements import Steps
 from rota.engines.base.threads import BackgroundThread
@@ -295,6 +295,10 @@ class TransactionQueue:
             entry = _entry("checkpoint", prefix, now, **checkpoints.encode_save(claim, name, value))
             self._transaction.changes.log.append(entry)
         return bool(locked)
+
+    @operation
+    def save_output(self, rows: Sequence[OutputRow]) -> Steps[None]:
+        return checkpoints.save_output(self._transaction.keyspace, self.name, rows)
 
     @operation
     def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:

@@ -14,6 +14,7 @@ from rota.core import validation
 from rota.core.checkpoints import StepError, label
 from rota.core.clock import monotonic
 from rota.core.models import CheckpointRow, Claim
+from rota.core.output import Output
 from rota.tasks.outcomes import Fail
 from rota.tasks.workflows import errors
 from rota.tasks.workflows.definitions import ChildFailed, StepFailed, Suspended, UsageError
@@ -32,6 +33,10 @@ class WorkflowJob(Protocol):
     claim: Claim
     workflow: Run | None
     """Created by the first step or wait, so other jobs never have one."""
+    output: Output | None
+    """Created by the first entry or log line."""
+    has_ended: bool
+    """Whether the handler has returned, and its output has had its last flush."""
     owner: int | None
     """The `caller_id` of the handler. `None` outside a run."""
     yield_at: float

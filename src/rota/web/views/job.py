@@ -16,6 +16,7 @@ from rota.web.status import Status, job_status
 
 _MAX_BLOCKING_JOBS = 10
 _MAX_STEPS = 200
+_MAX_LOG_CHARACTERS = 20_000
 _DEATH_REASONS = {
     "failed": "This job failed permanently.",
     "max attempts exceeded": "This job failed and has no attempts left.",
@@ -52,6 +53,7 @@ async def job_detail(context: Context) -> Page:
         "arguments": format_json(Redactor(redact).arguments(job)),
         "result": None if job.result is None or redact else format_json(job.result),
         "steps": [(step, None if redact else _format_value(step)) for step in steps[-_MAX_STEPS:]],
+        "log": None if redact else "\n".join(await queue.logs(job.id))[-_MAX_LOG_CHARACTERS:],
         "step_count": len(steps),
         "is_suspended": is_suspended,
         "status": Status("Waiting", "info") if is_suspended else job_status(job, context.now),

@@ -27,6 +27,7 @@ from rota.client.context import QueueContext
 from rota.core import forks, rules
 from rota.core.codecs import decode_headers
 from rota.core.models import Claim
+from rota.core.output import Output
 from rota.errors import reduce_error
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.registry import Registry, import_task, registry_of, running_app
@@ -228,9 +229,11 @@ class ChildJob:
     store_codec = None
     returned: Any = None
     workflow: Run | None = None
+    output: Output | None = None
     owner: int | None = None
     yield_at = math.inf
     has_spent = False
+    has_ended = False
     is_final: Callable[[Claim, Exception], bool]
 
     def __init__(
@@ -297,6 +300,7 @@ class ChildJob:
     def _settling(self) -> Iterator[WorkerJob]:
         job = WorkerJob(self.context, self.claim)
         job.task, job.returned, job.workflow = self._task, self.returned, self.workflow
+        job.output = self.output
         # Tell the worker first, or its heartbeat would mistake the ack for a lost lease.
         self._send(Settling("ack"))
         try:

@@ -141,6 +141,9 @@ CREATE TABLE rota_checkpoints (
     PRIMARY KEY (job_id, name)
 );
 
+-- Names from "~" on are a job's output, which does not make it a workflow.
+CREATE INDEX rota_workflows ON rota_checkpoints (job_id) WHERE name < '~';
+
 -- Jobs that are gone but still have checkpoints.
 CREATE TABLE rota_orphans (
     queue_id INTEGER NOT NULL,

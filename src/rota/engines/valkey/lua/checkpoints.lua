@@ -1,6 +1,8 @@
 -- Workflow checkpoints and signals. Each job that has any keeps them in a hash of its own, as {time, value} by name.
 
 local WAITING = 'waiting'
+-- Starts the names of a job's output, which does not make it a workflow.
+local OUTPUT_PREFIX = '~'
 
 local function key_of(queue, id)
     return queue.keys.checkpoints .. ':' .. util.format_int(id)
@@ -16,6 +18,9 @@ function checkpoints.put(queue, id, name, at, value)
     local job = jobs.find(queue, id)
     db.set_table(key_of(queue, id), name, {at, value})
     db.write('ZADD', queue.keys.checkpointed, '0', util.to_ref(id))
+    if name:sub(1, 1) ~= OUTPUT_PREFIX then
+        db.write('ZADD', queue.keys.workflows, '0', util.to_ref(id))
+    end
     if not job then
         db.write('ZADD', queue.keys.orphans, '0', util.to_ref(id))
     elseif not job.has_checkpoints then
@@ -24,9 +29,9 @@ function checkpoints.put(queue, id, name, at, value)
     end
 end
 
--- Returns {job ID, name, time, value} for each checkpoint of a job whose name starts with a prefix.
-function checkpoints.list(queue, id, prefix)
-    local pattern, rows, cursor = prefix:gsub('%p', '\\%0') .. '*', {}, '0'
+-- Returns {job ID, name, time, value} for each checkpoint of a job whose name matches a glob pattern.
+function checkpoints.list(queue, id, pattern)
+    local rows, cursor = {}, '0'
     repeat
         local page = db.call('HSCAN', key_of(queue, id), cursor, 'MATCH', pattern, 'COUNT', SCAN_LIMIT)
         local items = page[2]
@@ -41,6 +46,7 @@ end
 function checkpoints.delete(queue, id)
     db.call('UNLINK', key_of(queue, id))
     db.write('ZREM', queue.keys.checkpointed, util.to_ref(id))
+    db.write('ZREM', queue.keys.workflows, util.to_ref(id))
     db.write('ZREM', queue.keys.orphans, util.to_ref(id))
 end
 
@@ -102,18 +108,39 @@ end
 
 -- Request: ids, name_prefix
 function api.list_checkpoints(queue, request)
-    local rows = {}
+    local rows, prefix = {}, request.name_prefix
+    local pattern = (prefix == '' and '[^' .. OUTPUT_PREFIX .. ']' or prefix:gsub('%p', '\\%0')) .. '*'
     for _, id in ipairs(request.ids) do
-        util.extend(rows, checkpoints.list(queue, id, request.name_prefix))
+        util.extend(rows, checkpoints.list(queue, id, pattern))
     end
     return rows
 end
 
--- Returns the IDs of the jobs that have checkpoints, newest first.
+-- Stores the rows whose lease is valid. A value is only replaced by a greater one.
+-- Request: rows, each with id, token, name, value (an attachment)
+function api.save_output(queue, request)
+    for _, row in ipairs(request.rows) do
+        local job, value = settle.find_running(queue, row), util.attachment(row.value)
+        if job and value > (get(queue, job, row.name) or '') then
+            checkpoints.put(queue, job.id, row.name, now, value)
+            jobs.wake_watchers(job)
+            jobs.save(queue, job)
+        end
+    end
+end
+
+-- Request: id, names
+function api.read_output(queue, request)
+    return util.map(request.names, function(name)
+        return get(queue, request, name) or false
+    end)
+end
+
+-- Returns the IDs of the jobs that have checkpoints other than output, newest first.
 -- Request: limit, before
 function api.list_checkpointed(queue, request)
     local start = request.before and '(' .. util.to_ref(request.before) or '+'
-    local refs = db.call('ZREVRANGEBYLEX', queue.keys.checkpointed, start, '-', 'LIMIT', 0, request.limit)
+    local refs = db.call('ZREVRANGEBYLEX', queue.keys.workflows, start, '-', 'LIMIT', 0, request.limit)
     return util.map(refs, util.to_id)
 end
 

@@ -27,7 +27,7 @@ end
 function DUMP.checkpoint(queue, cursor, limit)
     local rows = {}
     for _, ref in ipairs(db.members_after(queue.keys.checkpointed, util.to_ref(cursor or 0), limit)) do
-        util.extend(rows, checkpoints.list(queue, util.to_id(ref), ''))
+        util.extend(rows, checkpoints.list(queue, util.to_id(ref), '*'))
         if #rows >= limit then
             return rows, util.to_id(ref)
         end
@@ -183,6 +183,7 @@ local QUEUE_KEYS = {
     'abandoned', 'backlog', 'batch_members', 'causes', 'dead', 'delayed', 'details', 'done', 'exhausted', 'expired',
     'group_names', 'group_rates', 'groups', 'jobs', 'leases', 'live', 'locks', 'meta', 'paused_groups', 'pauses',
     'payloads', 'ready', 'retention', 'retrying', 'throttled', 'timers', 'unique_keys', 'checkpointed', 'orphans',
+    'workflows',
 }
 local STORE_KEYS = {
     'audit_log', 'batch_callbacks', 'batch_ids', 'batches', 'finished_batches', 'memory_samples', 'queue_names',

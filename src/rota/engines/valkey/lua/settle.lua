@@ -154,12 +154,18 @@ function settle.renew(queue, job, renewal)
     jobs.save(queue, job)
 end
 
+-- Returns the job of a lease {id, token} that has not expired, or false. A transaction may have locked it.
+function settle.find_running(queue, lease)
+    local job = jobs.find(queue, lease.id)
+    return is_valid_lease(queue, job, lease.token) and has_active_lease(job) and job
+end
+
 -- Returns the deadline of each lease, or false if it is lost. A locked job's lease is neither renewed nor lost.
 -- Request: renewals
 function api.heartbeat(queue, request)
     return util.map(request.renewals, function(renewal)
-        local job = jobs.find(queue, renewal.id)
-        if not is_valid_lease(queue, job, renewal.token) or not has_active_lease(job) then
+        local job = settle.find_running(queue, renewal)
+        if not job then
             return false
         elseif not job.is_locked then
             settle.renew(queue, job, renewal)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar, TypeVarTuple
 
-from rota.client._async import runtime
+from rota.client._async import output, runtime
 from rota.client.session import Tx
 from rota.core.clock import monotonic
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
-from rota.tasks.workflows.run import Run
+from rota.tasks.workflows.run import Run, WorkflowJob
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -21,12 +21,22 @@ RETRY_INTERVAL = 0.1
 async def call_with_retries(run: Run, operation: Callable[[*Ts], T], *args: *Ts) -> T:
     """Call an idempotent engine operation, riding out a short outage so that a finished step need not run again."""
     scope = run.job.context.session.scope(None, runtime.IS_ASYNC)
+    return await _with_retries(run.job, lambda: runtime.call(scope.runner, operation, *args))
+
+
+async def flush_output(job: WorkflowJob) -> None:
+    """Store what a job has emitted and logged, riding out a short outage."""
+    if (unsaved := job.output) is not None and unsaved.has_unsaved:
+        await _with_retries(job, lambda: output.flush(job.context, [unsaved]))
+
+
+async def _with_retries(job: WorkflowJob, call: Callable[[], runtime.Pending[T]]) -> T:
     give_up_at = monotonic() + RETRY_SECONDS
     while True:
         try:
-            return await runtime.call(scope.runner, operation, *args)
+            return await call()
         except (EngineBusy, EngineUnavailable, OutcomeUnknown):
-            if run.job.lost.is_set() or monotonic() > give_up_at:
+            if job.lost.is_set() or monotonic() > give_up_at:
                 raise
         await runtime.sleep(RETRY_INTERVAL)
 
@@ -62,6 +72,7 @@ async def offer(run: Run, key: str, value: str) -> bool:
 async def save(run: Run, key: str, value: str) -> None:
     """Commit a checkpoint, or end the run if its lease is lost."""
     run.check_size(key, value)
+    await flush_output(run.job)
     if not await call_with_retries(run, run.job.context.engine.save_checkpoint, run.job.claim, key, value):
         raise run.suspend()
     run.record_saved(key, value)
@@ -71,6 +82,8 @@ async def stage(run: Run, key: str, value: str, tx: Tx) -> None:
     """Like `save`, in a transaction. Call `run.record_saved` once that has committed."""
     run.check_size(key, value)
     context = run.job.context
+    if run.job.output is not None:
+        await output.flush(context, [run.job.output], tx)
     scope = context.session.scope(tx, runtime.IS_ASYNC)
     if not await runtime.call(scope.runner, scope.bind(context.engine).save_checkpoint, run.job.claim, key, value):
         raise run.suspend()

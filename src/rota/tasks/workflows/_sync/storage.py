@@ -6,11 +6,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar, TypeVarTuple
 
-from rota.client._sync import runtime
+from rota.client._sync import output, runtime
 from rota.client.session import Tx
 from rota.core.clock import monotonic
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
-from rota.tasks.workflows.run import Run
+from rota.tasks.workflows.run import Run, WorkflowJob
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -22,12 +22,22 @@ RETRY_INTERVAL = 0.1
 def call_with_retries(run: Run, operation: Callable[[*Ts], T], *args: *Ts) -> T:
     """Call an idempotent engine operation, riding out a short outage so that a finished step need not run again."""
     scope = run.job.context.session.scope(None, runtime.IS_ASYNC)
+    return _with_retries(run.job, lambda: runtime.call(scope.runner, operation, *args))
+
+
+def flush_output(job: WorkflowJob) -> None:
+    """Store what a job has emitted and logged, riding out a short outage."""
+    if (unsaved := job.output) is not None and unsaved.has_unsaved:
+        _with_retries(job, lambda: output.flush(job.context, [unsaved]))
+
+
+def _with_retries(job: WorkflowJob, call: Callable[[], runtime.Pending[T]]) -> T:
     give_up_at = monotonic() + RETRY_SECONDS
     while True:
         try:
-            return runtime.call(scope.runner, operation, *args)
+            return call()
         except (EngineBusy, EngineUnavailable, OutcomeUnknown):
-            if run.job.lost.is_set() or monotonic() > give_up_at:
+            if job.lost.is_set() or monotonic() > give_up_at:
                 raise
         runtime.sleep(RETRY_INTERVAL)
 
@@ -63,6 +73,7 @@ def offer(run: Run, key: str, value: str) -> bool:
 def save(run: Run, key: str, value: str) -> None:
     """Commit a checkpoint, or end the run if its lease is lost."""
     run.check_size(key, value)
+    flush_output(run.job)
     if not call_with_retries(run, run.job.context.engine.save_checkpoint, run.job.claim, key, value):
         raise run.suspend()
     run.record_saved(key, value)
@@ -72,6 +83,8 @@ def stage(run: Run, key: str, value: str, tx: Tx) -> None:
     """Like `save`, in a transaction. Call `run.record_saved` once that has committed."""
     run.check_size(key, value)
     context = run.job.context
+    if run.job.output is not None:
+        output.flush(context, [run.job.output], tx)
     scope = context.session.scope(tx, runtime.IS_ASYNC)
     if not runtime.call(scope.runner, scope.bind(context.engine).save_checkpoint, run.job.claim, key, value):
         raise run.suspend()

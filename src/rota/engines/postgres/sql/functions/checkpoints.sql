@@ -87,7 +87,40 @@ CREATE OR REPLACE FUNCTION list_checkpoints(p_queue text, p_ids bigint[], p_pref
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN QUERY
-    SELECT * FROM checkpoints WHERE job_id = ANY (p_ids) AND queue = p_queue AND starts_with(name, p_prefix);
+    SELECT * FROM checkpoints
+    WHERE job_id = ANY (p_ids) AND queue = p_queue AND starts_with(name, p_prefix) AND name < {OUTPUT_PREFIX};
+END $$;
+
+-- Stores the rows whose lease is valid. A value is only replaced by a greater one.
+CREATE OR REPLACE FUNCTION save_output(p_now bigint, p_queue text, p_rows json) RETURNS void
+LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+DECLARE
+    v_row record;
+    v_ids bigint[] := '{}';
+BEGIN
+    FOR v_row IN
+        SELECT * FROM json_to_recordset(p_rows) AS r (id bigint, token bigint, name text, value text) ORDER BY id
+    LOOP
+        PERFORM FROM jobs j
+        WHERE queue = p_queue AND id = v_row.id AND token = v_row.token AND _is_leased(j, clock(p_now)) FOR UPDATE;
+        CONTINUE WHEN NOT FOUND;
+        INSERT INTO checkpoints AS c VALUES (v_row.id, clock(p_now), p_queue, v_row.name, v_row.value)
+        ON CONFLICT (job_id, queue, name) DO UPDATE SET value = excluded.value
+        WHERE excluded.value > c.value COLLATE "C";
+        IF v_row.id <> ALL (v_ids) THEN
+            PERFORM _mark_checkpointed(p_queue, v_row.id);
+            v_ids := v_ids || v_row.id;
+        END IF;
+    END LOOP;
+    PERFORM _notify_waiters(v_ids);
+END $$;
+
+CREATE OR REPLACE FUNCTION read_output(p_queue text, p_id bigint, p_names json) RETURNS SETOF text
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN QUERY
+    SELECT (SELECT value FROM checkpoints WHERE job_id = p_id AND queue = p_queue AND name = wanted.name)
+    FROM json_array_elements_text(p_names) AS wanted (name);
 END $$;
 
 -- Returns the jobs that have checkpoints, newest first, with one index lookup each.
@@ -96,7 +129,8 @@ RETURNS TABLE (o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     o_id := coalesce(p_before, 9223372036854775807);
     FOR v_count IN 1..p_limit LOOP
-        SELECT queue, job_id INTO o_queue, o_id FROM checkpoints WHERE job_id < o_id ORDER BY job_id DESC LIMIT 1;
+        SELECT queue, job_id INTO o_queue, o_id FROM checkpoints
+        WHERE job_id < o_id AND name < {OUTPUT_PREFIX} ORDER BY job_id DESC LIMIT 1;
         EXIT WHEN NOT FOUND;
         RETURN NEXT;
     END LOOP;

@@ -1,0 +1,93 @@
+# Generated from _async/output.py by tools/make_sync.py. Do not edit.
+"""Storing and reading the output of jobs. `rota.core.output` describes the format."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from rota.client._sync import runtime
+from rota.client.context import QueueContext
+from rota.client.records import StreamEntry
+from rota.client.session import POLL_INTERVAL, Tx
+from rota.core.codecs import from_text
+from rota.core.output import HEAD, IDS_PER_CHUNK, Head, Output, chunk_name
+from rota.errors import JobDead, PayloadError
+
+_MIN_PAGE_SIZE, _MAX_PAGE_SIZE = 2, 256
+_MIN_POLL_INTERVAL = 0.02
+
+
+def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None) -> None:
+    """Store the output of running jobs in one call. A transaction may roll back, so its rows stay unsaved."""
+    session = context.session
+    scope = session.scope(tx, runtime.IS_ASYNC)
+    for output in outputs:
+        if not output.is_resumed:
+            (head,) = runtime.call(session.engine, context.engine.read_output, output.claim.id, [HEAD])
+            output.resume(Head() if head is None else Head.decode(head))
+    rows = {output: output.unsaved_rows() for output in outputs}
+    if all_rows := list(itertools.chain(*rows.values())):
+        runtime.call(scope.runner, scope.bind(context.engine).save_output, all_rows)
+        scope.wake(*(output.claim.id for output in outputs))
+    if tx is None:
+        for output, saved in rows.items():
+            output.record_saved(saved)
+
+
+def stream(context: QueueContext, job_id: int, after: int) -> Iterator[StreamEntry]:
+    """Yield a job's entries from the first with an ID above `after`, until the job has finished."""
+    session, waiter = context.session, runtime.Waiter(job_id)
+    # Poll quickly at first: wake-ups are lost while the listener is still connecting.
+    next_chunk, interval = after // IDS_PER_CHUNK, _MIN_POLL_INTERVAL
+    session.notifier.add(waiter)
+    try:
+        while True:
+            waiter.clear()
+            session.check_open()
+            # The job is read first, so a finished job's chunks are complete.
+            job = runtime.call(session.engine, context.engine.watch, job_id)
+            if job is None:
+                raise ValueError(f"there is no job {job_id}: it was cancelled, or is no longer kept (see keep_done=)")
+            for run, values, _ in _read_chunks(context, job_id, next_chunk):
+                for entry_id, value in enumerate(values, next_chunk * IDS_PER_CHUNK + 1):
+                    if entry_id > after:
+                        yield StreamEntry(entry_id, run, value)
+                next_chunk += 1
+            if job.state == "dead":
+                raise JobDead(context.record(job), session.command("show", job_id))
+            if job.state == "done":
+                return
+            waiter.wait(interval)
+            interval = min(2 * interval, POLL_INTERVAL)
+    finally:
+        session.notifier.remove(waiter)
+
+
+def read_log(context: QueueContext, job_id: int) -> list[str]:
+    """Return the log lines of all of a job's runs."""
+    context.session.check_open()
+    log: list[str] = []
+    try:
+        for _, _, lines in _read_chunks(context, job_id, 0):
+            log += lines
+    except PayloadError as error:
+        log.append(f"[{error}]")
+    return log
+
+
+def _read_chunks(context: QueueContext, job_id: int, start: int) -> Iterator[tuple[int, Any, Any]]:
+    """Yield the chunks from a number on. Reading them by name keeps the cost independent of the earlier ones."""
+    session, size = context.session, _MIN_PAGE_SIZE
+    while True:
+        names = [chunk_name(number) for number in range(start, start + size)]
+        for text in runtime.call(session.engine, context.engine.read_output, job_id, names):
+            if text is None:
+                return
+            match from_text(session.checkpoint_codec, text):
+                case [int(run), list(values), list(lines)]:
+                    yield run, values, lines
+                case _:
+                    raise PayloadError(f"the output of job {job_id} cannot be decoded: use the workers' codec")
+        start, size = start + size, min(4 * size, _MAX_PAGE_SIZE)

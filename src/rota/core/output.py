@@ -1,0 +1,145 @@
+"""A job's output: the entries that it emits, and its log lines.
+
+Output is stored in numbered chunks beside the job's checkpoints, and so shares their retention and dump:
+
+| Name        | Value                                                    |
+|-------------|----------------------------------------------------------|
+| `~output`   | The `Head`                                               |
+| `~output:N` | `[run, entries, log lines]`, in the store's codec        |
+
+Only the holder of the lease can write, so the worker numbers the chunks itself. A chunk never changes and the head only
+grows, which makes it harmless to repeat or reorder writes.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import Any, NamedTuple
+
+from rota.core.codecs import JSON, Codec, to_text
+from rota.core.models import Claim, OutputRow
+from rota.core.rules import OUTPUT_PREFIX
+from rota.errors import PayloadTooLarge
+
+HEAD = f"{OUTPUT_PREFIX}output"
+MAX_BYTES = 1024 * 1024
+"""The limit for a job's entries, and separately for its log."""
+ENTRY_OVERHEAD = 16
+"""Bytes charged for each entry or line, which bounds their number."""
+IDS_PER_CHUNK = 100_000
+TRUNCATED = f"[The log is truncated at {MAX_BYTES >> 20} MiB.]"
+
+
+class Head(NamedTuple):
+    """The totals of a job's stored output."""
+
+    chunks: int = 0
+    run: int = 0
+    entry_bytes: int = 0
+    log_bytes: int = 0
+
+    def encode(self) -> str:
+        """Return a text that sorts by the number of chunks."""
+        return " ".join(f"{number:09}" for number in self)
+
+    @classmethod
+    def decode(cls, text: str) -> Head:
+        """Undo `encode`."""
+        return cls(*map(int, text.split()))
+
+
+def chunk_name(number: int) -> str:
+    """Return the name of a chunk. They are numbered from 0."""
+    return f"{HEAD}:{number}"
+
+
+class Output:
+    """What one run of a job has emitted and logged, until it is known to be stored. Thread-safe.
+
+    Attributes:
+        is_resumed: Whether `resume` has been called, which must precede `unsaved_rows`.
+        error: Why entries had to be dropped. The job must not succeed with an incomplete stream.
+    """
+
+    def __init__(self, claim: Claim, codec: Codec) -> None:
+        self.is_resumed = False
+        self.error: BaseException | None = None
+        self.claim = claim
+        self._codec = codec
+        self._lock = threading.Lock()
+        self._head = Head(run=1)
+        """The totals, including the buffers."""
+        self._has_emitted = False
+        self._entries: list[str] = []
+        self._lines: list[str] = []
+        self._unsaved: list[OutputRow] = []
+
+    @property
+    def has_unsaved(self) -> bool:
+        """Whether anything is not known to be stored."""
+        return bool(self._entries or self._lines or self._unsaved)
+
+    def emit(self, value: Any) -> None:
+        """Buffer a copy of a plain JSON value, or raise `PayloadError`."""
+        text = JSON.encode(value)
+        with self._lock:
+            size = self._head.entry_bytes + len(text.encode()) + ENTRY_OVERHEAD
+            if size > MAX_BYTES:
+                raise _too_large(size)
+            self._entries.append(text)
+            self._has_emitted = True
+            self._head = self._head._replace(entry_bytes=size)
+
+    def log(self, line: str) -> None:
+        """Buffer a log line. The one that exceeds the limit is replaced by a marker, and later ones are dropped."""
+        with self._lock:
+            if self._head.log_bytes <= MAX_BYTES:
+                size = self._head.log_bytes + len(line.encode()) + ENTRY_OVERHEAD
+                self._lines.append(line if size <= MAX_BYTES else TRUNCATED)
+                self._head = self._head._replace(log_bytes=size)
+
+    def resume(self, stored: Head) -> None:
+        """Continue after the output of earlier runs, which counts towards the limits."""
+        with self._lock:
+            if self.is_resumed:
+                return
+            entry_bytes = stored.entry_bytes + self._head.entry_bytes
+            log_bytes = stored.log_bytes + self._head.log_bytes
+            if self._entries and entry_bytes > MAX_BYTES:
+                self._entries, self.error = [], _too_large(entry_bytes)
+            if self._lines and log_bytes > MAX_BYTES:
+                self._lines = [TRUNCATED] if stored.log_bytes <= MAX_BYTES else []
+            self._head = Head(stored.chunks, stored.run + 1, entry_bytes, log_bytes)
+            self.is_resumed = True
+
+    def unsaved_rows(self) -> list[OutputRow]:
+        """Seal the buffers as a chunk, and return every row that is not known to be stored."""
+        with self._lock:
+            if self._entries or self._lines:
+                self._seal()
+            return [*self._unsaved, OutputRow(self.claim, HEAD, self._head.encode())] if self._unsaved else []
+
+    def record_saved(self, rows: list[OutputRow]) -> None:
+        """Forget rows that are committed."""
+        with self._lock:
+            self._unsaved = [row for row in self._unsaved if row not in rows]
+
+    def record_failure(self, error: BaseException) -> None:
+        """Note that the last flush failed. Losing log lines is no reason to run a job again."""
+        if self._has_emitted:
+            self.error = error
+
+    def _seal(self) -> None:
+        chunk = [self._head.run, [JSON.decode(text) for text in self._entries], self._lines]
+        # If the codec raises, the buffers are kept for the next flush.
+        text = to_text(self._codec, chunk, 16 * MAX_BYTES)
+        self._unsaved.append(OutputRow(self.claim, chunk_name(self._head.chunks), text))
+        self._entries, self._lines = [], []
+        self._head = self._head._replace(chunks=self._head.chunks + 1)
+
+
+def _too_large(size: int) -> PayloadTooLarge:
+    return PayloadTooLarge(
+        f"the job's stream would have {size} bytes over all its attempts, but the limit is {MAX_BYTES}: emit "
+        "references to large data"
+    )

@@ -1,0 +1,39 @@
+"""Job logs."""
+
+from __future__ import annotations
+
+import logging
+
+from rota.core.tracebacks import clean_error
+from rota.tasks import output
+from rota.tasks.context import running_job
+
+
+class JobLogHandler(logging.Handler):
+    """A logging handler that stores each record with the job that logged it, for its dashboard page and `rota show`.
+
+    Records from outside a task, and Rota's own, are ignored. A job's log is truncated at 1 MiB, and is kept as long as
+    the job. Add the handler at import time, so that child processes have it too.
+
+    Args:
+        level: The lowest level to store.
+
+    Example:
+        ```python
+        logging.getLogger().addHandler(rota.JobLogHandler())
+        ```
+    """
+
+    def __init__(self, level: int | str = logging.NOTSET) -> None:
+        super().__init__(level)
+        self.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Buffer a record. This does not block."""
+        job = running_job.get()
+        if job is None or job.owner is None or job.has_ended or record.name.startswith("rota."):
+            return
+        try:
+            output.log(job, clean_error(self.format(record)) or "")
+        except Exception:
+            self.handleError(record)
