@@ -16,11 +16,12 @@ from redis.crc import key_slot
 
 import rota
 from rota import JobSpec
+from rota.engines.valkey.partitions import hash_tags
 from support.valkey import Cluster
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 
 STORE_SLOT = key_slot(b"store")
-PARTITION_SLOTS = [key_slot(f"imports.{number}".encode()) for number in range(16)]
+PARTITION_SLOTS = {count: [key_slot(tag.encode()) for tag in hash_tags("imports", count)] for count in (5, 8, 16)}
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +58,7 @@ def test_partitions_are_spread_over_all_nodes(cluster: Cluster) -> None:
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)
         ids = [queue.enqueue(number, group=f"customer-{number}") for number in range(100)]
-        owners = {cluster.owner(slot).port for slot in PARTITION_SLOTS}
+        owners = {cluster.owner(slot).port for slot in PARTITION_SLOTS[16]}
         assert len(owners) == 3
 
         jobs = queue.claim_batch("worker", 100)
@@ -136,7 +137,7 @@ def test_poll_covers_all_nodes_after_a_migration(cluster: Cluster) -> None:
         queue = store.queue("imports", partitions=8)
         for number in range(8):
             job_id = queue.enqueue("job", group=str(number))
-            cluster.move(PARTITION_SLOTS[job_id % 16])
+            cluster.move(PARTITION_SLOTS[8][job_id % 16])
             assert list(store.session.engine.poll(["imports", "mail"])) == ["imports"]
             assert queue.claim_one().ack()
 
@@ -207,7 +208,7 @@ def test_slots_migrate_while_workers_run(cluster: Cluster, way: str) -> None:
     with ThreadPoolExecutor() as threads:
         calls = [threads.submit(act, number) for act in (enqueue, work) for number in range(2)]
         try:
-            for slot in PARTITION_SLOTS[:5] * 2:
+            for slot in PARTITION_SLOTS[5] * 2:
                 wanted = len(finished) + 20
                 until(partial(has_finished, wanted))
                 move(slot)

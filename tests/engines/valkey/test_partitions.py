@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from redis.crc import key_slot
 
 import rota
 from rota import JobSpec
 from rota.engines import open_engine
+from rota.engines.valkey.partitions import hash_tags
 from support.valkey import Server
 
 
@@ -20,6 +23,17 @@ def test_queue_names_cannot_collide_in_hash_tags(valkey_url: str) -> None:
 
         assert store.queues() == sorted(names)
         assert [job.payload for name in names for job in store.queue(name).jobs()] == names
+
+
+@pytest.mark.parametrize("partitions", [3, 8, 16])
+def test_partitions_spread_evenly_over_the_shards(partitions: int) -> None:
+    """Contract: L12."""
+    for number in range(1000):
+        name = ("orders", "é}", "a.1-")[number % 3] + str(number)
+        slots = [key_slot(f"rota:{{{tag}}}:jobs".encode()) for tag in hash_tags(name, partitions)]
+        for shards in (2, 4, 8, 16):
+            busiest = max(Counter(slot * shards // 16384 for slot in slots).values())
+            assert busiest <= -(-partitions // shards) + (partitions == 3), name
 
 
 @pytest.mark.parametrize("newest_first", [False, True])

@@ -9,6 +9,7 @@ from typing import Any
 
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.valkey.executor import PIPELINE
+from rota.engines.valkey.partitions import hash_tags
 from rota.engines.valkey.records import decode_options, without_none
 from rota.errors import EngineUnavailable, TransactionError
 
@@ -84,9 +85,7 @@ class Keyspace:
         """Return the prefixes of a queue with `count` partitions."""
         if count == 1:
             return [self.queue_prefix(queue)]
-        # A closing brace would end the hash tag.
-        quoted = queue.replace("%", "%25").replace("}", "%7D")
-        return [f"{self.namespace}{{{quoted}.{index}}}:" for index in range(count)]
+        return [f"{self.namespace}{{{tag}}}:" for tag in hash_tags(queue, count)]
 
     def read_options(self, prefix: str) -> Steps[str | None]:
         """Return a queue's explicit options as JSON, or `None` if it has not been created."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import random
+from binascii import crc_hqx
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import chain
+from functools import lru_cache
+from itertools import chain, count
 from typing import TypeVar
 from zlib import crc32
 
@@ -12,6 +14,26 @@ from rota.core.models import NewJob
 from rota.core.rules import MAX_PARTITIONS
 
 T = TypeVar("T")
+
+CLUSTER_SLOTS = 16_384
+
+
+@lru_cache(maxsize=4096)
+def hash_tags(queue: str, partitions: int) -> tuple[str, ...]:
+    """Return a hash tag for each partition, salted so that one falls into each of as many equal ranges of slots.
+
+    A slot is the CRC16 of a tag. That function is linear, so tags that only differ in their index would clump.
+    """
+    # A closing brace would end the hash tag.
+    quoted = queue.replace("%", "%25").replace("}", "%7D")
+
+    def find_tag(index: int) -> str:
+        tags = (f"{quoted}.{index}.{salt}" for salt in count())
+        return next(
+            tag for tag in tags if crc_hqx(tag.encode(), 0) % CLUSTER_SLOTS * partitions // CLUSTER_SLOTS == index
+        )
+
+    return tuple(map(find_tag, range(partitions)))
 
 
 def for_name(prefixes: Sequence[str], name: str) -> str:
