@@ -122,6 +122,18 @@ def test_core_api_page_cites_existing_files_and_tests() -> None:
         assert f"def test_{name.replace(' ', '_')}(" in (directory / tests).read_text(encoding="utf-8")
 
 
+def test_failure_modes_cite_existing_tests() -> None:
+    page = (ROOT / "docs" / "operations" / "failure-modes.md").read_text(encoding="utf-8")
+    fault_test = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "tests" / "faults").glob("*.py"))
+
+    for cell in re.findall(r"\| ([^|]+) \|$", page, re.MULTILINE)[1:]:
+        source, _, names = cell.partition(": ")
+        if source == "Fault test":
+            assert all(f'"{name.strip("`")}"' in fault_test for name in names.split(", ")), cell
+        else:
+            assert f"def test_{names.replace(' ', '_')}(" in (ROOT / "tests" / source.strip("`")).read_text("utf-8")
+
+
 def links(page: Path) -> list[tuple[Path, str]]:
     """Return the files that a page links to, each with the anchor."""
     targets = [match["target"] for match in _LINK.finditer(without_blocks(page)) if "://" not in match["target"]]

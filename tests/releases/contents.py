@@ -6,6 +6,7 @@ from typing import Any
 
 import rota
 from rota import DeadLetterFilter, JobSpec
+from rota.client import transfer
 from rota.core.models import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
@@ -26,6 +27,19 @@ def write(store: rota.Store, clock: ManualClock) -> None:
     store.log_action("ada@laptop", "rota redrive mails 17", queue="mails", outcome="1 job", ids=[17])
     metrics = [NewMetric("mails", "send_receipt", 3, 2, 1, 1_500_000)]
     store.session.engine.monitoring.report(WorkerReport("worker", None, ["mails", "steps"], metrics))
+
+
+def export() -> str:
+    """Return the export file of a populated store."""
+    clock, lines = ManualClock(WRITTEN_AT), list[str]()
+    with rota.open("memory://", clock=clock) as store:
+        write(store, clock)
+        # An export refuses live workers, valid leases, and jobs that the next claim would dead-letter.
+        clock.advance(DAY)
+        for name in store.queues():
+            store.queue(name).claim_one(min_priority=2**31 - 1)
+        transfer.write_export(transfer.dump(store.session.engine), lines.append)
+    return "".join(lines)
 
 
 def _write_jobs(store: rota.Store, clock: ManualClock) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 import re
 import sqlite3
@@ -11,8 +12,10 @@ from typing import Any
 
 import psycopg
 import pytest
+import redis
 
 import rota
+from rota.client import transfer
 from rota.testing import ManualClock
 
 from . import contents
@@ -31,12 +34,18 @@ _ID = re.compile(r"((?<!AuditEntry\()\b(?:id|batch|example|callback|last_job)=|\
 @pytest.fixture
 def old_url(engine: str, release: str, tmp_path: Path, request: pytest.FixtureRequest) -> str:
     """The URL of a store restored from a release's snapshot."""
+    if engine == "valkey":
+        url: str = request.getfixturevalue("valkey_url")
+        with redis.Redis.from_url(url.replace("valkey:", "redis:").partition("?")[0]) as client:
+            for line in (HERE / release / "valkey.jsonl").read_text(encoding="utf-8").splitlines():
+                client.execute_command(*(word.encode("latin-1") for word in json.loads(line)))
+        return url
     text = (HERE / release / f"{engine}.sql").read_text(encoding="utf-8")
     if engine == "sqlite":
         with closing(sqlite3.connect(tmp_path / "old.db")) as connection:
             connection.executescript(text)
         return f"sqlite:///{tmp_path}/old.db?durability=normal"
-    url: str = request.getfixturevalue("empty_postgres_url")
+    url = request.getfixturevalue("empty_postgres_url")
     with psycopg.connect(url) as connection:
         connection.execute(text.encode())
     return url
@@ -64,15 +73,29 @@ def transcript(url: str, *, populate: bool) -> list[str]:
     return re.split(r", (?=\w+=)", _ID.sub(lambda match: match[1] + ranks[match[2]], text))
 
 
-@pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
-@pytest.mark.parametrize("release", RELEASES)
-def test_snapshot_behaves_like_a_new_store(release: str, old_url: str, url: str) -> None:
+def assert_same(release: str, old_url: str, new_url: str, *, populate: bool) -> None:
     try:
-        pairs = zip(transcript(old_url, populate=False), transcript(url, populate=True), strict=True)
+        pairs = zip(transcript(old_url, populate=False), transcript(new_url, populate=populate), strict=True)
         assert [(old, new) for old, new in pairs if old != new] == []
     except Exception as error:
         error.add_note(ADVICE.format(release))
         raise
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"])
+@pytest.mark.parametrize("release", RELEASES)
+def test_snapshot_behaves_like_a_new_store(release: str, engine: str, old_url: str, url: str) -> None:
+    assert_same(release, old_url, f"{url}&prefix=new" if engine == "valkey" else url, populate=True)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_export_imports_like_a_new_one(release: str, tmp_path: Path) -> None:
+    exports = {"old": (HERE / release / "export.jsonl").read_text(encoding="utf-8"), "new": contents.export()}
+    for name, text in exports.items():
+        with rota.open(f"sqlite:///{tmp_path}/{name}.db", clock=ManualClock(contents.WRITTEN_AT + 30)) as store:
+            transfer.load(store.session.engine, transfer.read_export(text.splitlines()))
+
+    assert_same(release, f"sqlite:///{tmp_path}/old.db", f"sqlite:///{tmp_path}/new.db", populate=False)
 
 
 def test_current_release_has_a_snapshot() -> None:

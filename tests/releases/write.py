@@ -1,18 +1,21 @@
-"""Write SQL snapshots of a small store for the current version.
+"""Write snapshots of a small store for the current version.
 
 Run this for each release. Never regenerate the snapshots of a published release: they stand for users' databases.
 """
 
 from __future__ import annotations
 
+import json
 import re
 import sqlite3
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
+from typing import Any
 
 import rota
 from rota.testing import ManualClock
@@ -22,7 +25,9 @@ sys.path.insert(0, str(HERE.parent))
 
 
 def main() -> None:
-    """Write the SQLite and PostgreSQL snapshots."""
+    """Write a snapshot for each durable engine, and an export file."""
+    from releases import contents
+    from support import valkey
     from support.postgres import Server
 
     folder = HERE / rota.__version__
@@ -39,6 +44,10 @@ def main() -> None:
         _save(folder / "postgresql.sql", _dump(server.binaries / "pg_dump", server.dsn(name)))
     finally:
         server.close()
+    with closing(valkey.Server()) as keyspace:
+        _fill(keyspace.url())
+        _save(folder / "valkey.jsonl", _commands(keyspace.execute))
+    _save(folder / "export.jsonl", contents.export().splitlines())
 
 
 def _fill(url: str) -> None:
@@ -63,6 +72,22 @@ def _dump(program: Path, url: str) -> Iterable[str]:
             yield line
     # Have the next migration reinstall the functions.
     yield "UPDATE rota.meta SET functions_hash = '';"
+
+
+def _commands(execute: Callable[..., Any]) -> Iterable[str]:
+    """List the commands that rebuild every key. Unlike DUMP, they work on any version of Valkey and Redis."""
+    for key in sorted(execute("KEYS", "*")):
+        match execute("TYPE", key):
+            case b"string":
+                words = [b"SET", key, execute("GET", key)]
+            case b"hash":
+                fields = execute("HGETALL", key)
+                words = [b"HSET", key, *chain(*sorted(zip(fields[::2], fields[1::2], strict=True)))]
+            case b"zset":
+                words = [b"ZADD", key, *reversed(execute("ZRANGE", key, 0, -1, "WITHSCORES"))]
+            case other:
+                raise TypeError(f"{key} has the unexpected type {other}")
+        yield json.dumps([word.decode("latin-1") for word in words])
 
 
 def _save(path: Path, lines: Iterable[str]) -> None:

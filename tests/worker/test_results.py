@@ -130,6 +130,26 @@ def test_undecodable_payload_is_dead_lettered_after_a_day(manual_store: rota.Sto
     assert "what is a 2?" in (dead.last_error or "")
 
 
+@pytest.mark.parametrize("age", [0, 2 * 86_400])
+def test_codec_outage_is_retried(url: str, clock: ManualClock, age: int) -> None:
+    errors = [ConnectionError("the bucket is unreachable")]
+
+    class Remote(rota.JsonCodec):
+        def decode(self, text: str) -> Any:
+            if errors:
+                raise errors.pop()
+            return super().decode(text)
+
+    with rota.open(url, clock=clock, codec=Remote()) as store:
+        app = rota.App(store)
+        result = app.task(name="read", keep_done=60)(lambda: "read").using(delay=age).enqueue()
+        for seconds in (age, 60):
+            clock.advance(seconds)
+            app.drain(raises=False)
+
+        assert (errors, result.get(wait=0)) == ([], "read")
+
+
 @pytest.mark.filterwarnings("error")
 @MEMORY
 @pytest.mark.parametrize("what", results.MESSAGES)

@@ -92,9 +92,13 @@ def decide_unstorable_result(returned: str, cause: object) -> Decision:
 
 def decide_incompatible(failure: Decision, claim: Claim, now: int) -> Decision:
     """Leave a job to another version of the app, until it is older than any deployment. `now` is in microseconds."""
-    if now - claim.enqueued_at > DAY:
-        return failure
-    return replace(defer(claim.releases, random.random()), exception=failure.exception)
+    if now - claim.enqueued_at <= DAY:
+        return replace(defer(claim.releases, random.random()), exception=failure.exception)
+    # A codec that reads from elsewhere, such as object storage, may only be suffering an outage.
+    cause = failure.exception
+    while cause is not None and not isinstance(cause, OSError):
+        cause = cause.__cause__
+    return failure if cause is None else replace(failure, outcome="retry")
 
 
 def decide_timeout(timeout: float | None, cause: BaseException | None) -> Decision:
