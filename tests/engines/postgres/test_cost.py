@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from statistics import median
 from typing import Any
 
 import psycopg
@@ -22,6 +23,8 @@ PAGES = """SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + 
 FROM pg_statio_user_tables"""
 INDEX_ENTRIES = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes"
 LIMIT_SCANS = "SELECT seq_scan + idx_scan FROM pg_stat_user_tables WHERE relname = 'limits'"
+EXPLAIN_NESTED_STATEMENTS = """LOAD 'auto_explain'; SET auto_explain.log_min_duration = 0;
+SET auto_explain.log_nested_statements = on; SET auto_explain.log_level = notice"""
 
 
 @pytest.fixture
@@ -286,3 +289,24 @@ def test_empty_groups_are_deleted_without_a_sweep(engine: Any, clock: ManualCloc
 
     with psycopg.connect(postgres_url) as connection:
         assert connection.execute("SELECT count(*) FROM rota.groups").fetchone() == (2,)
+
+
+def test_nested_statements_per_job(engine: Any, postgres_url: str) -> None:
+    queue = engine.queue("mail", {})
+    statements: list[str] = []
+    counts = []
+    with psycopg.connect(postgres_url, autocommit=True) as connection:
+        connection.add_notice_handler(lambda notice: statements.append(notice.message_primary or ""))
+        connection.execute(EXPLAIN_NESTED_STATEMENTS)
+
+        def execute(statement: Statement, values: Any, *, read_only: bool) -> Any:
+            return connection.execute(statement.text.format(schema="rota"), values).fetchall()
+
+        engine.executor.execute = execute
+        for _ in range(5):
+            statements.clear()
+            queue.enqueue([JOB])
+            settle(queue, claim(queue))
+            counts.append(len(statements))
+
+    assert 3 < median(counts) <= 17, "\n".join(statements)

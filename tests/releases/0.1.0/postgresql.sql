@@ -75,7 +75,9 @@ CREATE TYPE rota.new_job AS (
 	unique_key text,
 	unique_for bigint,
 	on_conflict text,
-	headers text
+	headers text,
+	payload_at integer,
+	payload_size integer
 );
 CREATE TYPE rota.settlement AS (
 	id bigint,
@@ -212,7 +214,7 @@ CREATE FUNCTION rota._check_batch(p_now bigint, p_batch bigint, p_in_transaction
 CREATE FUNCTION rota._checked_headers(p_headers jsonb) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._checked_name(p_value text, p_name text) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._checked_time(p_seconds numeric, p_name text, p_may_be_negative boolean) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._choose_jobs(p_now bigint, p_options rota.queues, p_n bigint, p_required bigint, p_min_priority bigint, p_suspects text, OUT o_rows tid[], OUT o_has_successors boolean, OUT o_ends_claim boolean) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._choose_jobs(p_now bigint, p_options rota.queues, p_ready nummultirange, p_n bigint, p_required bigint, p_min_priority bigint, p_suspects text, OUT o_jobs rota.candidate[], OUT o_tokens bigint[], OUT o_has_groups boolean, OUT o_has_successors boolean, OUT o_ends_claim boolean) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._close_gaps(p_keys nummultirange) RETURNS SETOF numrange LANGUAGE sql IMMUTABLE
     AS $$
     SELECT unnest(multirange(range_merge(p_keys)) - coalesce(range_agg(gap), '{}'))
@@ -221,7 +223,7 @@ CREATE FUNCTION rota._close_gaps(p_keys nummultirange) RETURNS SETOF numrange LA
 $$;
 CREATE FUNCTION rota._compact_ranges(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._compact_ranges_after_delete(p_queue text, p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._compact_ranges_if_needed(p_queue text) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._compact_ranges_if_needed(p_queue text) RETURNS boolean LANGUAGE sql AS '';
 CREATE FUNCTION rota._consume_rates(p_now bigint, p_keys text[], p_count bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._count_leases(p_now bigint, l rota.limits) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._count_ready(p_now bigint, p_queue text, p_limit bigint DEFAULT 10000, OUT o_ready bigint, OUT o_oldest_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
@@ -334,10 +336,10 @@ CREATE FUNCTION rota._in_range(j rota.jobs, r rota.key_range) RETURNS boolean LA
     AS $$
     SELECT j.queue = r.queue AND j.stage = r.kind AND j.sort_key BETWEEN r.low AND r.high
 $$;
-CREATE FUNCTION rota._insert_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._insert_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_payloads bytea, p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_redriven(p_now bigint, p_options rota.queues, f rota.finished_jobs) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._insert_unique_job(p_now bigint, p_options rota.queues, p_job rota.new_job, p_batch bigint, OUT o_id bigint, OUT o_is_duplicate boolean, OUT o_is_refused boolean) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._insert_unique_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_batch bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._insert_unique_jobs(p_now bigint, p_options rota.queues, p_jobs rota.new_job[], p_payloads bytea, p_batch bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._inspect_group(p_options rota.queues, p_group_key text, p_state rota.groups, p_ranges rota.key_range[]) RETURNS TABLE(head_row tid, next_row tid, next_order numeric, running bigint) LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._invalidate_head(p_queue text, p_group text) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._is_delayed(p_now bigint, p_run_at bigint, p_enqueued_at bigint) RETURNS boolean LANGUAGE sql IMMUTABLE
@@ -388,7 +390,7 @@ CREATE FUNCTION rota._listing_query(p_view text, p_queue text, p_ids bigint[], p
 CREATE FUNCTION rota._lock_expiring(p_now bigint, p_ranges rota.key_range[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_jobs(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._lock_ready(p_now bigint, p_options rota.queues, p_n bigint, p_min_priority bigint, p_skip_suspects boolean) RETURNS SETOF rota.candidate LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._lock_ready(p_now bigint, p_options rota.queues, p_ready nummultirange, p_n bigint, p_min_priority bigint, p_skip_suspects boolean, OUT o_jobs rota.candidate[], OUT o_head_priority integer) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_resumable_job(p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._lock_successors(p_now bigint, p_heads rota.candidate[], p_n bigint) RETURNS SETOF rota.candidate LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._mark_checkpointed(p_queue text, p_id bigint) RETURNS void LANGUAGE plpgsql AS '';
@@ -577,8 +579,9 @@ CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgs
 CREATE FUNCTION rota._park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint, p_only_extend boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._pause_json(p_now bigint, p_queue text, p_group text) RETURNS text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._payload(p_own text, p_payloads bytea, p_at integer, p_size integer) RETURNS text LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._plan_groups(p_now bigint, p_options rota.queues, p_changes rota.dirty_groups[]) RETURNS rota.group_plan[] LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota._prepare_claim(p_now bigint, p_options rota.queues, OUT o_status text, OUT o_dead_ids bigint[]) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._prepare_claim(p_now bigint, p_options rota.queues, OUT o_status text, OUT o_dead_ids bigint[], OUT o_ready nummultirange) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._priority_end(p_priority bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
     SELECT (0.5 - p_priority) * 1e40
@@ -622,6 +625,7 @@ CREATE FUNCTION rota._scan_jobs(p_queue text, p_stages text[], p_max_key numeric
 CREATE FUNCTION rota._settle(p_now bigint, p_queue text, p_settlements rota.settlement[], p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._settle_unsuccessful(p_now bigint, p_options rota.queues, p_settlements rota.settlement[], p_in_transaction boolean) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._start_wait(p_now bigint, p_queue text, s rota.settlement) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._survey(p_queue text, OUT o_ready nummultirange, OUT o_first_timer numeric, OUT o_is_dirty boolean, OUT o_needs_compaction boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._timed_stages() RETURNS text[] LANGUAGE sql IMMUTABLE
     AS $$
     SELECT ARRAY['running', 'scheduled', 'held', 'throttled', 'parked']
@@ -657,8 +661,8 @@ CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint
 CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.enqueue(task text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT 'default'::text, "group" text DEFAULT NULL::text, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT 0, expires interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, on_conflict text DEFAULT 'return'::text, headers jsonb DEFAULT NULL::jsonb, max_attempts integer DEFAULT 3, backoff interval DEFAULT '00:00:05'::interval, keep_done interval DEFAULT '00:00:00'::interval, keep_dead interval DEFAULT NULL::interval) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER AS '';
-CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.enqueue_jobs(p_now bigint, p_queue text, p_jobs json, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.enqueue_jobs(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.failures(p_now bigint, p_queue text, p_filter json, p_limit bigint) RETURNS TABLE(o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint, o_last_error text, o_minutes bigint[]) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.find_key(p_now bigint, p_queue text, p_key text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
@@ -697,7 +701,7 @@ CREATE FUNCTION rota.read_output(p_queue text, p_id bigint, p_names json) RETURN
 CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[]) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_payloads bytea, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE TABLE rota.ready_samples (
     resolution text NOT NULL COLLATE pg_catalog."C",
     at bigint NOT NULL,
@@ -890,7 +894,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '13ebd90130fe617c', '2026-12-25 20:52:48.427717+00', false, '2026-12-25 20:52:47.604192+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, 'c70afaea092e8d4e', '2026-12-25 20:55:38.628832+00', false, '2026-12-25 20:55:37.734924+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: failed');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

@@ -1,6 +1,6 @@
 """Encodes structured arguments for the SQL functions.
 
-Everything travels as text, so that statements work with any driver, whatever adapters an application has registered.
+They travel as text, so that statements work with any driver, whatever adapters an application has registered.
 """
 
 from __future__ import annotations
