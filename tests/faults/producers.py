@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import random
 import threading
@@ -15,11 +16,12 @@ from faults.history import Enqueue
 from faults.workload import KEEP, LEASE, app
 
 THREADS = 4
+ASYNC_TASKS = 3
 ROUND_SECONDS = 0.25
 
 
 class Producers:
-    """Threads that enqueue at the same instants, each a random job per round."""
+    """Threads that enqueue at the same instants, each a random job per round, and asyncio tasks that share commits."""
 
     def __init__(self, enqueues: list[Enqueue], seed: int) -> None:
         self.release = 0
@@ -31,6 +33,7 @@ class Producers:
         self._threads = [
             threading.Thread(target=self._run, args=(random.Random(f"{seed}-{number}"),)) for number in range(THREADS)
         ]
+        self._threads.append(threading.Thread(target=asyncio.run, args=(self._run_tasks(),)))
         for thread in self._threads:
             thread.start()
 
@@ -38,17 +41,12 @@ class Producers:
         self, queue: str, task: Any, *, group: str | None = None, parameter: str = "key", **arguments: Any
     ) -> Enqueue:
         """Enqueue one job, without retrying."""
-        key, job_id = f"job-{next(self._numbers)}", None
-        outcome: Any = "stored"
-        started_at = time.time()
+        key, started_at = f"job-{next(self._numbers)}", time.time()
         try:
-            job_id = task.using(queue=queue, group=group).enqueue(**{parameter: key}, **arguments).id
-        except rota.OutcomeUnknown:
-            outcome = "unknown"
-        except rota.RotaError:
-            outcome = "refused"
-        self._enqueues.append(call := Enqueue(key, started_at, time.time(), queue, outcome, job_id))
-        return call
+            result = task.using(queue=queue, group=group).enqueue(**{parameter: key}, **arguments)
+        except rota.RotaError as error:
+            result = error
+        return self._record(key, started_at, queue, result)
 
     def stop(self) -> None:
         self._stopping.set()
@@ -58,6 +56,27 @@ class Producers:
     def _run(self, rng: random.Random) -> None:
         while not self._stopping.wait(ROUND_SECONDS - time.time() % ROUND_SECONDS):
             rng.choice(self._choices(rng))()
+
+    async def _run_tasks(self) -> None:
+        async def enqueue() -> None:
+            key, started_at = f"job-{next(self._numbers)}", time.time()
+            try:
+                result: Any = await workload.work.using(queue="threads").aenqueue(key=key)
+            except rota.RotaError as error:
+                result = error
+            self._record(key, started_at, "threads", result)
+
+        while not self._stopping.wait(ROUND_SECONDS - time.time() % ROUND_SECONDS):
+            await asyncio.gather(*(enqueue() for _ in range(ASYNC_TASKS)))
+
+    def _record(self, key: str, started_at: float, queue: str, result: Any) -> Enqueue:
+        call = Enqueue(key, started_at, time.time(), queue, "refused", None)
+        if isinstance(result, rota.OutcomeUnknown):
+            call = call._replace(outcome="unknown")
+        elif not isinstance(result, rota.RotaError):
+            call = call._replace(outcome="stored", id=result.id)
+        self._enqueues.append(call)
+        return call
 
     def _choices(self, rng: random.Random) -> list[Callable[[], object]]:
         enqueue, work, short = self.enqueue, workload.work, rng.uniform(0, 0.1)

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Any, get_args
 
 from rota.client import options, records
+from rota.client.group_commit import GroupCommit
 from rota.client.options import JobSpec
 from rota.client.session import Session, check_codec
 from rota.core import rules, units, validation
 from rota.core.codecs import JSON, Codec, Unencoded, to_text
+from rota.core.forks import ProcessLocal
 from rota.core.models import JobOptions, JobRow, NewBatch, NewJob, OnConflict, When
 from rota.core.notifier import queue_address
 from rota.core.units import Duration
@@ -37,6 +40,7 @@ class QueueContext:
         self.address = queue_address(self.name)
         self.queue_options = queue_options or {}
         self.engine = session.engine.queue(self.name, self.queue_options)
+        self.group_commit = ProcessLocal(partial(GroupCommit, self.engine))
         codec = check_codec(codec) or session.codec
         self.codec = codec or JSON
         # A codec for a single payload type provides a second codec for results.

@@ -1,4 +1,4 @@
-"""Lets a caller wait less than `socket_timeout` for a database server's replies."""
+"""Lets a caller limit how long it waits for a database server."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ from contextvars import ContextVar
 
 reply_timeout: ContextVar[float] = ContextVar("rota_reply_timeout", default=math.inf)
 """Seconds after which an engine gives up on a reply or a free connection, and replaces its connections."""
+
+is_burst: ContextVar[bool] = ContextVar("rota_is_burst", default=False)
+"""Whether a call serves concurrent producers, so that it must not queue for the one connection of an idle store."""
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from rota import telemetry
 from rota.client._async import runtime
 from rota.client._async.batch import AsyncBatch
 from rota.client.context import QueueContext
+from rota.client.group_commit import can_share
 from rota.client.session import Tx
 from rota.core.models import EnqueueResult, NewBatch, NewJob
 from rota.core.notifier import WORKERS
@@ -19,10 +20,23 @@ async def store_jobs(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> l
     if not jobs:
         return []
     with telemetry.ProducerSpan(context.name, jobs) as span:
-        results = await runtime.call(scope.runner, scope.bind(context.engine).enqueue, span.jobs)
+        if tx is None and len(jobs) == 1 and (result := await _store_in_group_commit(context, span.jobs[0])):
+            results = [result]
+        else:
+            results = await runtime.call(scope.runner, scope.bind(context.engine).enqueue, span.jobs)
         span.record_results(results)
     scope.wake(context.address)
     return results
+
+
+async def _store_in_group_commit(context: QueueContext, job: NewJob) -> EnqueueResult | None:
+    """Store a job together with those of concurrent callers. Return `None` if it needs a call of its own."""
+    engine = context.session.engine
+    if not engine.durable or not can_share(job):
+        return None
+    with context.group_commit.get().join(job) as ticket:
+        await runtime.run_commit(engine, ticket.commit)
+    return ticket.result()
 
 
 async def store_batch(context: QueueContext, jobs: Sequence[NewJob], batch: NewBatch, tx: Tx) -> AsyncBatch:

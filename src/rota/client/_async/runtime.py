@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
 from rota.client.context import QueueContext
+from rota.client.group_commit import Commit
 from rota.core.models import ClaimResult, Settlement
 from rota.core.notifier import Address
 from rota.engines.protocol import Engine, EngineTransaction
@@ -42,6 +43,21 @@ def claim(
             context.session.notifier.wake(context.address)
 
     return context.session.engine.claim_async(context.engine.claim, release, worker_id, n, visibility, min_priority)
+
+
+async def run_commit(engine: Engine, commit: Commit) -> None:
+    """Run a group commit. Only the first task of each event loop takes a thread, unless it is cancelled."""
+    loop = asyncio.get_running_loop()
+    if loop in commit.loop_events:
+        await commit.loop_events[loop].wait()
+        if not commit.is_done:
+            await engine.call_async(commit.run)
+        return
+    commit.loop_events[loop] = asyncio.Event()
+    try:
+        await engine.call_async(commit.run)
+    finally:
+        commit.loop_events.pop(loop).set()
 
 
 def begin(engine: Engine) -> Awaitable[EngineTransaction]:

@@ -9,6 +9,7 @@ from rota import telemetry
 from rota.client._sync import runtime
 from rota.client._sync.batch import Batch
 from rota.client.context import QueueContext
+from rota.client.group_commit import can_share
 from rota.client.session import Tx
 from rota.core.models import EnqueueResult, NewBatch, NewJob
 from rota.core.notifier import WORKERS
@@ -20,10 +21,23 @@ def store_jobs(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> list[En
     if not jobs:
         return []
     with telemetry.ProducerSpan(context.name, jobs) as span:
-        results = runtime.call(scope.runner, scope.bind(context.engine).enqueue, span.jobs)
+        if tx is None and len(jobs) == 1 and (result := _store_in_group_commit(context, span.jobs[0])):
+            results = [result]
+        else:
+            results = runtime.call(scope.runner, scope.bind(context.engine).enqueue, span.jobs)
         span.record_results(results)
     scope.wake(context.address)
     return results
+
+
+def _store_in_group_commit(context: QueueContext, job: NewJob) -> EnqueueResult | None:
+    """Store a job together with those of concurrent callers. Return `None` if it needs a call of its own."""
+    engine = context.session.engine
+    if not engine.durable or not can_share(job):
+        return None
+    with context.group_commit.get().join(job) as ticket:
+        runtime.run_commit(engine, ticket.commit)
+    return ticket.result()
 
 
 def store_batch(context: QueueContext, jobs: Sequence[NewJob], batch: NewBatch, tx: Tx) -> Batch:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Annotated, ParamSpec, TypeVar
 
 from rota.client.context import QueueContext
+from rota.client.group_commit import Commit
 from rota.core.models import ClaimResult
 from rota.core.notifier import ThreadWaiter
 from rota.engines.protocol import Engine, EngineTransaction
@@ -33,6 +34,11 @@ def claim(
 ) -> ClaimResult:
     """Claim jobs."""
     return context.engine.claim(worker_id, n, visibility, min_priority)
+
+
+def run_commit(engine: Engine, commit: Commit) -> None:
+    """Run a group commit."""
+    commit.run()
 
 
 def begin(engine: Engine) -> EngineTransaction:

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rota.core import forks
+from rota.core.timeouts import is_burst
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.options import Options
 from rota.engines.base.statements import Statement, Steps, run_steps
@@ -70,7 +71,7 @@ class Activity:
         """Run an operation."""
         now = time.monotonic()
         self._start_times.append(now)
-        self.is_idle = now - self._start_times[0] > 1 and len(self.running) < IDLE_CONCURRENCY
+        self.is_idle = now - self._start_times[0] > 1 and len(self.running) < IDLE_CONCURRENCY and not is_burst.get()
         try:
             self.running.add(call)
             return self._run_serialized(call) if self.is_idle else call()

@@ -1,0 +1,124 @@
+"""Group commit: concurrent enqueues through one queue handle share an engine call.
+
+Each caller adds its job to the open `Commit` and then runs it. The first to do so waits for the previous commit, closes
+this one and stores its jobs, and the others find the work done. There is no background thread, and since any caller can
+run a commit, none depends on another caller's thread or event loop.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from rota.core.models import EnqueueResult, NewJob
+from rota.core.timeouts import is_burst
+from rota.engines.base.mutex import Mutex
+from rota.engines.protocol import QueueEngine
+from rota.errors import EngineBusy, OutcomeUnknown, RotaError, is_store_fault
+
+if TYPE_CHECKING:
+    import asyncio
+
+MAX_JOBS = 128
+MAX_JOB_CHARACTERS = 16_000
+MAX_WAIT = 0.0005
+"""Seconds to wait for the previous commit. Calls to a distant or stuck server overlap instead of queueing."""
+
+_NO_TIMEOUT = -1
+_INTERRUPTED = OutcomeUnknown(
+    "the call that carried this job was interrupted, so it may or may not be stored: a unique_key makes a retry safe"
+)
+
+
+def can_share(job: NewJob) -> bool:
+    """Return whether a job can join a commit. A unique key could make the others wait for someone's transaction."""
+    return job.unique_key is None and len(job.payload) + len(job.headers or "") <= MAX_JOB_CHARACTERS
+
+
+class GroupCommit:
+    """The commits of one queue handle in one process."""
+
+    def __init__(self, queue: QueueEngine) -> None:
+        self._queue = queue
+        self._latest: Commit | None = None
+
+    def join(self, job: NewJob) -> Ticket:
+        """Add a job to the open commit."""
+        commit = self._latest
+        if commit is None or commit.is_closed or len(commit.jobs) >= MAX_JOBS:
+            previous = None if commit is None or commit.is_done else commit.mutex
+            commit = self._latest = Commit(self._queue, previous)
+        # If another thread closes the commit just now, the job stays unsent, and its caller stores it alone.
+        ticket = Ticket(commit)
+        commit.jobs[ticket] = job
+        return ticket
+
+
+class Commit:
+    """Jobs that are stored by one engine call."""
+
+    def __init__(self, queue: QueueEngine, previous: Mutex | None) -> None:
+        self.jobs: dict[Ticket, NewJob] = {}
+        """Popping a job decides atomically whether it is sent or withdrawn."""
+        self.loop_events: dict[asyncio.AbstractEventLoop, asyncio.Event] = {}
+        """For each event loop with a task in `run`, the event that its other tasks wait for."""
+        self.mutex = Mutex()
+        self.is_closed = self.is_done = False
+        self._queue = queue
+        self._previous = previous
+
+    def run(self) -> None:
+        """Store the jobs, or wait for the caller that is storing them."""
+        self.mutex.run(_NO_TIMEOUT, self._run_once)
+
+    def _run_once(self) -> None:
+        if not self.is_closed:
+            if self._previous is not None:
+                with suppress(EngineBusy):
+                    self._previous.run(MAX_WAIT, lambda: None)
+            self.is_closed = True
+            if jobs := {ticket: job for ticket in list(self.jobs) if (job := self.jobs.pop(ticket, None))}:
+                self._store(jobs)
+        self.is_done = True
+
+    def _store(self, jobs: dict[Ticket, NewJob]) -> None:
+        for ticket in jobs:
+            ticket.outcome = _INTERRUPTED
+        outcomes: Sequence[EnqueueResult | Exception | None]
+        token = is_burst.set(len(jobs) > 1 or self._previous is not None)
+        try:
+            outcomes = self._queue.enqueue(list(jobs.values()))
+        except (RotaError, ValueError) as error:
+            # A single job may be to blame for a rejection, so each caller then tries alone.
+            outcomes = [error if len(jobs) == 1 or is_store_fault(error) else None] * len(jobs)
+        finally:
+            is_burst.reset(token)
+        for ticket, outcome in zip(jobs, outcomes, strict=True):
+            ticket.outcome = outcome
+
+
+class Ticket:
+    """A job's place in a commit. Leaving its `with` block withdraws the job, unless it has been sent."""
+
+    def __init__(self, commit: Commit) -> None:
+        self.commit = commit
+        self.outcome: EnqueueResult | Exception | None = None
+
+    def __enter__(self) -> Ticket:
+        return self
+
+    def __exit__(self, error_type: object, error: BaseException | None, traceback: object) -> None:
+        was_sent = self.commit.jobs.pop(self, None) is None
+        if was_sent and isinstance(error, EngineBusy):
+            # This caller got no thread, but another one sent its job.
+            raise copy.copy(_INTERRUPTED) from error
+
+    def result(self) -> EnqueueResult | None:
+        """Return the job's result, or `None` if it was not stored and needs a call of its own."""
+        outcome = self.outcome
+        if isinstance(outcome, Exception):
+            # Raising one exception object in several threads would mix their tracebacks.
+            raise copy.copy(outcome).with_traceback(outcome.__traceback__) from outcome.__cause__
+        return outcome
