@@ -70,6 +70,7 @@ if TYPE_CHECKING:
     from rota.core.codecs import Codec, JsonCodec
     from rota.core.rates import Rate
     from rota.core.serialization import TypedCodec
+    from rota.tasks.celery_calls import FinishedResult
     from rota.tasks.context import CurrentJob, current_job
     from rota.tasks.log_handler import JobLogHandler
     from rota.tasks.outcomes import Fail, Retry, Snooze
@@ -105,6 +106,7 @@ _LAZY_IMPORTS = {
     "DeadLetterFilter": "rota.client.options",
     "ErrorGroup": "rota.client.records",
     "Explanation": "rota.client.records",
+    "FinishedResult": "rota.tasks.celery_calls",
     "Fail": "rota.tasks.outcomes",
     "Failure": "rota.client.records",
     "Group": "rota.client.records",
@@ -179,6 +181,7 @@ __all__ = [
     "Explanation",
     "Fail",
     "Failure",
+    "FinishedResult",
     "Group",
     "InMemoryTransport",
     "Job",

@@ -20,19 +20,19 @@ from rota.core.rates import Rate
 from rota.core.units import Duration
 from rota.tasks import hints, producer
 from rota.tasks.binding import Binding
-from rota.tasks.context import CurrentJob
-from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference
+from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference, qualified_name
 from rota.tasks.hooks import Hook, HookName
 from rota.tasks.microbatch import Batching, MicrobatchDefinition
 from rota.tasks.options import ExceptionTypes, RetryPolicy, TaskOptions, timeout_seconds
 from rota.tasks.registry import Registry
 from rota.tasks.resources import Resource
 from rota.tasks.result import Result, Results
-from rota.tasks.task import AsyncTask, Enqueuer, MicrobatchDecorator, Task, TaskDecorator
+from rota.tasks.task import AsyncTask, EnqueueHook, Enqueuer, MicrobatchDecorator, OutcomeHook, Task, TaskDecorator
 
 if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
+    from rota.tasks.celery_calls import FinishedResult
     from rota.testing.apps import Testing
     from rota.worker.observability.health import StopReason, WorkerHealth
     from rota.worker.runner import Runner
@@ -41,8 +41,6 @@ P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
-EnqueueHook = TypeVar("EnqueueHook", bound=Callable[[JobSpec[Any]], object])
-OutcomeHook = TypeVar("OutcomeHook", bound=Callable[[CurrentJob, Any], object])
 
 # Hide this module's frames from pytest, so that a failing test points at the task.
 __tracebackhide__ = True
@@ -59,6 +57,8 @@ class App:
         modules: Modules that define more tasks, which the worker imports at start-up. A package is imported with all
             its submodules. See also `discover`.
         task_defaults: Defaults for the options of `task`, such as `{"max_attempts": 5, "timeout": 60}`.
+        qualified_names: Name tasks `module.function`, so that two modules can use the same function name. Moving a
+            task then renames it, so list its old name in `aliases`.
         redact: A function that takes a `JobRecord` and returns what the dashboard shows in place of its arguments. It
             applies to `rota web --app` and is the default for `rota.web.app`.
         **store_options: Any options of `rota.open`, such as `codec`, `pool_size` or `password`.
@@ -86,6 +86,7 @@ class App:
         *,
         modules: Iterable[str] = (),
         task_defaults: Mapping[str, Any] | None = None,
+        qualified_names: bool = False,
         redact: Callable[[JobRecord], Any] | None = None,
         **store_options: Any,
     ) -> None:
@@ -103,6 +104,8 @@ class App:
         self._task_defaults = TaskOptions().merge(task_defaults or {}, "task_defaults")
         self._registry = Registry(Binding(store, **store_options), modules)
         self._registry.redact = redact
+        self._registry.apply = self._apply
+        self._qualified_names = qualified_names
         self._runners: dict[int, Runner] = {}
 
     # Definitions
@@ -118,11 +121,12 @@ class App:
         *,
         name: str | None = None,
         aliases: Iterable[str] = (),
-        queue: str = ...,
+        queue: str | None = ...,
         max_attempts: int | None = ...,
         backoff: Duration | RetryPolicy = ...,
         timeout: Duration | None = ...,
         priority: int = ...,
+        expires: Duration | None = ...,
         keep_done: Duration | None = ...,
         keep_dead: Duration | None = ...,
         retry_on: ExceptionTypes = ...,
@@ -139,12 +143,12 @@ class App:
 
         Args:
             function: The function to decorate.
-            name: The name stored with each job. Defaults to the function's name, without its module.
+            name: The name stored with each job. Defaults to the function's name (see the app's `qualified_names`).
             aliases: Former names, so that jobs enqueued before a rename still run.
             **options: The options below. They override the app's `task_defaults`.
 
         Keyword Args:
-            queue (str): The queue for the task's jobs. Defaults to `"default"`.
+            queue (str | None): The queue for the task's jobs. None selects the app's default, normally `"default"`.
             max_attempts (int | None): Maximum number of attempts, including crashes. Defaults to 3. None retries
                 forever.
             backoff (Duration | Callable): Maximum delay before the first retry, in seconds. It doubles with each
@@ -152,6 +156,7 @@ class App:
                 exact delay, or None for the default.
             timeout (Duration | None): Time limit for each attempt, in seconds. Defaults to no limit.
             priority (int): Jobs with higher values run first. Defaults to 0.
+            expires (Duration | None): Seconds after which an unfinished job is dead-lettered. Defaults to never.
             keep_done (Duration | None): How long results are kept, in seconds. Defaults to an hour if the function is
                 annotated to return a value, otherwise 0.
             keep_dead (Duration | None): How long dead letters are kept, in seconds. Defaults to forever.
@@ -169,7 +174,7 @@ class App:
         merged = self._task_defaults.merge(options, "@app.task")
 
         def register(function: Any) -> Task[Any, Any, Any]:
-            return self._add_task(TaskDefinition(function, name, aliases, merged))
+            return self._add_task(TaskDefinition(function, self._task_name(function, name), aliases, merged))
 
         return register if function is None else register(function)
 
@@ -217,9 +222,15 @@ class App:
         merged = self._task_defaults._replace(processes=False).merge(options, "@app.microbatch")
 
         def register(function: Any) -> Any:
-            return self._add_task(MicrobatchDefinition(function, name, aliases, merged, batching))
+            return self._add_task(
+                MicrobatchDefinition(function, self._task_name(function, name), aliases, merged, batching)
+            )
 
         return register
+
+    def _task_name(self, function: Any, name: str | None) -> str | None:
+        is_named = getattr(function, "__name__", "").isidentifier()
+        return qualified_name(function) if name is None and self._qualified_names and is_named else name
 
     def _add_task(self, definition: TaskDefinition) -> Task[Any, Any, Any]:
         self._registry.add_task(definition)
@@ -544,7 +555,7 @@ class App:
         Args:
             name: The task's name.
             **options: The options of `task` that are stored with each job: `queue`, `priority`, `max_attempts`,
-                `backoff`, `keep_done` and `keep_dead`. Set `keep_done` to be able to read the result.
+                `expires`, `backoff`, `keep_done` and `keep_dead`. Set `keep_done` to be able to read the result.
 
         Returns:
             An object with a task's `enqueue`, `aenqueue`, `item`, `using` and `get_result` methods.
@@ -557,7 +568,7 @@ class App:
             app.by_name("train_model", queue="gpu").enqueue(dataset=7)
             ```
         """
-        stored_options = ("queue", "priority", "max_attempts", "backoff", "keep_done", "keep_dead")
+        stored_options = ("queue", "priority", "expires", "max_attempts", "backoff", "keep_done", "keep_dead")
         hints.check_options("by_name()", options, stored_options, hints.JOB_OPTIONS)
         if callable(options.get("backoff")):
             raise TypeError("by_name() cannot store a backoff function with a job: put it on the worker's @app.task")
@@ -871,13 +882,22 @@ class App:
         """Like `drain`, with async tasks on the current event loop and sync tasks in a thread."""
         return _check_drained(await self._runner.inline().adrain(limit, raises=raises), limit)
 
+    def _apply(self, spec: JobSpec[Any], throw: bool) -> FinishedResult[Any]:
+        from rota.testing.eager import apply
+
+        return apply(self._registry, spec, throw=throw)
+
     @contextmanager
-    def testing(self, url: str = "memory://") -> Generator[Testing]:
+    def testing(self, url: str = "memory://", *, eager: bool = False, raises: bool = False) -> Generator[Testing]:
         """Replace the store, for all threads, with an empty one that has a manual clock.
 
         Args:
             url: A test database to use instead of memory, for code that passes `tx=`. All of Rota's data in it is
                 deleted afterwards.
+            eager: Run each job in the code that enqueues it, as soon as it is committed. Delays, retry backoff and rate
+                limits are skipped.
+            raises: In eager mode, raise a task's exception in that code. By default it is only logged and stored, as
+                in production.
 
         Yields:
             An object for inspecting the jobs and advancing the clock.
@@ -895,11 +915,13 @@ class App:
             ```
         """
         from rota.testing.apps import Testing
+        from rota.testing.eager import EagerMode
 
         self._check_idle()
         with self._registry.under_test():
             testing = Testing(url, self._registry.limits())
             self._registry.binding = testing.binding
+            self._registry.root.eager = EagerMode(lambda: self._runner.inline(), raises=raises) if eager else None
             try:
                 yield testing
             finally:

@@ -54,7 +54,8 @@ def test_every_enqueue_follows_the_transaction(make: Callable[..., Project], opt
     assert (loaded.id, loaded.return_value) == (saved_id, 1)
 
 
-def test_a_postponed_job_is_validated_immediately_but_has_no_id_yet(site: Project) -> None:
+def test_a_postponed_job_is_validated_immediately_but_has_no_id_yet(make: Callable[..., Project]) -> None:
+    site = make(url="memory://")
     task = site.app.task(lambda text: None, name="send")
 
     with site.app.testing() as jobs:
@@ -117,7 +118,7 @@ django.setup()
 from rota.contrib.django import app
 
 call_command("migrate", verbosity=0)
-app.enqueue_many(app.by_name("place").item(order) for order in (1, 2))
+app.enqueue_many(app.by_name("shop.tasks.orders.place").item(order) for order in (1, 2))
 call_command("rota_worker", "--burst", "--quiet", "--queue", "default", "--concurrency", "1")
 print("placed")
 call_command("rota_worker", "--burst", "--quiet")

@@ -50,7 +50,7 @@ def test_one_worker_runs_everything_that_views_commit(example: Callable[[str], E
 
     assert worker.stop() == 0
     assert worker.output.count("Subject: Welcome") == 2
-    assert worker.output.count("Sentry: ") == worker.output.count("Sentry: look_up_company 2") == 1
+    assert worker.output.count("Sentry: ") == worker.output.count("Sentry: signups.tasks.look_up_company 2") == 1
 
 
 @pytest.mark.long

@@ -279,13 +279,9 @@ def test_unstorable_values_are_rejected_with_their_path() -> None:
     assert refused(send, Customer()).startswith("send: customer: Customer cannot be stored")
     assert refused(send_any, {"of": [Customer()]}).startswith("send_any: customer.of[0]: Customer cannot be stored")
     for value, advice in (
-        (date(2026, 1, 1), "exactly date"),
-        ((1, 2), "exactly tuple"),
+        (timedelta(days=1), "exactly timedelta"),
         ({1, 2}, "exactly set"),
-        ({1: 2}, "annotate"),
-        (b"x", "exactly bytes"),
         (Path("a"), "convert it to str"),
-        (float("nan"), "not a finite number"),
     ):
         assert advice in refused(send_any, value)
     wrong = Line(UUID(int=1), None)  # type: ignore[arg-type]

@@ -139,6 +139,15 @@ class Session:
             )
         return tx._scope()
 
+    def on_commit(self, tx: Tx, action: Callable[[], None], *, is_async: bool) -> None:
+        """Call `action` once a write with this `tx=` has committed. Plain driver connections never report that."""
+        if tx is None:
+            action()
+        elif isinstance(tx, TransactionState):
+            tx._commit_hooks.append(action)
+        else:
+            self.engine.adopt(tx, asynchronous=is_async).on_commit(action)
+
     def _wake_on_commit(self, transaction: EngineTransaction, *addresses: Address) -> None:
         transaction.on_commit(partial(self.notifier.wake, *addresses))
 
@@ -183,6 +192,7 @@ class TransactionState:
         self._transaction: EngineTransaction | None = None
         self._thread_id: int | None = None
         self._addresses: set[Address] = set()
+        self._commit_hooks: list[Callable[[], None]] = []
         self._has_undone_savepoint = False
 
     def _scope(self) -> Scope:
@@ -223,6 +233,8 @@ class TransactionState:
     def _mark_finished(self) -> None:
         self._transaction = None
         _transactions.set(tuple(reference for reference in _transactions.get() if reference() not in (self, None)))
+        while self.committed and self._commit_hooks:
+            self._commit_hooks.pop()()
 
 
 def has_committed(tx: Tx) -> bool | None:

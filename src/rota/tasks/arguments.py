@@ -39,14 +39,18 @@ class UnknownSignature:
 
     def dump(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
         """Return a copy of the keyword arguments. Raise TypeError for anything but plain JSON."""
+        from rota.core.tags import tag
+
         if args:
             raise TypeError(f"{self._task} is not imported, so its parameter names are unknown: pass keyword arguments")
         try:
             payload: dict[str, Any] = JSON.decode(JSON.encode(kwargs))
         except PayloadError as error:
             raise TypeError(f"{self._task} is not imported, so its arguments must be plain JSON: {error}") from None
-        return payload
+        return {name: tag(value) for name, value in payload.items()}  # Escapes data that looks like a tag.
 
     def load_result(self, data: Any) -> Any:
-        """Return the stored result unchanged."""
-        return data
+        """Return the stored result with its tags resolved."""
+        from rota.core.tags import untag
+
+        return untag(data)

@@ -124,6 +124,16 @@ class ScheduleDefinition(NamedTuple):
         return is_same_location and self.code is not other.code
 
 
+def qualified_name(function: Any) -> str:
+    """Return `module.function`. A script gets the name under which another process would import it."""
+    module = function.__module__
+    if module in ("__main__", "__mp_main__"):
+        script = sys.modules[module]
+        spec = getattr(script, "__spec__", None)
+        module = spec.name if spec else inspect.getmodulename(getattr(script, "__file__", "")) or "__main__"
+    return f"{module}.{function.__name__}"
+
+
 def is_same_function(new: Any, old: Any) -> bool:
     """Return whether two callables are equal, or are the same top-level function before and after a module reload."""
     if inspect.isfunction(new) and inspect.isfunction(old) and "<" not in new.__qualname__:

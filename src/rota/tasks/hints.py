@@ -23,12 +23,13 @@ APP_OPTIONS = {
     "include": "use modules=",
 }
 TASK_ATTRIBUTES = {
-    "apply": "call the task directly, or use app.testing() and app.drain()",
-    "apply_async": "use .using(...).enqueue(...)",
-    "delay": "use .enqueue(...)",
+    "AsyncResult": "use .get_result(id)",
+    "apply_async_on_commit": "use .apply_async(...), which joins the transaction with rota.contrib.django",
     "delay_on_commit": "use .enqueue(...), which joins the transaction with rota.contrib.django or .using(tx=...)",
+    "on_failure": "use @task.on_dead, or @task.on_retry for failures that will be retried",
     "request": "use rota.current_job()",
     "retry": "raise rota.Retry(delay=...)",
+    "run": "call the task directly",
     "s": "use .item(...)",
     "si": "use .item(...)",
     "signature": "use .item(...)",
@@ -40,7 +41,6 @@ TASK_OPTIONS = {
     "bind": "call rota.current_job() in the task",
     "default_retry_delay": "use backoff=",
     "dont_autoretry_for": "use fail_on=",
-    "expires": "use .using(expires=...) when you enqueue",
     "ignore_result": "use keep_done=0",
     "max_retries": "use max_attempts=, which also counts the first attempt",
     "rate_limit": "use app.queue(name, rate=...)",
@@ -56,9 +56,20 @@ JOB_OPTIONS = {
     "eta": "use .using(run_at=...)",
     "kwargs": "pass the arguments directly to .enqueue(...)",
     "link": "use app.enqueue_batch([...], then=...)",
-    "link_error": "use @app.on_dead",
+    "link_error": "use @task.on_dead, which applies to all jobs of the task",
     "routing_key": "use .using(queue=...)",
     "task_id": "use .using(unique_key=...) to deduplicate jobs",
+}
+CALL_OPTIONS = JOB_OPTIONS | {
+    "expires": "use .using(expires=seconds).enqueue(...), which is a deadline for finishing rather than for starting",
+    "ignore_result": "set keep_done=0 on the task, which applies to all of its jobs",
+    "priority": "use .using(priority=...).enqueue(...), where the highest number runs first rather than the lowest",
+    "retries": "call the task in app.testing(), where each failure counts towards current_job().attempts",
+    "retry": "remove it, and catch rota.EngineUnavailable to handle an outage of the store",
+    "retry_policy": "remove it, and catch rota.EngineUnavailable to handle an outage of the store",
+    "serializer": "remove it, arguments are always stored as JSON",
+    "soft_time_limit": "set timeout= on the task, which applies to all of its jobs",
+    "time_limit": "set timeout= on the task, which applies to all of its jobs",
 }
 RESULT_ATTRIBUTES = {
     "failed": "use .record().state",

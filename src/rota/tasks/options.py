@@ -25,6 +25,7 @@ class TaskOptions(NamedTuple):
     backoff: Duration | RetryPolicy = 5
     timeout: float | None = None
     priority: int = 0
+    expires: Duration | None = None
     keep_done: Duration | None = None
     keep_dead: Duration | None = None
     retry_on: ExceptionTypes = Exception
@@ -35,6 +36,8 @@ class TaskOptions(NamedTuple):
         """Return a validated copy with some options replaced. `owner` names their source in error messages."""
         hints.check_options(owner, overrides, self._fields, hints.TASK_OPTIONS)
         options = self._replace(**overrides)
+        if overrides.get("queue", self.queue) is None:
+            options = options._replace(queue=self.queue)
         validation.name(options.queue, "queue")
         _check_backoff(options.backoff)
         job_options(
@@ -44,6 +47,8 @@ class TaskOptions(NamedTuple):
             keep_dead=options.keep_dead,
         )
         units.priority(options.priority)
+        if options.expires is not None:
+            units.positive(options.expires, "expires")
         _check_exception_types(options.retry_on, "retry_on")
         _check_exception_types(options.fail_on, "fail_on")
         return options._replace(timeout=timeout_seconds(options.timeout))

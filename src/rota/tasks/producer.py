@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from rota.client._sync.batch import Batch
@@ -34,8 +34,8 @@ async def aenqueue(
     store = await registry.binding.open()
     jobs = _Jobs(registry, [await registry.aprepare(spec) for spec in specs], on_conflict)
     if tx is None and registry.transactions is not None:
-        return await registry.transactions.asubmit(store, jobs.write)
-    return await jobs.awrite(tx)
+        return await registry.transactions.asubmit(store, _with_eager_run(registry, jobs.write))
+    return await _awrite(registry, jobs.awrite, tx)
 
 
 def enqueue_batch(registry: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None, tx: Any) -> Batch:
@@ -52,8 +52,9 @@ async def aenqueue_batch(
     members = [await registry.aprepare(spec) for spec in specs]
     batch = _Batch(registry, members, await registry.aprepare(then), when, name)
     if tx is None and registry.transactions is not None:
-        return await registry.transactions.asubmit(store, lambda ambient: batch.as_async(batch.write(ambient)))
-    return await batch.awrite(tx)
+        write = _with_eager_run(registry, lambda ambient: batch.as_async(batch.write(ambient)))
+        return await registry.transactions.asubmit(store, write)
+    return await _awrite(registry, batch.awrite, tx)
 
 
 class _Jobs:
@@ -113,6 +114,28 @@ class _Batch:
 
 
 def _submit(registry: Registry, write: Callable[[Any], T], tx: Any) -> T:
+    write = _with_eager_run(registry, write)
     if tx is None and registry.transactions is not None:
         return registry.transactions.submit(registry.binding.store, write)
     return write(tx)
+
+
+def _with_eager_run(registry: Registry, write: Callable[[Any], T]) -> Callable[[Any], T]:
+    if (eager := registry.eager) is None:
+        return write
+
+    def write_and_run(tx: Any) -> T:
+        value = write(tx)
+        registry.binding.store.session.on_commit(tx, eager.run, is_async=False)
+        return value
+
+    return write_and_run
+
+
+async def _awrite(registry: Registry, write: Callable[[Any], Awaitable[T]], tx: Any) -> T:
+    value = await write(tx)
+    if registry.eager is not None and tx is None:
+        await registry.eager.arun()
+    elif registry.eager is not None:
+        registry.binding.store.session.on_commit(tx, registry.eager.run, is_async=True)
+    return value

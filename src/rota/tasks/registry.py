@@ -8,6 +8,7 @@ import weakref
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from importlib import import_module
 from typing import Any
 
@@ -18,7 +19,7 @@ from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinitio
 from rota.tasks.discovery import import_tree
 from rota.tasks.hooks import Hook, HookName, arun_enqueue_hooks, check_hook, run_enqueue_hooks
 from rota.tasks.resources import Resource
-from rota.tasks.transactions import AmbientTransactions
+from rota.tasks.transactions import AmbientTransactions, EagerRunner
 
 logger = logging.getLogger("rota.tasks")
 
@@ -52,16 +53,21 @@ class Registry:
         own_binding: The store that this app was configured with. `binding` is the one that it uses.
         parents: The registries that include this one.
         transactions: A web framework's transactions, which enqueues join unless they are given `tx=`.
+        eager: Set inside `App.testing(eager=True)`.
         discovery: A web framework's function that imports the project's tasks, until it has run.
+        apply: Runs a job in the caller for `Task.apply`. The app provides it, because that takes a worker.
         redact: The `redact` argument of `App`.
         hook_middleware: Middleware that integrations wrap around each call of an outcome hook.
         version: A counter that changes with every definition.
     """
 
+    apply: Callable[[JobSpec[Any], bool], Any]
+
     def __init__(self, binding: Binding, modules: Iterable[str]) -> None:
         self.own_binding = binding
         self.parents: list[Registry] = []
         self.transactions: AmbientTransactions | None = None
+        self.eager: EagerRunner | None = None
         self.discovery: Callable[[], None] | None = None
         self.redact: Callable[[Any], Any] | None = None
         self.version = 0
@@ -76,7 +82,7 @@ class Registry:
         self._resources: list[Resource[Any]] = []
         self._middleware: list[Resource[Any]] = []
         self.hook_middleware: list[Resource[Any]] = []
-        self._hooks: dict[HookName, list[Hook]] = {}
+        self._hooks: dict[tuple[HookName, str | None], list[Hook]] = {}
         self._test_lock = threading.RLock()
         self.is_under_test = False
         _registries.add(self)
@@ -126,10 +132,10 @@ class Registry:
         self._middleware.insert(0, middleware)
         self._record_change()
 
-    def add_hook(self, name: HookName, hook: Hook) -> None:
-        """Register a hook. Raise TypeError if its signature is wrong."""
+    def add_hook(self, name: HookName, hook: Hook, task: str | None = None) -> None:
+        """Register a hook for all jobs, or for one task. Raise TypeError if its signature is wrong."""
         check_hook(name, hook)
-        self._hooks.setdefault(name, []).append(hook)
+        self._hooks.setdefault((name, task), []).append(hook)
         # Tasks can enqueue from a child process, whereas the other hooks run in the worker itself.
         if name == "on_enqueue" and (module := getattr(hook, "__module__", None)):
             self.add_setup_module(module)
@@ -169,7 +175,9 @@ class Registry:
                 where = f"{other.location} and {task.location}"
                 if other.location == task.location:
                     where = f"because {task.location} is defined in a loop or a function that ran twice"
-                raise ValueError(f"two tasks are named {name!r}, {where}: rename one with @app.task(name=...)")
+                is_same_module = other.function.__module__ == task.function.__module__
+                fix = "" if is_same_module or "." in name else ", or use rota.App(qualified_names=True)"
+                raise ValueError(f"two tasks are named {name!r}, {where}: rename one with @app.task(name=...){fix}")
 
     def _record_change(self) -> None:
         for root in self.roots():
@@ -251,7 +259,9 @@ class Registry:
 
     def hooks(self, name: HookName, task: TaskDefinition | None) -> list[Hook]:
         """Return the hooks for a task, or with None for any other job, in calling order."""
-        return [hook for registry in self._owners(task) for hook in registry._hooks.get(name, ())]
+        owners = self._owners(task)
+        shared = [hook for registry in owners for hook in registry._hooks.get((name, None), ())]
+        return shared if task is None else [*shared, *owners[-1]._hooks.get((name, task.name), ())]
 
     def _owners(self, task: TaskDefinition | None) -> list[Registry]:
         """An app's hooks and middleware apply to all jobs, but a library's only to its own tasks."""
@@ -264,7 +274,7 @@ class Registry:
     def prepare(self, spec: JobSpec[Any]) -> JobSpec[Any]:
         """Run the `on_enqueue` hooks for a job, and return the spec to store."""
         self.discover()
-        return run_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec)
+        return self._skip_delay(run_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec))
 
     async def aprepare(self, spec: JobSpec[Any]) -> JobSpec[Any]:
         """Async version of `prepare`."""
@@ -272,7 +282,10 @@ class Registry:
             import asyncio
 
             await asyncio.to_thread(self.discover)  # On the loop, a module could not use Django's ORM.
-        return await arun_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec)
+        return self._skip_delay(await arun_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec))
+
+    def _skip_delay(self, spec: JobSpec[Any]) -> JobSpec[Any]:
+        return spec if self.eager is None else replace(spec, delay=None, run_at=None)
 
     # Queues
 
@@ -359,12 +372,12 @@ class Registry:
                 "another thread is inside `with app.testing()`, which replaces the store for all threads: run these "
                 "tests one after another, or in separate processes as `pytest -n` does"
             )
-        previous = root.own_binding, self.is_under_test
+        previous = root.own_binding, root.eager, self.is_under_test
         self.is_under_test = True
         try:
             yield
         finally:
-            root.own_binding, self.is_under_test = previous
+            root.own_binding, root.eager, self.is_under_test = previous
             self._test_lock.release()
 
     def __str__(self) -> str:

@@ -47,6 +47,11 @@ class Resource(Generic[T]):
             raise RuntimeError(f"{name} is open only in a worker: in a test, use `with {name}.override(...):`")
         return value
 
+    @property
+    def is_open(self) -> bool:
+        """Whether a worker in this process has opened the resource. Always False for middleware."""
+        return self._worker_value is not _CLOSED
+
     @contextmanager
     def override(self, value: T) -> Generator[None]:
         """Replace the resource inside a `with` block, for tests. The real resource is not opened.

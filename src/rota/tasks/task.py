@@ -12,12 +12,16 @@ from rota.core.models import EnqueueResult
 from rota.core.units import Duration, Instant
 from rota.tasks import hints, producer
 from rota.tasks.arguments import Args, Kwargs
+from rota.tasks.celery_calls import CeleryCalls
+from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import TaskDefinition, TaskReference
 from rota.tasks.registry import Registry
 from rota.tasks.result import Result
 
 P = ParamSpec("P")
 Item = TypeVar("Item")
+EnqueueHook = TypeVar("EnqueueHook", bound=Callable[[JobSpec[Any]], object])
+OutcomeHook = TypeVar("OutcomeHook", bound=Callable[[CurrentJob, Any], object])
 R = TypeVar("R", covariant=True)
 """The job's result. For an async function, the awaited value."""
 C = TypeVar("C", covariant=True)
@@ -27,7 +31,7 @@ C = TypeVar("C", covariant=True)
 _CALL_OPTIONS = ("tx", "on_conflict")
 
 
-class Enqueuer(Generic[P, R]):
+class Enqueuer(CeleryCalls[P, R]):
     """A task with job options applied, returned by `Task.using` and `App.by_name`.
 
     It is not callable, so `task.using(delay=60)(42)` fails instead of silently running the function now.
@@ -36,7 +40,8 @@ class Enqueuer(Generic[P, R]):
     def __init__(self, registry: Registry, task: TaskReference, options: Mapping[str, Any]) -> None:
         self._registry = registry
         self._task = task
-        self._job_options: dict[str, Any] = {"queue": task.options.queue, "priority": task.options.priority, **options}
+        defaults = {"queue": task.options.queue, "priority": task.options.priority, "expires": task.options.expires}
+        self._job_options: dict[str, Any] = {**defaults, **options}
         self._call_options = {name: self._job_options.pop(name) for name in _CALL_OPTIONS if name in options}
 
     @property
@@ -196,6 +201,26 @@ class Task(Enqueuer[P, R], Generic[P, R, C]):
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> C:
         value: C = self._definition.function(*args, **kwargs)
         return value
+
+    def on_enqueue(self, hook: EnqueueHook, /) -> EnqueueHook:
+        """Like `App.on_enqueue`, but only for this task's jobs. It runs after the app's hooks."""
+        self._registry.add_hook("on_enqueue", hook, self.name)
+        return hook
+
+    def on_success(self, hook: OutcomeHook, /) -> OutcomeHook:
+        """Like `App.on_success`, but only for this task's jobs. It runs after the app's hooks."""
+        self._registry.add_hook("on_success", hook, self.name)
+        return hook
+
+    def on_retry(self, hook: OutcomeHook, /) -> OutcomeHook:
+        """Like `App.on_retry`, but only for this task's jobs. It runs after the app's hooks."""
+        self._registry.add_hook("on_retry", hook, self.name)
+        return hook
+
+    def on_dead(self, hook: OutcomeHook, /) -> OutcomeHook:
+        """Like `App.on_dead`, but only for this task's jobs. It runs after the app's hooks."""
+        self._registry.add_hook("on_dead", hook, self.name)
+        return hook
 
     def __reduce__(self) -> str:
         # Pickle by reference, like a function.

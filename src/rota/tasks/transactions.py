@@ -1,4 +1,4 @@
-"""The extension point through which enqueues join a web framework's transactions."""
+"""The extension points through which enqueues join a web framework's transactions, and tests follow their commits."""
 
 from __future__ import annotations
 
@@ -8,6 +8,18 @@ from typing import Any, Protocol, TypeVar
 from rota.client._sync.store import Store
 
 T = TypeVar("T")
+
+
+class EagerRunner(Protocol):
+    """Runs jobs as soon as they are committed, in a test."""
+
+    def run(self) -> None:
+        """Run the ready jobs."""
+        ...
+
+    async def arun(self) -> None:
+        """Async version of `run`."""
+        ...
 
 
 class AmbientTransactions(Protocol):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import time
 from typing import Any, Literal
 
 from rota.client._sync.store import Store
@@ -20,13 +21,14 @@ class Testing:
     """The object that `with app.testing() as jobs:` provides.
 
     Attributes:
-        clock: The store's `ManualClock`. Advance it to make delayed jobs, retries and schedules due.
+        clock: The store's `ManualClock`, stopped at the current time. Advance it to make delayed jobs, retries and
+            schedules due.
     """
 
     __test__ = False
 
     def __init__(self, url: str, limits: set[str]) -> None:
-        self.clock = ManualClock()
+        self.clock = ManualClock(int(time.time()))
         self.binding = Binding(url, clock=self.clock, migrate=True)
         check_empty(self.store, "app.testing()")
         # Shared limits are usually defined at deployment. In a test they are unlimited until it defines them.

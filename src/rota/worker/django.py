@@ -10,12 +10,15 @@ import os
 import sys
 import threading
 from collections.abc import AsyncIterator, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
 from rota.tasks.resources import Resource
+
+_borrowed_thread: ContextVar[int | None] = ContextVar("rota_borrowed_thread", default=None)
 
 
 def set_up() -> None:
@@ -35,6 +38,33 @@ def is_set_up() -> bool:
     return apps is not None and apps.apps.ready
 
 
+def database_names() -> dict[str, Any]:
+    """Return the name of each database by alias. A test runner changes these only in its own process."""
+    databases = sys.modules["django.db"].connections.settings if is_set_up() and "django.db" in sys.modules else {}
+    return {alias: settings["NAME"] for alias, settings in databases.items()}
+
+
+def use_databases(names: dict[str, Any]) -> None:
+    """Switch a child process to its worker's databases."""
+    for alias, name in names.items() if is_set_up() else ():
+        connection = import_module("django.db").connections[alias]
+        if connection.settings_dict["NAME"] != name:
+            connection.close()
+            if getattr(connection, "pool", None):
+                connection.close_pool()
+            connection.settings_dict["NAME"] = name
+
+
+@contextmanager
+def keep_connections() -> Iterator[None]:
+    """Leave this thread's connections alone, because jobs run in the middle of the code that is using them."""
+    token = _borrowed_thread.set(threading.get_ident())
+    try:
+        yield
+    finally:
+        _borrowed_thread.reset(token)
+
+
 def middleware(*, is_async: bool) -> list[Resource[Any]]:
     """Return the middleware that manages Django's connections, or nothing if Django is not in use."""
     if not is_set_up():
@@ -50,6 +80,8 @@ def close_connections() -> None:
 
 
 def _close_old_connections() -> None:
+    if _borrowed_thread.get() == threading.get_ident():
+        return
     for connection in sys.modules["django.db"].connections.all(initialized_only=True):
         # A test may run jobs inside its own transaction, or block database access altogether.
         if not connection.in_atomic_block:

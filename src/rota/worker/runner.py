@@ -90,7 +90,8 @@ class Runner:
             store = self._registry.binding.store
             if self._inline is None or self._inline.store is not store:
                 self.close()
-                self._inline = InlineExecutor(self._registry, store, self.worker_id)
+                is_eager = self._registry.root.eager is not None
+                self._inline = InlineExecutor(self._registry, store, self.worker_id, is_eager=is_eager)
             return self._inline
 
     def close(self) -> None:

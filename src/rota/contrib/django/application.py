@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from typing import Any
 
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.db.backends.base.base import NO_DB_ALIAS
@@ -12,6 +14,7 @@ from django.db.backends.signals import connection_created
 
 from rota.app import App
 from rota.client._sync.store import Store
+from rota.contrib.django import testing
 from rota.contrib.django.config import load_config, rota_aliases
 from rota.contrib.django.discovery import import_tasks
 from rota.contrib.django.handlers import adapt_hook, django_task_handlers
@@ -22,6 +25,7 @@ from rota.tasks.binding import Binding
 from rota.tasks.hooks import Hook, HookName, check_hook
 
 MIGRATE_HINT = "Rota's tables are created by `manage.py migrate`, with rota.contrib.django in INSTALLED_APPS"
+_MEMORY_OPTIONS = ("codec", "max_payload_bytes")
 
 # Django creates a backend object for each thread and asyncio task. They share one app, and so one connection pool.
 _apps: dict[str, DjangoApp] = {}
@@ -39,6 +43,11 @@ def get_app(backend: str | None = None) -> DjangoApp:
     Raises:
         ImproperlyConfigured: If the alias does not name a `RotaBackend`, or its options are invalid.
     """
+    if not settings.configured and not os.environ.get("DJANGO_SETTINGS_MODULE"):
+        raise ImproperlyConfigured(
+            "Rota's app is configured from Django's settings, but DJANGO_SETTINGS_MODULE is not set yet: import the "
+            "app in your tasks modules. Unlike Celery's, it needs no import in the project's __init__.py"
+        )
     alias = backend or rota_aliases()[0]
     if alias in _apps:
         return _apps[alias]
@@ -52,7 +61,7 @@ class DjangoApp(App):
 
     def __init__(self, alias: str) -> None:
         config = load_config(alias)
-        super().__init__(task_defaults=config.task_defaults, redact=config.redact)
+        super().__init__(task_defaults=config.task_defaults, qualified_names=True, redact=config.redact)
         self.alias = alias
         self._registry.binding = _SettingsBinding(alias)
         self._registry.transactions = DjangoTransactions(alias)
@@ -94,6 +103,8 @@ class _SettingsBinding(Binding):
         config = load_config(self._alias)
         database = connections.settings.get(config.database)
         current = (database["NAME"] if database else config.url, config.database, config.store_options)
+        if self._is_off_limits():
+            current = (None, None, {})
         previous, self._opened_for = self._opened_for, current
         if previous not in (None, current):
             self.close()
@@ -105,7 +116,13 @@ class _SettingsBinding(Binding):
 
     def _configured_address(self) -> tuple[Any, dict[str, Any]]:
         config = load_config(self._alias)
+        if self._is_off_limits():
+            return "memory://", {name: value for name, value in config.store_options.items() if name in _MEMORY_OPTIONS}
         return config.url, config.store_options
+
+    def _is_off_limits(self) -> bool:
+        """A test may use only a test database. Without one, its jobs stay in memory."""
+        return testing.is_test_run() and not testing.is_test_database(load_config(self._alias).database)
 
 
 def _close_stores(connection: Any, **kwargs: Any) -> None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from django.apps import AppConfig
-from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
-from django.db.models.signals import post_migrate
+from django.db.models.signals import post_migrate, pre_migrate
 
 import rota
+from rota.contrib.django import testing
 from rota.contrib.django.config import load_config, rota_aliases
 from rota.core.redaction import hides_locals
 
@@ -23,25 +23,32 @@ class RotaConfig(AppConfig):
 
     def ready(self) -> None:
         """Import no tasks here: they may import anything, and most management commands do not need them."""
-        post_migrate.connect(migrate, sender=self)
+        testing.remember_real_databases()
+        # Before the project's migrations, so that a data migration can enqueue.
+        pre_migrate.connect(migrate, sender=self)
+        post_migrate.connect(_clear_after_test, sender=self)
+
+
+def _clear_after_test(using: str, plan: Any = None, **kwargs: Any) -> None:
+    """A `TransactionTestCase` ends with a flush, which sends `post_migrate` without a plan."""
+    if plan is None and testing.is_test_run() and testing.is_test_database(using):
+        migrate(using, verbosity=0, clear=True)
 
 
 @hides_locals
-def migrate(using: str, verbosity: int = 1, stdout: Any = None, plan: Any = None, **kwargs: Any) -> None:
-    """Create or upgrade Rota's tables in a database that Django has just migrated or flushed."""
-    # TransactionTestCase ends with a flush, which sends this signal without a plan. `mail.outbox` exists only in tests.
-    is_test_flush = plan is None and hasattr(mail, "outbox")
+def migrate(using: str, verbosity: int = 1, stdout: Any = None, clear: bool = False, **kwargs: Any) -> None:
+    """Create or upgrade Rota's tables in a database that Django is about to migrate."""
     for config in map(load_config, rota_aliases()):
         if config.database != using:
             continue
         try:
             url = config.url
         except ImproperlyConfigured:
-            # Typically an in-memory test database. The first use of the store reports it.
+            # Typically an in-memory test database, whose jobs are kept in memory too.
             continue
         if verbosity >= 1:
             print(f"  Migrating Rota's tables in {using!r}", file=stdout)
         options: dict[str, Any] = config.store_options | {"migrate": True}
         with rota.open(url, **options) as store:
-            if is_test_flush:
+            if clear:
                 store.session.engine.transfer.clear()

@@ -47,8 +47,8 @@ class RotaBackend(BaseTaskBackend):
     - `queues`: options of `App.queue` by queue name, such as `{"mail": {"rate": "10/s"}}`.
     - `modules`: task modules other than each application's `tasks`, such as `["shop.emails"]`.
     - `redact`: the dotted path of a function that hides arguments in the dashboard (see `App`).
-    - `max_attempts`, `backoff`, `timeout`, `keep_done`, `keep_dead`, `retry_on` and `fail_on`: defaults
-      for all tasks (see `App.task`). Unless set, `django.tasks` tasks get one attempt and keep results for a day.
+    - Any option of `App.task`, such as `max_attempts`: a default for all tasks. Unless set, `django.tasks` tasks get
+      one attempt and keep results for a day. They ignore `queue`, `priority` and `processes`.
     """
 
     supports_defer = True
@@ -120,6 +120,7 @@ class RotaBackend(BaseTaskBackend):
             name=task.module_path,
             priority=int(task.priority),
             run_at=run_at,
+            expires=options.expires,
             max_attempts=options.max_attempts or math.inf,
             backoff=options.stored_backoff,
             keep_done=options.keep_done,

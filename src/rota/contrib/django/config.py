@@ -22,14 +22,13 @@ from rota.contrib.django.framework import (
 from rota.tasks import hints
 from rota.tasks.options import TaskOptions
 
-_TASK_OPTIONS = ("max_attempts", "backoff", "timeout", "keep_done", "keep_dead", "retry_on", "fail_on")
-_OPTIONS = ("database", "url", "store", "queues", "modules", "redact", *_TASK_OPTIONS)
+_OPTIONS = ("database", "url", "store", "queues", "modules", "redact", *TaskOptions._fields)
 # Code written for django.tasks expects no retries, and a result that it can read.
 _DJANGO_TASK_DEFAULTS = TaskOptions(max_attempts=1, keep_done=86_400)
 
 
 class InMemoryDatabase(ImproperlyConfigured):
-    """The database is in-memory SQLite. That is usual in test runs, and harmless until a test uses the store."""
+    """The database is in-memory SQLite. That is usual in test runs, where jobs are then kept in memory too."""
 
 
 class Config:
@@ -45,7 +44,7 @@ class Config:
     """
 
     def __init__(self, alias: str, queues: Iterable[str], options: dict[str, Any]) -> None:
-        self.task_defaults = {name: options[name] for name in _TASK_OPTIONS if name in options}
+        self.task_defaults = {name: options[name] for name in TaskOptions._fields if name in options}
         try:
             hints.check_options("OPTIONS", options, _OPTIONS, hints.TASK_OPTIONS)
             self.django_task_options = _DJANGO_TASK_DEFAULTS.merge(self.task_defaults, "OPTIONS")
@@ -112,8 +111,7 @@ def _database_url(alias: str) -> str:
         )
     if connection.is_in_memory_db():
         raise InMemoryDatabase(
-            f"database {alias!r} is in-memory SQLite, which Rota cannot connect to: in tests, use `with app.testing()` "
-            "or give it a file with TEST: {'NAME': ...}"
+            f"database {alias!r} is in-memory SQLite, which Rota cannot connect to: give it a file name"
         )
     return f"sqlite:///{os.path.abspath(connection.settings_dict['NAME'])}"
 

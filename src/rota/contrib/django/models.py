@@ -1,4 +1,4 @@
-"""The dashboard's permission. Django sends `post_migrate` only to applications that have this module."""
+"""The dashboard's permission. Django sends its migration signals only to applications that have this module."""
 
 from __future__ import annotations
 

@@ -10,6 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
 from rota.client._sync.store import Store
+from rota.contrib.django import testing
 from rota.contrib.django.config import load_config
 from rota.core.redaction import store_location
 
@@ -27,8 +28,10 @@ class DjangoTransactions:
         if connection := self.joinable_connection(store):
             return write(connection)
         if connection := atomic_connection():
+            if not store.session.engine.durable and connection.alias == load_config(self._alias).database:
+                return testing.write_in_mirror(store, connection, write)
             postponed = _Postponed(write)
-            connection.on_commit(postponed.run)
+            testing.on_own_commit(connection, postponed.run)
             return cast(T, postponed)
         return write(None)
 
@@ -57,7 +60,7 @@ def atomic_connection() -> Any:
     The blocks that `TestCase` opens do not count: they never commit, and the tested code does not know about them.
     """
     for connection in connections.all(initialized_only=True):
-        if any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks):
+        if testing.in_own_atomic(connection):
             return connection
     return None
 

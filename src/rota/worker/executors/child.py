@@ -211,6 +211,7 @@ def _load_app(setup: Setup) -> tuple[Registry, list[TaskDefinition]]:
     for module in setup.modules:
         import_module(module)
     tasks = [import_task(module, name) for module, name in setup.tasks]
+    django.use_databases(setup.django_databases)
     # Several apps may include the same library of tasks.
     apps = list(dict.fromkeys(root for task in tasks for root in registry_of(task).roots()))
     for app in apps:

@@ -13,7 +13,7 @@ from typing import Any
 from rota.client._sync.store import Store
 from rota.tasks.outcomes import Retry, Snooze
 from rota.tasks.registry import Registry, running_app
-from rota.tasks.resources import aopen_resources, open_resources, run_on_loop
+from rota.tasks.resources import Resource, aopen_resources, open_resources, run_on_loop
 from rota.worker import hooks
 from rota.worker.config import WorkerOptions, configure_queues
 from rota.worker.consumer import Consumer
@@ -35,12 +35,21 @@ from rota.worker.service import Turnstile
 # Makes pytest hide these frames, so that a failing test points at the task.
 __tracebackhide__ = True
 
+MAX_EAGER_CLAIM = 1_000
+
+active_drains: contextvars.ContextVar[tuple[InlineExecutor, ...]] = contextvars.ContextVar("rota_drains", default=())
+"""The executors whose drains enclose the calling code."""
+
 
 class InlineExecutor:
-    """A worker without background threads. Leases are not renewed, and only async handlers can time out."""
+    """A worker without background threads. Leases are not renewed, and only async handlers can time out.
 
-    def __init__(self, registry: Registry, store: Store, worker_id: str) -> None:
+    With `is_eager`, retries do not back off and rate limits do not apply.
+    """
+
+    def __init__(self, registry: Registry, store: Store, worker_id: str, *, is_eager: bool) -> None:
         self.store = store
+        self._is_eager = is_eager
         self._registry = registry
         self._worker_id = worker_id
         self._consumers: dict[str, Consumer] = {}
@@ -51,24 +60,24 @@ class InlineExecutor:
         # Several threads may drain at once.
         self._claim_lock = threading.RLock()
         self._loop_lock = threading.Lock()
-        self._events = Events()
-        self._metrics = Metrics(self._events)
-        JobLogger(store.session, self._events)
-        Tracer(self._events)
-        self._events.jobs_settled.subscribe(_run_hooks)
+        self.events = Events()
+        self._metrics = Metrics(self.events)
+        JobLogger(store.session, self.events)
+        Tracer(self.events)
+        self.events.jobs_settled.subscribe(_run_hooks)
 
     def drain(self, limit: int, *, raises: bool) -> int:
         """Run up to `limit` ready jobs and return how many ran."""
         if event_loop.is_running():
             raise RuntimeError("step() and drain() cannot be called from a running event loop: use await app.adrain()")
         self._refresh()
-        with self._worker_context(self._run_coroutine), open_resources(self._registry.all_resources()):
+        with self._worker_context(self._run_coroutine) as claimed, open_resources(self._closed_resources()):
             for count in range(limit):
-                execution = self._claim()
+                execution = self._claim(claimed)
                 if execution is None:
                     return count
                 if execution.handler.is_async:
-                    decision = self._run_coroutine(execute_async(execution, self._events), execution.context)
+                    decision = self._run_coroutine(execute_async(execution, self.events), execution.context)
                 else:
                     decision = self._run_sync(execution)
                 if (error := self._settle(execution, decision, raises)) is not None:
@@ -78,14 +87,14 @@ class InlineExecutor:
     async def adrain(self, limit: int, *, raises: bool) -> int:
         """Like `drain`, with async handlers on the running event loop and everything else in threads."""
         self._refresh()
-        with self._worker_context(event_loop.blocking_runner(asyncio.get_running_loop())):
-            async with aopen_resources(self._registry.all_resources()):
+        with self._worker_context(event_loop.blocking_runner(asyncio.get_running_loop())) as claimed:
+            async with aopen_resources(self._closed_resources()):
                 for count in range(limit):
-                    execution = await asyncio.to_thread(self._claim)
+                    execution = await asyncio.to_thread(self._claim, claimed)
                     if execution is None:
                         return count
                     if execution.handler.is_async:
-                        coroutine = execute_async(execution, self._events)
+                        coroutine = execute_async(execution, self.events)
                         decision = await asyncio.create_task(coroutine, context=execution.context)
                     else:
                         decision = await asyncio.to_thread(self._run_sync, execution)
@@ -108,14 +117,24 @@ class InlineExecutor:
         else:
             self._runner.close()
 
+    def _closed_resources(self) -> list[Resource[Any]]:
+        """A drain inside a job shares the resources of the worker or drain around it."""
+        return [resource for resource in self._registry.all_resources() if not resource.is_open]
+
     @contextmanager
-    def _worker_context(self, run_coroutine: Callable[[Coroutine[Any, Any, Any]], Any]) -> Iterator[None]:
+    def _worker_context(self, run_coroutine: Callable[[Coroutine[Any, Any, Any]], Any]) -> Iterator[deque[Execution]]:
+        """Yield a place for the jobs that a drain claims ahead, and release those that it does not run."""
+        claimed: deque[Execution] = deque()
         loop_token, app_token = run_on_loop.set(run_coroutine), running_app.set(self._registry.root)
+        drains_token = active_drains.set((*active_drains.get(), self))
         try:
-            yield
+            yield claimed
         finally:
+            active_drains.reset(drains_token)
             run_on_loop.reset(loop_token)
             running_app.reset(app_token)
+            for execution in claimed:
+                self._settle(execution, Decision("release"), raises=False)
 
     def _refresh(self) -> None:
         """Pick up tasks, handlers and hooks that were defined since the last drain."""
@@ -124,25 +143,36 @@ class InlineExecutor:
             if self._version == self._registry.version:
                 return
             self._consumers = {
-                config.name: Consumer(config, self._registry, session, self._events, self._worker_id)
+                config.name: Consumer(config, self._registry, session, self.events, self._worker_id)
                 for config in configure_queues(self._registry, WorkerOptions(), is_inline=True)
             }
             for consumer in self._consumers.values():
                 consumer.store_options()
+                if self._is_eager:
+                    consumer.engine.configure({"rate": None, "rate_per_group": None})
             self._order = deque(self._consumers)
             self._version = self._registry.version
 
-    def _claim(self) -> Execution | None:
+    def _claim(self, claimed: deque[Execution]) -> Execution | None:
+        claim = self._claim_all if self._is_eager else self._claim_round_robin
         with self._claim_lock:
-            if execution := self._claim_round_robin():
-                return execution
-            for name in self._consumers:
-                sweep(self.store, name)
-            for service in self._maintenance:
-                service.run_pending()
-            return self._claim_round_robin()
+            if not claimed:
+                claimed += claim()
+            if not claimed:
+                for name in self._consumers:
+                    sweep(self.store, name)
+                for service in self._maintenance:
+                    service.run_pending()
+                claimed += claim()
+        return claimed.popleft() if claimed else None
 
-    def _claim_round_robin(self) -> Execution | None:
+    def _claim_all(self) -> list[Execution]:
+        """Claim in enqueue order, and leave a drain inside one of these jobs only what that job enqueues."""
+        context = contextvars.copy_context()
+        executions = [job for consumer in self._consumers.values() for job in consumer.claim(context, MAX_EAGER_CLAIM)]
+        return sorted(executions, key=lambda execution: execution.claim.id)
+
+    def _claim_round_robin(self) -> list[Execution]:
         context = contextvars.copy_context()
         for _ in range(len(self._order)):
             consumer = self._consumers[self._order[0]]
@@ -150,11 +180,11 @@ class InlineExecutor:
             executions = consumer.claim(context, 1)
             consumer.report_dead(context)
             if executions:
-                return executions[0]
-        return None
+                return executions
+        return []
 
     def _run_sync(self, execution: Execution) -> Decision:
-        return execution.context.run(execute, execution, self._events, execution.handler.run)
+        return execution.context.run(execute, execution, self.events, execution.handler.run)
 
     def _run_coroutine(self, coroutine: Coroutine[Any, Any, Any], context: contextvars.Context | None = None) -> Any:
         with self._loop_lock:
@@ -164,6 +194,8 @@ class InlineExecutor:
         """Store a job's outcome, and return the exception that the caller should raise."""
         execution.finish(decision)
         error = execution.decision.exception
+        if self._is_eager and execution.decision.outcome == "retry":
+            execution.decision.delay = 0
         self._consumers[execution.queue].settle([execution])
         if not raises and not isinstance(error, KeyboardInterrupt):
             return None

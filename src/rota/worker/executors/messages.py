@@ -32,6 +32,7 @@ class Setup:
     modules: list[str]
     store: Any
     uses_django: bool
+    django_databases: dict[str, Any]
     start_method: str | None
     """The worker's `multiprocessing` start method, for tasks that start processes themselves."""
     loggers: list[LoggerConfig]

@@ -236,6 +236,7 @@ class ProcessPool:
                 modules=self._registry.setup_modules(),
                 store=self._registry.binding.portable(),
                 uses_django=django.is_set_up(),
+                django_databases=django.database_names(),
                 start_method=multiprocessing.get_start_method(allow_none=True),
                 loggers=log_relay.describe_loggers(),
                 max_memory=self._options.max_memory,

@@ -1,0 +1,115 @@
+"""What changes during a test run: real stores are off limits, and `TestCase` never commits."""
+
+from __future__ import annotations
+
+import sys
+import weakref
+from collections.abc import Callable
+from contextlib import ExitStack
+from contextvars import Context
+from typing import Any, TypeVar
+
+from django.db import connections
+
+from rota.client._sync.store import Store
+
+T = TypeVar("T")
+
+_real_names: dict[str, str] = {}
+_mirrors: weakref.WeakKeyDictionary[Any, dict[str, _Mirror]] = weakref.WeakKeyDictionary()
+
+
+def is_test_run() -> bool:
+    """Return whether a test runner is active. `mail.outbox` cannot tell, since an email backend also creates it."""
+    return hasattr(getattr(sys.modules.get("django.test.utils"), "_TestState", None), "saved_data")
+
+
+def remember_real_databases() -> None:
+    """Record the names of the databases, before a test runner can replace them."""
+    _real_names.update({alias: str(settings["NAME"]) for alias, settings in connections.settings.items()})
+
+
+def is_test_database(alias: str | None) -> bool:
+    """Return whether the test runner has replaced this database with one that Rota can connect to."""
+    if alias not in _real_names or str(connections.settings[alias]["NAME"]) == _real_names[alias]:
+        return False
+    return not (connections[alias].vendor == "sqlite" and connections[alias].is_in_memory_db())
+
+
+def in_own_atomic(connection: Any) -> bool:
+    """Return whether the application's own `atomic` block is open, rather than only those of a `TestCase`."""
+    own = [block for block in connection.atomic_blocks if not getattr(block, "_from_testcase", False)]
+    # In a TestCase, the end of a block without a savepoint cannot be observed.
+    return any(block.savepoint for block in own) if _in_test_case(connection) else bool(own)
+
+
+def on_own_commit(connection: Any, action: Callable[[], None]) -> Callable[[], None]:
+    """Like `on_commit`, except that in a `TestCase` the application's outermost block counts as a transaction."""
+    if _in_test_case(connection) and _run_after_release not in connection.execute_wrappers:
+        connection.execute_wrappers.insert(0, _run_after_release)
+    connection.on_commit(callback := _Callback(action))
+    return callback
+
+
+def write_in_mirror(store: Store, connection: Any, write: Callable[[Any], T]) -> T:
+    """Write to a memory store as if it were in the connection's database: the job has its ID before the commit."""
+    mirrors, key = _mirrors.setdefault(connection, {}), store.session.engine.store_id
+    if key not in mirrors:
+        mirrors[key] = _Mirror(store, lambda: mirrors.pop(key, None))
+    return mirrors[key].write(connection, write)
+
+
+class _Mirror:
+    """A store transaction that follows an `atomic` block, with a savepoint for each write."""
+
+    def __init__(self, store: Store, on_end: Callable[[], object]) -> None:
+        # In its own context, so that the block's other calls to the store are not refused for bypassing it.
+        self._tx = Context().run(store.transaction().__enter__)
+        self._savepoints: list[ExitStack] = []
+        self._on_end = on_end
+
+    def write(self, connection: Any, write: Callable[[Any], T]) -> T:
+        with ExitStack() as stack:
+            stack.enter_context(self._tx.savepoint())
+            value = write(self._tx)
+            self._savepoints.append(stack.pop_all())
+        # Django has no rollback hook, but a rollback drops the commit hooks.
+        weakref.finalize(on_own_commit(connection, self._commit), self._undo, self._savepoints[-1])
+        return value
+
+    def _commit(self) -> None:
+        if self._savepoints:
+            while self._savepoints:
+                self._savepoints.pop().close()
+            self._on_end()
+            self._tx.__exit__(None)
+
+    def _undo(self, savepoint: ExitStack) -> None:
+        while savepoint in self._savepoints and not self._tx.session.closed:
+            self._savepoints.pop().__exit__(RuntimeError, RuntimeError("rolled back"), None)
+
+
+class _Callback:
+    """Tells Rota's commit hooks from the application's, which a `TestCase` has to capture as usual."""
+
+    def __init__(self, action: Callable[[], None]) -> None:
+        self._actions = [action]
+
+    def __call__(self) -> None:
+        # `captureOnCommitCallbacks` inside the block may have run it already.
+        if self._actions:
+            self._actions.pop()()
+
+
+def _in_test_case(connection: Any) -> bool:
+    return any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+
+
+def _run_after_release(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any) -> Any:
+    result, connection = execute(sql, params, many, context), context["connection"]
+    if str(sql).startswith("RELEASE SAVEPOINT") and _in_test_case(connection) and not in_own_atomic(connection):
+        due = [hook for _, hook, _ in connection.run_on_commit if isinstance(hook, _Callback)]
+        connection.run_on_commit[:] = [entry for entry in connection.run_on_commit if entry[1] not in due]
+        for hook in due:
+            hook()
+    return result

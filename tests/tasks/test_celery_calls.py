@@ -1,0 +1,302 @@
+"""Celery's calls and arguments, and the options that ease a migration. Contract: P5."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Any, TypedDict
+from unittest import mock
+from uuid import UUID
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from kombu.utils import json as kombu_json  # type: ignore[import-untyped]
+
+import rota
+from rota.testing import Testing
+
+LOOKALIKES = ["__uuid__", "__tuple__", "__dict__", "__str__", "__unset__", "__value__", "__keywords__", "type"]
+TEXT = st.text(st.characters(), max_size=5) | st.sampled_from([*LOOKALIKES, "\ud800", "\0"])
+ZONES = st.sampled_from([None, UTC, timezone(timedelta(hours=5, minutes=45, seconds=7))])
+SCALARS = st.one_of(
+    *(st.none(), st.booleans(), st.integers(), st.floats(), TEXT, st.binary(max_size=5), st.uuids(), st.decimals()),
+    *(st.dates(), (st.times(timezones=ZONES) | st.datetimes(timezones=ZONES)).map(lambda at: at.replace(fold=0))),
+)
+VALUES = st.recursive(
+    SCALARS,
+    lambda inner: (
+        st.lists(inner, max_size=3)
+        | st.tuples(inner, inner)
+        | st.dictionaries(TEXT, inner, max_size=3)
+        | st.dictionaries(TEXT | st.integers() | st.none(), inner, max_size=3)
+    ),
+    max_leaves=8,
+)
+
+
+@settings(max_examples=60, deadline=None, derandomize=True, database=None)
+@given(VALUES)
+@example({"__unset__": {"": ["a"]}, "__value__": 1})
+@example({1: "int", "1": "str"})
+@example([math.inf, Decimal("sNaN"), 2**70, {"__date__": "2030-01-31"}])
+def test_what_celery_accepts_arrives_unchanged(value: Any) -> None:
+    kombu_json.dumps(value)
+    received = ECHO.apply((value, {"nested": value}), {"extra": value}, throw=True).get()
+    assert repr(received) == repr([value, {"nested": value}, {"extra": value}])
+    with ECHO_APP.testing(eager=True, raises=True):
+        assert repr(IDENTITY.delay(value).get()) == repr(value)
+
+
+ECHO_APP = rota.App("memory://", task_defaults={"keep_done": 60})
+
+
+@ECHO_APP.task
+def ECHO(untyped, members: dict, **others):  # type: ignore[no-untyped-def,type-arg]
+    return [untyped, members, others]
+
+
+@ECHO_APP.task
+def IDENTITY(value):  # type: ignore[no-untyped-def]
+    return value
+
+
+class Options(TypedDict):
+    default: Any
+    type: dict[str, Any]
+
+
+@dataclass
+class Box:
+    content: Any = None
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (dict[str, Any], {"__uuid__": UUID(int=1)}),
+        (dict | None, {1: (date.max,)}),
+        (dict | date, date.max),
+        (Mapping, {1: date.max}),
+        (list, [Decimal(1)]),
+        (list[dict], [OrderedDict(at=date.max)]),
+        (tuple, (1, (2,))),
+        (object, b"\xff"),
+        (Options, {"default": date.max, "type": {"at": date.max}}),
+        (list[Box], [Box(date.max), Box()]),
+    ],
+    ids=str,
+)
+def test_untyped_parts_of_an_annotation_are_tagged(app: rota.App, annotation: Any, value: Any) -> None:
+    def echo(value: Any) -> Any:
+        return value
+
+    echo.__annotations__ = {"value": annotation}
+    assert app.task(echo).apply([value]).get() == value
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"), [(str, UUID(int=1)), (dict, date.max), (dict[str, Any], {1: 2}), (list, (1,))], ids=str
+)
+def test_annotations_are_still_checked(app: rota.App, jobs: Testing, annotation: Any, value: Any) -> None:
+    def send(value: Any) -> None: ...
+
+    send.__annotations__ = {"value": annotation}
+    with pytest.raises(TypeError, match="send: value"):
+        app.task(send).delay(value)
+    assert jobs.records() == []
+
+
+def test_delay_and_apply_async_enqueue(app: rota.App, jobs: Testing) -> None:
+    @app.task
+    def send(order: int, copy: bool = False) -> None: ...
+
+    eta = datetime.now(UTC) + timedelta(hours=1)
+    app.queue("mail")
+    send.delay(1, copy=True)
+    send.apply_async([2], {"copy": True}, countdown=60, queue="mail", headers={"a": "b"}, priority=None)
+    send.apply_async(kwargs={"order": 3}, eta=eta, queue=None)
+
+    assert jobs.enqueued() == [
+        send.item(1, copy=True),
+        send.using(delay=60, queue="mail").item(2, copy=True),
+        send.using(run_at=eta).item(3),
+    ]
+    assert jobs.records()[1].headers == {"a": "b"}
+    with mock.patch.object(send, "apply_async") as apply_async:
+        send.delay(4)
+    apply_async.assert_called_once_with((4,), {})
+
+
+@pytest.mark.parametrize(
+    ("options", "fix"),
+    [
+        ({"priority": 0}, "highest number runs first"),
+        ({"expires": 60}, "deadline for finishing"),
+        ({"task_id": "a"}, "unique_key"),
+        ({"colour": "red"}, "choose from args, kwargs, countdown"),
+        ({"args": 42}, r"args=\[value\]"),
+        ({"args": [object()]}, "pass an ID"),
+        ({"args": [1], "headers": {"a": 1}}, "str"),
+    ],
+)
+def test_unsupported_calls_name_the_fix(app: rota.App, jobs: Testing, options: dict[str, Any], fix: str) -> None:
+    @app.task
+    def send(order: Any = None) -> None: ...
+
+    with pytest.raises(TypeError, match=fix):
+        send.apply_async(**options)
+    assert jobs.records() == []
+
+
+def test_apply_runs_like_a_worker_without_touching_the_store(app: rota.App, jobs: Testing) -> None:
+    events: list[Any] = []
+
+    @app.around
+    def middleware() -> Iterator[None]:
+        events.append("middleware")
+        yield
+
+    @app.task
+    def follow_up() -> None: ...
+
+    @app.task
+    def charge(lines: list[int]) -> int:
+        job = rota.current_job()
+        lines.append(job.attempts)
+        if job.attempts == 1:
+            raise rota.Retry(delay=3600)
+        follow_up.delay()
+        return sum(lines)
+
+    app.on_retry(lambda job, error: events.append("retry"))
+    app.on_success(lambda job, result: events.append((job.id, result)))
+    result = charge.apply(([10],))
+
+    assert (result.get(), result.state, result.successful()) == (12, "SUCCESS", True)
+    assert events == ["middleware", "retry", "middleware", (result.id, 12)]
+    assert jobs.enqueued() == [follow_up.item()]
+    assert charge.apply(([10],)).id != result.id
+
+
+def test_apply_keeps_or_throws_the_error(app: rota.App) -> None:
+    @app.task
+    async def charge() -> None:
+        raise ConnectionError(rota.current_job().attempts)
+
+    @app.task
+    def poll() -> None:
+        raise rota.Snooze(60)
+
+    async def apply_on_a_loop() -> rota.FinishedResult[None]:
+        return charge.apply()
+
+    result = asyncio.run(apply_on_a_loop())
+    assert result.failed()
+    with pytest.raises(ConnectionError, match="3"):
+        result.get()
+    with pytest.raises(ConnectionError, match="1"):
+        charge.apply(throw=True)
+    with pytest.raises(RuntimeError, match="poll is waiting"):
+        poll.apply()
+
+
+def test_eager_mode_runs_each_job_inside_its_enqueue(app: rota.App) -> None:
+    events: list[Any] = []
+    app.queue("default", rate="1/h")
+
+    @app.resource
+    def pool() -> Iterator[str]:
+        events.append("opened")
+        yield "pool"
+
+    @app.task
+    def child() -> None:
+        events.append("child")
+        raise ValueError
+
+    @app.task
+    def parent() -> None:
+        child.apply_async(countdown=3600)
+        events.append(pool())
+
+    with app.testing(eager=True) as jobs:
+        parent.delay()
+        assert events == ["opened", "child", "child", "child", "pool"]
+        assert [job.name for job in jobs.records("dead")] == ["child"]
+    with app.testing(eager=True, raises=True), pytest.raises(ValueError):
+        child.delay()
+    with app.testing() as jobs:
+        child.delay()
+        assert jobs.enqueued() == [child.item()]
+
+
+def test_eager_mode_waits_for_the_commit(app: rota.App) -> None:
+    seen: list[int] = []
+
+    @app.task
+    def count_down(number: int) -> None:
+        seen.append(number)
+        if number:
+            count_down.delay(number - 1)
+
+    with app.testing(eager=True):
+        with app.store.transaction() as tx:
+            count_down.using(tx=tx).enqueue(7)
+            tx.rollback()
+        with app.store.transaction() as tx:
+            count_down.using(tx=tx).enqueue(200)
+            assert seen == []
+    assert seen == list(range(200, -1, -1))
+
+
+def test_eager_mode_in_async_code(app: rota.App) -> None:
+    seen: list[int] = []
+
+    @app.task
+    async def count_down(number: int) -> None:
+        seen.append(number)
+        if number == 2:
+            await count_down.aenqueue(1)
+        elif number == 1:
+            count_down.delay(0)
+
+    async def view() -> None:
+        await count_down.aenqueue(2)
+        count_down.delay(2)
+
+    with app.testing(eager=True, raises=True):
+        asyncio.run(view())
+    assert seen == [2, 1, 0] * 2
+
+
+def test_qualified_names_hooks_and_defaults_apply_per_task() -> None:
+    app = rota.App("memory://", qualified_names=True, task_defaults={"queue": "slow", "expires": 60})
+    events: list[Any] = []
+
+    def send() -> None: ...
+
+    send.__module__ = "billing.tasks"
+    other = app.task(queue=None, expires=5)(send)
+
+    @app.microbatch(size=10)  # type: ignore[no-redef]
+    def send(numbers: list[int]) -> list[int]:
+        return [number * 2 for number in numbers]
+
+    batched: Any = send
+    batched.on_enqueue(lambda spec: events.append((spec.name, spec.queue, spec.expires)))
+    batched.on_success(lambda job, result: events.append(result))
+    other.on_dead(lambda job, error: events.append(error))
+
+    assert other.item().name == "billing.tasks.send"
+    assert (other.item().queue, other.item().expires, other.using(expires=9).item().expires) == ("slow", 5, 9)
+    assert batched.apply([1]).get() == 2
+    with app.testing(eager=True):
+        other.delay()
+        batched.delay(2)
+    assert events == [(f"{__name__}.send", "slow", 60), 2, (f"{__name__}.send", "slow", 60), 4]
