@@ -114,16 +114,16 @@ def one_outcome(history: History) -> Iterator[str]:
 def only_own_errors(history: History) -> Iterator[str]:
     """No attempt fails because of the store or a deployment."""
     for job in history.jobs:
-        if job.name != "poison" and (errors := [error for error in job.errors if "PlannedError" not in error]):
-            is_dead_child = job.name == "flow" and "ChildFailed" in errors[-1]
-            if not is_dead_child:
-                yield f"{job.key} in {job.queue} failed with {errors[-1][-400:]}"
+        # A dead child needs an explanation of its own.
+        errors = [error for error in job.errors if "PlannedError" not in error and not _is_dead_child(error)]
+        if errors:
+            yield f"{job.key} in {job.queue} failed with {errors[-1][-400:]}"
 
 
 def dead_letters_explained(history: History) -> Iterator[str]:
     """Each attempt of a dead letter ended in the task's own error, or in a fault that costs a lease."""
     for job in history.jobs:
-        if job.state == "dead" and job.name != "poison":
+        if job.state == "dead" and job.name != "poison" and not any(map(_is_dead_child, job.errors)):
             own = sum("PlannedError" in error for error in job.errors)
             if own + _leases_at_risk(history, job.enqueued_at, job.finished_at) < MAX_ATTEMPTS:
                 yield f"{job} died without a reason"
@@ -163,6 +163,10 @@ def _leases_at_risk(history: History, start: float, end: float) -> int:
 def _consumed(history: History) -> list[Job]:
     """Return the jobs that had to finish. The schedule keeps firing until the workers stop."""
     return [job for job in history.jobs if job.queue != LEDGER and (job.queue != "cron" or job.state != "pending")]
+
+
+def _is_dead_child(error: str) -> bool:
+    return error.startswith("a child of gather")
 
 
 def _claim_time(job: Job) -> float:
