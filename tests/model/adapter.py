@@ -95,10 +95,10 @@ class Adapter:
         return row._replace(id=self.labels[row.id], token=None, failures=json.loads(row.failures or "[]"))
 
     def normalize_pause(self, pause: Pause | None) -> Pause | None:
-        """Mask the ID in "job 17 died: failed", which is ambiguous when two jobs die in one call."""
+        """Mask the details in "job 17 (send) died: failed", which are ambiguous when two jobs die in one call."""
         if pause is None or pause.reason is None:
             return pause
-        return pause._replace(reason=re.sub(r"^job \d+ died", "a job died", pause.reason))
+        return pause._replace(reason=re.sub(r"(?s)^job \d+ .*died: .*", "a job died", pause.reason))
 
     def group(self, row: GroupRow) -> GroupRow:
         return row._replace(pause=self.normalize_pause(row.pause), last_claimed_at=None, limited_by=None)

@@ -134,3 +134,16 @@ def test_action_matches_its_command(tmp_path: Path, action: str, query: str) -> 
         assert main(["--url", cli_url, *shlex.split(web_store.audit_log()[0].command)[1:]]) == 0
 
         assert snapshot(cli_store) == snapshot(web_store) != before
+
+
+def test_an_error_group_can_be_retried_now(client: Client, store: rota.Store) -> None:
+    queue = store.queue("mails")
+    for error in ("no connection", "no connection", "no recipient"):
+        queue.enqueue(1, name="send")
+        queue.claim_batch("blue-1", 1)[0].retry(error, delay=600)
+
+    assert "mails · send" in client.text("/failures")
+    assert "Run all now" in client.text("/jobs?state=retrying&name=send")
+    page = client.perform("run-now", queue="mails", cause="no connection", state="retrying", all=1)
+    assert "Queued 2 jobs. rota run-now mails --state retrying --cause 'no connection'" in page
+    assert [job.last_error for job in queue.peek(9)] == ["no connection"] * 2

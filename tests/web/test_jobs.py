@@ -183,3 +183,16 @@ def test_job_page_shows_the_log_unless_it_is_redacted(store: rota.Store, make_cl
 
     assert "<b>card 4242</b>" in make_client().text(f"/jobs/{result.id}")
     assert "4242" not in make_client(redact=lambda job: {}).text(f"/jobs/{result.id}")
+
+
+@pytest.mark.parametrize("order", ["newest", "oldest"])
+def test_the_list_opens_on_all_queues(client: Client, store: rota.Store, order: str) -> None:
+    ids = [store.queue("mails" if number % 7 else "reports").enqueue(number) for number in range(130)]
+
+    seen: list[int] = []
+    after: list[str] | None = [""]
+    while after:
+        html = client.get(f"/jobs?order={order}&after={after[0]}").text
+        seen += map(int, re.findall(r'<tr id="job-(\d+)"', html))
+        after = re.findall(r'after=(\d+)">Next page', html)
+    assert seen == sorted(ids, reverse=order == "newest")

@@ -7,7 +7,7 @@ import json
 from rota.cli.output import Colored, json_default
 from rota.client.records import Group, JobRecord, QueueStats, count_old_failures
 from rota.core import tracebacks
-from rota.core.formatting import format_relative, format_time
+from rota.core.formatting import format_relative, format_time, without_internals
 
 WORKER_LOST = "its worker was lost (it crashed, was killed or stalled)"
 
@@ -45,7 +45,7 @@ def format_payload(payload: object) -> str:
     """Return a payload as compact JSON, or the reason why it cannot be decoded."""
     if isinstance(payload, Exception):
         return f"<{payload}>"
-    return json.dumps(payload, ensure_ascii=False, separators=(",", ":"), default=json_default)
+    return json.dumps(without_internals(payload), ensure_ascii=False, separators=(",", ":"), default=json_default)
 
 
 def format_timestamp(instant: float | None, now: float) -> str | None:

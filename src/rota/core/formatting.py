@@ -11,6 +11,13 @@ _UNITS = (("ms", 0.001, 1_000), ("s", 1, 100), ("m", 60, 100), ("h", 3_600, 48))
 _DAY = 86_400
 
 
+def without_internals(payload: object) -> object:
+    """Drop the members that Rota adds to a task's arguments or result, which mean nothing to a reader."""
+    if not isinstance(payload, dict):
+        return payload
+    return {name: value for name, value in payload.items() if name not in ("__keywords__", "__unset__")}
+
+
 def format_count(value: float, capped: bool = False) -> str:
     """Return `1,934`, or `10,000+` if counting stopped at a cap."""
     return f"{value:,.0f}+" if capped else f"{value:,.0f}"

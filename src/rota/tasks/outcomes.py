@@ -14,8 +14,7 @@ class Retry(Exception):
 
     Args:
         delay: Seconds until the next attempt. Defaults to the task's backoff.
-        reason: The error to record. Defaults to the traceback of the cause in `raise Retry from error`; without a
-            cause, the job keeps its last error.
+        reason: The error to record. Defaults to the traceback of the exception being handled, or else of this one.
         pause: `"group"` or `"queue"` also holds back the other jobs of the group or queue until then, for example
             to honour a `Retry-After` header.
     """
@@ -44,7 +43,7 @@ class Fail(Exception):
     """Raise this in a task to dead-letter its job immediately, even if it has attempts left.
 
     Args:
-        reason: The error to record.
+        reason: The error to record. The default is the same as for `Retry`.
     """
 
     reason: str | None = None
@@ -72,3 +71,9 @@ class Snooze(Exception):
         super().__init__(f"snoozed for {self.delay:g} s")
 
     __reduce__ = reduce_error
+
+
+def underlying_error(outcome: BaseException) -> BaseException:
+    """Return the exception that made a task raise `Retry` or `Fail`, or the outcome itself if there was none."""
+    cause = outcome.__cause__ if outcome.__suppress_context__ else outcome.__context__
+    return outcome if cause is None else cause

@@ -15,7 +15,7 @@ from rota.client.options import JobSpec
 from rota.core import validation
 from rota.tasks.celery_calls import FinishedResult
 from rota.tasks.context import running_job
-from rota.tasks.outcomes import Retry
+from rota.tasks.outcomes import Retry, underlying_error
 from rota.tasks.registry import Registry
 from rota.testing.apps import Testing
 from rota.worker import django
@@ -63,7 +63,7 @@ def apply(registry: Registry, spec: JobSpec[Any], *, throw: bool) -> FinishedRes
             if execution.claim.id == job.id and (execution.outcome == "ack" or execution.is_dead):
                 _, value = select_hooks(execution)
                 if isinstance(value, Retry):
-                    value = value.__cause__ or value.__context__ or value
+                    value = underlying_error(value)
                 results.append(FinishedResult(job.id, "FAILURE" if execution.is_dead else "SUCCESS", value))
 
     with (

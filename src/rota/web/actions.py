@@ -13,8 +13,9 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, cast, get_args
 
 from rota import AsyncStore, DeadLetterFilter, RedriveResult
+from rota.client._async.waiting import run_matching
 from rota.core.formatting import format_count, pluralize
-from rota.core.models import State
+from rota.core.models import State, Waiting
 from rota.errors import PayloadError
 from rota.web.forms import Form
 from rota.web.series import TIME_RANGES
@@ -33,6 +34,7 @@ _SCHEDULE_OPERATIONS = {
     "resume": "The schedule continues with its next run.",
     "delete": "Existing jobs are kept. If your app declares this schedule, the next worker to start recreates it.",
 }
+_RUN_NOW_DESCRIPTION = "Skips the remaining delay or retry backoff. Pauses and limits still apply."
 _REDRIVE_WARNING = "Dead jobs get a fresh set of attempts. Side effects of earlier attempts may be repeated."
 
 
@@ -113,6 +115,8 @@ def _cancel(form: Form) -> Action:
 
 
 def _run_now(form: Form) -> Action:
+    if form.get("all"):
+        return _run_matching(form)
     queue, ids = form.name("queue"), form.job_ids()
 
     async def run(store: AsyncStore) -> Outcome:
@@ -122,8 +126,29 @@ def _run_now(form: Form) -> Action:
     return Action(
         verb="Run",
         subject=f"{_describe_jobs(ids)} now",
-        description="Skips the remaining delay or retry backoff. Pauses and limits still apply.",
+        description=_RUN_NOW_DESCRIPTION,
         command=command_line("run-now", queue, *ids),
+        queue=queue,
+        run=run,
+        next_page=_job_list(form),
+    )
+
+
+def _run_matching(form: Form) -> Action:
+    queue, state = form.name("queue"), cast(Waiting, form.choice("state", get_args(Waiting)) or "retrying")
+    filters = {field: form.get(field) for field in ("name", "group", "cause")}
+    phrases = {"name": "of task", "group": "in group", "cause": "that failed with"}
+    selection = "".join(f" {phrases[field]} {value}" for field, value in filters.items() if value)
+
+    async def run(store: AsyncStore) -> Outcome:
+        readied = await run_matching(store.queue(queue), state, **filters)
+        return Outcome(f"Queued {pluralize(len(readied), 'job')}.")
+
+    return Action(
+        verb="Run",
+        subject=f"all {state} jobs in {queue}{selection}",
+        description=_RUN_NOW_DESCRIPTION,
+        command=command_line("run-now", queue, state=state, **filters),
         queue=queue,
         run=run,
         next_page=_job_list(form),

@@ -83,7 +83,8 @@ async def _dead_jobs(store: AsyncStore, health: StoreSnapshot, now: float) -> li
 
 def _describe_error(error: QueueError) -> str:
     text = f"{error.title}: {error.message}" if error.message else error.title
-    return f"Top error in {error.queue}: {text}" + (" (worker lost)" if error.worker_lost else "")
+    task = f" (task {error.task})" if error.task else ""
+    return f"Top error in {error.queue}: {text}{task}" + (" (worker lost)" if error.worker_lost else "")
 
 
 def _missing_workers(health: StoreSnapshot) -> list[Alert]:

@@ -17,6 +17,8 @@ class QueueError(NamedTuple):
     group: ErrorGroup
     worker_lost: bool
     """Whether the group's latest job died because its worker was lost."""
+    task: str | None
+    """The task of the group's latest job."""
 
     @property
     def title(self) -> str:
@@ -57,6 +59,8 @@ async def load_errors(
 
     errors = []
     for queue, group in groups[:limit]:
-        example = None if retrying else await store.queue(queue).get_job(group.example)
-        errors.append(QueueError(queue, group, example is not None and example.worker_lost))
+        example = await store.queue(queue).get_job(group.example)
+        errors.append(
+            QueueError(queue, group, example is not None and example.worker_lost, example.name if example else None)
+        )
     return ErrorReport(errors, len(groups), sum(group.count for _, group in groups), capped)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from rota import JobRecord
+from rota.core.formatting import without_internals
 
 Redact = Callable[[JobRecord], Any]
 
@@ -25,9 +26,9 @@ class Redactor:
     def arguments(self, job: JobRecord) -> Any:
         """Return the part of a job's payload that the user may see."""
         if self._redact is None:
-            return job.payload
+            return without_internals(job.payload)
         try:
-            return self._redact(job)
+            return without_internals(self._redact(job))
         except Exception:
             if not self._has_logged:
                 _logger.exception("redact failed for job %s in queue %s", job.id, job.queue)

@@ -11,7 +11,7 @@ from typing import Any
 from rota.core.models import Claim, JobRow, Outcome, PauseScope
 from rota.core.units import DAY
 from rota.errors import is_store_fault
-from rota.tasks.outcomes import Fail, Retry, Snooze
+from rota.tasks.outcomes import Fail, Retry, Snooze, underlying_error
 from rota.tasks.workflows.definitions import Suspended, UnstorableValue
 from rota.tasks.workflows.run import Wait
 from rota.worker.errors import format_error, unwrap_group
@@ -66,11 +66,10 @@ def _requested_decision(error: BaseException) -> Decision | None:
         snooze = Snooze(error.delay, pause=error.pause)
         return Decision("release", delay=snooze.delay, pause=snooze.pause)
     if isinstance(error, Fail):
-        return Decision("fail", Fail(error.reason).reason)
+        return Decision("fail", Fail(error.reason).reason or format_error(underlying_error(error)))
     if isinstance(error, Retry):
         retry = Retry(error.delay, error.reason, pause=error.pause)
-        cause = None if error.__cause__ is None else format_error(error.__cause__)
-        return Decision("retry", retry.reason or cause, retry.delay, retry.pause)
+        return Decision("retry", retry.reason or format_error(underlying_error(error)), retry.delay, retry.pause)
     return None
 
 

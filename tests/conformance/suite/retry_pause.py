@@ -96,3 +96,15 @@ def test_retry_pause_requires_a_delay(queue: Any) -> None:
     with pytest.raises(ValueError, match="pause must be"):
         job.retry(pause="world")
     assert job.ack()
+
+
+@pytest.mark.parametrize(("max_attempts", "on_dead"), [(1, "pause"), (1, "continue"), (2, "continue")])
+def test_a_pause_names_the_task_and_its_error(store: Any, max_attempts: int, on_dead: str) -> None:
+    """Contract: L7."""
+    queue = store.queue("jobs", on_dead=on_dead, max_attempts=max_attempts)
+    job_id = queue.enqueue(1, group="a", name="charge")
+    queue.claim_one().retry("OSError: the bank is down", delay=20, pause="group")
+
+    event = "died" if on_dead == "pause" else "requested a pause"
+    (group,) = queue.groups(paused=True)
+    assert group.reason == f"job {job_id} (charge) {event}: OSError: the bank is down"

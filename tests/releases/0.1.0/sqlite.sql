@@ -238,7 +238,7 @@ CREATE TABLE rota_pauses (
     reason TEXT,
     PRIMARY KEY (queue_id, group_name)
 ) WITHOUT ROWID;
-INSERT INTO "rota_pauses" VALUES(2,'b',1800000033000000,NULL,'job 29 died: failed');
+INSERT INTO "rota_pauses" VALUES(2,'b',1800000033000000,NULL,'job 29 died: the step is wrong');
 INSERT INTO "rota_pauses" VALUES(2,'d',1800000033000000,1800007200000000,'asked by a customer');
 INSERT INTO "rota_pauses" VALUES(4,'',1800000033000000,1800003600000000,'until the release');
 CREATE TABLE rota_payloads (

@@ -23,6 +23,8 @@ class _Failure(NamedTuple):
     group: rota.ErrorGroup
     worker_lost: bool
     """Whether the group's latest job died because its worker was lost."""
+    task: str | None
+    """The task of the group's latest job."""
 
 
 @options.command()
@@ -41,11 +43,12 @@ def failures(ctx: CliContext, queues: tuple[str, ...], limit: int, **filters: An
     ]
     # Retries come first: they are an ongoing problem, which old dead letters must not crowd out.
     groups.sort(key=lambda pair: (not pair[1].retrying, -pair[1].count))
-    shown = [_Failure(queue.name, group, _lost_its_worker(queue, group.example)) for queue, group in groups[:limit]]
+    shown = [_load_failure(queue, group) for queue, group in groups[:limit]]
 
     if ctx.json or not shown:
         documents = [
-            {"queue": queue, **output.record_fields(group), "worker_lost": lost} for queue, group, lost in shown
+            {"queue": queue, **output.record_fields(group), "worker_lost": lost, "task": task}
+            for queue, group, lost, task in shown
         ]
         ctx.print_result(documents, "No dead or retrying jobs" + (" match." if any(filters.values()) else "."))
     else:
@@ -55,16 +58,17 @@ def failures(ctx: CliContext, queues: tuple[str, ...], limit: int, **filters: An
         ctx.print_next_page("--limit", 2 * limit)
 
 
-def _lost_its_worker(queue: rota.Queue, job_id: int) -> bool:
-    job = queue.get_job(job_id)
-    return job is not None and job.worker_lost
+def _load_failure(queue: rota.Queue, group: rota.ErrorGroup) -> _Failure:
+    job = queue.get_job(group.example)
+    return _Failure(queue.name, group, job is not None and job.worker_lost, job.name if job else None)
 
 
 def _format_failure(failure: _Failure, now: float) -> str:
     group = failure.group
     state, color = ("retrying", "yellow") if group.retrying else ("dead", "red")
     count = style(f"{format_count(group.count, group.capped)} {state}", fg=color, bold=True)
-    lines = [f"{count} in {style(failure.queue)}: {style(group.error, bold=True)}"]
+    task = f" (task {style(failure.task)})" if failure.task else ""
+    lines = [f"{count} in {style(failure.queue)}: {style(group.error, bold=True)}{task}"]
     if group.message and group.message != group.error:
         lines.append(style(group.message[:_MAX_MESSAGE_LENGTH]))
     if failure.worker_lost:
@@ -78,6 +82,8 @@ def _format_failure(failure: _Failure, now: float) -> str:
 
 def _suggest_remedies(ctx: CliContext, failures: list[_Failure]) -> None:
     steps: dict[str, list[object]] = {"Details": ["show", failures[0].group.example]}
+    if failures[0].group.retrying:
+        steps["Retry now"] = ["run-now", failures[0].queue, "--cause", failures[0].group.cause]
     if largest := next((failure for failure in failures if not failure.group.retrying), None):
         selector = [largest.queue, "--cause", largest.group.cause]
         steps |= {"Retry": ["redrive", *selector], "Delete": ["purge", *selector]}

@@ -23,9 +23,10 @@ from rota.cli.formatting import (
     format_timestamp,
 )
 from rota.cli.output import Colored, Row, inline_command, join_ids
+from rota.client._sync.waiting import run_matching
 from rota.client.records import count_old_failures
 from rota.core import rules
-from rota.core.formatting import format_duration, format_relative
+from rota.core.formatting import format_duration, format_relative, pluralize
 from rota.core.models import State, Waiting
 
 # A group name may contain parentheses, but `resume` is always the last call in a piece of advice.
@@ -167,12 +168,17 @@ def _step_row(step: rota.Step, now: float) -> Row:
 def explain(ctx: CliContext, targets: tuple[str, ...], queue: str | None, group: str | None) -> None:
     """Explain why a job is not running.
 
+    Given only a queue, explain what holds back its next job.
+
     \b
       rota explain 42
+      rota explain orders
       rota explain orders --group customer-7
     """
     queue, ids = ctx.select(targets, queue)
     if group is None:
+        if queue is not None and not ids:
+            ids = [_next_job(ctx.queue(queue)).id]
         job = _get_job(ctx, queue, ids)
         if ctx.json:
             output.print_json(ctx.store.queue(job.queue).explain(job.id))
@@ -188,6 +194,13 @@ def explain(ctx: CliContext, targets: tuple[str, ...], queue: str | None, group:
         output.print_json(explanation)
     else:
         output.print_fields(_explanation_fields(explanation, queue, group, ctx.store.now()))
+
+
+def _next_job(queue: rota.Queue) -> rota.JobRecord:
+    """Return the job that workers would claim next, or else the oldest waiting one."""
+    for job in queue.peek(1) or queue.jobs("pending", limit=1):
+        return job
+    raise NotFound(f"queue {queue.name!r} has no waiting jobs: see {inline_command('stats', queue.name)}")
 
 
 def _get_job(ctx: CliContext, queue: str | None, ids: list[int]) -> rota.JobRecord:
@@ -234,12 +247,36 @@ def _explanation_fields(explanation: rota.Explanation, queue: str, group: str | 
 
 
 @options.command()
-@options.selection("[QUEUE] ID...")
+@options.selection("[QUEUE] [ID]...")
+@click.option("--name", metavar="TASK", help="The jobs of this task.")
+@click.option("--error", help="The jobs whose last error contains this text.")
+@click.option("--cause", help="This error group, as `rota failures --json` names it.")
+@click.option("--group", metavar="GROUP", help="The jobs in this group.")
+@click.option("--state", type=click.Choice(get_args(Waiting)), help="The jobs in this state. Defaults to retrying.")
 @options.common
-def run_now(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
-    """Make scheduled or retrying jobs ready immediately."""
+def run_now(
+    ctx: CliContext, targets: tuple[str, ...], queue: str | None, state: Waiting | None, **filters: Any
+) -> None:
+    """Make scheduled or retrying jobs ready immediately.
+
+    Select them by ID, or with filters. Without a queue, filters apply to all queues.
+
+    \b
+      rota run-now 42
+      rota run-now --name charge --error ConnectionError
+    """
     queue, ids = ctx.select(targets, queue)
-    _change_jobs(ctx, queue, ids, rota.Queue.run_now, message="Made {} ready.", required="scheduled or retrying")
+    if state is None and not any(filters.values()):
+        _change_jobs(ctx, queue, ids, rota.Queue.run_now, message="Made {} ready.", required="scheduled or retrying")
+        return
+    if ids:
+        raise click.UsageError("job IDs cannot be combined with filters")
+    state, readied = state or "retrying", []
+    for handle in ctx.queues(() if queue is None else (queue,)):
+        if readied_here := run_matching(handle, state, **filters):
+            ctx.audit(f"Made {pluralize(len(readied_here), f'{state} job')} ready.", queue=handle.name)
+            readied += readied_here
+    ctx.print_result(readied, f"Made {pluralize(len(readied), f'{state} job')} ready.")
 
 
 @options.command()

@@ -17,7 +17,7 @@ from rota.core.units import Duration
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import JobHandler
 from rota.tasks.hooks import Hook
-from rota.tasks.outcomes import Fail, Retry, Snooze
+from rota.tasks.outcomes import Fail, Retry, Snooze, underlying_error
 
 
 def django_task_handlers(alias: str) -> list[JobHandler]:
@@ -109,8 +109,8 @@ class _Attempt:
             raise error
         is_final = is_final or self._is_final(error)
         delay, pause = (error.delay, error.pause) if isinstance(error, Retry) else (None, None)
-        if isinstance(error, Fail | Retry) and error.__cause__ is not None:
-            error = error.__cause__
+        if isinstance(error, Fail | Retry) and (error.__cause__ or not error.reason):
+            error = underlying_error(error)
         self._trim_traceback(error)
         text = results.encode_error(error)
         self._result.errors.append(results.decode_error(text))

@@ -11,11 +11,8 @@ FAILED: Reason = "failed"
 EXPIRED: Reason = "expired"
 MAX_ATTEMPTS: Reason = "max attempts exceeded"
 
-DEAD_JOB_PAUSE_REASON = "job {} died: {}"
-"""The reason of a pause caused by `on_dead="pause"`."""
-DEAD_JOB_PAUSE_PATTERN = re.compile(DEAD_JOB_PAUSE_REASON.format(r"(\d+)", ""))
-REQUESTED_PAUSE_REASON = "job {} requested a pause"
-"""The reason of a pause requested by a retry or release."""
+DEAD_JOB_PAUSE_PATTERN = re.compile(r"job (\d+) (?:\(.*?\) )?died: ")
+"""Matches the reason of a pause caused by `on_dead="pause"`."""
 NO_SUCH_JOB = "the queue has no such job: it has finished, or it was never enqueued"
 WAITING_CHECKPOINT = "waiting"
 OUTPUT_PREFIX = "~"

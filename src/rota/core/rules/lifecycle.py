@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import Any, Literal
 
 from rota.core.models import JobRow, Pause, Settlement
 from rota.core.rates import Rate
 from rota.core.rules.constants import DEAD_JOB_PAUSE_PATTERN, FAILED, MAX_ATTEMPTS, MAX_BACKOFF, MAX_FAILURES
-from rota.core.tracebacks import clean_error
+from rota.core.tracebacks import clean_error, error_cause
 from rota.core.units import MAX_TIME, MICROSECONDS
 
 
@@ -78,6 +78,11 @@ def requested_pause(settlement: Settlement, now: int) -> tuple[str | None, int] 
     if settlement.pause == "queue":
         return None, until
     return None if group is None else (group, until)
+
+
+def pause_reason(job_id: int, name: str | None, event: Literal["died", "requested a pause"], error: str | None) -> str:
+    """Describe a pause that a job caused: `job 17 (charge) died: OSError (charge, shop.py:9)`."""
+    return f"job {job_id}" + (f" ({name})" if name else "") + f" {event}" + (f": {error_cause(error)}" if error else "")
 
 
 def find_culprit(pause: Pause | None) -> int | None:

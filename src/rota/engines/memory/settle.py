@@ -73,7 +73,7 @@ def _apply(store: StoreState, queue: QueueState, job: Job, settlement: Settlemen
         group, until = requested
         current = queue.pauses.get(group)
         if current is None or (current.until is not None and current.until < until):
-            queue.pause(group, rules.REQUESTED_PAUSE_REASON.format(job.id), until, at)
+            queue.pause(group, rules.pause_reason(job.id, job.name, "requested a pause", settlement.error), until, at)
 
 
 def _record_failure(job: Job, settlement: Settlement, at: int) -> None:
@@ -111,7 +111,7 @@ def dead_letter(store: StoreState, queue: QueueState, job: Job, reason: Reason, 
     queue.finish(job, "dead", at)
     batches.member_finished(store, job)
     if queue.options.on_dead == "pause" and job.group is not None and reason != rules.EXPIRED:
-        queue.pause(job.group, rules.DEAD_JOB_PAUSE_REASON.format(job.id, reason), None, at)
+        queue.pause(job.group, rules.pause_reason(job.id, job.name, "died", job.last_error), None, at)
 
 
 def heartbeat(

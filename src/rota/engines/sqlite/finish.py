@@ -30,9 +30,11 @@ def complete(db: Database, queue: StoredQueue, results: Mapping[int, str | None]
 
 def dead_letter(db: Database, queue: StoredQueue, job_id: int, reason: Reason) -> None:
     """Move a job to the dead-letter queue."""
-    group, last_error = db.first(f"SELECT {GROUP_NAME}, last_error FROM rota_jobs WHERE id = :id", id=job_id)
+    group, name, last_error = db.first(
+        f"SELECT {GROUP_NAME}, name, last_error FROM rota_jobs WHERE id = :id", id=job_id
+    )
     if queue.options.on_dead == "pause" and group is not None and reason != rules.EXPIRED:
-        pauses.pause(db, queue, group, rules.DEAD_JOB_PAUSE_REASON.format(job_id, reason), None)
+        pauses.pause(db, queue, group, rules.pause_reason(job_id, name, "died", last_error or reason), None)
     cause = tracebacks.error_cause(last_error or reason)
     db.execute(ARCHIVE_JOB, id=job_id, state="dead", reason=reason, cause=cause, result=None)
     for batch_id in _delete(db, queue, to_json([job_id])):

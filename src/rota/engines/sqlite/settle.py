@@ -131,7 +131,13 @@ def _settle_unsuccessful(db: Database, queue: StoredQueue, settlement: Settlemen
             _make_pending(db, queue, job, settlement.delay)
     if (pause := rules.requested_pause(settlement, db.now)) is not None:
         group, until = pause
-        pauses.extend(db, queue, group, until, rules.REQUESTED_PAUSE_REASON.format(job.id))
+        pauses.extend(
+            db,
+            queue,
+            group,
+            until,
+            rules.pause_reason(job.id, settlement.claim.name, "requested a pause", settlement.error),
+        )
 
 
 def _record_failure(db: Database, claim: Claim, error: str | None) -> None:

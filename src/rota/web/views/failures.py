@@ -31,7 +31,7 @@ async def failure_list(context: Context) -> Page:
         "dead": dead,
         "queues": await store.queues(),
         "is_filtered": queue is not None or where != DeadLetterFilter(),
-        "allowed": await context.allowed("redrive", "purge"),
+        "allowed": await context.allowed("redrive", "purge", "run-now"),
     }
     return Page("failures.html", "Failures", values, auto_refresh=where.error is None)
 

@@ -33,6 +33,7 @@ _BULK_ACTIONS = {
 _DEAD_LETTER_FILTERS = ("error", "cause", "since")
 # Each job may have a megabyte of arguments, which takes several times as much memory to read.
 _JOBS_PER_QUERY = 10
+_MAX_MERGED_QUEUES = 20
 _MAX_ROW_CHARACTERS = 1_000
 _MAX_SEARCHED_JOBS = 1_000
 _MAX_SEARCH_CHARACTERS = 2_000_000
@@ -46,17 +47,18 @@ class Row(NamedTuple):
 
 
 async def job_list(context: Context) -> Page:
-    """List the jobs of one queue."""
+    """List the jobs of one queue, or of all queues."""
     names = await context.store.queues()
-    default = names[0] if names and "default" not in names else "default"
-    queue = context.store.queue(context.name("queue") or default)
+    if context.name("queue") is None and len(names) > 1:
+        return await _merged_list(context, names)
+    queue = context.store.queue(context.name("queue") or next(iter(names), "default"))
     state, filters = _parse_filters(context)
     group, search, after = context.name("group"), context.text("search"), context.integer("after")
     rows, cursor = await _read_rows(queue, filters, after, Redactor(context.dashboard.redact), search)
 
     allowed = await context.allowed(*{"pause", "resume", "purge", *_BULK_ACTIONS[state]})
     # `purge` cannot apply these filters, so "Delete all" would delete more than the list shows.
-    is_filtered = any(context.text(name) for name in ("name", "batch", "search", *_DEAD_LETTER_FILTERS))
+    is_filtered = _is_filtered(context)
     stats = await queue.stats()
     values = {
         "queue": queue.name,
@@ -73,9 +75,41 @@ async def job_list(context: Context) -> Page:
         "is_filtered": is_filtered,
         "allowed": allowed,
         "can_delete_all": "purge" in allowed and not is_filtered and state not in ("scheduled", "retrying"),
+        "can_run_all": state in ("scheduled", "retrying") and not search and filters["batch"] is None,
         "bulk_actions": {name: label for name, label in _BULK_ACTIONS[state].items() if name in allowed},
     }
     return Page("jobs.html", f"Jobs in {queue.name}", values, auto_refresh=not search)
+
+
+async def _merged_list(context: Context, names: list[str]) -> Page:
+    """Merge a page of each queue by job ID. Actions belong to one queue, so this page has none."""
+    state, filters = _parse_filters(context)
+    search, after, redactor = context.text("search"), context.integer("after"), Redactor(context.dashboard.redact)
+    merged = names[:_MAX_MERGED_QUEUES]
+    pages = [await _read_rows(context.store.queue(name), filters, after, redactor, search) for name in merged]
+    sign = -1 if filters["newest_first"] else 1
+    # Beyond the nearest cursor, one of the queues has not been read yet.
+    cursor = min((end for _, end in pages if end is not None), key=lambda end: sign * end, default=None)
+    rows = [row for page, _ in pages for row in page if cursor is None or sign * row.job.id <= sign * cursor]
+    rows.sort(key=lambda row: sign * row.job.id)
+    values = {
+        **dict.fromkeys(("queue", "blocker", "bulk_actions")),
+        "queues": names,
+        "merged_queues": len(merged),
+        "group": context.name("group"),
+        "state": state,
+        "tabs": _TABS,
+        "counts": {},
+        "paused_groups": (),
+        "rows": rows[:PAGE_SIZE],
+        "cursor": rows[PAGE_SIZE - 1].job.id if len(rows) > PAGE_SIZE else cursor,
+        "is_filtered": _is_filtered(context),
+    }
+    return Page("jobs.html", "Jobs in all queues", values, auto_refresh=not search)
+
+
+def _is_filtered(context: Context) -> bool:
+    return any(context.text(name) for name in ("name", "batch", "search", *_DEAD_LETTER_FILTERS))
 
 
 async def _count_tabs(queue: AsyncQueue, stats: QueueStats) -> dict[str, str]:

@@ -206,6 +206,11 @@ function lifecycle.complete(queue, job, result)
     batches.on_finished(job)
 end
 
+function lifecycle.pause_reason(job, event, cause)
+    local task = job.options.name and ' (' .. job.options.name .. ')' or ''
+    return 'job ' .. util.format_int(job.id) .. task .. ' ' .. event .. (cause and ': ' .. cause or '')
+end
+
 function lifecycle.dead_letter(queue, job, state)
     local reason = DEAD_REASONS[state]
     finish(queue, job, state)
@@ -215,7 +220,7 @@ function lifecycle.dead_letter(queue, job, state)
     end
     lifecycle.archive(queue, job)
     if queue.config.pause_on_dead and job.group and state ~= EXPIRED then
-        pauses.pause(queue, job.group, 'job ' .. util.format_int(job.id) .. ' died: ' .. reason)
+        pauses.pause(queue, job.group, lifecycle.pause_reason(job, 'died', jobs.get_detail(queue, job, 'cause')))
     end
     batches.on_finished(job)
 end

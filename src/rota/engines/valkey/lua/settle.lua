@@ -66,7 +66,8 @@ end
 local function apply_requested_pause(queue, job, settlement)
     local name = settlement.pause == 'queue' and pauses.QUEUE or settlement.pause == 'group' and job.group
     if name and (settlement.delay or 0) > 0 then
-        pauses.extend(queue, name, 'job ' .. util.format_int(job.id) .. ' requested a pause', now + settlement.delay)
+        local reason = lifecycle.pause_reason(job, 'requested a pause', settlement.cause)
+        pauses.extend(queue, name, reason, now + settlement.delay)
     end
 end
 

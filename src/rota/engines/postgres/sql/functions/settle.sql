@@ -49,6 +49,7 @@ DECLARE
     v_reasons text[];
     v_parked bigint[];
     v_requeued bigint[];
+    v_names jsonb;
 BEGIN
     FOR i IN 1 .. cardinality(p_settlements) LOOP
         v_settlement := p_settlements[i];
@@ -58,11 +59,12 @@ BEGIN
     END LOOP;
 
     WITH decided AS (
-        SELECT s.*, row_id, (p_options.transport AND delay > 0) IS TRUE AS parks,
+        SELECT s.*, row_id, job.name, (p_options.transport AND delay > 0) IS TRUE AS parks,
             CASE WHEN outcome = 'fail' THEN {FAILED}
                 WHEN outcome = 'retry' AND attempts >= max_attempts THEN {MAX_ATTEMPTS} END AS reason
         FROM unnest(p_settlements) s, LATERAL (
-            SELECT ctid AS row_id, attempts, max_attempts FROM jobs WHERE queue = v_queue AND id = s.id OFFSET 0) job
+            SELECT ctid AS row_id, name, attempts, max_attempts FROM jobs
+            WHERE queue = v_queue AND id = s.id OFFSET 0) job
     ), recorded AS (
         UPDATE jobs j SET worker_id = NULL,
             attempts = attempts - (outcome = 'release')::integer,
@@ -75,14 +77,16 @@ BEGIN
         FROM decided s WHERE j.ctid = row_id
     )
     SELECT array_agg(id) FILTER (WHERE reason IS NOT NULL), array_agg(reason) FILTER (WHERE reason IS NOT NULL),
-        array_agg(id) FILTER (WHERE reason IS NULL AND parks), array_agg(id) FILTER (WHERE reason IS NULL AND NOT parks)
-    INTO v_dead, v_reasons, v_parked, v_requeued FROM decided;
+        array_agg(id) FILTER (WHERE reason IS NULL AND parks), array_agg(id) FILTER (WHERE reason IS NULL AND NOT parks),
+        jsonb_object_agg(id, name) FILTER (WHERE pause_group IS NOT NULL)
+    INTO v_dead, v_reasons, v_parked, v_requeued, v_names FROM decided;
 
     PERFORM _fail_jobs(p_now, v_queue, v_dead, v_reasons, p_in_transaction);
     PERFORM _park(v_queue, v_parked);
     PERFORM _requeue(p_now, v_queue, v_requeued);
     PERFORM _notify_waiters(v_parked || v_requeued);
-    PERFORM _pause(p_now, v_queue, pause_group, replace({REQUESTED_PAUSE_REASON}, '{}', id::text),
+    PERFORM _pause(p_now, v_queue, pause_group,
+        concat('job ', id, ' (' || (v_names ->> id::text) || ')', ' requested a pause', ': ' || cause),
         p_now + delay, p_only_extend => true)
     FROM unnest(p_settlements) WHERE pause_group IS NOT NULL AND delay > 0 ORDER BY pause_group;
 END $$;

@@ -101,7 +101,8 @@ CREATE OR REPLACE FUNCTION _fail_jobs(
 ) RETURNS void LANGUAGE plpgsql STRICT AS $$
 BEGIN
     IF (_queue_options(p_queue)).pause_on_dead THEN
-        PERFORM _pause(p_now, p_queue, j."group", format('job %s died: %s', j.id, reason), NULL)
+        PERFORM _pause(p_now, p_queue, j."group",
+            concat('job ', j.id, ' (' || j.name || ')', ' died: ', coalesce(j.cause, reason)), NULL)
         FROM unnest(p_ids, p_reasons) AS dead (id, reason), _job(p_queue, dead.id) j WHERE j."group" IS NOT NULL;
     END IF;
     PERFORM _finish_jobs(p_now, p_queue, p_ids, 'dead', p_reasons, p_in_transaction);

@@ -1,0 +1,33 @@
+"""Ending the delay of many jobs at once, for the CLI and the dashboard."""
+
+from __future__ import annotations
+
+from rota.client._async.queue import AsyncQueue
+from rota.core.models import Waiting
+from rota.core.rules import FAILED
+from rota.core.tracebacks import error_cause
+
+
+async def run_matching(
+    queue: AsyncQueue,
+    state: Waiting,
+    *,
+    name: str | None = None,
+    group: str | None = None,
+    error: str | None = None,
+    cause: str | None = None,
+) -> list[int]:
+    """Make the matching jobs ready, and return their IDs. `error` and `cause` work as in `DeadLetterFilter`."""
+    readied: list[int] = []
+    after = None
+    while True:
+        # Newest first, so that jobs which arrive in the meantime cannot keep this going.
+        page = await queue.page(state, name=name, group=group, newest_first=True, after=after)
+        for job in page.jobs:
+            text = job.last_error or FAILED
+            fingerprint = error_cause(text)
+            is_match = cause in (None, fingerprint) and (error is None or error in text or error in fingerprint)
+            if is_match and await queue.run_now(job.id):
+                readied.append(job.id)
+        if (after := page.next) is None:
+            return sorted(readied)
