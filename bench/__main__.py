@@ -1,5 +1,7 @@
 """The benchmark command."""
 
+import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -7,73 +9,102 @@ from pathlib import Path
 from typing import NamedTuple
 
 import click
-from rich.progress import Progress
 
-from bench.libraries import LIBRARIES
+from bench import scaling, transport, workflows, workloads
+from bench.libraries import LIBRARIES, PRODUCER_LIBRARIES
 from bench.report import Results, draw_chart, render_markdown
-from bench.scaling import SHAPES, cost_per_job
 from bench.servers import SERVERS, Server
-from bench.workflows import WORKFLOW_LIBRARIES, cost_per_step
-from bench.workloads import WORKLOADS
 
 ROOT = Path(__file__).parent.parent
+SAMPLES = ROOT / "bench/.samples.json"
 
 
 class Benchmark(NamedTuple):
     workload: str
     database: str
     library: str
-    run: Callable[[Server], dict[str, float]]
+    run: Callable[[Server], workloads.Samples]
 
     def __str__(self) -> str:
         return f"{self.workload}: {self.library} on {self.database}"
+
+    def matches(self, keyword: str) -> bool:
+        """Return whether one of the comma-separated words names this benchmark's workload, database or library."""
+        return not set(keyword.lower().split(",")).isdisjoint(
+            f"{self.workload} {self.database} {self.library}".lower().split()
+        )
 
 
 def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
     # Interleave the libraries, so that a slow minute on the machine does not single one out.
     for _ in range(rounds):
-        for name, workload in WORKLOADS.items():
-            for library in LIBRARIES:
-                yield Benchmark(name, library.database, library.name, partial(workload, library))
-        for name in WORKFLOW_LIBRARIES:
-            yield Benchmark("workflow", "PostgreSQL", name, partial(cost_per_step, name))
+        for library in LIBRARIES:
+            yield Benchmark("worker", library.database, library.name, partial(workloads.worker, library))
+        for name in workflows.WORKFLOW_LIBRARIES:
+            yield Benchmark("workflow", "PostgreSQL", name, partial(workflows.cost_per_step, name))
+    for library in LIBRARIES:
+        yield Benchmark("io", library.database, library.name, partial(workloads.io_jobs, library, rounds))
+    for database in ("Redis", "PostgreSQL", "SQLite"):
+        libraries = [library for library in PRODUCER_LIBRARIES if library.database == database]
+        yield Benchmark("producers", database, "all", partial(workloads.producers, libraries, rounds))
+        if database != "SQLite":
+            libraries = [library for library in libraries if library in LIBRARIES]
+            yield Benchmark("network", database, "all", partial(workloads.network, libraries, rounds))
+        yield Benchmark("microbatch", database, "Rota", workloads.microbatch)
+        yield Benchmark("stream", database, "Rota", workloads.stream)
     for database in SERVERS:
-        for shape in SHAPES:
-            yield Benchmark("scaling", database, "Rota", partial(cost_per_job, shape))
+        yield Benchmark("transport", database, "all", partial(transport.cycles_per_second, rounds))
+    for database in SERVERS:
+        for shape in scaling.SHAPES:
+            yield Benchmark("scaling", database, "Rota", partial(scaling.cost_per_job, shape))
+
+
+def run_benchmark(benchmark: Benchmark, server: Server, results: Results) -> bool:
+    """Add a benchmark's samples to the results. Return False if it failed."""
+    started = time.monotonic()
+    try:
+        for library, measurements in benchmark.run(server):
+            results.add(benchmark.database, library, measurements)
+    except Exception:
+        click.echo(f"{benchmark} failed:\n{traceback.format_exc()}", err=True)
+        return False
+    click.echo(f"{benchmark} took {time.monotonic() - started:.1f} s", err=True)
+    return True
 
 
 @click.command()
 @click.argument("keywords", nargs=-1)
 @click.option("--rounds", type=click.IntRange(min=1), default=3, show_default=True)
-def main(keywords: tuple[str, ...], rounds: int) -> None:
+@click.option("--update", is_flag=True, help="Merge the results into those of the last run, and write the files.")
+def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
     """Run the benchmarks, and write bench/RESULTS.md and the chart.
 
-    With KEYWORDS, such as `noop sqlite`, run only the benchmarks that match all of them, and write no files.
+    With KEYWORDS, such as `worker,io sqlite`, run only the benchmarks that match all of them, and write no files.
+    A comma separates alternatives.
     """
-    benchmarks = [
-        benchmark
-        for benchmark in all_benchmarks(rounds)
-        if all(keyword.lower() in str(benchmark).lower() for keyword in keywords)
-    ]
+    benchmarks = [benchmark for benchmark in all_benchmarks(rounds) if all(map(benchmark.matches, keywords))]
     if not benchmarks:
         raise click.UsageError(f"no benchmark matches {' '.join(keywords)!r}: name a workload, library or database")
+    if update and not SAMPLES.exists():
+        raise click.UsageError("there is no earlier run to update: run the whole suite first")
 
     results = Results()
-    with ExitStack() as stack, Progress(auto_refresh=False) as progress:
+    with ExitStack() as stack:
         databases = dict.fromkeys(benchmark.database for benchmark in benchmarks)
         servers = {database: stack.enter_context(SERVERS[database]()) for database in databases}
-        for benchmark in progress.track(benchmarks, description="Benchmarking"):
-            measurements = benchmark.run(servers[benchmark.database])
-            results.add(benchmark.database, benchmark.library, measurements)
-            summary = ", ".join(f"{name} {value:.1f}" for name, value in measurements.items())
-            progress.console.print(f"{benchmark}: {summary}", soft_wrap=True)
+        results.versions = {name: server.version for name, server in servers.items() if server.version}
+        failed = [str(each) for each in benchmarks if not run_benchmark(each, servers[each.database], results)]
 
-    versions = [f"{name} {server.version}" for name, server in servers.items() if server.version]
-    markdown = render_markdown(results, versions, rounds)
+    if update:
+        results = Results.load(SAMPLES).updated_with(results)
+    markdown = render_markdown(results)
     click.echo(markdown)
-    if not keywords:
+    if update or not keywords:
+        results.save(SAMPLES)
         (ROOT / "bench/RESULTS.md").write_text(markdown)
         draw_chart(results, ROOT / "docs/images/benchmark.svg")
+    if failed:
+        raise click.ClickException(f"{', '.join(failed)} failed: repeat them with keywords and --update")
 
 
 if __name__ == "__main__":

@@ -39,3 +39,11 @@ LIBRARIES = [
     Library("Rota", "SQLite", "rota_app", ROTA, 10, 60_000),
     Library("huey", "SQLite", "huey_app", HUEY, 1, 4_000),
 ]
+PRODUCER_LIBRARIES = [
+    *(library for library in LIBRARIES if library.name != "Rota (processes)"),
+    Library("Rota (no group commit)", "PostgreSQL", "rota_app", ROTA, 10, 0, {"BENCH_NO_GROUP_COMMIT": "1"}),
+]
+FEATURES = {
+    "plain": Library("Rota", "any database", "rota_features_app", ROTA, 1, 30),
+    "microbatch": Library("Rota", "any database", "rota_features_app", ROTA, 1, 2_000, {"BENCH_MICROBATCH": "1"}),
+}

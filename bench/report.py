@@ -1,9 +1,8 @@
 """Results as Markdown tables and as a chart."""
 
+import json
 import os
 import platform
-from collections import defaultdict
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import date
 from importlib.metadata import version
@@ -14,9 +13,33 @@ import matplotlib
 from matplotlib.figure import Figure
 
 from bench.scaling import SHAPES
+from bench.servers import SERVERS
+from bench.transport import BACKLOGS
+from bench.workloads import PRODUCERS
 
-PACKAGES = ["rota", "celery", "dramatiq", "taskiq", "pgqueuer", "procrastinate", "huey", "dbos"]
-THROUGHPUT = {"noop": "No-op jobs", "io": "10 ms jobs", "large": "100 KB payloads", "enqueue": "Single enqueues"}
+PACKAGES = ["rota", "celery", "dramatiq", "taskiq", "pgqueuer", "procrastinate", "huey", "dbos", "harel"]
+THROUGHPUT = {"noop": "No-op jobs", "io": "10 ms jobs", "large": "100 KB payloads"}
+CHART = {**THROUGHPUT, "1 task": "Enqueues, 1 task", "64 tasks": "Enqueues, 64 tasks"}
+NETWORK = {
+    "network 1 task": "Enqueues/s, 1 task",
+    "network 64 tasks": "Enqueues/s, 64 tasks",
+    "network noop": "No-op jobs/s",
+    "network p50": "Latency p50 (ms)",
+}
+FEATURES = {
+    "plain": "Plain task (items/s)",
+    "microbatch": "Micro-batch (items/s)",
+    "stream": "Emit to reader, p50 (ms)",
+}
+COMPARISONS = {
+    "noop": "No-op jobs",
+    "io": "10 ms jobs",
+    "large": "100 KB payloads",
+    "p50": "Median latency at light load",
+    **{mode: f"Enqueues from {mode}" for mode in PRODUCERS},
+    **{name: f"1 ms round trip: {title}" for name, title in NETWORK.items()},
+    **{name: f"Transport: {name.lower()}" for name in BACKLOGS},
+}
 WORKFLOWS = {"step_cpu": "CPU per step, client plus server (µs)", "step_rate": "Steps per second"}
 FOOTPRINT = {
     "p50": "Latency p50 (ms)",
@@ -32,22 +55,79 @@ class Results:
     """The samples of each measurement, by database and library."""
 
     samples: dict[tuple[str, str], dict[str, list[float]]] = field(default_factory=dict)
+    versions: dict[str, str] = field(default_factory=dict)
+
+    @classmethod
+    def load(cls, path: Path) -> "Results":
+        rows, versions = json.loads(path.read_text())
+        return cls({tuple(key): row for key, row in rows}, versions)
+
+    def save(self, path: Path) -> None:
+        path.write_text(json.dumps([list(self.samples.items()), self.versions]))
+
+    def updated_with(self, newer: "Results") -> "Results":
+        samples = {key: self.samples.get(key, {}) | newer.samples.get(key, {}) for key in self.samples | newer.samples}
+        return Results(samples, self.versions | newer.versions)
 
     def add(self, database: str, library: str, measurements: dict[str, float]) -> None:
-        row = self.samples.setdefault((database, library), defaultdict(list))
+        row = self.samples.setdefault((database, library), {})
         for name, value in measurements.items():
-            row[name].append(value)
+            row.setdefault(name, []).append(value)
+
+    def medians(self, database: str, name: str) -> dict[str, float]:
+        """Return the median of a measurement for each library."""
+        return {key[1]: median(row[name]) for key, row in self.samples.items() if key[0] == database and name in row}
 
     def section(self, title: str, description: str, columns: dict[str, str], *, ranges: bool = False) -> str:
         """Return a Markdown section with these measurements, or an empty string if none was taken."""
         rows = [
             [database, library, *(_cell(row.get(name), ranges) for name in columns)]
-            for (database, library), row in self.samples.items()
+            for (database, library), row in sorted(
+                self.samples.items(), key=lambda item: list(SERVERS).index(item[0][0])
+            )
             if row.keys() & columns
         ]
-        table = [["Database", "Library", *columns.values()], ["---", "---", *["--:"] * len(columns)], *rows]
-        lines = "\n".join(f"| {' | '.join(cells)} |" for cells in table)
-        return f"## {title}\n\n{description}\n\n{lines}\n" if rows else ""
+        return _section(title, description, ["Database", "Library"], list(columns.values()), rows)
+
+
+def _section(title: str, description: str, labels: list[str], columns: list[str], rows: list[list[str]]) -> str:
+    table = [[*labels, *columns], [*["---"] * len(labels), *["--:"] * len(columns)], *rows]
+    lines = "\n".join(f"| {' | '.join(cells)} |" for cells in table)
+    return f"## {title}\n\n{description}\n\n{lines}\n" if rows else ""
+
+
+def _summary(results: Results) -> str:
+    """Return the section with Rota's ratios to the best peer, and to itself without a feature."""
+
+    def against_best_peer(database: str, name: str) -> str:
+        medians = results.medians(database, name)
+        peers = {library: value for library, value in medians.items() if not library.startswith("Rota")}
+        if "Rota" not in medians or not peers:
+            return ""
+        is_time = name.endswith("p50")
+        best = (min if is_time else max)(peers, key=peers.get)
+        return f"{_ratio(peers[best] / medians['Rota'] if is_time else medians['Rota'] / peers[best])} ({best})"
+
+    def divide(database: str, dividend: tuple[str, str], divisor: tuple[str, str]) -> str:
+        first, second = (results.medians(database, name).get(library) for library, name in (dividend, divisor))
+        return _ratio(first / second) if first and second else ""
+
+    pairs = {
+        "10 ms jobs in processes, against Celery": (("Rota (processes)", "io"), ("Celery (prefork)", "io")),
+        "Enqueues from 8 threads, against no group commit": (
+            ("Rota", "8 threads"),
+            ("Rota (no group commit)", "8 threads"),
+        ),
+        "Micro-batching, against a plain task": (("Rota", "microbatch"), ("Rota", "plain")),
+    }
+    rows = [[title, *(against_best_peer(each, name) for each in SERVERS)] for name, title in COMPARISONS.items()]
+    rows += [[title, *(divide(each, *pair) for each in SERVERS)] for title, pair in pairs.items()]
+    description = "Rota's ratio to the best peer in each measurement. Above 1, Rota is ahead."
+    return _section("Summary", description, ["Measurement"], list(SERVERS), [row for row in rows if any(row[1:])])
+
+
+def _ratio(value: float) -> str:
+    return f"{value:,.0f}" if value >= 10 else f"{value:.2f}"
 
 
 def _cell(samples: list[float] | None, with_range: bool) -> str:
@@ -63,13 +143,32 @@ def _number(value: float) -> str:
     return f"{float(f'{value:.{digits}g}'):,g}"
 
 
-def render_markdown(results: Results, servers: Iterable[str], rounds: int) -> str:
+def render_markdown(results: Results) -> str:
+    servers = map(" ".join, results.versions.items())
     versions = ", ".join([*servers, *(f"{package} {version(package)}" for package in PACKAGES)])
     sections = [
         f"# Benchmark results\n\nGenerated by `bench/run` on {date.today()}, on {platform.system()} with "
         f"{os.cpu_count()} cores and Python {platform.python_version()}. See [the method](README.md).\n\n{versions}.\n",
-        results.section("Throughput", f"Jobs/s: median and range of {rounds} rounds.", THROUGHPUT, ranges=True),
+        _summary(results),
+        results.section("Throughput", "Jobs/s: median and range.", THROUGHPUT, ranges=True),
+        results.section(
+            "Enqueueing",
+            "Jobs/s with one job per call, from threads or asyncio tasks in one process: median and range.",
+            {mode: mode for mode in PRODUCERS},
+            ranges=True,
+        ),
         results.section("Latency and footprint", "Latency is from enqueue to job start at light load.", FOOTPRINT),
+        results.section("Network latency", "With a round trip of 1 ms to the server.", NETWORK),
+        results.section(
+            "Event transport",
+            "Cycles of publish, claim and ack per second, over up to ten groups.",
+            {name: name for name in BACKLOGS},
+        ),
+        results.section(
+            "Micro-batching and streaming",
+            "The function costs 20 ms per call plus 0.1 ms per item, and one call runs at a time.",
+            FEATURES,
+        ),
         results.section("Workflow steps", "Ten concurrent workflows of 100 steps each.", WORKFLOWS, ranges=True),
         results.section(
             "Scaling",
@@ -87,13 +186,14 @@ def draw_chart(results: Results, path: Path) -> None:
     positions = [index + 1.2 * databases.index(database) for index, (database, _) in enumerate(rows)]
     colors = ["#2563eb" if library.startswith("Rota") else "#a8b0bd" for _, library in rows]
 
-    figure = Figure(figsize=(10, 4.3), layout="constrained")
-    panels = figure.subplots(1, len(THROUGHPUT), sharey=True)
-    for panel, (name, title) in zip(panels, THROUGHPUT.items(), strict=True):
-        values = [median(row[name]) for row in rows.values()]
-        panel.bar_label(panel.barh(positions, values, color=colors), map(_number, values), padding=3, fontsize=9)
+    figure = Figure(figsize=(11, 4.3), layout="constrained")
+    panels = figure.subplots(1, len(CHART), sharey=True)
+    for panel, (name, title) in zip(panels, CHART.items(), strict=True):
+        values = [median(row.get(name, [0])) for row in rows.values()]
+        texts = [_number(value) if value else "" for value in values]
+        panel.bar_label(panel.barh(positions, values, color=colors), texts, padding=3, fontsize=9)
         panel.set_title(title, loc="left", fontsize=11, fontweight="bold")
-        panel.set(xticks=[], xlim=(0, max(values) * 1.35))
+        panel.set(xticks=[], xlim=(0, max(values) * 1.45 or 1))
         panel.spines[:].set_visible(False)
         panel.tick_params(left=False)
 

@@ -6,6 +6,7 @@ from statistics import median
 
 import rota
 from bench.servers import Server
+from bench.workloads import Samples
 
 # The number of waiting jobs, and the number of groups they are spread over.
 SHAPES = {
@@ -14,11 +15,11 @@ SHAPES = {
     "1 group": (200_000, 1),
     "100,000 groups": (200_000, 100_000),
 }
-SAMPLE_SECONDS = 0.7
+SAMPLE_SECONDS = 0.4
 
 
-def cost_per_job(shape: str, server: Server) -> dict[str, float]:
-    """Return the CPU microseconds, client plus server, of one unbatched enqueue, claim and ack."""
+def cost_per_job(shape: str, server: Server) -> Samples:
+    """Measure the CPU microseconds, client plus server, of one unbatched enqueue, claim and ack."""
     backlog, group_count = SHAPES[shape]
     url = server.reset()
     groups = itertools.cycle([f"tenant-{index}" for index in range(group_count)] if group_count else [None])
@@ -37,4 +38,4 @@ def cost_per_job(shape: str, server: Server) -> dict[str, float]:
             return (time.process_time() + server.cpu_seconds() - cpu_before) / jobs * 1e6
 
         sample()  # Warm up caches and query plans.
-        return {shape: median(sample() for _ in range(5))}
+        yield "Rota", {shape: median(sample() for _ in range(3))}

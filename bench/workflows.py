@@ -14,10 +14,11 @@ from contextlib import contextmanager
 import rota
 from bench.processes import cpu_seconds
 from bench.servers import Server
+from bench.workloads import Samples
 
 CONCURRENCY = 10
 STEPS = 100
-WAVES = 3
+WAVES = 2
 
 
 def increment(value: int) -> int:
@@ -72,11 +73,10 @@ def dbos_workflows(url: str) -> Iterator[Callable[[], list[int]]]:
 WORKFLOW_LIBRARIES = {"Rota": rota_workflows, "DBOS": dbos_workflows}
 
 
-def cost_per_step(library: str, server: Server) -> dict[str, float]:
-    """Return the CPU microseconds per step, client plus server, and the steps per second."""
-    return json.loads(
-        subprocess.check_output([sys.executable, "-m", __name__, library, server.reset(), str(server.pid)])
-    )
+def cost_per_step(library: str, server: Server) -> Samples:
+    """Measure the CPU microseconds per step, client plus server, and the steps per second."""
+    command = [sys.executable, "-m", __name__, library, server.reset(), str(server.pid)]
+    yield library, json.loads(subprocess.check_output(command))
 
 
 def measure(library: str, url: str, server_pid: int) -> dict[str, float]:

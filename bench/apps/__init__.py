@@ -1,7 +1,8 @@
 """The same task, written once for each library.
 
-Each module provides `enqueue(index, text)`, sync or async. It may also provide `enqueue_many(calls)`, and an async
-context manager `connect()` for the producer. The harness passes its settings through the environment.
+Each module provides `enqueue(index, text)`, its async counterpart `aenqueue`, or both. It may also provide
+`enqueue_many(calls)`, and an async context manager `connect()` for the producer. The harness passes its settings
+through the environment.
 """
 
 import asyncio

@@ -4,22 +4,26 @@ from contextlib import asynccontextmanager, nullcontext
 
 import asyncpg
 import uvloop
-from pgqueuer import AsyncpgDriver, PgQueuer, Queries
+from pgqueuer import AsyncpgDriver, AsyncpgPoolDriver, PgQueuer, Queries
 
 from bench.apps import CONCURRENCY, JOB_SECONDS, URL, async_work
 
 queries: Queries
 
 
+async def skip_reset(connection):
+    """Save the round trip with which the pool resets a connection."""
+
+
 @asynccontextmanager
 async def connect():
     global queries
-    queries = Queries(AsyncpgDriver(await asyncpg.connect(URL)))
+    queries = Queries(AsyncpgPoolDriver(await asyncpg.create_pool(URL, min_size=1, max_size=10, reset=skip_reset)))
     await queries.install()
     yield
 
 
-async def enqueue(*call):
+async def aenqueue(*call):
     await queries.enqueue("work", json.dumps(call).encode())
 
 

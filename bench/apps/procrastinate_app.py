@@ -27,7 +27,7 @@ async def connect():
         yield
 
 
-async def enqueue(index, text):
+async def aenqueue(index, text):
     await task.defer_async(index=index, text=text)
 
 

@@ -2,6 +2,10 @@ import os
 
 import rota
 from bench.apps import CONCURRENCY, URL, work
+from rota.client import group_commit
+
+if "BENCH_NO_GROUP_COMMIT" in os.environ:
+    group_commit.MAX_JOB_CHARACTERS = 0
 
 app = rota.App(f"{URL}?create=true" if URL.startswith("postgresql") else URL)
 app.queue("default", concurrency=CONCURRENCY)
@@ -12,7 +16,7 @@ def task(index: int, text: str) -> None:
     work(index, text)
 
 
-enqueue = task.enqueue
+enqueue, aenqueue = task.enqueue, task.aenqueue
 
 
 def enqueue_many(calls):

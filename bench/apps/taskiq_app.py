@@ -4,4 +4,4 @@ from bench.apps import URL, async_work
 
 # consumer_id="0" also delivers the jobs enqueued before the worker started.
 broker = RedisStreamBroker(URL, consumer_id="0")
-enqueue = broker.task("work")(async_work).kiq
+aenqueue = broker.task("work")(async_work).kiq

@@ -1,0 +1,60 @@
+"""Rota's event transport against harel's, as the backlog grows."""
+
+import itertools
+import time
+from contextlib import ExitStack, closing
+from typing import Any
+
+from harel.engine.transport import InMemoryTransport, PostgresTransport, RedisTransport, SqliteTransport
+from harel.spec.states import Event
+
+import rota
+from bench.servers import Server
+from bench.workloads import Samples
+
+BACKLOGS = {"Backlog of 1": 1, "Backlog of 100": 100, "Backlog of 10,000": 10_000}
+GROUPS = [f"order-{index}" for index in range(10)]
+BLOCK_SECONDS = 0.12
+EVENT = Event(kind="paid", data={"text": "x" * 100})
+
+
+def open_rota(stack: ExitStack, url: str) -> Any:
+    if url.startswith("memory"):
+        return rota.InMemoryTransport()
+    store = stack.enter_context(rota.open(f"{url}?create=true" if url.startswith("postgresql") else url))
+    return store.transport("events")
+
+
+def open_harel(stack: ExitStack, url: str) -> Any:
+    factories = {
+        "memory": InMemoryTransport,
+        "sqlite": lambda: SqliteTransport(url.removeprefix("sqlite:///") + "-harel"),
+        "redis": lambda: RedisTransport.from_url(url),
+        "postgresql": lambda: PostgresTransport.from_dsn(url),
+    }
+    return stack.enter_context(closing(factories[url.partition(":")[0]]()))
+
+
+def cycles_per_second(rounds: int, server: Server) -> Samples:
+    """Publish, claim and ack one event at a time. The libraries alternate in short blocks."""
+    url = server.reset()
+    with ExitStack() as stack:
+        contenders = {
+            "Rota": (open_rota(stack, url), EVENT.model_dump(mode="json"), itertools.cycle(GROUPS)),
+            "harel": (open_harel(stack, url), EVENT, itertools.cycle(GROUPS)),
+        }
+        waiting = 0
+        for column, backlog in BACKLOGS.items():
+            # A cycle's own event is the last of the backlog.
+            for transport, event, groups in contenders.values():
+                for _ in range(waiting, backlog - 1):
+                    transport.publish(next(groups), event)
+            waiting = backlog - 1
+            for _ in range(rounds + 2):
+                for name, (transport, event, groups) in contenders.items():
+                    cycles, started = 0, time.monotonic()
+                    while (elapsed := time.monotonic() - started) < BLOCK_SECONDS:
+                        transport.publish(next(groups), event)
+                        transport.ack(transport.claim("worker", 30))
+                        cycles += 1
+                    yield name, {column: cycles / elapsed}
