@@ -372,6 +372,20 @@ def test_unset_fields_stay_unset_and_keep_generated_or_mutated_defaults(app: rot
     assert arrived.model_dump(exclude_unset=True) == event.model_dump(exclude_unset=True) == partial
 
 
+def test_unset_fields_survive_reordered_members(app: rota.App) -> None:
+    @app.task
+    def fields_set(event: Event) -> list[str]:
+        return sorted(event.model_fields_set)
+
+    spec = fields_set.item(Event(changes=[]))
+    assert list(spec.payload) == ["__unset__", "event"]
+    spec.payload = dict(reversed(spec.payload.items()))
+    (result,) = app.enqueue_many([spec])
+    app.drain()
+
+    assert result.get(wait=0) == ["changes"]
+
+
 def test_a_datetime_keeps_its_offset_but_not_its_zone(app: rota.App) -> None:
     arrived = received(app, datetime, datetime(2027, 3, 27, 9, tzinfo=ZoneInfo("Europe/Prague")))
 

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Generic, cast, get_args
 
 from rota.core import rates, rules, units, validation
@@ -109,6 +110,24 @@ def job_options(
     keep_dead: Duration | None = None,
 ) -> JobOptions:
     """Override `default` with the options that are not `None`."""
+    arguments = default, visibility, max_attempts, backoff, keep_done, keep_dead
+    try:
+        return _job_options(*arguments)
+    except TypeError:
+        pass  # The cache refuses an unhashable value without naming the option.
+    return _job_options.__wrapped__(*arguments)
+
+
+# All jobs of a task have the same options, so each combination is validated once.
+@lru_cache(maxsize=1024, typed=True)
+def _job_options(
+    default: JobOptions,
+    visibility: Duration | None,
+    max_attempts: float | None,
+    backoff: Duration | None,
+    keep_done: Duration | None,
+    keep_dead: Duration | None,
+) -> JobOptions:
     changes: dict[str, Any] = {}
     if visibility is not None:
         changes["visibility"] = units.positive(visibility, "visibility")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -41,6 +42,17 @@ class TaskReference:
         if self.options.keep_done is not None:
             return self.options.keep_done
         return DEFAULT_KEEP_RESULT_SECONDS if self.signature.returns_value else 0
+
+    @cached_property
+    def spec_fields(self) -> dict[str, Any]:
+        """The fields of `JobSpec` that are the same for all of the task's jobs."""
+        return {
+            "name": self.name,
+            "max_attempts": self.options.max_attempts or math.inf,
+            "backoff": self.options.stored_backoff,
+            "keep_done": self.keep_done,
+            "keep_dead": self.options.keep_dead,
+        }
 
 
 class TaskDefinition(TaskReference):

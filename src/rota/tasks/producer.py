@@ -1,4 +1,7 @@
-"""The enqueue path that all of an app's jobs take: run the hooks, validate every job, then write."""
+"""The enqueue path that all of an app's jobs take: run the hooks, validate every job, then write.
+
+`root` is the registry of the top-level app, which the caller has resolved.
+"""
 
 from __future__ import annotations
 
@@ -20,49 +23,50 @@ Specs = Sequence[JobSpec[Any]]
 
 
 def enqueue(
-    registry: Registry, specs: Specs, tx: Any = None, on_conflict: OnConflict = "return"
+    root: Registry, specs: Specs, tx: Any = None, on_conflict: OnConflict = "return"
 ) -> Sequence[EnqueueResult]:
     """Store all jobs or none, and return one result for each spec."""
-    jobs = _Jobs(registry, [registry.prepare(spec) for spec in specs], on_conflict)
-    return _submit(registry, jobs.write, tx)
+    jobs = _Jobs(root, [root.prepare(spec) for spec in specs], on_conflict)
+    return _submit(root, jobs.write, tx)
 
 
 async def aenqueue(
-    registry: Registry, specs: Specs, tx: Any = None, on_conflict: OnConflict = "return"
+    root: Registry, specs: Specs, tx: Any = None, on_conflict: OnConflict = "return"
 ) -> Sequence[EnqueueResult]:
     """Async version of `enqueue`."""
-    store = await registry.binding.open()
-    jobs = _Jobs(registry, [await registry.aprepare(spec) for spec in specs], on_conflict)
-    if tx is None and registry.transactions is not None:
-        return await registry.transactions.asubmit(store, _with_eager_run(registry, jobs.write))
-    return await _awrite(registry, jobs.awrite, tx)
+    store = await root.own_binding.open()
+    jobs = _Jobs(root, [await root.aprepare(spec) for spec in specs], on_conflict)
+    if tx is None and root.transactions is not None:
+        return await root.transactions.asubmit(store, _with_eager_run(root, jobs.write))
+    return await _awrite(root, jobs.awrite, tx)
 
 
-def enqueue_batch(registry: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None, tx: Any) -> Batch:
+def enqueue_batch(root: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None, tx: Any) -> Batch:
     """Store a batch with its callback."""
-    batch = _Batch(registry, [registry.prepare(spec) for spec in specs], registry.prepare(then), when, name)
-    return _submit(registry, batch.write, tx)
+    batch = _Batch(root, [root.prepare(spec) for spec in specs], root.prepare(then), when, name)
+    return _submit(root, batch.write, tx)
 
 
 async def aenqueue_batch(
-    registry: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None, tx: Any
+    root: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None, tx: Any
 ) -> AsyncBatch:
     """Async version of `enqueue_batch`."""
-    store = await registry.binding.open()
-    members = [await registry.aprepare(spec) for spec in specs]
-    batch = _Batch(registry, members, await registry.aprepare(then), when, name)
-    if tx is None and registry.transactions is not None:
-        write = _with_eager_run(registry, lambda ambient: batch.as_async(batch.write(ambient)))
-        return await registry.transactions.asubmit(store, write)
-    return await _awrite(registry, batch.awrite, tx)
+    store = await root.own_binding.open()
+    members = [await root.aprepare(spec) for spec in specs]
+    batch = _Batch(root, members, await root.aprepare(then), when, name)
+    if tx is None and root.transactions is not None:
+        write = _with_eager_run(root, lambda ambient: batch.as_async(batch.write(ambient)))
+        return await root.transactions.asubmit(store, write)
+    return await _awrite(root, batch.awrite, tx)
 
 
 class _Jobs:
     """Validated jobs, grouped by queue."""
 
-    def __init__(self, registry: Registry, specs: Specs, on_conflict: OnConflict = "return") -> None:
-        self._store = registry.binding.store
-        self._queues = [registry.queue_for(spec) for spec in specs]
+    def __init__(self, root: Registry, specs: Specs, on_conflict: OnConflict = "return") -> None:
+        self._store = root.own_binding.store
+        queues = {name: root.queue(name) for name in {spec.queue for spec in specs}}
+        self._queues = [queues[spec.queue] for spec in specs]
         self.by_queue: dict[Queue, list[NewJob]] = {}
         for queue, spec in zip(self._queues, specs, strict=True):
             self.by_queue.setdefault(queue, []).append(queue.context.new_job(spec, on_conflict))
@@ -88,9 +92,9 @@ class _Jobs:
 class _Batch:
     """The validated members and callback of a batch."""
 
-    def __init__(self, registry: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None) -> None:
-        callback_queue = registry.queue_for(then)
-        by_queue = _Jobs(registry, specs).by_queue or {callback_queue: []}
+    def __init__(self, root: Registry, specs: Specs, then: JobSpec[Any], when: When, name: str | None) -> None:
+        callback_queue = root.queue(then.queue)
+        by_queue = _Jobs(root, specs).by_queue or {callback_queue: []}
         if len(by_queue) > 1:
             names = " and ".join(repr(queue.name) for queue in by_queue)
             raise ValueError(
@@ -113,29 +117,29 @@ class _Batch:
         return AsyncBatch(self._queue.context.session, batch.id, batch.queue, batch.name)
 
 
-def _submit(registry: Registry, write: Callable[[Any], T], tx: Any) -> T:
-    write = _with_eager_run(registry, write)
-    if tx is None and registry.transactions is not None:
-        return registry.transactions.submit(registry.binding.store, write)
+def _submit(root: Registry, write: Callable[[Any], T], tx: Any) -> T:
+    write = _with_eager_run(root, write)
+    if tx is None and root.transactions is not None:
+        return root.transactions.submit(root.own_binding.store, write)
     return write(tx)
 
 
-def _with_eager_run(registry: Registry, write: Callable[[Any], T]) -> Callable[[Any], T]:
-    if (eager := registry.eager) is None:
+def _with_eager_run(root: Registry, write: Callable[[Any], T]) -> Callable[[Any], T]:
+    if (eager := root.eager) is None:
         return write
 
     def write_and_run(tx: Any) -> T:
         value = write(tx)
-        registry.binding.store.session.on_commit(tx, eager.run, is_async=False)
+        root.own_binding.store.session.on_commit(tx, eager.run, is_async=False)
         return value
 
     return write_and_run
 
 
-async def _awrite(registry: Registry, write: Callable[[Any], Awaitable[T]], tx: Any) -> T:
+async def _awrite(root: Registry, write: Callable[[Any], Awaitable[T]], tx: Any) -> T:
     value = await write(tx)
-    if registry.eager is not None and tx is None:
-        await registry.eager.arun()
-    elif registry.eager is not None:
-        registry.binding.store.session.on_commit(tx, registry.eager.run, is_async=True)
+    if root.eager is not None and tx is None:
+        await root.eager.arun()
+    elif root.eager is not None:
+        root.own_binding.store.session.on_commit(tx, root.eager.run, is_async=True)
     return value

@@ -287,7 +287,7 @@ class Registry:
     def _skip_delay(self, spec: JobSpec[Any]) -> JobSpec[Any]:
         return spec if self.eager is None else replace(spec, delay=None, run_at=None)
 
-    # Queues
+    # Queues. Their options and handles are looked up on the root, which sees every declaration.
 
     def queues(self) -> list[str]:
         """Return the names of the queues that the app's worker serves."""
@@ -307,7 +307,7 @@ class Registry:
 
     def queue_options(self, queue: str) -> dict[str, Any]:
         """Return the options that `App.queue` has set. An app's declaration replaces that of a library."""
-        for registry in self.root.walk():
+        for registry in self.walk():
             if queue in registry._queue_options:
                 return registry._queue_options[queue]
         return {}
@@ -317,14 +317,14 @@ class Registry:
         options = self.queue_options(queue)
         return {name: options[name] for name in ("ordered", "partitions") if name in options}
 
-    def queue_for(self, spec: JobSpec[Any]) -> Queue:
+    def queue(self, name: str | None) -> Queue:
         """Return the queue that a job goes to."""
-        name = spec.queue or "default"
-        return self.binding.queue(name, **self.fixed_options(name))
+        name = name or "default"
+        return self.own_binding.queue(name, **self.fixed_options(name))
 
     def limits(self) -> set[str]:
         """Return the names of the shared limits that the queues use."""
-        return {name for queue in self.queues() for name in self.queue_options(queue).get("limits", ())}
+        return {name for queue in self.queues() for name in self.root.queue_options(queue).get("limits", ())}
 
     # The root and its store
 

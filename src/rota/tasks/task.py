@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, Literal, Never, ParamSpec, Protocol, TypeVar, overload
 
@@ -169,15 +168,7 @@ class Enqueuer(CeleryCalls[P, R]):
 
     def _spec(self, args: Args, kwargs: Kwargs) -> JobSpec[R]:
         task = self._task
-        return JobSpec(
-            task.signature.dump(args, kwargs),
-            name=task.name,
-            max_attempts=task.options.max_attempts or math.inf,
-            backoff=task.options.stored_backoff,
-            keep_done=task.keep_done,
-            keep_dead=task.options.keep_dead,
-            **self._job_options,
-        )
+        return JobSpec(task.signature.dump(args, kwargs), **task.spec_fields, **self._job_options)
 
     if not TYPE_CHECKING:  # Type checkers would accept any attribute.
 

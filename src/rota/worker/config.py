@@ -174,7 +174,7 @@ def _configure_queue(
     definitions: list[JobHandler],
     concurrency: int | None,
 ) -> QueueConfig:
-    declared = registry.queue_options(name)
+    declared = registry.root.queue_options(name)
     concurrency = concurrency or declared.get("concurrency")
     handlers = [QueueHandler(definition, registry.root) for definition in definitions]
     own_tasks = [handler for handler in dict.fromkeys(tasks.values()) if handler.task.options.queue == name]
@@ -187,7 +187,7 @@ def _configure_queue(
         max_processes=concurrency or cpu_count(),
         visibility=declared.get("visibility", DEFAULT_VISIBILITY),
         min_priority=declared.get("min_priority"),
-        fixed_options=registry.fixed_options(name),
+        fixed_options=registry.root.fixed_options(name),
         mutable_options={option: declared[option] for option in _MUTABLE_QUEUE_OPTIONS if option in declared},
     )
 

@@ -86,7 +86,7 @@ class Scheduler(MaintenanceService):
 
     def _store_fixed_options(self, spec: JobSpec) -> None:
         """Store options such as `ordered` before a schedule's first job. This worker may not consume that queue."""
-        queue = self._registry.queue_for(spec).context
+        queue = self._registry.root.queue(spec.queue).context
         if queue.queue_options:
             # The first write through a new handle stores its options.
             self._engine.queue(queue.name, queue.queue_options).configure({})

@@ -154,7 +154,7 @@ async def _plan_batches(
     blocks_group = checkpoints.ORDERED_HEADER in decode_headers(claim.headers) or (
         claim.group is not None and (await _options(parent_queue)).ordered
     )
-    grouped_queues = {registry.queue_for(item).context for item in items if item.group is not None}
+    grouped_queues = {registry.queue(item.queue).context for item in items if item.group is not None}
     options = {queue: await _options(queue) for queue in grouped_queues}
     if blocks_group and any(queue_options.ordered for queue_options in options.values()):
         raise Fail(
@@ -164,7 +164,7 @@ async def _plan_batches(
 
     batches: dict[tuple[QueueContext, str | None], list[NewJob]] = {}
     for position, item in enumerate(items):
-        queue, spec = registry.queue_for(item).context, await registry.aprepare(item)
+        queue, spec = registry.queue(item.queue).context, await registry.aprepare(item)
         headers = {**spec.headers, checkpoints.PARENT_HEADER: Parent(parent_queue.name, claim.id, position).to_header()}
         if blocks_group:
             headers[checkpoints.ORDERED_HEADER] = "true"

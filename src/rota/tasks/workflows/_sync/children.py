@@ -153,7 +153,7 @@ def _plan_batches(run: Run, registry: Registry, name: str, items: Items) -> list
     blocks_group = checkpoints.ORDERED_HEADER in decode_headers(claim.headers) or (
         claim.group is not None and (_options(parent_queue)).ordered
     )
-    grouped_queues = {registry.queue_for(item).context for item in items if item.group is not None}
+    grouped_queues = {registry.queue(item.queue).context for item in items if item.group is not None}
     options = {queue: _options(queue) for queue in grouped_queues}
     if blocks_group and any(queue_options.ordered for queue_options in options.values()):
         raise Fail(
@@ -163,7 +163,7 @@ def _plan_batches(run: Run, registry: Registry, name: str, items: Items) -> list
 
     batches: dict[tuple[QueueContext, str | None], list[NewJob]] = {}
     for position, item in enumerate(items):
-        queue, spec = registry.queue_for(item).context, registry.prepare(item)
+        queue, spec = registry.queue(item.queue).context, registry.prepare(item)
         headers = {**spec.headers, checkpoints.PARENT_HEADER: Parent(parent_queue.name, claim.id, position).to_header()}
         if blocks_group:
             headers[checkpoints.ORDERED_HEADER] = "true"
