@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 MAX_JOBS = 128
 MAX_JOB_CHARACTERS = 16_000
-MAX_WAIT = 0.0005
+MAX_WAIT = 0.001
 """Seconds to wait for the previous commit. Calls to a distant or stuck server overlap instead of queueing."""
 
 _NO_TIMEOUT = -1

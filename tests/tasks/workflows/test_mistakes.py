@@ -5,7 +5,7 @@ import random
 import threading
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
-from datetime import date
+from fractions import Fraction
 from typing import Any
 
 import pytest
@@ -67,7 +67,7 @@ MISTAKES: dict[str, Callable[[Any], Any]] = {
     "remove their unique_key": lambda job: job.gather("a", [child.using(unique_key="k").item(1)]),
     "needs a list of job specs": lambda job: job.gather("a", child.item(1)),
     "write task.item": lambda job: job.gather("a", [child(1)]),
-    "step 'a' cannot be stored.*annotate it": lambda job: job.step("a", lambda: date.max),
+    "step 'a' cannot be stored.*annotate it": lambda job: job.step("a", lambda: Fraction(1, 3)),
     "Thread cannot be stored: pass an ID": lambda job: job.step("a", returns_a_thread),
     "different items": growing_gather,
     "compute their arguments in a step": lambda job: job.gather("a", [child.item(1), child.item(random.random())]),
