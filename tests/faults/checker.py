@@ -8,6 +8,7 @@ from itertools import accumulate, pairwise
 
 from faults.history import Fault, History, Job
 from faults.workload import LEASE, LEDGER, MAX_RUNNING, QUEUES, RATE
+from rota.core.rules import MAX_PARTITIONS
 
 MAX_ATTEMPTS = 3
 RECOVERY_SECONDS = 10 * LEASE
@@ -103,7 +104,7 @@ def one_outcome(history: History) -> Iterator[str]:
             hooks[event.key].append(event.kind)
     for job in _consumed(history):
         expected = {"done": ["on_success"], "dead": ["on_dead"]}.get(job.state, [])
-        is_excused = not hooks[job.key] and _leases_at_risk(history, job.claimed_at, job.finished_at + LEASE)
+        is_excused = not hooks[job.key] and _leases_at_risk(history, job, job.claimed_at, job.finished_at + LEASE)
         if hooks[job.key] != expected and not is_excused:
             yield f"{job} had the hooks {hooks[job.key]}"
 
@@ -125,7 +126,7 @@ def dead_letters_explained(history: History) -> Iterator[str]:
     for job in history.jobs:
         if job.state == "dead" and job.name != "poison" and not any(map(_is_dead_child, job.errors)):
             own = sum("PlannedError" in error for error in job.errors)
-            if own + _leases_at_risk(history, job.enqueued_at, job.finished_at) < MAX_ATTEMPTS:
+            if own + _leases_at_risk(history, job, job.enqueued_at, job.finished_at) < MAX_ATTEMPTS:
                 yield f"{job} died without a reason"
 
 
@@ -134,6 +135,24 @@ def unrelated_work_continues(history: History) -> Iterator[str]:
     for fault in history.faults:
         for queue in stalled_queues(history, fault.at, fault.until, fault.spares):
             yield f"{queue} stood still during {_describe(fault)}"
+
+
+def shard_faults_stay_local(history: History) -> Iterator[str]:
+    """While a shard is down, the others keep their leases, and take the jobs that may go to any partition."""
+    for fault in history.faults:
+        if fault.partitions is not None:
+            for job in _consumed(history):
+                is_exposed = job.enqueued_at <= fault.until and fault.at <= job.finished_at
+                has_lost_lease = job.state == "done" and job.attempts > len(job.errors) + 1
+                if (
+                    is_exposed
+                    and has_lost_lease
+                    and not _leases_at_risk(history, job, job.enqueued_at, job.finished_at)
+                ):
+                    yield f"{job} lost a lease during {_describe(fault)}"
+            for call in history.enqueues:
+                if call.outcome == "refused" and fault.at <= call.at <= fault.until:
+                    yield f"{call} was refused during {_describe(fault)}"
 
 
 def work_resumes(history: History) -> Iterator[str]:
@@ -155,9 +174,17 @@ def stalled_queues(history: History, start: float, end: float, queues: tuple[str
     return [queue for queue in queues if queue not in finished]
 
 
-def _leases_at_risk(history: History, start: float, end: float) -> int:
+def _leases_at_risk(history: History, job: Job, start: float, end: float) -> int:
     """Count the leases that faults may have cost a job in this period. A lease outlives its fault."""
-    return sum(fault.leases for fault in history.faults if fault.at <= end and start <= fault.until + LEASE)
+    return sum(
+        fault.leases
+        for fault in history.faults
+        if fault.at <= end and start <= fault.until + LEASE and _may_harm(fault, job)
+    )
+
+
+def _may_harm(fault: Fault, job: Job) -> bool:
+    return fault.partitions is None or (job.queue == "partitioned" and job.id % MAX_PARTITIONS in fault.partitions)
 
 
 def _consumed(history: History) -> list[Job]:
@@ -187,5 +214,6 @@ CHECKS: list[Callable[[History], Iterator[str]]] = [
     only_own_errors,
     dead_letters_explained,
     unrelated_work_continues,
+    shard_faults_stay_local,
     work_resumes,
 ]

@@ -6,16 +6,19 @@ import resource
 import shutil
 import sqlite3
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 import psutil
+from redis.crc import key_slot
 
 import rota
 from faults.fleet import Fleet
-from faults.workload import LEASE
+from faults.workload import LEASE, QUEUES
+from rota.engines.valkey.partitions import hash_tags
 from support import postgres, valkey
 from support.proxy import Proxy
 from support.wait import until
@@ -32,6 +35,8 @@ class Outage(NamedTuple):
     """How many leases it may cost one job."""
     spares: tuple[str, ...] = ()
     """The queues that must keep working meanwhile."""
+    partitions: tuple[int, ...] | None = None
+    """If given, only the jobs in these partitions of the partitioned queue may lose a lease."""
 
 
 class Deployment(NamedTuple):
@@ -217,9 +222,31 @@ def valkey_sentinel(stack: ExitStack, folder: Path) -> Deployment:
     return Deployment(f"{sentinel.url()}&replicas=1&{TIMEOUTS}", outages)
 
 
+def valkey_cluster(stack: ExitStack, folder: Path) -> Deployment:
+    """Three primaries. The one that fails holds only partitions, so every queue must keep working."""
+    cluster = stack.enter_context(closing(valkey.Cluster(durable=True)))
+    victim = next(server for server in cluster.servers if server is not cluster.owner(key_slot(b"store")))
+    slots = [key_slot(tag.encode()) for tag in hash_tags("partitioned", QUEUES["partitioned"]["partitions"])]
+    partitions = tuple(index for index, slot in enumerate(slots) if cluster.owner(slot) is victim)
+
+    @contextmanager
+    def outlasting_leases(fault: AbstractContextManager[object]) -> Iterator[None]:
+        with fault:
+            time.sleep(LEASE)
+            yield
+
+    faults: dict[str, Callable[[Fleet], AbstractContextManager[object]]] = {
+        "shard kill": lambda _: outlasting_leases(killed(victim)),
+        "shard freeze": lambda _: outlasting_leases(frozen(psutil.Process(victim.process.pid))),
+    }
+    outages = {name: Outage(inject, spares=tuple(QUEUES), partitions=partitions) for name, inject in faults.items()}
+    return Deployment(f"{cluster.url(shard_timeout=1)}&{TIMEOUTS}", outages)
+
+
 DEPLOYMENTS: dict[str, Callable[[ExitStack, Path], Deployment]] = {
     "sqlite": sqlite_file,
     "postgresql": postgres_pair,
     "valkey": valkey_server,
     "sentinel": valkey_sentinel,
+    "cluster": valkey_cluster,
 }

@@ -44,6 +44,8 @@ class Fault(NamedTuple):
     """How many leases it may cost one job."""
     spares: tuple[str, ...]
     """The queues that must keep working meanwhile."""
+    partitions: tuple[int, ...] | None = None
+    """If given, only the jobs in these partitions of the partitioned queue may lose a lease."""
 
 
 class Job(NamedTuple):

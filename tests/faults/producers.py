@@ -97,5 +97,5 @@ class Producers:
             lambda: enqueue("releases", new_task) and enqueue("releases", new_argument, release=self.release),
             lambda: enqueue("micro-batches", workload.work_in_batch, parameter="item"),
             lambda: enqueue("streams", workload.answer),
-            lambda: enqueue("partitioned", work, seconds=seconds),
+            lambda: [enqueue("partitioned", work, seconds=duration) for duration in (seconds, short, 0)],
         ]

@@ -62,7 +62,7 @@ class Run:
         with outage.inject(self._fleet):
             time.sleep(self._rng.uniform(0.5, 1.5) * LEASE)
             self._wait_for_work(started_at, outage.spares)
-        fault = Fault(name, started_at, time.time(), outage.leases, outage.spares)
+        fault = Fault(name, started_at, time.time(), outage.leases, outage.spares, outage.partitions)
         self.history.faults.append(fault)
         self._wait_for_work(fault.until, ALL_QUEUES)
         print(f"{time.strftime('%X')} {name}: all queues recovered {time.time() - fault.until:.1f} s after its end")

@@ -65,6 +65,11 @@ def stall_during_a_fault(history: History) -> None:
     drop_events(history, lambda event: event.queue == "async")
 
 
+def lose_a_lease_on_a_healthy_shard(history: History) -> None:
+    history.faults.append(Fault("shard kill", 0, math.inf, leases=1, spares=(), partitions=(1,)))
+    change(history, done(history, queue="async")[0], attempts=2)
+
+
 def stall_after_a_fault(history: History) -> None:
     drop_events(history, lambda event: event.queue == "cron" and event.at > history.faults[0].until)
 
@@ -86,6 +91,7 @@ PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("only_own_errors", lambda history: change(history, done(history)[0], errors=("EngineFull: out of memory",))),
     ("dead_letters_explained", lambda history: change(history, done(history)[0], state="dead")),
     ("unrelated_work_continues", stall_during_a_fault),
+    ("shard_faults_stay_local", lose_a_lease_on_a_healthy_shard),
     ("work_resumes", stall_after_a_fault),
     ("work_resumes", lambda history: history.exits.append(1)),
 ]

@@ -124,7 +124,7 @@ class Adapter:
         prefetch: int = 0,
         suspects: Suspects = "any",
     ) -> ClaimResult:
-        claims, dead_ids = self.queue.claim(worker_id, n, visibility, min_priority, prefetch, suspects)
+        claims, dead_ids, _ = self.queue.claim(worker_id, n, visibility, min_priority, prefetch, suspects)
         self.check_new([claim.token for claim in claims])
         for claim in claims:
             self.claims.setdefault(self.labels[claim.id], []).append(claim)

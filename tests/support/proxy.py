@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import threading
+import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
@@ -42,6 +43,8 @@ class Proxy:
         """Discard all traffic, also on new connections, without closing anything."""
         self.cut_reply_to: Callable[[bytes], bool] | None = None
         """Selects one request. The server runs it, but the connection is cut instead of delivering the reply."""
+        self.hold_replies_until: bytes | None = None
+        """Delays replies until a request contains these bytes, which a client that waits for them never sends."""
         self._links: list[Link] = []
         self._lock = threading.Lock()
         self._acceptor = threading.Thread(target=self._accept, daemon=True)
@@ -110,6 +113,10 @@ class Proxy:
                     break
                 if source is link.client and (matches := self.cut_reply_to) and matches(data):
                     self.cut_reply_to, link.drops_reply = None, True
+                if source is link.client and (self.hold_replies_until or b"") in data:
+                    self.hold_replies_until = None
+                while source is link.server and self.hold_replies_until and link.is_open:
+                    time.sleep(0.01)
                 sink.sendall(data)
         link.shut_down()
 

@@ -145,25 +145,27 @@ class ClusterServer(Server):
 
 
 class Cluster:
-    """Three primaries."""
+    """Primaries with equal shares of the slots."""
 
-    def __init__(self, *, durable: bool = False) -> None:
-        self.servers = [ClusterServer(durable=durable) for _ in range(3)]
+    def __init__(self, primaries: int = 3, *, durable: bool = False) -> None:
+        settings = ("--cluster-require-full-coverage", "no")
+        self.servers = [ClusterServer(durable=durable, settings=settings) for _ in range(primaries)]
         for number, server in enumerate(self.servers):
             server.execute("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
-            server.execute("CLUSTER", "ADDSLOTSRANGE", number * 5461, 16383 if number == 2 else number * 5461 + 5460)
+            first, last = number * 16384 // primaries, (number + 1) * 16384 // primaries - 1
+            server.execute("CLUSTER", "ADDSLOTSRANGE", first, last)
             for other in self.servers[:number]:
                 server.execute("CLUSTER", "MEET", "127.0.0.1", other.port, other.bus)
         until(lambda: all(self._is_ready(server) for server in self.servers))
 
     def _is_ready(self, server: Server) -> bool:
         info = server.execute("CLUSTER", "INFO")
-        return b"cluster_state:ok" in info and b"cluster_size:3" in info
+        return b"cluster_state:ok" in info and b"cluster_slots_ok:16384" in info
 
-    def url(self) -> str:
-        """Return the URL of the store."""
+    def url(self, shard_timeout: float = 30) -> str:
+        """Return the URL of the store. On a busy machine, a healthy server can miss the default `shard_timeout`."""
         nodes = ",".join(f"127.0.0.1:{server.port}" for server in self.servers)
-        return f"valkey+cluster://{nodes}?{self.servers[0].url().partition('?')[2]}"
+        return f"valkey+cluster://{nodes}?{self.servers[0].url().partition('?')[2]}&shard_timeout={shard_timeout}"
 
     def owner(self, slot: int, according_to: Server | None = None) -> ClusterServer:
         """Return the node that owns a slot."""

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker import policy
+from rota.worker import policy, poller
 from support.faults import Faults
 from support.wait import FOREVER, until
 from support.workers import (
@@ -19,6 +19,8 @@ from support.workers import (
     counts,
     worker_threads,
 )
+
+SERVERS = ("postgresql", "valkey")
 
 
 def test_idle_queues_share_one_poll_and_need_no_threads(store: rota.Store, running: Any) -> None:
@@ -96,7 +98,7 @@ def test_rate_limited_queue_is_not_claimed_in_a_loop(store: rota.Store, running:
     assert faults.calls["claim"] <= 2 * len(done) + 10
 
 
-@pytest.mark.parametrize("engine", ["postgresql"], indirect=True)
+@pytest.mark.parametrize("engine", ["postgresql", "valkey"], indirect=True)
 def test_worker_stops_listening_to_useless_notifications(store: rota.Store, url: str, running: Any) -> None:
     app, done, notifier = HandlerApp(store), list[str](), store.session.notifier
     app.handles("q")(done.append)
@@ -106,3 +108,22 @@ def test_worker_stops_listening_to_useless_notifications(store: rota.Store, url:
         until(lambda: producer.queue("q").enqueue("later", delay=FOREVER) and notifier.state == "paused")
         producer.queue("q").enqueue("now")
         until(lambda: done == ["now"] and notifier.state == "listening")
+
+
+@ANY_ENGINE
+def test_job_at_light_load_costs_a_claim_a_settlement_and_a_shared_poll(store: rota.Store, running: Any) -> None:
+    """Contract: X8."""
+    faults, app, jobs = Faults(store), HandlerApp(store), 100
+    app.handles("q", concurrency=10)(lambda payload: None)
+    running(app)
+    until(lambda: faults.calls["poll"])
+    faults.calls.clear()
+    started_at = time.monotonic()
+    for number in range(1, jobs + 1):
+        store.queue("q").enqueue(number)
+        until(lambda number=number: counts(app).get("acked") == number)
+    periodic_polls = (time.monotonic() - started_at) * (1 / poller.FOLLOW_UP_DELAY + 2) + 5
+    assert faults.calls["settle"] == jobs
+    # A server repeats the wake-up of a producer in the same process, which can cost an empty claim and a poll.
+    assert faults.calls["claim"] <= (2 if store.session.engine.url.startswith(SERVERS) else 1) * jobs + 5
+    assert faults.calls["poll"] <= periodic_polls + faults.calls["claim"] - jobs

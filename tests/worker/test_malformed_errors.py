@@ -90,4 +90,4 @@ def test_handler_locals_are_freed_before_a_memory_error_is_logged(
     job_id = queue.enqueue(1)
     running(worker)
     until(lambda: record(queue, job_id).state == "dead")
-    assert held[1:] == [None]
+    assert until(lambda: held[1:]) == [None]  # The log follows the settlement.

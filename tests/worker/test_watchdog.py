@@ -117,7 +117,7 @@ def test_task_that_returns_early_after_its_timeout_cannot_commit(
     """Contract: K4."""
     app, returned, settle = rota.App(store), threading.Event(), Consumer.settle
     # The lease stays valid until the task has returned, as it does if the task holds SQLite's write lock.
-    monkeypatch.setattr(Consumer, "settle", lambda *args, **kwargs: (returned.wait(FOREVER), settle(*args, **kwargs)))
+    monkeypatch.setattr(Consumer, "settle", lambda *args, **kwargs: returned.wait(FOREVER) and settle(*args, **kwargs))
 
     @app.task(timeout=0.05, max_attempts=1)
     def reindex() -> None:

@@ -20,6 +20,7 @@ from rota.cli import apps, output
 from rota.cli.errors import CommandError, NotFound
 from rota.client.session import StoreUrl, Target
 from rota.core.redaction import redact_url
+from rota.core.shards import partial_reads
 
 T = TypeVar("T")
 
@@ -67,6 +68,16 @@ class CliContext:
             if not (self.url or self.app or os.environ.get("ROTA_URL")):
                 error.add_note("If your app uses another store, pass --app MODULE or --url URL.")
             raise
+
+    def allow_partial_reads(self) -> None:
+        """Let the rest of a read-only command skip unreachable shards, and name them at its end."""
+        command = click.get_current_context()
+        command.with_resource(partial_reads())
+        command.call_on_close(self._warn_about_shards)
+
+    def _warn_about_shards(self) -> None:
+        for shard in [] if self._store is None else self._store.session.engine.unreachable_shards():
+            output.warn(f"the shard {shard} is unreachable, so the jobs in its partitions are left out.")
 
     def child_url(self) -> str:
         """Return the store's URL, including credentials, for a child process's `ROTA_URL`."""

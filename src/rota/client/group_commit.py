@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from rota.core.models import EnqueueResult, NewJob
+from rota.core.shards import ShardUnavailable
 from rota.core.timeouts import is_burst
 from rota.engines.base.mutex import Mutex
 from rota.engines.protocol import QueueEngine
@@ -92,7 +93,8 @@ class Commit:
             outcomes = self._queue.enqueue(list(jobs.values()))
         except (RotaError, ValueError) as error:
             # A single job may be to blame for a rejection, so each caller then tries alone.
-            outcomes = [error if len(jobs) == 1 or is_store_fault(error) else None] * len(jobs)
+            affects_all = is_store_fault(error) and not isinstance(error, ShardUnavailable)
+            outcomes = [error if len(jobs) == 1 or affects_all else None] * len(jobs)
         finally:
             is_burst.reset(token)
         for ticket, outcome in zip(jobs, outcomes, strict=True):

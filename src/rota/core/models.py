@@ -139,6 +139,8 @@ class ClaimResult(NamedTuple):
     claims: list[Claim]
     dead_ids: Sequence[int] = ()
     """Jobs that this call dead-lettered because their last lease expired. Each is reported to exactly one caller."""
+    partitions: Sequence[int] = ()
+    """Each claim's partition, if the queue's partitions can fail separately. Otherwise empty."""
 
 
 class Settlement(NamedTuple):

@@ -16,8 +16,8 @@ is_burst: ContextVar[bool] = ContextVar("rota_is_burst", default=False)
 
 @contextmanager
 def limit_replies(seconds: float) -> Iterator[None]:
-    """Set `reply_timeout` for a block."""
-    token = reply_timeout.set(seconds)
+    """Lower `reply_timeout` for a block."""
+    token = reply_timeout.set(min(seconds, reply_timeout.get()))
     try:
         yield
     finally:

@@ -10,7 +10,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import Any, ParamSpec, Protocol, TypeVar
 
 from rota.core.dump import DumpKind
@@ -49,6 +49,9 @@ from rota.core.notifier import Notifier
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+Calls = Generator[tuple[Callable[..., Any], Sequence[Any]], Any, T]
+"""An operation that yields methods of a `QueueEngine` with their arguments, and receives their results or errors."""
 
 
 class Engine(Protocol):
@@ -89,11 +92,18 @@ class Engine(Protocol):
     def queues(self) -> list[str]:
         """Return the sorted names of the queues that have jobs, options or a pause."""
 
-    def poll(self, queues: Sequence[str]) -> dict[str, NextDue]:
+    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, NextDue]:
         """Return when each queue may have work, in one read-only round trip. Empty queues are omitted.
 
         `due_at <= now` means that a claim may have work now, which includes expired leases and internal bookkeeping.
-        Occasional false positives are allowed; false negatives are not.
+        Occasional false positives are allowed; false negatives are not. The exception is `only_announced`, which lets
+        the engine skip partitions that were empty at the previous poll, unless it has heard of a change since.
+        """
+
+    def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
+        """Run independent operations, which may share round trips, and return the result or error of each.
+
+        Each call is still atomic by itself, and a failed call or server affects only the operations that use it.
         """
 
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> None:
@@ -129,6 +139,9 @@ class Engine(Protocol):
         An engine with a memory limit includes `"memory_usage"`: `used` and `limit` in bytes, and `full_in_seconds`,
         the projected time until the limit is reached (`None` if usage is not growing).
         """
+
+    def unreachable_shards(self) -> list[str]:
+        """Return the addresses of the cluster nodes that recent calls could not reach, without I/O."""
 
     def close(self) -> None:
         """Wait for running operations and release all resources. Later operations raise `StoreClosed`."""
@@ -201,11 +214,13 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
         min_priority: int | None,
         prefetch: int = 0,
         suspects: Suspects = "any",
+        only_announced: bool = False,
     ) -> ClaimResult:
         """Dead-letter jobs whose last lease expired, then lease up to `n + prefetch` jobs in queue order.
 
         After the first `n`, stop before any job that would be on its last attempt. If `n + prefetch <= 0`, do nothing.
         A suspect that `suspects` passes over keeps its position, and the rest of its group waits behind it.
+        With `only_announced`, the engine may skip partitions in which no poll or wake-up has shown work.
         """
 
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -15,6 +16,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp
 
+from rota.core.shards import partial_reads
 from rota.errors import EngineUnavailable, RotaError
 from rota.web.context import Context, Dashboard, Page
 from rota.web.render import render
@@ -42,7 +44,9 @@ async def _dispatch(dashboard: Dashboard, view: View, request: Request) -> Respo
         raise HTTPException(403, "You do not have permission to view this dashboard.")
     try:
         await dashboard.binding.open()
-        result = await view(context)
+        # Actions must not act on part of a queue, and an autoscaler would take partial gauges for a smaller backlog.
+        with partial_reads() if request.method != "POST" and view is not queue_gauges else nullcontext():
+            result = await view(context)
     except RotaError as error:
         if isinstance(error, EngineUnavailable) and error.permanent:
             # For example, the SQLite file was replaced. The next request reopens the store.

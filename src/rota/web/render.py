@@ -55,6 +55,7 @@ def render(context: Context, page: Page) -> Response:
     is_refresh = "hx-request" in context.request.headers
     flash = None if is_refresh else get_flash(context)
     store_url = str(context.dashboard.binding)
+    store = context.dashboard.binding.opened
     html = _environment.get_template(page.template).render(
         page.values,
         layout="fragment.html" if is_refresh else "base.html",
@@ -62,6 +63,7 @@ def render(context: Context, page: Page) -> Response:
         path=context.path,
         query=context.request.query_params,
         flash=flash,
+        unreachable_shards=store.session.engine.unreachable_shards() if store and page.status == 200 else [],
         url=context.url,
         current_url=context.current_url,
         now=context.now,

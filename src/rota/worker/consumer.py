@@ -14,6 +14,7 @@ from rota.core.checkpoints import WAKE_TASK
 from rota.core.clock import monotonic
 from rota.core.models import Claim, JobRow, LimitRow, Outcome, QueueOptions, Settlement, Suspects
 from rota.core.notifier import Address, queue_address
+from rota.engines.protocol import Calls
 from rota.errors import RotaError
 from rota.tasks.registry import Registry
 from rota.worker.config import QueueConfig
@@ -29,7 +30,10 @@ WORKER_LOST = "the job's worker was lost: it crashed or froze, and the lease on 
 
 
 class Consumer:
-    """Claims, renews and settles the jobs of one queue, and tracks the leases that the worker holds."""
+    """Claims, renews and settles the jobs of one queue, and tracks the leases that the worker holds.
+
+    Methods that return `Calls` only describe an operation, so that `Engine.pipeline` can run it for many queues.
+    """
 
     def __init__(
         self, config: QueueConfig, registry: Registry, session: Session, events: Events, worker_id: str
@@ -40,6 +44,8 @@ class Consumer:
         self.engine = session.engine.queue(config.name, config.fixed_options)
         self.leases: set[Execution] = set()
         """Jobs that are claimed and not yet settled. Several threads change this, so iterate over a copy."""
+        self.stranded: set[Execution] = set()
+        """Those of the leases whose outcome is waiting for an unreachable shard."""
         self._session = session
         self._events = events
         self._worker_id = worker_id
@@ -79,17 +85,20 @@ class Consumer:
             except ValueError as error:
                 log(ERROR, "restore_failed", queue=self.name, error=error)
 
-    def claim(self, context: Context, n: int, prefetch: int = 0, suspects: Suspects = "any") -> list[Execution]:
+    def claim(
+        self, context: Context, n: int, prefetch: int = 0, suspects: Suspects = "any", *, only_announced: bool = False
+    ) -> Calls[list[Execution]]:
         """Claim up to `n` jobs, and up to `prefetch` more that are not on their last attempt.
 
         Each job gets its own copy of `context`. Call `report_dead` afterwards.
         """
         config, now = self.config, monotonic()
-        claims, dead_ids = self.engine.claim(
-            self._worker_id, n, config.visibility, config.min_priority, prefetch, suspects
-        )
+        arguments = self._worker_id, n, config.visibility, config.min_priority, prefetch, suspects, only_announced
+        claims, dead_ids, partitions = yield self.engine.claim, arguments
         self._unreported_dead += dead_ids
         executions = [self._new_execution(claim, context, now) for claim in claims]
+        for execution, partition in zip(executions, partitions, strict=False):
+            execution.partition = partition
         self.leases.update(executions)
         self._events.jobs_claimed.emit(self.name, executions)
         return executions
@@ -102,10 +111,10 @@ class Consumer:
         job.task = handler.task
         return Execution(self.name, handler, job, context.copy(), now)
 
-    def report_dead(self, context: Context) -> None:
+    def report_dead(self, context: Context) -> Calls[None]:
         """Emit events for the jobs that claims dead-lettered, since their own worker is gone."""
         while self._unreported_dead:
-            row = self.engine.get(self._unreported_dead[-1])
+            row = yield self.engine.get, (self._unreported_dead[-1],)
             job_id, error = self._unreported_dead.pop(), WorkerLost(WORKER_LOST)
             if row is None:
                 log(ERROR, "job_dead", error, queue=self.name, job_id=job_id, error=error)
@@ -115,12 +124,12 @@ class Consumer:
             execution.outcome = "fail"
             self._events.jobs_settled.emit(self.name, [execution])
 
-    def renew(self, executions: Sequence[Execution]) -> list[Execution]:
+    def renew(self, executions: Sequence[Execution]) -> Calls[list[Execution]]:
         """Renew leases and store reported progress. Return the jobs whose lease is gone."""
         now = monotonic()
         progress = [unsaved_progress(execution.job) for execution in executions]
         claims = [execution.claim for execution in executions]
-        deadlines = self.engine.heartbeat(claims, None, progress if any(progress) else ())
+        deadlines = yield self.engine.heartbeat, (claims, None, progress if any(progress) else ())
         lost = []
         for execution, deadline, text in zip(executions, deadlines, progress, strict=True):
             if deadline is None:
@@ -132,7 +141,7 @@ class Consumer:
                 self._session.notifier.wake(execution.claim.id)
         return lost
 
-    def settle(self, executions: Sequence[Execution], *, maybe_stored: bool = False) -> None:
+    def settle(self, executions: Sequence[Execution], *, maybe_stored: bool = False) -> Calls[None]:
         """Store the decisions of finished jobs in one call.
 
         Args:
@@ -145,9 +154,9 @@ class Consumer:
             if execution.outcome is None and execution.interruption != "lease_lost" and not execution.job.is_settled
         ]
         if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
-            self.renew(with_progress)
+            yield from self.renew(with_progress)
         if leased:
-            stored = self.engine.settle([self._settlement(execution) for execution in leased])
+            stored = yield self.engine.settle, ([self._settlement(execution) for execution in leased],)
             for execution, is_stored in zip(leased, stored, strict=True):
                 if is_stored:
                     execution.outcome = execution.decision.outcome
@@ -184,6 +193,7 @@ class Consumer:
         """Emit the final event for these jobs and stop tracking their leases."""
         self._events.jobs_settled.emit(self.name, executions)
         self.leases.difference_update(executions)
+        self.stranded.difference_update(executions)
         for execution in executions:
             # The traceback refers back to the execution. Breaking the cycle frees the handler's locals at once.
             execution.decision.exception = None

@@ -7,6 +7,7 @@ from typing import Literal
 
 from rota.core.clock import monotonic
 from rota.core.models import Outcome
+from rota.errors import EngineUnavailable, OutcomeUnknown
 from rota.worker import policy
 from rota.worker.errors import IncompatiblePayload
 from rota.worker.handlers import Handler
@@ -31,6 +32,8 @@ class Execution:
         """The job's private context variables, so that nothing leaks from one job to the next."""
         self.claimed_at = claimed_at
         self.renewed_at = claimed_at
+        self.partition: int | None = None
+        """Set if the job's partition can fail separately from the rest of its queue."""
         self.started_at: float | None = None
         self.duration: float | None = None
         """Seconds that the handler ran. `None` if it has not finished, or never started."""
@@ -42,6 +45,10 @@ class Execution:
     def is_dead(self) -> bool:
         """Whether the stored outcome dead-lettered the job."""
         return self.outcome == "fail" or (self.outcome == "retry" and policy.is_last_attempt(self.claim))
+
+    def is_stranded_by(self, error: object) -> bool:
+        """Return whether an error may mean that only this job's shard is down."""
+        return self.partition is not None and isinstance(error, EngineUnavailable | OutcomeUnknown)
 
     def stop_timer(self) -> None:
         """Fix the duration. From here on, the job can no longer time out."""

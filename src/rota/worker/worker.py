@@ -101,7 +101,7 @@ class Worker:
             config.name: Consumer(config, self._registry, store.session, self.events, self._options.worker_id)
             for config in queues
         }
-        self._completer = Completer(self._consumers)
+        self._completer = Completer(store.session.engine, self._consumers)
         self._threads = ThreadPool("rota-handler", on_exit=django.close_connections)
         self._processes = ProcessPool(self._registry, self._options)
         shared: dict[ExecutorKind, Executor] = {
@@ -127,6 +127,7 @@ class Worker:
                 if isinstance(handler, MicrobatchHandler):
                     handler.collector.context = context
         self._fetcher = Fetcher(
+            session.engine,
             self._dispatchers,
             poller=Poller(session.engine, names, turnstile),
             completer=self._completer,
@@ -136,7 +137,7 @@ class Worker:
             on_fatal=self._fail,
             on_idle=self._end_burst if self._options.burst else None,
         )
-        self._heartbeat = Heartbeat(self._dispatchers.values())
+        self._heartbeat = Heartbeat(session.engine, self._dispatchers.values())
         self._store_services = [self._fetcher, self._completer, self._heartbeat]
         self._watchdog = Watchdog(
             self._dispatchers.values(), self._store_services, self._hooks, self.events, self._fail
@@ -247,8 +248,7 @@ class Worker:
         for service in self._maintenance:
             service.run_pending()
         # The second claim finds jobs enqueued by the `on_dead` hooks that the first one triggered.
-        queues = list(self._dispatchers)
-        if not self._fetcher.fetch(queues) and not self._hooks.pending and not self._fetcher.fetch(queues):
+        if not self._fetcher.search() and not self._hooks.pending and not self._fetcher.search():
             self.finish("burst")
 
     def _stop_at_exit(self) -> None:

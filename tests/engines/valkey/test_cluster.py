@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
@@ -266,3 +267,34 @@ def test_migrating_loads_the_functions_into_every_primary(cluster: Cluster) -> N
         server.execute("FUNCTION", "FLUSH")
     rota.open(cluster.url(), migrate=True).close()
     assert all(server.execute("FUNCTION", "LIST") for server in cluster.servers)
+
+
+def count_work(cluster: Cluster, act: Callable[[], object]) -> tuple[int, int]:
+    """Return the round trips and function calls of `act`, on connections that are already open."""
+    with ExitStack() as stack:
+        clients = [stack.enter_context(redis.Redis("127.0.0.1", server.port)) for server in cluster.servers]
+        for client in clients:
+            client.config_resetstat()
+        act()
+        round_trips = sum(client.info()["total_reads_processed"] - 1 for client in clients)
+    return round_trips, sum(server.calls() for server in cluster.servers)
+
+
+def test_idle_partitions_cost_a_worker_no_function_calls(cluster: Cluster) -> None:
+    """Contract: X8."""
+    with rota.open(cluster.url()) as store, rota.open(cluster.url()) as producer:
+        engine, queue = store.session.engine, producer.queue("imports", partitions=16)
+        assert queue.claim_one() is None
+        claim = partial(engine.queue("imports", {}).claim, "worker", 5, None, None, 0, "first", True)
+        assert engine.poll(["imports"]) == {}
+        assert count_work(cluster, lambda: engine.poll(["imports"])) == (3, 0)
+
+        ids = [queue.enqueue("x")]
+        assert list(engine.poll(["imports"])) == ["imports"]
+        assert count_work(cluster, lambda: ids.remove(claim().claims[0].id)) == (1, 1)
+        assert count_work(cluster, lambda: engine.poll(["imports"], True)) == (1, 1)
+
+        for number in range(4):
+            queue.enqueue("x", group=f"customer-{number}")
+        engine.poll(["imports"])
+        assert len(claim().claims) == 4

@@ -34,6 +34,7 @@ class _Failure(NamedTuple):
 @options.common
 def failures(ctx: CliContext, queues: tuple[str, ...], limit: int, **filters: Any) -> None:
     """Group dead and retrying jobs by their error."""
+    ctx.allow_partial_reads()
     where = rota.DeadLetterFilter(**filters)
     groups = [
         (queue, group)

@@ -7,6 +7,7 @@ import platform
 import re
 import shutil
 import textwrap
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -48,6 +49,7 @@ def doctor(ctx: CliContext) -> None:
         return
     report["quick_check"] = "\n".join(report.get("quick_check", []))
     report["vacuum_blockers"] = "\n".join(map(_describe_blocker, report.get("vacuum_blockers", [])))
+    report["shards"] = "\n".join(_describe_shard(*item) for item in report.get("shards", {}).items())
     output.print_fields({name.replace("_", " "): value for name, value in report.items()})
 
     wrapper = textwrap.TextWrapper(shutil.get_terminal_size().columns, break_long_words=False, break_on_hyphens=False)
@@ -77,7 +79,7 @@ def find_problems(report: Diagnostics) -> Iterator[str]:
         )
     checks = {
         "sqlite": [_check_sqlite],
-        "valkey": [_check_valkey, _check_valkey_replication],
+        "valkey": [_check_shards if "shards" in report else _check_valkey, _check_pubsub],
         "postgresql": [_check_postgres, _check_replication, _check_vacuum],
     }
     for check in checks[report["engine"]]:
@@ -98,6 +100,16 @@ def _check_sqlite(report: Diagnostics) -> Iterator[str]:
         yield "with durability=normal, a power failure can lose recent commits: use durability=full to prevent that"
 
 
+def _check_shards(report: Diagnostics) -> Iterator[str]:
+    addresses_by_problem = defaultdict(list)
+    for address, shard in report["shards"].items():
+        unreachable = ["unreachable, so the jobs in its partitions are waiting: restart it, or promote a replica"]
+        for problem in unreachable if shard is None else _check_valkey(report | shard):
+            addresses_by_problem[problem].append(address)
+    for problem, addresses in addresses_by_problem.items():
+        yield f"{', '.join(addresses)}: {problem}"
+
+
 def _check_valkey(report: Diagnostics) -> Iterator[str]:
     if report["append_only_file"] != "always":
         yield (
@@ -106,6 +118,12 @@ def _check_valkey(report: Diagnostics) -> Iterator[str]:
         )
     if report["memory_limit_bytes"] and report["memory_bytes"] > _MAX_USAGE * report["memory_limit_bytes"]:
         yield "the server is nearly out of memory, and will then reject new jobs: raise maxmemory"
+    if report.get("requires_full_coverage"):
+        yield "a failed shard stops all others: run CONFIG SET cluster-require-full-coverage no, CONFIG REWRITE"
+    yield from _check_valkey_replication(report)
+
+
+def _check_pubsub(report: Diagnostics) -> Iterator[str]:
     if report.get("notifications") == "refused":
         yield "the server refuses Pub/Sub, so workers fall back to polling: grant the ACL user access to Rota's channel"
 
@@ -187,6 +205,10 @@ def _check_vacuum(report: Diagnostics) -> Iterator[str]:
         if (blocker["seconds"] or 0) > MAX_BLOCKER_SECONDS or blocker["transactions"] > MAX_BLOCKER_TRANSACTIONS:
             remedy = _VACUUM_REMEDIES[blocker["kind"]].format_map(blocker)
             yield f"vacuum is blocked by {_describe_blocker(blocker)}: {remedy}"
+
+
+def _describe_shard(address: str, shard: Diagnostics | None) -> str:
+    return f"{address} {'unreachable' if shard is None else shard['server_version'] or 'reachable'}"
 
 
 def _describe_blocker(blocker: Diagnostics) -> str:

@@ -99,6 +99,7 @@ def _job_row(job: rota.JobRecord, now: float) -> Row:
 @options.common
 def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
     """Show a job's details, workflow steps, log and recent errors."""
+    ctx.allow_partial_reads()
     job = _get_job(ctx, *ctx.select(targets, queue))
     handle = ctx.store.queue(job.queue)
     steps, log = handle.steps(job.id), handle.logs(job.id)

@@ -49,6 +49,7 @@ def stats(ctx: CliContext, queues: tuple[str, ...], window: float) -> None:
     """
     if window > _MAX_WINDOW:
         raise click.BadParameter(f"metrics are kept for 7d, got {format_duration(window)}", param_hint="--since")
+    ctx.allow_partial_reads()
     done = _count_done(ctx.store, window)
     names = [ctx.queue(name).name for name in queues] or sorted({*ctx.store.queues(), *done})
     by_queue = {name: ctx.store.queue(name).stats() for name in names}

@@ -11,6 +11,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -19,9 +20,10 @@ from rota.core import forks
 from rota.core.timeouts import is_burst
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.options import Options
-from rota.engines.base.statements import Statement, Steps, run_steps
+from rota.engines.base.pipeline import attempt
+from rota.engines.base.statements import Request, Statement, Steps, run_steps
 from rota.engines.base.threads import ThreadPool
-from rota.errors import RotaError
+from rota.errors import EngineUnavailable, RotaError
 
 T = TypeVar("T")
 
@@ -122,13 +124,13 @@ class PoolExecutor(ABC):
 
     async def call_async(self, function: Callable[[], T], undo: Callable[[T], object] | None = None) -> T:
         """Call a function in a thread. If the task is cancelled, `undo` receives the result."""
-        queued_at = time.monotonic()
+        queued_at, context = time.monotonic(), copy_context()
 
         def call() -> T:
             # Waiting for a thread is waiting for a connection. The minimum allows for scheduling delays.
             if time.monotonic() - queued_at > max(self._busy_timeout, 1):
                 raise self._errors.pool_exhausted(self._busy_timeout)
-            return function()
+            return context.run(function)
 
         if undo is None:
             return await self._operation_threads.run(call)
@@ -147,6 +149,14 @@ class PoolExecutor(ABC):
             time.sleep(0.005)
         self._operation_threads.close()
         self.threads.close()
+
+    def _execute_each(self, requests: Sequence[Request], *, read_only: bool) -> list[Any]:
+        """Run requests for one server separately, and return their replies or errors. Stop at an outage."""
+        replies: list[Any] = []
+        for request in requests:
+            is_down = replies and isinstance(replies[-1], EngineUnavailable)
+            replies.append(replies[-1] if is_down else attempt(self.execute, *request, read_only=read_only))
+        return replies
 
     def _execute_or_reset(self, read_only: bool, statement: Statement, values: Sequence[Any]) -> Any:
         try:

@@ -48,6 +48,10 @@ class BoundOperation(Generic[P, T]):
         self._instance = instance
         self._read_only = read_only
 
+    def steps(self, *args: P.args, **kwargs: P.kwargs) -> Steps[T]:
+        """Return the operation's statements, for a caller that runs them itself."""
+        return self._function(self._instance, *args, **kwargs)
+
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
         steps = self._function(self._instance, *args, **kwargs)
         return self._instance.executor.run(steps, read_only=self._read_only)

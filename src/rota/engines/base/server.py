@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
@@ -10,7 +10,10 @@ from rota.core.clock import wall_clock
 from rota.core.units import MICROSECONDS
 from rota.engines.base.executor import PoolExecutor
 from rota.engines.base.notifier import ServerNotifier
-from rota.engines.protocol import Subscription
+from rota.engines.base.operations import BoundOperation
+from rota.engines.base.pipeline import attempt, call_each, gather
+from rota.engines.base.statements import run_steps
+from rota.engines.protocol import Calls, Subscription
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -58,6 +61,21 @@ class ServerEngine:
     async def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> T:
         """Claim jobs without blocking the event loop. If the task is cancelled, `release` receives them."""
         return await self.executor.call_async(partial(claim, *args), undo=release)
+
+    def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
+        """Run operations side by side, and return the result or error of each."""
+        return run_steps(gather(operations), lambda _, calls: self._call_together(calls))
+
+    def _call_together(self, calls: Sequence[tuple[Any, Sequence[Any]]]) -> list[Any]:
+        if len(calls) == 1 or not all(isinstance(method, BoundOperation) for method, _ in calls):
+            return call_each(calls)
+        steps = gather([method.steps(*arguments) for method, arguments in calls])
+        results = attempt(self.executor.run, steps, read_only=False)
+        return [results] * len(calls) if isinstance(results, Exception) else results
+
+    def unreachable_shards(self) -> list[str]:
+        """Return nothing, unless the engine has shards."""
+        return []
 
     def subscribe(self, channel: str) -> Subscription:
         """Subscribe to a channel."""

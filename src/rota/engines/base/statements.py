@@ -24,7 +24,8 @@ class Statement(NamedTuple):
     """Whether an SQL statement may legitimately run for longer than `socket_timeout`."""
 
 
-Steps = Generator[tuple[Statement, Sequence[Any]], Any, T]
+Request = tuple[Statement, Sequence[Any]]
+Steps = Generator[Request, Any, T]
 
 
 def run_steps(steps: Steps[T], execute: Callable[[Statement, Sequence[Any]], Any]) -> T:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from rota.core import forks
 from rota.core.models import LimitRow, NextDue
 from rota.core.notifier import ChannelQueue
+from rota.engines.base.pipeline import run_in_turn
 from rota.engines.memory import claim, limits
 from rota.engines.memory.batches import MemoryBatches
 from rota.engines.memory.connection import Connection, Database, call_async
@@ -19,7 +20,7 @@ from rota.engines.memory.queue import MemoryQueue
 from rota.engines.memory.schedules import MemorySchedules
 from rota.engines.memory.state import StoreState
 from rota.engines.memory.transaction import MemoryTransaction
-from rota.engines.protocol import Engine, EngineTransaction
+from rota.engines.protocol import Calls, Engine, EngineTransaction
 
 T = TypeVar("T")
 
@@ -77,8 +78,11 @@ class MemoryEngine:
     def queues(self) -> list[str]:
         return self._connection.run(lambda store: [queue.name for queue in store.queues_in_use()])
 
-    def poll(self, queues: Sequence[str]) -> dict[str, NextDue]:
+    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, NextDue]:
         return self._connection.run(claim.poll, queues)
+
+    def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
+        return run_in_turn(operations)
 
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> None:
         self._connection.run(limits.define, name, max_running, rate)
@@ -115,6 +119,9 @@ class MemoryEngine:
             "shared as": self._database.name,
             "queues": len(self.queues()),
         }
+
+    def unreachable_shards(self) -> list[str]:
+        return []
 
     def close(self) -> None:
         database = self._database

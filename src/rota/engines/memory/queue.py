@@ -62,6 +62,7 @@ class MemoryQueue:
         min_priority: int | None,
         prefetch: int = 0,
         suspects: Suspects = "any",
+        only_announced: bool = False,
     ) -> ClaimResult:
         if n + prefetch <= 0:
             return ClaimResult([])

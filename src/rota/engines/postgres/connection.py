@@ -32,6 +32,7 @@ from rota.engines.base.statements import Statement
 from rota.engines.base.threads import BackgroundThread
 from rota.engines.postgres.errors import PostgresErrors
 
+BEGIN = Statement("BEGIN ISOLATION LEVEL READ COMMITTED", returns_rows=False)
 SERVER_TIME = Statement("SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint")
 # SQL_ASCII stores bytes unconverted.
 ENCODINGS = ("UTF8", "SQL_ASCII")

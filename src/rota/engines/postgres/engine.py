@@ -99,7 +99,7 @@ class PostgresEngine(ServerEngine):
         return queries.queue_names(self.injected_now())
 
     @read_operation
-    def poll(self, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:
+    def poll(self, queues: Sequence[str], only_announced: bool = False) -> Steps[dict[str, NextDue]]:
         """Return when each queue may have work."""
         return claim.poll(self.injected_now(), queues)
 

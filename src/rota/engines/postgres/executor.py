@@ -9,10 +9,12 @@ from typing import Any
 
 import psycopg
 
+from rota.core.timeouts import reply_timeout
 from rota.engines.base.executor import PoolExecutor, back_off
-from rota.engines.base.statements import Statement
+from rota.engines.base.pipeline import PIPELINE
+from rota.engines.base.statements import Request, Statement
 from rota.engines.postgres.config import Config
-from rota.engines.postgres.connection import Connection
+from rota.engines.postgres.connection import BEGIN, Connection
 from rota.engines.postgres.errors import (
     CONFLICTS,
     INVALID_PREPARED_STATEMENT,
@@ -20,11 +22,12 @@ from rota.engines.postgres.errors import (
     may_have_committed,
     needs_reconnect,
 )
+from rota.engines.postgres.pipeline import run_pipeline
 from rota.engines.postgres.pool import Pool
+from rota.errors import RotaError
 
 MAX_ATTEMPTS = 30
 
-BEGIN = Statement("BEGIN ISOLATION LEVEL READ COMMITTED", returns_rows=False)
 COMMIT = Statement("COMMIT", returns_rows=False)
 ROLLBACK = Statement("ROLLBACK", returns_rows=False)
 
@@ -42,6 +45,8 @@ class PostgresExecutor(PoolExecutor):
 
     def execute(self, statement: Statement, values: Sequence[Any], *, read_only: bool) -> Any:
         """Run a statement. It is retried after conflicts, and once on a new connection."""
+        if statement is PIPELINE:
+            return self._execute_pipeline(values)
         errors = self._errors
         has_reconnected = False
         for attempt in itertools.count(1):
@@ -77,6 +82,32 @@ class PostgresExecutor(PoolExecutor):
         """Wait for running operations, then close the pool."""
         super().close()
         self.pool.close()
+
+    def _execute_pipeline(self, requests: Sequence[Request]) -> list[Any]:
+        if len(requests) == 1 or not psycopg.capabilities.has_pipeline():
+            return self._execute_each(requests, read_only=False)
+        try:
+            checkout = self.pool.acquire(time.monotonic())
+        except RotaError as error:
+            return [error] * len(requests)
+        connection, is_writing = checkout.connection, False
+        replies: list[Any] = []
+        try:
+            self.pool.check_session(connection)
+            is_writing = True
+            run_pipeline(connection, requests, min(self._timeout, reply_timeout.get()), replies)
+        except Exception as error:
+            is_unknown = is_writing and isinstance(error, psycopg.Error) and may_have_committed(error, connection)
+            connection.close()
+            if is_unknown:
+                self.reset()
+                replies += [self._errors.unknown(error)] * (len(requests) - len(replies))
+        finally:
+            checkout.release()
+        # A failed statement is repeated alone, so that its error is not mistaken for an outage.
+        remaining = requests[len(replies) :]
+        replies += self._execute_each(remaining[:1], read_only=False)
+        return replies + self._execute_each(remaining[1:], read_only=False)
 
     def _send(self, connection: Connection, statement: Statement, values: Sequence[Any], *, prepare: bool) -> Any:
         if connection.is_read_committed:

@@ -111,6 +111,7 @@ class PostgresQueue:
         min_priority: int | None,
         prefetch: int = 0,
         suspects: Suspects = "any",
+        only_announced: bool = False,
     ) -> Steps[ClaimResult]:
         if n + prefetch <= 0:
             return ClaimResult([])

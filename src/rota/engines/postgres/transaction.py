@@ -22,8 +22,9 @@ from rota.engines.base.operations import Executor, operation
 from rota.engines.base.statements import Statement, Steps, run_steps
 from rota.engines.base.threads import ThreadPool
 from rota.engines.postgres.config import Config
+from rota.engines.postgres.connection import BEGIN
 from rota.engines.postgres.errors import READ_ONLY, PostgresErrors, may_have_committed, needs_reconnect
-from rota.engines.postgres.executor import BEGIN, COMMIT, ROLLBACK, PostgresExecutor
+from rota.engines.postgres.executor import COMMIT, ROLLBACK, PostgresExecutor
 from rota.engines.postgres.notifier import NOTIFY, PostgresNotifier
 from rota.engines.postgres.pool import Checkout, Pool
 from rota.engines.postgres.queue import PostgresQueue

@@ -7,7 +7,9 @@ from typing import Any, ParamSpec, TypeVar
 
 from rota.core.models import LimitRow, NextDue
 from rota.core.notifier import Notifier
+from rota.engines.base.pipeline import run_in_turn
 from rota.engines.base.threads import ThreadPool
+from rota.engines.protocol import Calls
 from rota.engines.sqlite import channels, diagnostics, limits, queries, transaction
 from rota.engines.sqlite.connection import Connections
 from rota.engines.sqlite.database import read_only
@@ -60,8 +62,11 @@ class SqliteEngine:
         return self.connections.read(queries.queue_names)
 
     @read_only
-    def poll(self, queues: Sequence[str]) -> dict[str, NextDue]:
+    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, NextDue]:
         return self.connections.read(queries.poll, queues)
+
+    def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
+        return run_in_turn(operations)
 
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> None:
         self.connections.write(limits.define_shared, name, max_running, rate)
@@ -98,6 +103,9 @@ class SqliteEngine:
     @read_only
     def diagnostics(self) -> dict[str, Any]:
         return self.connections.read(diagnostics.collect, self._file)
+
+    def unreachable_shards(self) -> list[str]:
+        return []
 
     def close(self) -> None:
         self._disconnect.detach()

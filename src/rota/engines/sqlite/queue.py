@@ -77,6 +77,7 @@ class SqliteQueue:
         min_priority: int | None,
         prefetch: int = 0,
         suspects: Suspects = "any",
+        only_announced: bool = False,
     ) -> ClaimResult:
         if n + prefetch <= 0:
             return ClaimResult([])

@@ -9,12 +9,14 @@ from typing import Any
 from rota.core import rules
 from rota.core.bulk import bulk_step
 from rota.core.models import JobFilter, Position, QueueOptions, RedriveRow
+from rota.engines.base.pipeline import gather
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
-from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.keyspace import Keyspace, available
 from rota.engines.valkey.limits import encode_rate
 from rota.engines.valkey.records import NEVER, decode_options, decode_text, encode_filter, without_none
 from rota.engines.valkey.replies import check_reply
+from rota.errors import OutcomeUnknown
 
 ExplicitOptions = dict[str, Any]
 
@@ -56,13 +58,15 @@ def purge(keyspace: Keyspace, prefixes: list[str], where: JobFilter) -> Steps[in
 
 def sweep(keyspace: Keyspace, prefixes: list[str]) -> Steps[int]:
     """Dead-letter expired jobs and delete data past its retention. Return the number of expired jobs."""
-    total = 0
-    for prefix in prefixes:
-        has_more = True
-        while has_more:
-            with bulk_step("the sweep", has_changes=total > 0):
-                count, has_more = yield keyspace.call("sweep", prefix)
-            total += count
+    return sum(available((yield from gather([_sweep_partition(keyspace, prefix) for prefix in prefixes]))))
+
+
+def _sweep_partition(keyspace: Keyspace, prefix: str) -> Steps[int]:
+    total, has_more = 0, True
+    while has_more:
+        with bulk_step("the sweep", has_changes=total > 0):
+            count, has_more = yield keyspace.call("sweep", prefix)
+        total += count
     return total
 
 
@@ -115,15 +119,22 @@ def _update_options(
         if (yield from _swap_options(keyspace, queue, primary, None, stored, wanted)):
             break
     prefixes = keyspace.partition_prefixes(queue, options.partitions)
-    if options.partitions > 1:
-        with bulk_step("changing the queue's options", has_changes=wanted != json.loads(stored or "{}")):
-            for index, prefix in enumerate(prefixes):
-                yield from _copy_options(keyspace, queue, prefix, index)
+    with bulk_step("changing the queue's options", has_changes=wanted != json.loads(stored or "{}")):
+        yield from copy_options(keyspace, queue, prefixes)
     keyspace.known_queues[queue] = prefixes
     return prefixes
 
 
-def _copy_options(keyspace: Keyspace, queue: str, prefix: str, partition: int) -> Steps[None]:
+def copy_options(keyspace: Keyspace, queue: str, prefixes: list[str]) -> Steps[None]:
+    """Copy a queue's options to the partitions that can be reached. A later enqueue or sweep catches up the others."""
+    if len(prefixes) > 1:
+        copies = [_copy_to_partition(keyspace, queue, prefix, index) for index, prefix in enumerate(prefixes)]
+        results = yield from gather(copies)
+        # The second kind of error is how a shard's outage first shows.
+        available([result for result in results if not (keyspace.is_cluster and isinstance(result, OutcomeUnknown))])
+
+
+def _copy_to_partition(keyspace: Keyspace, queue: str, prefix: str, partition: int) -> Steps[None]:
     """Repeat until a partition has the primary's options, which another client may be changing."""
     while True:
         stored = yield from keyspace.read_options(prefix)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import Any
 
 from rota.core import rules
 from rota.core.models import CheckpointRow, Claim, OutputRow
+from rota.engines.base.pipeline import PIPELINE
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
-from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.keyspace import Keyspace, available
 
 
 def encode_save(claim: Claim, name: str, value: str) -> dict[str, Any]:
@@ -40,9 +42,9 @@ def delete_orphans(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> St
     """Delete the checkpoints of these orphans, and return the next ones."""
     prefixes = yield from keyspace.partitions(queue)
     split = partitions.split_ids(prefixes, job_ids)
-    orphans: list[int] = []
-    for prefix in prefixes:
-        orphans += yield keyspace.call(
-            "delete_orphans", prefix, ids=[job_ids[index] for index in split.get(prefix, ())]
-        )
-    return orphans[: rules.CHUNK_SIZE]
+    calls = [
+        keyspace.call("delete_orphans", prefix, ids=[job_ids[index] for index in split.get(prefix, ())])
+        for prefix in prefixes
+    ]
+    pages: list[list[int]] = available((yield PIPELINE, calls))
+    return list(chain(*pages))[: rules.CHUNK_SIZE]

@@ -3,61 +3,86 @@
 from __future__ import annotations
 
 import heapq
+import math
 from collections.abc import Sequence
 from itertools import islice
+from typing import Any
 
-from rota.core import rules
+from rota.core import rules, units
 from rota.core.models import Claim, ClaimResult, JobRow, NextDue, Suspects
-from rota.engines.base.statements import Steps
-from rota.engines.valkey.keyspace import Keyspace
+from rota.core.timeouts import reply_timeout
+from rota.engines.base.pipeline import PIPELINE, gather
+from rota.engines.base.statements import Statement, Steps
+from rota.engines.valkey.keyspace import Call, Keyspace, available
 from rota.engines.valkey.queries import earliest_due
 from rota.engines.valkey.records import decode_claim, decode_job
-from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, RotaError
+from rota.errors import OutcomeUnknown
+
+EXISTS = Statement("EXISTS")
 
 
 def claim(
     keyspace: Keyspace,
     prefixes: list[str],
-    worker_id: str,
     n: int,
-    visibility: int | None,
-    min_priority: int | None,
     prefetch: int,
     suspects: Suspects,
+    only_announced: bool,
+    **request: Any,
 ) -> Steps[ClaimResult]:
-    """Claim from the partitions in the given order, in calls of bounded size, until there are enough jobs."""
+    """Claim from the partitions in the given order, in calls of bounded size, until there are enough jobs.
+
+    With a backlog, the first call fills the claim. Otherwise the other announced partitions share the rest of it in one
+    pipeline.
+    """
+    hints = keyspace.hints
     claims: list[Claim] = []
     dead_ids: list[int] = []
-    errors: list[RotaError] = []
-    slots = keyspace.group_by_slot(prefixes)
-    for slot in slots:
-        while (wanted := min(n + prefetch - len(claims), rules.CHUNK_SIZE)) > 0:
-            required = min(max(n - len(claims), 0), wanted)
-            try:
-                records, payloads, last_errors, dead, has_more = yield keyspace.call(
-                    "claim",
-                    slot[0],
-                    prefixes=slot,
-                    worker=worker_id,
-                    n=required,
-                    prefetch=wanted - required,
-                    visibility=visibility,
-                    min_priority=min_priority,
-                    suspects=suspects,
-                )
-            except (EngineBusy, EngineUnavailable, OutcomeUnknown) as error:
+    errors: list[Exception] = []
+    slots = keyspace.group_by_slot(filter(hints.is_due, prefixes) if only_announced else prefixes)
+    slot_count, width = len(slots), 1
+    while slots and (wanted := min(n + prefetch - len(claims), rules.CHUNK_SIZE)) > 0:
+        batch, slots = slots[: min(width, wanted)], slots[min(width, wanted) :]
+        shares = _split(wanted, len(batch))
+        required = _split(min(max(n - len(claims), 0), wanted), len(batch))
+        # Of concurrent calls, only one may take the single suspect.
+        modes = [suspects] + ["none" if suspects == "first" else suspects] * (len(batch) - 1)
+        calls = [
+            _claim_call(keyspace, slot, n=count, prefetch=share - count, suspects=mode, **request)
+            for slot, share, count, mode in zip(batch, shares, required, modes, strict=True)
+        ]
+        for slot, share, reply in zip(batch, shares, (yield PIPELINE, calls), strict=True):
+            if isinstance(reply, Exception):
                 # Jobs that are already leased must reach the caller, and other cluster nodes may still be up.
-                errors.append(error)
-                break
+                errors.append(reply)
+                continue
+            now, records, payloads, last_errors, dead, has_more, is_drained = reply
             claims += map(decode_claim, records, payloads, last_errors)
             dead_ids += dead
-            if suspects == "first" and claims and claims[-1].is_suspect:
-                return ClaimResult(claims, dead_ids)
-            if len(records) < wanted and not has_more:
-                break
-    if len(errors) == len(slots) and not claims and not dead_ids:
+            hints.record_time(slot[0], now)
+            for prefix in () if is_drained else slot:
+                hints.announce(prefix)
+            if has_more or len(records) == share:
+                slots.insert(0, slot)
+        if suspects == "first" and any(claim.is_suspect for claim in claims):
+            break
+        width = len(slots) if only_announced else 1
+    if errors and len(errors) == slot_count and not claims and not dead_ids:
         raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
-    return ClaimResult(claims, dead_ids)
+    is_sharded = keyspace.is_cluster and len(prefixes) > 1
+    return ClaimResult(claims, dead_ids, [claim.id % rules.MAX_PARTITIONS for claim in claims] if is_sharded else ())
+
+
+def _claim_call(keyspace: Keyspace, slot: list[str], **request: Any) -> Call:
+    for prefix in slot:
+        keyspace.hints.reset(prefix, is_empty=False)
+    # A frozen node runs the call when it thaws. If the caller has given up by then, the jobs would lose an attempt.
+    deadline = keyspace.hints.server_time(slot[0], reply_timeout.get()) if keyspace.now() is None else None
+    return keyspace.call("claim", slot[0], prefixes=slot, deadline=deadline, **request)
+
+
+def _split(total: int, parts: int) -> list[int]:
+    return [total // parts + (index < total % parts) for index in range(parts)]
 
 
 def peek(keyspace: Keyspace, prefixes: list[str], n: int) -> Steps[list[JobRow]]:
@@ -71,21 +96,37 @@ def peek(keyspace: Keyspace, prefixes: list[str], n: int) -> Steps[list[JobRow]]
     return list(islice(heapq.merge(*pages, key=lambda job: (-job.priority, job.run_at)), max(n, 0)))
 
 
-def poll(keyspace: Keyspace, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:
+def poll(keyspace: Keyspace, queues: Sequence[str], only_announced: bool) -> Steps[dict[str, NextDue]]:
     """Return when each non-empty queue may have work."""
     owners = _owners_by_prefix(keyspace, queues)
-    slots = keyspace.group_by_slot([keyspace.store_prefix, *owners])
-    replies = yield from keyspace.read_available([keyspace.call("poll", slot[0], prefixes=slot) for slot in slots])
-    for _, _, partitioned_queues in replies:
-        keyspace.remember_queues(partitioned_queues or ())
+    prefixes = [prefix for prefix in owners if not (only_announced and keyspace.hints.is_empty(prefix))]
+    if any(prefix.startswith(keyspace.store_prefix) for prefix in prefixes):
+        prefixes.insert(0, keyspace.store_prefix)  # It reveals whether one of those queues is partitioned after all.
+    replies = available((yield from gather([_poll_slot(keyspace, slot) for slot in keyspace.group_by_slot(prefixes)])))
     if owners != _owners_by_prefix(keyspace, queues):
-        return (yield from poll(keyspace, queues))
+        return (yield from poll(keyspace, queues, only_announced=False))
 
     due: dict[str, list[NextDue]] = {}
-    for now, rows, _ in replies:
-        for prefix, due_at, has_running_limit in rows:
-            due.setdefault(owners[prefix.decode()], []).append(NextDue(now, due_at, bool(has_running_limit)))
+    for reply in replies:
+        for prefix, next_due in reply.items():
+            due.setdefault(owners[prefix], []).append(next_due)
     return {queue: earliest_due(partitions) for queue, partitions in due.items()}
+
+
+def _poll_slot(keyspace: Keyspace, slot: list[str]) -> Steps[dict[str, NextDue]]:
+    hints = keyspace.hints
+    # A plain command costs the server a fraction of a function call.
+    if len(slot) == 1 and hints.is_empty(slot[0]) and not (yield EXISTS, (f"{slot[0]}live",)):
+        return {}
+    for prefix in slot:
+        hints.reset(prefix, is_empty=True)
+    now, rows, partitioned_queues = yield keyspace.call("poll", slot[0], prefixes=slot)
+    keyspace.remember_queues(partitioned_queues or ())
+    due = {prefix.decode(): NextDue(now, due_at, bool(is_limited)) for prefix, due_at, is_limited in rows}
+    for prefix, (_, due_at, _) in due.items():
+        hints.record_time(prefix, now)
+        hints.announce(prefix, math.inf if due_at is None else units.seconds(due_at - now))
+    return due
 
 
 def _owners_by_prefix(keyspace: Keyspace, queues: Sequence[str]) -> dict[str, str]:

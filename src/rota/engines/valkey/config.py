@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import ssl
@@ -88,6 +89,8 @@ class Config:
     """Load the functions into every node of a cluster at once, for users that may not load them on demand."""
     durability: str | None
     replicas: int
+    shard_timeout: float
+    """Seconds after which a silent cluster node is skipped. Infinite without a cluster."""
     pool: PoolConfig
 
     @property
@@ -186,6 +189,7 @@ def _build(url: str, endpoint: Endpoint, options: Options) -> Config:
         migrate=options.boolean("migrate", False),
         durability=options.choice("durability", ("full", "snapshot")),
         replicas=options.integer("replicas", 0),
+        shard_timeout=options.timeout("shard_timeout", 3) if endpoint.topology == "cluster" else math.inf,
         pool=PoolConfig.from_options(options),
     )
     options.reject_unknown()

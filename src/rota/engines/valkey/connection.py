@@ -6,10 +6,12 @@ apply and the connections of an application's own client are left alone.
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -19,13 +21,16 @@ from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode
 from redis.retry import Retry
 
-from rota.core.timeouts import reply_timeout
+from rota.core.timeouts import limit_replies, reply_timeout
 from rota.engines.valkey.config import Config
 from rota.engines.valkey.diagnostics import check_server
-from rota.engines.valkey.errors import DRIVER_ERRORS, ValkeyErrors
+from rota.engines.valkey.errors import DRIVER_ERRORS, ValkeyErrors, error_code
 from rota.errors import RotaError
 
+logger = logging.getLogger("rota.valkey")
+
 SHRINK_INTERVAL = 15.0
+PROBE_INTERVAL = 0.25
 # Firewalls drop idle connections without telling either side.
 MAX_IDLE_TIME = 240.0
 MIN_PRIMARY_CHECK_INTERVAL = 0.25
@@ -72,7 +77,8 @@ class PrimaryTracker:
 class Node:
     """The connection pool of one server."""
 
-    def __init__(self, template: ConnectionPool, config: Config) -> None:
+    def __init__(self, name: str, template: ConnectionPool, config: Config) -> None:
+        self.name = name
         settings = template.connection_kwargs.items()
         arguments = {name: value for name, value in settings if not name.startswith(POOL_BOUND_ARGUMENTS)}
         arguments |= config.endpoint.tuning | _required_arguments(config)
@@ -105,6 +111,15 @@ class Node:
             raise
         return connection
 
+    @contextmanager
+    def borrow(self) -> Iterator[Connection]:
+        """Borrow a connection for an occasional check, and close it afterwards."""
+        connection = self.acquire()
+        try:
+            yield connection
+        finally:
+            self.release(connection, disconnect=True)
+
     def release(self, connection: Connection, *, disconnect: bool) -> None:
         """Return a connection."""
         if disconnect:
@@ -130,7 +145,10 @@ class Node:
 
 
 class Router:
-    """Finds the server for a key. Each process has its own router."""
+    """Finds the server for a key. Each process has its own router.
+
+    It is also a cluster's circuit breaker: a node that fails is listed in `down` until a background probe succeeds.
+    """
 
     def __init__(self, config: Config, errors: ValkeyErrors) -> None:
         self._config = config
@@ -138,6 +156,9 @@ class Router:
         self._client: Any = config.endpoint.client
         self._nodes: dict[str, Node] = {}
         self._lock = threading.RLock()
+        self._is_closed = False
+        self.down: dict[str, threading.Thread] = {}
+        """The thread that probes each unreachable primary, by the node's name."""
 
     def node_for(self, key: str | bytes) -> Node:
         """Return the server that holds a key."""
@@ -152,6 +173,40 @@ class Router:
         client = self._client or self._create_client()
         return [self._node(member.name, client.get_redis_connection(member)) for member in client.get_primaries()]
 
+    def mark_down(self, node: Node, error: BaseException) -> None:
+        """Record that a cluster node is unreachable, and start probing it."""
+        if self._config.is_cluster and not self._errors.is_login_failure(error):
+            probe = threading.Thread(target=self._probe, args=(node,), name="rota-probe", daemon=True)
+            if self.down.setdefault(node.name, probe) is probe:
+                logger.warning("Skipping the unreachable shard %s of %s", node.name, self._errors.describe(error))
+                try:
+                    probe.start()
+                except RuntimeError:  # The interpreter is shutting down.
+                    del self.down[node.name]
+
+    def _probe(self, node: Node) -> None:
+        try:
+            while not self._is_closed and not self._has_recovered(node):
+                time.sleep(PROBE_INTERVAL)
+        finally:
+            del self.down[node.name]
+
+    def _has_recovered(self, node: Node) -> bool:
+        """Return whether a node replies again, or another one has taken over its slots."""
+        try:
+            self.refresh()
+            if any(primary.name == node.name for primary in self.primaries()):
+                with limit_replies(self._config.shard_timeout), node.borrow() as connection:
+                    # A restarted node refuses commands with keys for a few seconds.
+                    send(connection, "EXISTS", self._config.prefix)
+        except DRIVER_ERRORS as error:
+            if error_code(error) not in ("MOVED", "ASK"):
+                return False
+        except RotaError:
+            pass  # It replies but is misconfigured, which its callers should get to see.
+        logger.info("The shard %s of %s is no longer skipped", node.name, self._config.url)
+        return True
+
     def reset(self) -> None:
         """Abandon the pools. Their connections close when they are garbage collected."""
         self._nodes = {}
@@ -161,7 +216,11 @@ class Router:
         if self._config.is_cluster and self._lock.acquire(blocking=False):
             try:
                 if self._client is not None:
-                    self._client.nodes_manager.initialize()
+                    manager = self._client.nodes_manager
+                    # It asks the nodes in this order, and would wait for a silent one every time.
+                    nodes = sorted(manager.startup_nodes.items(), key=lambda item: item[0] in self.down)
+                    manager.startup_nodes = dict(nodes)
+                    manager.initialize()
             except DRIVER_ERRORS:
                 # All nodes may have new addresses, so start again from the hosts in the URL.
                 self._close_client()
@@ -170,12 +229,13 @@ class Router:
 
     def close(self) -> None:
         """Close the idle connections."""
+        self._is_closed = True
         for node in list(self._nodes.values()):
             node.close_idle()
         self._close_client()
 
     def _node(self, name: str, client: Redis) -> Node:
-        return self._nodes.get(name) or self._nodes.setdefault(name, Node(client.connection_pool, self._config))
+        return self._nodes.get(name) or self._nodes.setdefault(name, Node(name, client.connection_pool, self._config))
 
     def _create_client(self) -> Any:
         # Not under the lock: during an outage, each thread would wait for the timeouts of all others.
@@ -226,7 +286,7 @@ def _required_arguments(config: Config) -> dict[str, Any]:
         "encoding": "utf-8",
         "decode_responses": False,
         "retry": Retry(NoBackoff(), 0),
-        "socket_connect_timeout": config.pool.connect_timeout,
+        "socket_connect_timeout": min(config.pool.connect_timeout, config.shard_timeout),
         "socket_timeout": config.pool.socket_timeout,
         "max_connections": UNLIMITED,
     }
@@ -236,7 +296,8 @@ def create_client(config: Config, errors: ValkeyErrors) -> Any:
     """Create the redis-py client for a URL. Only a cluster client connects immediately."""
     endpoint = config.endpoint
     # The client only asks for the topology, and should soon move on from a silent sentinel or node.
-    common: dict[str, Any] = _required_arguments(config) | {"socket_timeout": config.pool.connect_timeout}
+    common: dict[str, Any] = _required_arguments(config)
+    common["socket_timeout"] = common["socket_connect_timeout"]
     login: dict[str, Any] = {"username": endpoint.username, "password": endpoint.password}
     if callable(endpoint.password):
         fetch = partial(errors.fetch_password, endpoint.password)
@@ -294,9 +355,14 @@ def stringify(command: Sequence[Any]) -> list[str | bytes]:
 def send(connection: Connection, *command: Any) -> Any:
     """Send a command exactly once, and return its reply."""
     connection.send_command(*stringify(command), check_health=False)
-    if (timeout := reply_timeout.get()) < (connection.socket_timeout or 0) and not connection.can_read(timeout):
+    return receive(connection, reply_timeout.get())
+
+
+def receive(connection: Connection, timeout: float) -> Any:
+    """Read a reply. The connection's `socket_timeout` applies too."""
+    if timeout < (connection.socket_timeout or 0) and not connection.can_read(timeout):
         connection.disconnect()
-        raise redis.TimeoutError(f"no reply within {timeout:g} seconds")
+        raise redis.TimeoutError(f"no reply within {reply_timeout.get():g} seconds")
     try:
         return connection.read_response()
     except redis.ConnectionError as error:

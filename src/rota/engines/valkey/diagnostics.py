@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 import redis
@@ -67,15 +68,7 @@ def check_server(send: Callable[..., Any], config: Config) -> None:
     Raises:
         EngineUnavailable: If the server is unsuitable, or less durable than the store requires.
     """
-
-    def execute(statement: Statement, values: Sequence[Any]) -> Any:
-        try:
-            return send(statement.text, *values)
-        except redis.ResponseError as error:
-            if error_code(error) in TRANSIENT | RECONNECT:
-                raise
-            return None
-
+    execute = partial(_execute, send)
     info = run_steps(read_info(), execute)
     if info.get("role") == "slave" and config.endpoint.topology in ("tcp", "unix"):
         raise EngineUnavailable(f"{config.url}: the server is a read-only replica: connect to its primary")
@@ -95,6 +88,23 @@ def check_server(send: Callable[..., Any], config: Config) -> None:
             "CONFIG REWRITE; or accept the risk with ?durability=snapshot",
             config.url,
         )
+
+
+def describe_shard(send: Callable[..., Any]) -> dict[str, Any]:
+    """Return the diagnostics of one primary of a cluster."""
+    execute = partial(_execute, send)
+    coverage = execute(CONFIG, ("GET", "cluster-require-full-coverage"))
+    return run_steps(gather(), execute) | {"requires_full_coverage": coverage[1] == b"yes" if coverage else None}
+
+
+def _execute(send: Callable[..., Any], statement: Statement, values: Sequence[Any]) -> Any:
+    """Run a command on one connection, and return None if the server rejects it for good."""
+    try:
+        return send(statement.text, *values)
+    except redis.ResponseError as error:
+        if error_code(error) in TRANSIENT | RECONNECT:
+            raise
+        return None
 
 
 def find_problem(info: dict[str, str]) -> str | None:

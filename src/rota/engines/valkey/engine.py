@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from rota.core.models import LimitRow, NextDue
+from rota.core.timeouts import limit_replies
 from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerEngine
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.protocol import (
+    Calls,
     EngineTransaction,
     QueueEngine,
 )
@@ -26,6 +28,8 @@ from rota.engines.valkey.notifier import ValkeyNotifier
 from rota.engines.valkey.queue import ValkeyQueue
 from rota.engines.valkey.schedules import ValkeySchedules
 from rota.engines.valkey.transaction import LockRenewer, ValkeyTransaction
+
+T = TypeVar("T")
 
 _PUBLISH = Statement("PUBLISH")
 
@@ -47,7 +51,7 @@ class ValkeyEngine(ServerEngine):
         errors = ValkeyErrors(config.url, config.secrets)
         functions = Functions(as_scripts=not config.functions, is_cluster=config.is_cluster)
         self.executor = ValkeyExecutor(config, errors, functions)
-        self.notifier = ValkeyNotifier(config, errors, self.executor)
+        self.notifier = ValkeyNotifier(config, errors, self.executor, self.keyspace.hints)
         self.batches = ValkeyBatches(self.executor, self.keyspace)
         self.schedules = ValkeySchedules(self.executor, self.keyspace)
         self.monitoring = ValkeyMonitoring(self.executor, self.keyspace)
@@ -76,9 +80,16 @@ class ValkeyEngine(ServerEngine):
     def queues(self) -> Steps[list[str]]:
         return self.keyspace.list_queues()
 
-    @read_operation
-    def poll(self, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:
-        return claim.poll(self.keyspace, queues)
+    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, NextDue]:
+        with limit_replies(self._config.shard_timeout):
+            return self.executor.run(claim.poll(self.keyspace, queues, only_announced), read_only=True)
+
+    def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
+        with limit_replies(self._config.shard_timeout):
+            return super().pipeline(operations)
+
+    def unreachable_shards(self) -> list[str]:
+        return self.executor.unreachable_shards()
 
     @operation
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> Steps[None]:
@@ -111,6 +122,8 @@ class ValkeyEngine(ServerEngine):
         server = yield from diagnostics.gather()
         if limit := server["memory_limit_bytes"]:
             server["memory_usage"] = yield from memory_usage(self.keyspace, server["memory_bytes"], limit)
+        if self._config.is_cluster:
+            server["shards"] = self.executor.on_primaries(diagnostics.describe_shard)
         return server | {
             "topology": self._config.endpoint.topology,
             "required_replicas": self._config.replicas,

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core.models import EnqueueResult, NewJob
+from rota.core.shards import ShardUnavailable
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
 from rota.engines.valkey.keyspace import Keyspace
@@ -14,14 +15,29 @@ from rota.engines.valkey.replies import check_reply
 
 
 def enqueue(keyspace: Keyspace, queue: str, prefixes: list[str], jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
-    """Store all of the jobs in one call, whichever partitions they belong to."""
-    split = partitions.split_jobs(prefixes, jobs)
+    """Store all of the jobs in one call. Those that may go to any partition avoid shards that are down."""
+    while True:
+        split = partitions.split_jobs(prefixes, jobs)
+        try:
+            return (yield from _store(keyspace, queue, split, jobs))
+        except ShardUnavailable:
+            # Nothing was sent, so another partition cannot duplicate the jobs.
+            prefixes = [prefix for prefix in prefixes if prefix not in split]
+            if not prefixes or any(job.group or job.unique_key for job in jobs):
+                raise
+
+
+def _store(
+    keyspace: Keyspace, queue: str, split: dict[str, list[int]], jobs: Sequence[NewJob]
+) -> Steps[list[EnqueueResult]]:
     keyspace.require_same_slot(split, "enqueue_many")
     parts = [
         {"prefix": prefix, "specs": [encode_spec(jobs[index]) for index in indexes]}
         for prefix, indexes in split.items()
     ]
     reply = yield keyspace.call("enqueue", next(iter(split)), partitions=parts)
+    for prefix in split:
+        keyspace.hints.announce(prefix)
     return partitions.restore_order(split, decode_results(queue, reply))
 
 

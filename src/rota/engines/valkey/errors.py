@@ -6,6 +6,7 @@ import re
 
 from redis import exceptions
 
+from rota.core.shards import ShardUnavailable
 from rota.engines.base.errors import ErrorTranslator
 from rota.errors import EngineBusy, EngineFull, EngineUnavailable, RotaError, SchemaMismatch
 
@@ -74,6 +75,10 @@ class ValkeyErrors(ErrorTranslator):
     def is_login_failure(self, error: BaseException) -> bool:
         """Return whether the password was missing or wrong. The cluster client wraps that error."""
         return any(isinstance(source, exceptions.AuthenticationError) for source in (error, error.__cause__))
+
+    def shard_unavailable(self, shard: str) -> ShardUnavailable:
+        """Report a command that was not sent, because its node is known to be down."""
+        return ShardUnavailable(f"{self.url}: the shard {shard} is unreachable, so nothing was changed")
 
     def refused(self, error: BaseException) -> RotaError:
         """Report a command that had no effect."""

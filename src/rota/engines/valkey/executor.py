@@ -7,22 +7,25 @@ the command was sent.
 from __future__ import annotations
 
 import itertools
+import math
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Generator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, TypeVar
 
+import redis
 from redis import Connection, ResponseError
 
 from rota.core import forks
-from rota.core.timeouts import reply_timeout
+from rota.core.timeouts import limit_replies, reply_timeout
 from rota.engines.base.executor import PoolExecutor, back_off
-from rota.engines.base.statements import Statement
+from rota.engines.base.pipeline import PIPELINE, attempt
+from rota.engines.base.statements import Request, Statement
 from rota.engines.valkey.config import Config
-from rota.engines.valkey.connection import Node, Router, send, stringify
+from rota.engines.valkey.connection import Node, Router, receive, send, stringify
 from rota.engines.valkey.errors import (
     DRIVER_ERRORS,
     RECONNECT,
@@ -34,13 +37,9 @@ from rota.engines.valkey.errors import (
     is_missing_function,
 )
 from rota.engines.valkey.functions import Functions
-from rota.errors import EngineUnavailable, OutcomeUnknown
+from rota.errors import EngineUnavailable, OutcomeUnknown, RotaError
 
 T = TypeVar("T")
-Request = tuple[Statement, Sequence[Any]]
-
-PIPELINE = Statement("PIPELINE")
-"""Takes a list of read-only requests and returns their replies, using one round trip per server."""
 
 MAX_ATTEMPTS = 15
 # About 30 seconds.
@@ -58,7 +57,11 @@ UNCONFIRMED_FUNCTIONS = frozenset(
 
 
 class ValkeyExecutor(PoolExecutor):
-    """Runs operations on a server, on the primary that Sentinel names, or on a cluster."""
+    """Runs operations on a server, on the primary that Sentinel names, or on a cluster.
+
+    A call with a `reply_timeout` does not wait for a cluster node that is known to be down. Every call to a partition
+    has one. Other calls have nowhere else to go, and wait as they would for a single server.
+    """
 
     _errors: ValkeyErrors
 
@@ -72,13 +75,13 @@ class ValkeyExecutor(PoolExecutor):
 
     def execute(self, statement: Statement, values: Sequence[Any], *, read_only: bool) -> Any:
         """Run a command or function. A write that may have taken effect is never repeated."""
-        if statement == PIPELINE:
-            return self._execute_pipeline(values)
+        if statement is PIPELINE:
+            return self._execute_pipeline(values, read_only)
         key = self._routing_key(values)
-        call = partial(self._call, (statement, values), read_only)
-        for attempt in itertools.count(1):
+        for number in itertools.count(1):
             try:
-                return self._with_connection(key, call)
+                with self._limit_replies(key):
+                    return self._with_connection(key, partial(self._call, (statement, values), read_only))
             except DRIVER_ERRORS as error:
                 if not read_only and not had_no_effect(error):
                     raise self._errors.unknown(error) from self._errors.cause(error)
@@ -86,45 +89,61 @@ class ValkeyExecutor(PoolExecutor):
                     raise EngineUnavailable(
                         f"{self._config.url} is a cluster node: use redis+cluster://", permanent=True
                     ) from error
-                if attempt >= _max_attempts(error):
+                if number >= _max_attempts(error):
                     raise self._errors.refused(error) from self._errors.cause(error)
-            back_off(attempt)
+            back_off(number)
 
     def acquire(self, key: str | bytes | None = None) -> tuple[Node, Connection]:
         """Borrow a connection to the server that holds a key. Raises `EngineUnavailable` on failure."""
         router, topology = self._router.get(), self._config.endpoint.topology
         deadline = time.monotonic() + self._config.pool.connect_timeout
-        attempt = 1
+        number = 1
         while True:
             try:
                 node = router.node_for(key or self._default_key)
-                connection = node.acquire()
+                if node.name in router.down and reply_timeout.get() < math.inf:
+                    raise self._errors.shard_unavailable(node.name)
+                connection = self._connect(node)
                 self._errors.has_logged_in = True
                 return node, connection
             except DRIVER_ERRORS as error:
                 router.refresh()
                 # The sentinels may be electing a primary, or the cluster may have promoted a replica.
                 may_fail_over = (topology == "sentinel" and time.monotonic() < deadline) or (
-                    topology in ("sentinel", "cluster") and attempt == 1
+                    topology in ("sentinel", "cluster") and number == 1
                 )
                 if not may_fail_over or self._errors.is_login_failure(error):
                     raise self._errors.refused(error) from self._errors.cause(error)
-            back_off(attempt)
-            attempt += 1
+            back_off(number)
+            number += 1
 
     def connect(self) -> None:
         """Connect to the servers and check them. An unreachable cluster node is checked on first use instead."""
         node, connection = self.acquire()
         node.release(connection, disconnect=False)
         if self._config.is_cluster:
-            for node in self._router.get().primaries():
-                with suppress(*DRIVER_ERRORS):
-                    connection = node.acquire()
-                    try:
-                        if self._config.migrate:
-                            self._functions.load(partial(send, connection))
-                    finally:
-                        node.release(connection, disconnect=self._config.migrate)
+            self.on_primaries(self._functions.load if self._config.migrate else lambda send: None)
+
+    def on_primaries(self, action: Callable[[Callable[..., Any]], T]) -> dict[str, T | None]:
+        """Pass `action` a function that sends commands, for each primary. Unreachable ones are mapped to `None`."""
+        router = self._router.get()
+        try:
+            nodes = router.primaries()
+        except DRIVER_ERRORS as error:
+            raise self._errors.refused(error) from self._errors.cause(error)
+        results: dict[str, T | None] = dict.fromkeys(sorted(node.name for node in nodes))
+        for node in nodes:
+            try:
+                if node.name not in router.down:
+                    with limit_replies(self._config.shard_timeout), node.borrow() as connection:
+                        results[node.name] = action(partial(send, connection))
+            except DRIVER_ERRORS as error:
+                router.mark_down(node, error)
+        return results
+
+    def unreachable_shards(self) -> list[str]:
+        """Return the addresses of the primaries that are being skipped."""
+        return sorted(self._router.get().down.copy())
 
     def reset(self) -> None:
         """Replace the connection pools."""
@@ -144,12 +163,28 @@ class ValkeyExecutor(PoolExecutor):
         # All of Rota's keys have a hash tag.
         return values[0] if values and "{" in str(values[0]) else self._default_key
 
-    def _with_connection(self, key: str | bytes, call: Callable[[Node, Connection], T]) -> T:
+    def _limit_replies(self, key: str | bytes) -> AbstractContextManager[None]:
+        is_partition = self._config.is_cluster and not str(key).startswith(self._default_key)
+        return limit_replies(self._config.shard_timeout) if is_partition else nullcontext()
+
+    def _connect(self, node: Node) -> Connection:
+        try:
+            return node.acquire()
+        except DRIVER_ERRORS as error:
+            self._router.get().mark_down(node, error)
+            raise
+
+    def _take_slot(self) -> threading.Semaphore:
+        """Wait until fewer than `pool_size` calls are running. The caller releases the returned semaphore."""
         slots = self._slots.get()
         if not slots.acquire(timeout=(timeout := min(self._busy_timeout, reply_timeout.get()))):
             if timeout < self._busy_timeout:
                 self.reset()  # Every connection may be waiting for a reply that will never come.
             raise self._errors.pool_exhausted(timeout)
+        return slots
+
+    def _with_connection(self, key: str | bytes, call: Callable[[Node, Connection], T]) -> T:
+        slots = self._take_slot()
         try:
             node, connection = self.acquire(key)
             if self._activity.get().is_idle:
@@ -169,6 +204,8 @@ class ValkeyExecutor(PoolExecutor):
         is_reusable = isinstance(error, ResponseError) and error_code(error) not in RECONNECT
         node.release(connection, disconnect=not is_reusable)
         if not is_reusable and isinstance(error, DRIVER_ERRORS):
+            if isinstance(error, redis.TimeoutError) or error_code(error) == "CLUSTERDOWN":
+                self._router.get().mark_down(node, error)
             # The other connections have probably failed in the same way.
             node.close_idle()
             self._router.get().refresh()
@@ -182,24 +219,25 @@ class ValkeyExecutor(PoolExecutor):
             self._functions.load(partial(send, connection))
             reply = send(connection, *self._command(*request))
         if self._config.replicas and not read_only:
-            self._replicate(request[0].text, node, connection)
+            self._replicate({request[0].text}, node, connection)
         return reply
 
-    def _replicate(self, function: str, node: Node, connection: Connection) -> None:
-        if function in LEASE_FUNCTIONS:
-            # While a replica is down, waiting in every call would slow the workers to a crawl.
-            if time.monotonic() >= node.replicas_missing_until:
-                try:
-                    self._wait_for_replicas(connection, LEASE_REPLICATION_TIMEOUT)
-                except OutcomeUnknown:
-                    node.replicas_missing_until = time.monotonic() + REPLICATION_TIMEOUT
-        elif function not in UNCONFIRMED_FUNCTIONS:
+    def _replicate(self, functions: set[str], node: Node, connection: Connection) -> None:
+        if functions - LEASE_FUNCTIONS - UNCONFIRMED_FUNCTIONS:
             self._wait_for_replicas(connection, REPLICATION_TIMEOUT)
+        elif functions & LEASE_FUNCTIONS:
+            try:
+                # While a replica is down, waiting in every call would slow the workers to a crawl.
+                if time.monotonic() >= node.replicas_missing_until:
+                    self._wait_for_replicas(connection, LEASE_REPLICATION_TIMEOUT)
+            except OutcomeUnknown:
+                node.replicas_missing_until = time.monotonic() + REPLICATION_TIMEOUT
 
     def _wait_for_replicas(self, connection: Connection, timeout: float) -> None:
         replicas, timeout = self._config.replicas, min(timeout, self._config.pool.socket_timeout / 2)
         try:
-            reached = send(connection, "WAIT", replicas, max(1, round(timeout * 1000)))
+            connection.send_command("WAIT", str(replicas), str(max(1, round(timeout * 1000))), check_health=False)
+            reached = receive(connection, timeout + reply_timeout.get())
         except DRIVER_ERRORS as error:
             # The write has happened, so even a refusal must not cause a retry.
             connection.disconnect()
@@ -207,29 +245,84 @@ class ValkeyExecutor(PoolExecutor):
         if reached < replicas:
             raise self._errors.unknown(TimeoutError(f"the write reached {reached} of {replicas} replicas"))
 
-    def _execute_pipeline(self, requests: Sequence[Request]) -> list[Any]:
-        keys = [self._routing_key(values) for _, values in requests]
-        replies: dict[int, Any] = {}
+    def _execute_pipeline(self, requests: Sequence[Request], read_only: bool) -> list[Any]:
+        if len(requests) == 1:
+            return self._execute_each(requests, read_only=read_only)
+        shares: defaultdict[Node, list[int]] = defaultdict(list)
         try:
-            indexes_by_node = defaultdict(list)
-            for index, key in enumerate(keys):
-                indexes_by_node[self._router.get().node_for(key)].append(index)
-            for indexes in indexes_by_node.values():
-                call = partial(_send_all, [self._command(*requests[index]) for index in indexes])
-                replies.update(zip(indexes, self._with_connection(keys[indexes[0]], call), strict=True))
+            for index, (_, values) in enumerate(requests):
+                shares[self._router.get().node_for(self._routing_key(values))].append(index)
+            batches = [[requests[index] for index in indexes] for indexes in shares.values()]
+            received = self._exchange(batches, read_only)
         except DRIVER_ERRORS:
-            # Single commands handle redirects, retries and missing functions.
-            return [self.execute(*request, read_only=True) for request in requests]
+            return self._execute_each(requests, read_only=read_only)  # The slot map is missing or incomplete.
+        except RotaError as error:
+            return [error] * len(requests)
+        replies: dict[int, Any] = {}
+        for indexes, batch, batch_replies in zip(shares.values(), batches, received, strict=True):
+            replies.update(zip(indexes, self._resolve_errors(batch, batch_replies, read_only), strict=True))
         return [replies[index] for index in range(len(requests))]
 
+    def _exchange(self, batches: list[list[Request]], read_only: bool) -> list[list[Any]]:
+        """Send each server its batch before reading any reply, so that the round trips overlap."""
+        exchanges = [self._exchange_batch(batch, read_only) for batch in batches]
+        slots = self._take_slot()
+        try:
+            with limit_replies(self._config.shard_timeout):
+                failures = [attempt(next, exchange) for exchange in exchanges]
+                return [
+                    [failure] * len(batch) if isinstance(failure, Exception) else next(exchange)
+                    for batch, exchange, failure in zip(batches, exchanges, failures, strict=True)
+                ]
+        finally:
+            for exchange in exchanges:
+                exchange.close()
+            slots.release()
 
-def _send_all(commands: list[Sequence[Any]], node: Node, connection: Connection) -> list[Any]:
-    connection.send_packed_command(connection.pack_commands(map(stringify, commands)), check_health=False)
+    def _exchange_batch(self, batch: list[Request], read_only: bool) -> Generator[list[Any], None, None]:
+        """Send commands to one server and pause. Then yield the reply or error of each."""
+        commands = [stringify(self._command(*request)) for request in batch]
+        node, connection = self.acquire(self._routing_key(batch[0][1]))
+        replies: list[Any] = []
+        try:
+            failure = attempt(connection.send_packed_command, connection.pack_commands(commands), check_health=False)
+            deadline = time.monotonic() + reply_timeout.get()
+            yield []
+            if isinstance(failure, Exception):
+                raise failure
+            for _ in batch:
+                replies.append(_receive_reply(connection, deadline))
+                deadline = time.monotonic() + reply_timeout.get()
+            if self._config.replicas and not read_only:
+                self._replicate({statement.text for statement, _ in batch}, node, connection)
+        except (OutcomeUnknown, *DRIVER_ERRORS) as error:
+            self._release_after_error(node, connection, error)
+            # Replies that arrived before the failure still count, unless the replicas had to confirm them.
+            replies = [] if self._config.replicas else replies
+            replies += [error] * (len(batch) - len(replies))
+        except BaseException:
+            node.release(connection, disconnect=True)
+            raise
+        else:
+            node.release(connection, disconnect=self._is_closed)
+        yield replies
+
+    def _resolve_errors(self, batch: list[Request], replies: list[Any], read_only: bool) -> list[Any]:
+        """Repeat refused commands singly, which handles redirects and missing functions. Translate other errors."""
+        failed = [index for index, reply in enumerate(replies) if isinstance(reply, DRIVER_ERRORS)]
+        repeatable = [index for index in failed if read_only or had_no_effect(replies[index])]
+        repeated = self._execute_each([batch[index] for index in repeatable], read_only=read_only)
+        resolved = {index: self._errors.unknown(replies[index]) for index in failed}
+        resolved.update(zip(repeatable, repeated, strict=True))
+        return [resolved.get(index, reply) for index, reply in enumerate(replies)]
+
+
+def _receive_reply(connection: Connection, deadline: float) -> Any:
+    """Return the next reply of a pipeline, even if it is an error."""
     try:
-        return [connection.read_response() for _ in commands]
-    except ResponseError:
-        connection.disconnect()  # Discards the remaining replies.
-        raise
+        return receive(connection, max(deadline - time.monotonic(), 0))
+    except ResponseError as error:
+        return error
 
 
 def _max_attempts(error: Exception) -> int:

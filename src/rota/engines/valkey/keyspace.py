@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 
+from rota.core.shards import ShardUnavailable, may_skip_shards
+from rota.engines.base.pipeline import PIPELINE, raise_first
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.valkey.executor import PIPELINE
+from rota.engines.valkey.hints import Hints
 from rota.engines.valkey.partitions import hash_tags
 from rota.engines.valkey.records import decode_options, without_none
 from rota.errors import EngineUnavailable, TransactionError
 
+T = TypeVar("T")
 Call = tuple[Statement, Sequence[Any]]
 
 
@@ -30,6 +32,7 @@ class Keyspace:
         self.now = now
         self.is_cluster = is_cluster
         self.store_prefix = f"{namespace}{{store}}:"
+        self.hints = Hints(self.store_prefix)
         self.known_queues: dict[str, list[str]] = {}
         """The partitions of queues that are known to exist. Their number never changes."""
 
@@ -49,24 +52,13 @@ class Keyspace:
         return Statement(function), (prefix or self.store_prefix, text.encode(errors="replace"), *attachments)
 
     def read_many(self, calls: Sequence[Call]) -> Steps[list[Any]]:
-        """Make read-only calls in one round trip per node."""
+        """Make read-only calls in one round trip per node. Within `partial_reads`, a missing shard reads as empty."""
         replies: list[Any] = (yield PIPELINE, calls) if calls else []
-        return replies
-
-    def read_available(self, calls: Sequence[Call]) -> Steps[list[Any]]:
-        """Like `read_many`, but leave out the replies of cluster nodes that are down, unless all of them are."""
-        try:
-            return (yield from self.read_many(calls))
-        except EngineUnavailable:
-            if len(calls) == 1:
-                raise
-            replies = []
-            for call in calls:
-                with suppress(EngineUnavailable):
-                    replies.append((yield call))
-            if not replies:
-                raise
-            return replies
+        for index, (statement, (_, *arguments)) in enumerate(calls):
+            if isinstance(replies[index], ShardUnavailable) and may_skip_shards.get():
+                # As a queue's prefix, the store's own has no jobs.
+                replies[index] = yield statement, (self.store_prefix, *arguments)
+        return raise_first(replies)
 
     def check(self, url: str) -> Steps[None]:
         """Refuse a user whose ACL could abort a function halfway."""
@@ -129,6 +121,12 @@ class Keyspace:
                 "they may be on different cluster nodes, so nothing was changed: make a separate call for each, or "
                 "use queues without partitions"
             )
+
+
+def available(results: Sequence[T | Exception]) -> list[T]:
+    """Return the results of the cluster nodes that are up. Raise an error if none is."""
+    reached = [result for result in results if not isinstance(result, EngineUnavailable)]
+    return raise_first(reached or results)
 
 
 def hash_tag(prefix: str) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 from rota.core import rules
 from rota.core.metrics import INTERVALS, RETENTION
 from rota.core.models import AuditRow, MetricRow, OverviewRow, Resolution, WorkerReport, WorkerRow
+from rota.core.shards import partial_reads
 from rota.core.units import MICROSECONDS
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
@@ -33,7 +34,8 @@ class ValkeyMonitoring:
         queues: list[dict[str, Any]] = []
         for name in report.queues:
             if name in partitioned:
-                parts = yield from queries.partition_stats(keyspace, keyspace.cached_partitions(name))
+                with partial_reads():
+                    parts = yield from queries.partition_stats(keyspace, keyspace.cached_partitions(name))
                 queues.append({"name": name, "ready": sum(part["ready"] for part in parts)})
             else:
                 queues.append({"name": name, "prefix": keyspace.queue_prefix(name)})

@@ -6,6 +6,7 @@ A store uses a single Pub/Sub channel, because ACLs only allow a pattern subscri
 character of a message is its type:
 
 - `q<queue>` wakes the waiters of a queue.
+- `p<key prefix><NUL><queue>` does the same for a partitioned queue, and says which partition has changed.
 - `j<job IDs>` wakes the calls that wait for those jobs.
 - `w` wakes the workers' maintenance services.
 - `n<database>:<encoded payload>` carries a channel's payload. Pub/Sub itself ignores database numbers.
@@ -25,6 +26,7 @@ from rota.engines.base.notifier import ServerNotifier
 from rota.engines.valkey.config import Config
 from rota.engines.valkey.errors import DRIVER_ERRORS, FORBIDDEN, ValkeyErrors, error_code, is_unknown_command
 from rota.engines.valkey.executor import ValkeyExecutor
+from rota.engines.valkey.hints import Hints
 from rota.errors import EngineUnavailable
 
 
@@ -66,7 +68,13 @@ class ValkeySubscriber:
         self.subscribe(timeout)
 
     def set_paused(self, is_paused: bool, timeout: float) -> None:
-        """Stay subscribed, which costs the server very little."""
+        """Unsubscribe or subscribe again, because the server pays for each message and subscriber."""
+        if not is_paused:
+            self.subscribe(timeout)
+            return
+        self._send("UNSUBSCRIBE", self._channel)
+        with suppress(ResponseError):  # The ACL may deny this optimization.
+            self._wait_for(b"unsubscribe", timeout)
 
     def interrupt(self) -> None:
         """Provoke a reply, so that `receive` returns."""
@@ -95,11 +103,12 @@ class ValkeySubscriber:
 class ValkeyNotifier(ServerNotifier):
     """Wakes the waiters of one store."""
 
-    def __init__(self, config: Config, errors: ValkeyErrors, executor: ValkeyExecutor) -> None:
+    def __init__(self, config: Config, errors: ValkeyErrors, executor: ValkeyExecutor, hints: Hints) -> None:
         super().__init__(errors, config.pool.socket_timeout)
         self.channel = f"{config.prefix}events"
         self._payload_header = f"n{config.endpoint.database}:"
         self._executor = executor
+        self._hints = hints
 
     def connect(self) -> ValkeySubscriber:
         """Open a connection for the listener."""
@@ -110,6 +119,10 @@ class ValkeyNotifier(ServerNotifier):
         kind, body = message[:1], message[1:]
         if kind == "q":
             self.wake_local(queue_address(body))
+        elif kind == "p":
+            prefix, _, queue = body.partition("\0")
+            self._hints.announce(prefix)
+            self.wake_local(queue_address(queue))
         elif kind == "j":
             self.wake_local_jobs(body)
         elif kind == "w":

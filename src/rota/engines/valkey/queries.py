@@ -9,9 +9,10 @@ from typing import Any, NamedTuple
 
 from rota.core import explain, rules
 from rota.core.models import ErrorGroupRow, ExplainInput, GroupRow, JobFilter, JobRow, NextDue, StatsRow
+from rota.engines.base.pipeline import PIPELINE
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
-from rota.engines.valkey.keyspace import Keyspace
+from rota.engines.valkey.keyspace import Keyspace, available
 from rota.engines.valkey.limits import decode_limit
 from rota.engines.valkey.records import decode_job, decode_named, decode_options, decode_pause, encode_filter
 
@@ -80,7 +81,7 @@ def combine_stats(parts: Sequence[dict[str, Any]]) -> StatsRow:
         capped=capped,
         oldest_ready_at=min(ready_times, default=None),
         next_due_at=due.due_at,
-        pause=decode_pause(parts[0]["pause"]),
+        pause=decode_pause(next((part["pause"] for part in parts if part["pause"]), None)),
         now=due.now,
         limits=[decode_limit(limit) for limit in limits],
         retrying=min(total("retrying"), rules.COUNT_LIMIT),
@@ -92,9 +93,8 @@ def next_due(keyspace: Keyspace, prefixes: list[str], elapsed: int) -> Steps[Nex
     if keyspace.now() is None:
         elapsed += LATENCY_MARGIN
     slots = keyspace.group_by_slot(prefixes)
-    replies = yield from keyspace.read_available(
-        [keyspace.call("next_due", slot[0], prefixes=slot, elapsed=elapsed) for slot in slots]
-    )
+    calls = [keyspace.call("next_due", slot[0], prefixes=slot, elapsed=elapsed) for slot in slots]
+    replies: list[Any] = available((yield PIPELINE, calls))
     return earliest_due([_decode_next_due(row, elapsed) for reply in replies for row in reply])
 
 
@@ -130,8 +130,9 @@ def groups(
 ) -> Steps[list[GroupRow]]:
     """Return a page of groups, or of paused groups, by name."""
     rows: list[GroupRow] = []
-    for prefix in prefixes:
-        names = yield keyspace.call("list_group_names", prefix, after=after or "", limit=limit, paused_only=paused)
+    request = {"after": after or "", "limit": limit, "paused_only": paused}
+    pages = yield from keyspace.read_many([keyspace.call("list_group_names", prefix, **request) for prefix in prefixes])
+    for prefix, names in zip(prefixes, pages, strict=True):
         if page := sorted({name.decode() for name in names})[:limit]:
             rows += yield from _describe_groups(keyspace, prefix, page)
     return sorted(rows, key=lambda row: row.name)[:limit]
@@ -201,8 +202,8 @@ def explain_input(
 def failures(keyspace: Keyspace, prefixes: list[str], where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
     """Group the matching dead jobs by cause, most frequent first."""
     rows: dict[str, ErrorGroupRow] = {}
-    for prefix in prefixes:
-        now, causes = yield keyspace.call("list_causes", prefix, limit=rules.CAUSE_LIMIT)
+    calls = [keyspace.call("list_causes", prefix, limit=rules.CAUSE_LIMIT) for prefix in prefixes]
+    for prefix, (now, causes) in zip(prefixes, (yield from keyspace.read_many(calls)), strict=True):
         for cause, first_at in causes:
             row = yield from _describe_cause(keyspace, prefix, where, cause.decode(), first_at, now)
             if row is not None:

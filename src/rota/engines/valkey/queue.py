@@ -96,15 +96,15 @@ class ValkeyQueue:
         min_priority: int | None,
         prefetch: int = 0,
         suspects: Suspects = "any",
+        only_announced: bool = False,
     ) -> Steps[ClaimResult]:
         if n + prefetch <= 0:
             return ClaimResult([])
         prefixes = yield from self._store_options()
         start = next(self._rotation) % len(prefixes)
         rotated = prefixes[start:] + prefixes[:start]
-        return (
-            yield from claim.claim(self._keyspace, rotated, worker_id, n, visibility, min_priority, prefetch, suspects)
-        )
+        request = {"worker": worker_id, "visibility": visibility, "min_priority": min_priority}
+        return (yield from claim.claim(self._keyspace, rotated, n, prefetch, suspects, only_announced, **request))
 
     @operation
     def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Steps[list[bool]]:
@@ -176,6 +176,7 @@ class ValkeyQueue:
     @operation
     def sweep(self) -> Steps[int]:
         prefixes = yield from self._partitions()
+        yield from admin.copy_options(self._keyspace, self.name, prefixes)
         return (yield from admin.sweep(self._keyspace, prefixes))
 
     @operation

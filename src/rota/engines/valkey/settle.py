@@ -26,6 +26,9 @@ def settle(keyspace: Keyspace, queue: str, settlements: Sequence[Settlement], *,
         parts = [_encode_partition(prefix, [settlements[index] for index in split[prefix]]) for prefix in slot]
         with bulk_step("settling these jobs", has_changes=any(valid)):
             valid += map(bool, (yield keyspace.call("settle", slot[0], partitions=parts, strict=strict)))
+    for prefix, indexes in split.items():
+        if any(settlements[index].outcome != "ack" or settlements[index].claim.group for index in indexes):
+            keyspace.hints.announce(prefix)
     if strict and not all(valid):
         raise lease_lost(queue, len(settlements))
     return partitions.restore_order(split, valid)

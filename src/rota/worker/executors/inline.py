@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from rota.client._sync.store import Store
+from rota.engines.base.pipeline import run_calls
 from rota.tasks.outcomes import Retry, Snooze
 from rota.tasks.registry import Registry, running_app
 from rota.tasks.resources import Resource, aopen_resources, open_resources, run_on_loop
@@ -169,7 +170,8 @@ class InlineExecutor:
     def _claim_all(self) -> list[Execution]:
         """Claim in enqueue order, and leave a drain inside one of these jobs only what that job enqueues."""
         context = contextvars.copy_context()
-        executions = [job for consumer in self._consumers.values() for job in consumer.claim(context, MAX_EAGER_CLAIM)]
+        claims = [consumer.claim(context, MAX_EAGER_CLAIM) for consumer in self._consumers.values()]
+        executions = [execution for claim in claims for execution in run_calls(claim)]
         return sorted(executions, key=lambda execution: execution.claim.id)
 
     def _claim_round_robin(self) -> list[Execution]:
@@ -177,8 +179,8 @@ class InlineExecutor:
         for _ in range(len(self._order)):
             consumer = self._consumers[self._order[0]]
             self._order.rotate(-1)
-            executions = consumer.claim(context, 1)
-            consumer.report_dead(context)
+            executions = run_calls(consumer.claim(context, 1))
+            run_calls(consumer.report_dead(context))
             if executions:
                 return executions
         return []
@@ -196,7 +198,7 @@ class InlineExecutor:
         error = execution.decision.exception
         if self._is_eager and execution.decision.outcome == "retry":
             execution.decision.delay = 0
-        self._consumers[execution.queue].settle([execution])
+        run_calls(self._consumers[execution.queue].settle([execution]))
         if not raises and not isinstance(error, KeyboardInterrupt):
             return None
         if isinstance(error, UnreadablePayload):

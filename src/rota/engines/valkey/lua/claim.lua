@@ -154,16 +154,18 @@ local function new_claim()
     }
 end
 
--- Request: prefixes (the partitions to visit, in order), worker, n, prefetch, suspects, visibility?, min_priority?
+-- Request: prefixes (the partitions to visit, in order), worker, n, prefetch, suspects, visibility?, min_priority?,
+-- deadline? (when the client stops waiting for the reply)
 function api.claim(_, request)
-    local claim = new_claim()
-    for _, prefix in ipairs(request.prefixes) do
+    local claim, is_drained = new_claim(), true
+    for _, prefix in ipairs(now <= (request.deadline or NEVER) and request.prefixes or {}) do
         local queue = queues.open(prefix)
         if queue.exists and not claim_from(queue, request, claim) then
+            is_drained = false
             break
         end
     end
-    return {claim.records, claim.payloads, claim.errors, claim.dead_ids, claim.has_more}
+    return {now, claim.records, claim.payloads, claim.errors, claim.dead_ids, claim.has_more, is_drained}
 end
 
 -- Returns the jobs that a claim would get, by making a dry run of one. Returns false while timers are overdue.

@@ -92,7 +92,7 @@ function queues.wake_workers(queue)
         queue.has_waiters = false
         db.write('HDEL', queue.keys.meta, 'has_waiters')
     end
-    db.publish_event('q' .. queue.config.name)
+    db.publish_event((queue.config.partition and 'p' .. queue.keys.prefix .. '\0' or 'q') .. queue.config.name)
 end
 
 -- Call this before making a job ready. It publishes nothing while workers are busy with a backlog.

@@ -1,0 +1,166 @@
+"""A dead or frozen shard affects only its own jobs. Contract: K14."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+from redis.crc import key_slot
+from starlette.testclient import TestClient
+
+import rota
+from rota import web
+from rota.core.timeouts import limit_replies
+from rota.engines.valkey.partitions import hash_tags
+from support.cli import Cli
+from support.valkey import Cluster, ClusterServer
+from support.wait import FOREVER, until
+from support.workers import WorkerThread
+
+GROUPS = [f"customer-{number}" for number in range(40)]
+
+
+@pytest.fixture(scope="module")
+def running_cluster() -> Iterator[Cluster]:
+    cluster = Cluster(durable=True)
+    yield cluster
+    cluster.close()
+
+
+@pytest.fixture
+def cluster(running_cluster: Cluster) -> Cluster:
+    until(lambda: all(b"cluster_state:ok" in node.execute("CLUSTER", "INFO") for node in running_cluster.servers))
+    running_cluster.clear()
+    return running_cluster
+
+
+@pytest.fixture
+def victim(cluster: Cluster) -> ClusterServer:
+    return next(server for server in cluster.servers if server is not cluster.owner(key_slot(b"store")))
+
+
+@pytest.fixture
+def lost(cluster: Cluster, victim: ClusterServer) -> set[int]:
+    """The partitions of the queue `imports` that the victim holds."""
+    tags = enumerate(hash_tags("imports", 16))
+    return {index for index, tag in tags if cluster.owner(key_slot(tag.encode())) is victim}
+
+
+@contextmanager
+def down(server: ClusterServer, fault: str = "killed") -> Iterator[None]:
+    server.crash() if fault == "killed" else server.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        server.start() if fault == "killed" else server.process.send_signal(signal.SIGCONT)
+
+
+@pytest.mark.parametrize("fault", ["killed", pytest.param("frozen", marks=pytest.mark.long)])
+def test_new_processes_start_without_a_shard(
+    cluster: Cluster, victim: ClusterServer, lost: set[int], fault: str
+) -> None:
+    app, done = rota.App(cluster.url(shard_timeout=3)), list[int]()
+    app.queue("imports", partitions=16, max_running_per_group=1)
+    task = app.task(name="load", queue="imports")(lambda: done.append(rota.current_job().id))
+    with down(victim, fault):
+        ids = [task.enqueue().id for _ in range(60)]
+        assert not lost & {job_id % 16 for job_id in ids}
+        with pytest.raises(rota.EngineUnavailable, match=f"shard 127.0.0.1:{victim.port} is unreachable"):
+            [task.using(group=group).enqueue() for group in GROUPS]
+        worker = WorkerThread(app)
+        until(lambda: set(ids) <= set(done))
+    until(lambda: not app.store.session.engine.unreachable_shards())
+    ids = [task.using(group=group).enqueue().id for group in GROUPS]
+    until(lambda: set(ids) <= set(done))
+    assert len(done) == len(set(done))
+    worker.stop()
+    app.close()
+
+
+def test_outcomes_for_a_dead_shard_wait_aside(cluster: Cluster, victim: ClusterServer, lost: set[int]) -> None:
+    """With single attempts, finished jobs otherwise keep their slots until they are settled."""
+    app, started, proceed = rota.App(cluster.url()), list[int](), threading.Event()
+    app.queue("imports", partitions=16, concurrency=4, visibility=600)
+
+    @app.task(queue="imports", max_attempts=1)
+    def load() -> None:
+        started.append(rota.current_job().id)
+        proceed.wait(FOREVER)
+
+    queue = app.store.queue("imports", partitions=16)
+    group = next(group for group in GROUPS if queue.enqueue("probe", group=group) % 16 in lost)
+    queue.ack_batch(queue.claim_batch("test", 100), "test")
+    app.enqueue_many([load.using(group=group).item()] * 4)
+    worker = WorkerThread(app)
+    until(lambda: len(started) == 4)
+    with down(victim):
+        proceed.set()
+        for _ in range(30):
+            load.enqueue()
+        until(lambda: app.health().queues[0].acked == 30)
+    until(lambda: app.health().queues[0].acked == 34)
+    assert len(started) == 34
+    worker.stop()
+    app.close()
+
+
+def test_claim_that_a_frozen_shard_runs_too_late_costs_no_attempt(cluster: Cluster) -> None:
+    with rota.open(cluster.url()) as store:
+        queue = store.queue("mail")
+        job_id = queue.enqueue("x")
+        store.session.engine.poll(["mail"])
+        server = cluster.owner(key_slot(b"store"))
+        with down(server, "frozen"), limit_replies(0.2), pytest.raises(rota.OutcomeUnknown):
+            store.session.engine.queue("mail", {}).claim("worker", 1, None, None)
+        until(lambda: not store.session.engine.unreachable_shards())
+        assert [(job.id, job.state, job.attempts) for job in queue.jobs()] == [(job_id, "pending", 0)]
+
+
+def test_changed_options_reach_a_shard_after_its_return(cluster: Cluster, victim: ClusterServer) -> None:
+    with rota.open(cluster.url()) as store:
+        queue = store.queue("imports", partitions=16)
+        for group in GROUPS * 2:
+            queue.enqueue("x", group=group)
+        with down(victim):
+            store.configure("imports", max_running_per_group=1)
+            queue.sweep_expired()
+        until(lambda: not store.session.engine.unreachable_shards())
+        queue.sweep_expired()
+        assert sorted(job.group for job in queue.claim_batch("worker", 100)) == sorted(GROUPS)
+
+
+def test_operators_see_what_is_left(
+    cluster: Cluster,
+    victim: ClusterServer,
+    lost: set[int],
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    url, address = cluster.url(), f"127.0.0.1:{victim.port}"
+    with rota.open(url) as store:
+        queue = store.queue("imports", partitions=16)
+        ids = [queue.enqueue("x", group=group) for group in GROUPS]
+        reachable = [job_id for job_id in ids if job_id % 16 not in lost]
+        with (
+            down(victim),
+            TestClient(web.app(rota.App(store), authorize=lambda request, action: True), "http://127.0.0.1") as browser,
+        ):
+            with pytest.raises(rota.EngineUnavailable, match=address):
+                queue.stats()
+
+            for path in ("/", "/queues", "/failures", "/jobs?queue=imports", "/queues/groups?queue=imports"):
+                page = browser.get(path)
+                assert (page.status_code, f"Cannot reach 1 shard: {address}" in page.text) == (200, True), path
+            assert browser.get("/metrics").status_code == 503
+
+            cli = Cli(url, capsys, monkeypatch)
+            stats = cli.ok("stats", "--json")
+            assert stats.json[0]["pending"] == len(reachable)
+            assert f"{address} is unreachable" in stats.err
+            cli.ok("show", str(reachable[0]))
+            assert f"{address} unreachable" in cli("doctor").out
+            doctor = cli("doctor", "--json").json
+            assert [warning.partition(",")[0] for warning in doctor["warnings"]] == [f"{address}: unreachable"]
