@@ -3,7 +3,7 @@
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -93,7 +93,11 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
         databases = dict.fromkeys(benchmark.database for benchmark in benchmarks)
         servers = {database: stack.enter_context(SERVERS[database]()) for database in databases}
         results.versions = {name: server.version for name, server in servers.items() if server.version}
-        failed = [str(each) for each in benchmarks if not run_benchmark(each, servers[each.database], results)]
+        missing = list(benchmarks)
+        with suppress(KeyboardInterrupt):  # Keep what has been measured.
+            for benchmark in benchmarks:
+                if run_benchmark(benchmark, servers[benchmark.database], results):
+                    missing.remove(benchmark)
 
     if update:
         results = Results.load(SAMPLES).updated_with(results)
@@ -103,8 +107,9 @@ def main(keywords: tuple[str, ...], rounds: int, update: bool) -> None:
         results.save(SAMPLES)
         (ROOT / "bench/RESULTS.md").write_text(markdown)
         draw_chart(results, ROOT / "docs/images/benchmark.svg")
-    if failed:
-        raise click.ClickException(f"{', '.join(failed)} failed: repeat them with keywords and --update")
+    if missing:
+        names = "; ".join(dict.fromkeys(map(str, missing)))
+        raise click.ClickException(f"some benchmarks did not finish ({names}): repeat them with keywords and --update")
 
 
 if __name__ == "__main__":

@@ -28,15 +28,15 @@ TASKIQ = (
 HUEY = "huey.bin.huey_consumer {app}.huey --quiet --workers {concurrency} --delay 0.01 --max-delay 0.01 --no-periodic"
 
 LIBRARIES = [
-    Library("Rota", "Redis", "rota_app", ROTA, 10, 60_000),
-    Library("Dramatiq", "Redis", "dramatiq_app", DRAMATIQ, 2, 6_000, DRAMATIQ_ENV),
-    Library("Taskiq", "Redis", "taskiq_app", TASKIQ, 100, 6_000),
-    Library("Rota (processes)", "Redis", "rota_app", ROTA, 2, 10_000, {"BENCH_PROCESSES": "1"}),
-    Library("Celery (prefork)", "Redis", "celery_app", CELERY, 2, 2_500, {"C_FORCE_ROOT": "1"}),
-    Library("Rota", "PostgreSQL", "rota_app", ROTA, 10, 50_000),
+    Library("Rota", "Redis", "rota_app", ROTA, 10, 45_000),
+    Library("Dramatiq", "Redis", "dramatiq_app", DRAMATIQ, 2, 5_000, DRAMATIQ_ENV),
+    Library("Taskiq", "Redis", "taskiq_app", TASKIQ, 100, 5_000),
+    Library("Rota (processes)", "Redis", "rota_app", ROTA, 2, 8_000, {"BENCH_PROCESSES": "1"}),
+    Library("Celery (prefork)", "Redis", "celery_app", CELERY, 2, 1_500, {"C_FORCE_ROOT": "1"}),
+    Library("Rota", "PostgreSQL", "rota_app", ROTA, 10, 35_000),
     Library("PgQueuer", "PostgreSQL", "pgqueuer_app", "{app}", 500, 20_000),
-    Library("Procrastinate", "PostgreSQL", "procrastinate_app", "{app}", 20, 1_500),
-    Library("Rota", "SQLite", "rota_app", ROTA, 10, 60_000),
+    Library("Procrastinate", "PostgreSQL", "procrastinate_app", "{app}", 20, 800),
+    Library("Rota", "SQLite", "rota_app", ROTA, 10, 35_000),
     Library("huey", "SQLite", "huey_app", HUEY, 1, 4_000),
 ]
 PRODUCER_LIBRARIES = [

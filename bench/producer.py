@@ -28,7 +28,7 @@ def random_text(size: int) -> str:
 
 
 async def resolve(result: object) -> None:
-    if inspect.isawaitable(result):
+    if inspect.iscoroutine(result):
         await result
 
 

@@ -2,6 +2,7 @@
 
 import itertools
 import time
+from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 
 import rota
@@ -25,8 +26,12 @@ def cost_per_job(shape: str, server: Server) -> Samples:
     groups = itertools.cycle([f"tenant-{index}" for index in range(group_count)] if group_count else [None])
     with rota.open(f"{url}?create=true" if url.startswith("postgresql") else url) as store:
         queue = store.queue("bench")
-        for _ in range(backlog // 1000):
+
+        def fill(_: int) -> None:
             queue.enqueue_many([rota.JobSpec("payload", group=next(groups)) for _ in range(1000)])
+
+        with ThreadPoolExecutor(2) as threads:  # Keeps both the client and the server busy.
+            list(threads.map(fill, range(backlog // 1000)))
 
         def sample() -> float:
             cpu_before = server.cpu_seconds() + time.process_time()
