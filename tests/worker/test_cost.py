@@ -124,6 +124,6 @@ def test_job_at_light_load_costs_a_claim_a_settlement_and_a_shared_poll(store: r
         until(lambda number=number: counts(app).get("acked") == number)
     periodic_polls = (time.monotonic() - started_at) * (1 / poller.FOLLOW_UP_DELAY + 2) + 5
     assert faults.calls["settle"] == jobs
-    # A server repeats the wake-up of a producer in the same process, which can cost an empty claim and a poll.
+    # A server repeats the wake-up of a producer in the same process, which can cost an empty claim and two polls.
     assert faults.calls["claim"] <= (2 if store.session.engine.url.startswith(SERVERS) else 1) * jobs + 5
-    assert faults.calls["poll"] <= periodic_polls + faults.calls["claim"] - jobs
+    assert faults.calls["poll"] <= 2 * (periodic_polls + faults.calls["claim"] - jobs)

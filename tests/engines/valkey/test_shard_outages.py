@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 from redis.crc import key_slot
@@ -161,6 +161,23 @@ def test_operators_see_what_is_left(
             assert stats.json[0]["pending"] == len(reachable)
             assert f"{address} is unreachable" in stats.err
             cli.ok("show", str(reachable[0]))
-            assert f"{address} unreachable" in cli("doctor").out
+            report = cli("doctor")
+            assert (report.code, f"{address} unreachable" in report.out) == (3, True)
             doctor = cli("doctor", "--json").json
             assert [warning.partition(",")[0] for warning in doctor["warnings"]] == [f"{address}: unreachable"]
+
+
+@pytest.mark.long
+def test_frozen_primary_is_replaced_by_its_replica() -> None:
+    with closing(Cluster()) as cluster, rota.open(cluster.url(shard_timeout=3)) as store:
+        primary = next(server for server in cluster.servers if server is not cluster.owner(key_slot(b"store")))
+        replica = cluster.add_replica(primary)
+        queue, engine = store.queue("imports", partitions=16), store.session.engine
+        ids = [queue.enqueue("x", group=group) for group in GROUPS]
+        until(lambda: replica.execute("ROLE")[-1] == primary.execute("ROLE")[1])
+        with down(primary, "frozen"):
+            assert "imports" in engine.poll(["imports"])
+            assert f"127.0.0.1:{primary.port}" in engine.unreachable_shards()
+            assert replica.execute("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+            until(lambda: not engine.unreachable_shards())
+            assert sorted(job.id for job in queue.claim_batch("worker", 100)) == sorted(ids)

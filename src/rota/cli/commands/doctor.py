@@ -46,7 +46,13 @@ def doctor(ctx: CliContext) -> None:
     warnings = list(find_problems(report))
     if ctx.json:
         output.print_json(report | {"warnings": warnings})
-        return
+    else:
+        _print_report(report, warnings)
+    if missing := ctx.store.session.engine.unreachable_shards():
+        raise rota.EngineUnavailable(f"part of the cluster is unreachable: {', '.join(missing)}")
+
+
+def _print_report(report: Diagnostics, warnings: list[str]) -> None:
     report["quick_check"] = "\n".join(report.get("quick_check", []))
     report["vacuum_blockers"] = "\n".join(map(_describe_blocker, report.get("vacuum_blockers", [])))
     report["shards"] = "\n".join(_describe_shard(*item) for item in report.get("shards", {}).items())
