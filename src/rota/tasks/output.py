@@ -9,7 +9,7 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any
 
-from rota.client._sync.output import flush
+from rota.client._sync.output import flush, resume
 from rota.client.context import QueueContext
 from rota.core import forks
 from rota.core.output import Output
@@ -71,7 +71,10 @@ class Flusher:
                 due = [(job.context, output) for output, job in self._jobs.items() if output.has_unsaved]
             by_queue: dict[tuple[object, str], list[tuple[QueueContext, Output]]] = defaultdict(list)
             for context, output in due:
-                by_queue[context.session, context.name].append((context, output))
+                # A job whose shard is down is left out, so that it does not hold up the others.
+                with suppress(Exception), limit_replies(FLUSH_TIMEOUT):
+                    resume(context, output)
+                    by_queue[context.session, context.name].append((context, output))
             for members in by_queue.values():
                 # The rows stay unsaved, and a lasting failure is reported when the run ends.
                 with suppress(Exception), limit_replies(FLUSH_TIMEOUT):

@@ -107,6 +107,29 @@ def test_outcomes_for_a_dead_shard_wait_aside(cluster: Cluster, victim: ClusterS
     app.close()
 
 
+def test_streams_on_other_shards_keep_flowing(cluster: Cluster, victim: ClusterServer, lost: set[int]) -> None:
+    app, started = rota.App(cluster.url()), list[int]()
+    may_emit, may_finish = threading.Event(), threading.Event()
+    app.queue("imports", partitions=16, concurrency=len(GROUPS), visibility=600)
+
+    @app.task(queue="imports", keep_done=600)
+    def load() -> None:
+        started.append(rota.current_job().id)
+        may_emit.wait(FOREVER)
+        rota.current_job().emit("row")
+        may_finish.wait(FOREVER)
+
+    ids = [load.using(group=group).enqueue().id for group in GROUPS]
+    worker, queue = WorkerThread(app), app.store.queue("imports")
+    until(lambda: len(started) == len(ids))
+    with down(victim):
+        may_emit.set()
+        assert {next(queue.stream(job_id)).value for job_id in ids if job_id % 16 not in lost} == {"row"}
+    may_finish.set()
+    worker.stop()
+    app.close()
+
+
 def test_claim_that_a_frozen_shard_runs_too_late_costs_no_attempt(cluster: Cluster) -> None:
     with rota.open(cluster.url()) as store:
         queue = store.queue("mail")

@@ -19,14 +19,19 @@ _MIN_PAGE_SIZE, _MAX_PAGE_SIZE = 2, 256
 _MIN_POLL_INTERVAL = 0.02
 
 
+def resume(context: QueueContext, output: Output) -> None:
+    """Find out, once, where the output of a job's earlier runs ends."""
+    if not output.is_resumed:
+        (head,) = runtime.call(context.session.engine, context.engine.read_output, output.claim.id, [HEAD])
+        output.resume(Head() if head is None else Head.decode(head))
+
+
 def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None) -> None:
     """Store the output of running jobs in one call. A transaction may roll back, so its rows stay unsaved."""
     session = context.session
     scope = session.scope(tx, runtime.IS_ASYNC)
     for output in outputs:
-        if not output.is_resumed:
-            (head,) = runtime.call(session.engine, context.engine.read_output, output.claim.id, [HEAD])
-            output.resume(Head() if head is None else Head.decode(head))
+        resume(context, output)
     rows = {output: output.unsaved_rows() for output in outputs}
     if all_rows := list(itertools.chain(*rows.values())):
         runtime.call(scope.runner, scope.bind(context.engine).save_output, all_rows)

@@ -8,7 +8,7 @@ from typing import Any
 
 from rota.core import rules
 from rota.core.models import CheckpointRow, Claim, OutputRow
-from rota.engines.base.pipeline import PIPELINE
+from rota.engines.base.pipeline import PIPELINE, raise_first
 from rota.engines.base.statements import Steps
 from rota.engines.valkey import partitions
 from rota.engines.valkey.keyspace import Keyspace, available
@@ -29,13 +29,16 @@ def load(keyspace: Keyspace, queue: str, job_ids: Sequence[int], name_prefix: st
 
 
 def save_output(keyspace: Keyspace, queue: str, rows: Sequence[OutputRow]) -> Steps[None]:
-    """Store the rows whose lease is valid."""
+    """Store the rows whose lease is valid. A shard that is down does not hold up the others."""
     records = [
         {"id": claim.id, "token": claim.token, "name": name, "value": text.encode()} for claim, name, text in rows
     ]
     ids = [row.claim.id for row in rows]
-    for prefix, indexes in partitions.split_ids((yield from keyspace.partitions(queue)), ids).items():
-        yield keyspace.call("save_output", prefix, rows=[records[index] for index in indexes])
+    calls = [
+        keyspace.call("save_output", prefix, rows=[records[index] for index in indexes])
+        for prefix, indexes in partitions.split_ids((yield from keyspace.partitions(queue)), ids).items()
+    ]
+    raise_first((yield PIPELINE, calls))
 
 
 def delete_orphans(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
