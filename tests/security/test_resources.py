@@ -41,3 +41,26 @@ def test_pages_hold_few_payloads_at_once(url: str) -> None:
                 assert tracemalloc.get_traced_memory()[1] < 50_000_000, path
             finally:
                 tracemalloc.stop()
+
+
+@pytest.mark.long
+def test_workflow_pages_hold_few_payloads_at_once(url: str) -> None:
+    with rota.open(url) as store:
+        app, text = rota.App(store), "x" * 900_000
+        nap = app.task(name="nap")(lambda text: rota.current_job().sleep("nap", 3600))
+        parent = app.task(name="parent")(lambda: rota.current_job().gather("naps", [nap.item(text)] * 60)).enqueue()
+        app.drain()
+        client = TestClient(rota.web.app(store, authorize=lambda request, action: True))
+        for path in ("/workflows", f"/jobs/{parent.id}"):
+            tracemalloc.start()
+            try:
+                assert client.get(path).status_code == 200
+                assert tracemalloc.get_traced_memory()[1] < 40_000_000, path
+            finally:
+                tracemalloc.stop()
+
+        pages = [store.workflows()]
+        while pages[-1].next is not None:
+            pages.append(store.workflows(after=pages[-1].next))
+        ids = [job.id for page in pages for job in page.jobs]
+        assert ids == [job.id for job in reversed(store.queue().jobs())]

@@ -45,6 +45,16 @@ def test_delay_has_no_cap_and_no_jitter(in_step: bool) -> None:
     assert delays(policy, ConnectionError(2), in_step=in_step) == pytest.approx([2 * DAY, 4 * DAY])
 
 
+def test_policy_is_not_asked_after_the_last_attempt() -> None:
+    app, asked = rota.App(), []
+    task = app.task(name="charge", backoff=lambda attempt, error: asked.append(attempt) or 0)(lambda: 1 / 0)
+    with app.testing():
+        task.enqueue()
+        app.drain(raises=False)
+
+    assert asked == [1, 2]
+
+
 def test_explicit_delay_takes_precedence() -> None:
     assert delays(lambda attempt, error: DAY, rota.Retry(delay=7)) == pytest.approx([7, 7])
 

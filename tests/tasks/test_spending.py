@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import random
 import time
@@ -147,3 +148,35 @@ def test_mistakes_are_explained(limit: str, amount: Any, message: str) -> None:
 
 def test_direct_call_charges_nothing() -> None:
     assert rota.current_job().spend("tokens", 10) is None
+
+
+def test_limit_without_a_rate_is_unlimited() -> None:
+    app = rota.App()
+    app.queue("default", limits=["tokens"])
+
+    @app.task
+    def ask() -> str:
+        rota.current_job().spend("tokens", 500)
+        return "answer"
+
+    assert ask.apply().get() == "answer"
+    with app.testing(eager=True):
+        assert [ask.enqueue().get(wait=0) for _ in range(2)] == ["answer"] * 2
+
+
+def test_concurrent_calls_never_repeat_paid_work() -> None:
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app, paid = llm_app(store, "10/s burst 10"), []
+
+        async def ask(number: int) -> None:
+            await rota.current_job().aspend("tokens", 8)
+            paid.append(number)
+
+        @app.task
+        async def ask_all() -> int:
+            return len(await asyncio.gather(*map(ask, range(5))))
+
+        result = ask_all.enqueue()
+        app.drain()
+
+        assert (result.record().state, sorted(paid)) == ("done", [0, 1, 2, 3, 4])

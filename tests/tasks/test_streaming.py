@@ -203,6 +203,20 @@ def test_output_uses_the_codec_and_survives_a_copy(url: str) -> None:
         assert [entry.value for entry in back.queue().stream(job_id)] == ["secret"]
 
 
+def test_a_codec_may_log() -> None:
+    class Uploading(Reversed):
+        def encode(self, value: Any) -> Any:
+            logger.info("PUT /bucket")
+            return super().encode(value)
+
+    with rota.open("memory://", codec=Uploading()) as store:
+        app = rota.App(store)
+        result = app.task(name="answer", keep_done=600)(lambda: rota.current_job().emit("token")).enqueue()
+        app.drain()
+
+        assert entries(result) == [(1, "token")]
+
+
 @MEMORY
 @pytest.mark.parametrize(("value", "keep_done", "message"), [(b"x", 600, "bytes"), ("x", 0, "keep_done=")])
 def test_mistakes_are_explained(app: rota.App, value: Any, keep_done: int, message: str) -> None:

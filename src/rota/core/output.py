@@ -67,6 +67,7 @@ class Output:
         self.claim = claim
         self._codec = codec
         self._lock = threading.Lock()
+        self._seal_lock = threading.Lock()
         self._head = Head(run=1)
         """The totals, including the buffers."""
         self._has_emitted = False
@@ -114,9 +115,9 @@ class Output:
 
     def unsaved_rows(self) -> list[OutputRow]:
         """Seal the buffers as a chunk, and return every row that is not known to be stored."""
+        with self._seal_lock:
+            self._seal()
         with self._lock:
-            if self._entries or self._lines:
-                self._seal()
             return [*self._unsaved, OutputRow(self.claim, HEAD, self._head.encode())] if self._unsaved else []
 
     def record_saved(self, rows: list[OutputRow]) -> None:
@@ -130,12 +131,15 @@ class Output:
             self.error = error
 
     def _seal(self) -> None:
-        chunk = [self._head.run, [JSON.decode(text) for text in self._entries], self._lines]
-        # If the codec raises, the buffers are kept for the next flush.
-        text = to_text(self._codec, chunk, 16 * MAX_BYTES)
-        self._unsaved.append(OutputRow(self.claim, chunk_name(self._head.chunks), text))
-        self._entries, self._lines = [], []
-        self._head = self._head._replace(chunks=self._head.chunks + 1)
+        entries, lines = self._entries.copy(), self._lines.copy()
+        if not entries and not lines:
+            return
+        # The codec runs without the lock, since it may be slow or log. If it raises, the buffers are kept.
+        text = to_text(self._codec, [self._head.run, list(map(JSON.decode, entries)), lines], 16 * MAX_BYTES)
+        with self._lock:
+            self._unsaved.append(OutputRow(self.claim, chunk_name(self._head.chunks), text))
+            del self._entries[: len(entries)], self._lines[: len(lines)]
+            self._head = self._head._replace(chunks=self._head.chunks + 1)
 
 
 def _too_large(size: int) -> PayloadTooLarge:

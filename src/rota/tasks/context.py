@@ -144,7 +144,7 @@ class CurrentJob(WorkflowMethods):
         consuming an attempt. In a task that is called directly, this does nothing.
 
         Args:
-            limit: The name of a shared limit that has a rate, and that the job's queue lists in `limits`.
+            limit: The name of a shared limit that the job's queue lists in `limits`. Without a rate, it is unlimited.
             amount: The number of units, which may exceed the burst. A negative amount is a refund, and never waits.
             wait: Pass False to correct an estimate after the fact.
 

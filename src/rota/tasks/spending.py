@@ -21,19 +21,23 @@ CHECK_INTERVAL = 0.1
 class SpendingJob(WorkflowJob, Protocol):
     """What spending needs from the worker's job handle."""
 
-    has_spent: bool
+    spend_calls: int
 
 
 class Spending:
-    """One call of `CurrentJob.spend`. Until a run has spent anything, releasing its job repeats no paid work."""
+    """One call of `CurrentJob.spend`. While it is the only one of its run, a release repeats no paid work."""
 
     def __init__(self, job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
         self._job = job
         self._limit = limit
         self._amount = amount
         self._waits = wait and amount >= 0
-        self._may_release = self._waits and not job.has_spent
         self._has_manual_clock = job.context.session.controllable_clock is not None
+        job.spend_calls += 1
+
+    @property
+    def _may_release(self) -> bool:
+        return self._waits and self._job.spend_calls == 1
 
     def charge(self) -> Charge:
         """Charge the amount, unless the job had better be released."""
@@ -49,7 +53,6 @@ class Spending:
         job = self._job
         if not charge.is_charged:
             raise Run.of(job).suspend()
-        job.has_spent = True
         if not self._waits or self._has_manual_clock:
             return
         until = monotonic() + units.seconds(charge.wait)
@@ -63,6 +66,8 @@ class Spending:
         context.session.check_outside_transaction()
         charge = context.engine.spend(self._limit, self._amount, self._max_wait())
         if charge is None:
+            if self._limit in context.engine.options().limits:  # It has no rate, as in a test.
+                return Charge(0, is_charged=True)
             raise ValueError(
                 f"queue {context.name!r} has no shared rate limit {self._limit!r}: define it with "
                 f"store.limit({self._limit!r}, rate=…), and list it in app.queue({context.name!r}, limits=[…])"
@@ -90,6 +95,7 @@ async def aspend(job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
 
     if _check(job, limit, amount):
         spending = Spending(job, limit, amount, wait)
+        await runtime.sleep(0)  # Lets the other calls of an `asyncio.gather` be counted first.
         for seconds in spending.pauses(await runtime.run_blocking(spending.charge)):
             await runtime.sleep(seconds)
 

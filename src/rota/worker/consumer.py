@@ -24,7 +24,7 @@ from rota.worker.execution import Execution
 from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
 from rota.worker.observability.logs import ERROR, WARNING, log, log_job
-from rota.worker.policy import Decision, decide_unstorable_result, shows_outcome
+from rota.worker.policy import Decision, decide_unstorable_result, is_last_attempt, shows_outcome
 
 WORKER_LOST = "the job's worker was lost: it crashed or froze, and the lease on the last attempt expired"
 
@@ -216,7 +216,12 @@ class Consumer:
     def _retry_delay(self, execution: Execution) -> int:
         """Ask the task's retry policy for the delay in microseconds, and fall back on exponential backoff."""
         claim, policy, error = execution.job.claim, execution.handler.retry_policy, execution.decision.exception
-        if policy is not None and error is not None and not isinstance(error, WorkerLost):
+        if (
+            policy is not None
+            and error is not None
+            and not isinstance(error, WorkerLost)
+            and not is_last_attempt(claim)
+        ):
             try:
                 if (delay := execution.context.copy().run(policy, claim.attempts, error)) is not None:
                     return units.not_negative(delay, "the delay")

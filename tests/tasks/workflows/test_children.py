@@ -1,14 +1,18 @@
 """Gathering child jobs."""
 
 import asyncio
+import itertools
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import date, timedelta
 from typing import Any
+from unittest import mock
 
 import pytest
 
 import rota
 from rota import current_job
+from rota.engines.memory.queue import MemoryQueue
 from support.faults import Faults
 
 
@@ -264,6 +268,41 @@ def test_removing_a_workflow_cancels_its_descendants(app: rota.App, jobs: Any, r
 
     assert [job.id for job in jobs.records()] == [bystander]
     assert not running.heartbeat()
+
+
+@pytest.mark.parametrize("queues", [("default", "default"), ("branches", "twigs")])
+def test_cancelling_finishes_a_tree_that_a_sweep_is_deleting(app: rota.App, queues: tuple[str, str]) -> None:
+    """Contract: F12. The sweep stops at each of its calls in turn."""
+
+    @app.task
+    def tree(depth: int) -> None:
+        spec = tree.using(queue=queues[depth - 1]).item(depth - 1) if depth else rota.JobSpec(None, queue="leaves")
+        current_job().gather("branches", [spec])
+
+    for name in set(queues) - {"default"}:
+        app.queue(name)
+    for calls in range(1, 8):
+        with app.testing() as jobs:
+            root, queue = tree.enqueue(2), jobs.store.queue("default")
+            app.drain()
+            queue.context.engine.cancel(root.id)
+            with sweep_stopped_after(calls), suppress(InterruptedError):
+                queue.sweep_expired()
+            queue.cancel(root.id)
+
+            assert jobs.records() == [], calls
+
+
+def sweep_stopped_after(calls: int) -> Any:
+    real, count = MemoryQueue.delete_orphans, itertools.count(1)
+
+    def delete_orphans(self: MemoryQueue, job_ids: list[int]) -> list[int]:
+        orphans = real(self, job_ids)
+        if next(count) == calls:
+            raise InterruptedError
+        return orphans
+
+    return mock.patch.object(MemoryQueue, "delete_orphans", delete_orphans)
 
 
 def test_a_dead_workflow_keeps_its_children(app: rota.App, jobs: Any) -> None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, ParamSpec, TypeVar, get_args
 
 from rota.client import claims, options, records
-from rota.client._async import leases, output, runtime, workflows
+from rota.client._async import leases, output, paging, runtime, workflows
 from rota.client._async.batch import AsyncBatch
 from rota.client._async.enqueue import store_batch, store_jobs
 from rota.client._async.job import AsyncJob
@@ -52,9 +52,6 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _UNFINISHED: tuple[State, ...] = ("pending", "processing")
-_PAGE_SIZE = 1_000
-_FIRST_PAGE_SIZE = 10
-_MAX_PAGE_CHARACTERS = 4_000_000
 _SAMPLE_PAGE_SIZE = 100
 _MAX_SEARCHED_JOBS = 2_000
 _MAX_RETRYING_SAMPLE = 1_000
@@ -533,7 +530,7 @@ class AsyncQueue:
         Returns:
             Dead jobs in ID order.
         """
-        rows = self._scan(options.dead_filter(where), options.count(limit), options.cursor(after))
+        rows = paging.scan(self.context, options.dead_filter(where), options.count(limit), options.cursor(after))
         return [self.context.record(row) async for row in rows]
 
     async def failures(
@@ -602,7 +599,7 @@ class AsyncQueue:
             self._session.check_outside_transaction()
         # Select up front, because a requeued job may die again while this call is running.
         if ids is None:
-            selected = self._scan(options.dead_filter(where), max_jobs)
+            selected = paging.scan(self.context, options.dead_filter(where), max_jobs)
         else:
             selected = self._lookup("dead", options.job_ids(ids))
         dead_ids = [row.id async for row in selected]
@@ -855,7 +852,7 @@ class AsyncQueue:
             Snapshots of the matching jobs.
         """
         selection = options.job_filter(state, group, name, batch)
-        rows = self._scan(selection, options.count(limit), options.cursor(after), newest_first)
+        rows = paging.scan(self.context, selection, options.count(limit), options.cursor(after), newest_first)
         return [self.context.record(row) async for row in rows]
 
     async def page(
@@ -992,45 +989,26 @@ class AsyncQueue:
             scope.wake(self.context.address)
         return result
 
-    async def _scan(
-        self, selection: JobFilter, limit: int, after: int | None = None, newest_first: bool = False
-    ) -> AsyncIterator[JobRow]:
-        """Yield up to `limit` matching jobs, reading as many pages as that takes."""
-        size = _FIRST_PAGE_SIZE
-        while limit > 0:
-            rows, after = await self._read(self._engine.list_jobs, selection, min(limit, size), after, newest_first)
-            for row in rows:
-                yield row
-            if after is None:
-                return
-            limit, size = limit - len(rows), _next_page_size(rows, _PAGE_SIZE)
-
     async def _sample(
         self, selection: JobFilter, limit: int, after: int | None, newest_first: bool
     ) -> tuple[list[JobRow], int | None]:
         """Like the engine's `list_jobs`, but also stop early if the payloads are large."""
         sample: list[JobRow] = []
-        characters, size = 0, _FIRST_PAGE_SIZE
+        characters, size = 0, paging.FIRST_PAGE_SIZE
         while len(sample) < limit and characters < _MAX_SAMPLE_CHARACTERS:
             rows, after = await self._read(self._engine.list_jobs, selection, size, after, newest_first)
             sample += rows
             characters += sum(len(str(row.payload)) for row in rows)
             if after is None or len(rows) < size:
                 break
-            size = min(_next_page_size(rows, _SAMPLE_PAGE_SIZE), limit - len(sample))
+            size = min(paging.page_size(rows, _SAMPLE_PAGE_SIZE), limit - len(sample))
         return sample, after
 
     async def _lookup(self, state: State, ids: list[int]) -> AsyncIterator[JobRow]:
         """Yield those of the jobs that are in a state."""
         for chunk in _chunks(ids):
-            async for row in self._scan(JobFilter(state, ids=chunk), len(chunk)):
+            async for row in paging.scan(self.context, JobFilter(state, ids=chunk), len(chunk)):
                 yield row
-
-
-def _next_page_size(rows: list[JobRow], maximum: int) -> int:
-    """Return how many jobs like these can be read at once without using much memory."""
-    largest = max((len(row.payload) for row in rows if isinstance(row.payload, str)), default=0)
-    return max(min(_MAX_PAGE_CHARACTERS // (largest + 1), maximum), 1)
 
 
 def _chunks(ids: list[int]) -> list[list[int]]:

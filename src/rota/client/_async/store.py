@@ -389,7 +389,8 @@ class AsyncStore(StoreView):
         """List the workflows of all queues, from their first checkpoint until they succeed.
 
         Other jobs add nothing to the cost. A call examines 10,000 workflows at most, including successful ones that are
-        kept, so a page can be short or empty although more follow: continue until `next` is `None`.
+        kept, and returns few jobs if their payloads are large. A page can therefore be short or empty although more
+        follow: continue until `next` is `None`.
 
         Args:
             state: Only `"running"`, `"waiting"` or `"dead"` workflows. `Queue.explain` tells what one waits for.

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from rota.client._async import runtime
+from rota.client._async import paging, runtime
 from rota.client.context import QueueContext
-from rota.client.records import ChildCounts, JobPage, JobRecord, Step
+from rota.client.records import ChildCounts, JobPage, Step
 from rota.client.session import Session, Tx
 from rota.core import rules
 from rota.core.bulk import bulk_step
@@ -49,16 +50,11 @@ async def current_wait(context: QueueContext, job: JobRow) -> CheckpointRow | No
     return None if has_failed else wait
 
 
-async def list_children(session: Session, batch: ChildBatch) -> list[JobRow]:
-    """Return the members of a batch that still exist."""
-    queue = session.engine.queue(batch.queue, {})
-    children: list[JobRow] = []
-    after: int | None = batch.id  # A batch gets its ID before its members do.
-    while after is not None and len(children) < batch.size:
-        limit = min(batch.size - len(children), rules.CHUNK_SIZE)
-        page, after = await runtime.call(session.engine, queue.list_jobs, JobFilter(batch=batch.id), limit, after)
-        children += page
-    return children
+async def list_children(session: Session, batch: ChildBatch, *, with_results: bool = False) -> list[JobRow]:
+    """Return the members of a batch that still exist, without their payloads."""
+    # A batch gets its ID before its members do.
+    rows = paging.scan(QueueContext(session, batch.queue), JobFilter(batch=batch.id), batch.size, batch.id)
+    return [row._replace(payload="", result=row.result if with_results else None) async for row in rows]
 
 
 async def cancel_children(context: QueueContext, operation: str, job_ids: list[int] | None = None) -> None:
@@ -72,18 +68,27 @@ async def cancel_children(context: QueueContext, operation: str, job_ids: list[i
 
 async def clean_up(context: QueueContext) -> None:
     """Delete the descendants of a queue's workflows that are gone, and only then the checkpoints that lead to them."""
-    engine, names = context.session.engine, {context.name}
-    while names:
-        queue = engine.queue(names.pop(), {})
-        orphans = await runtime.call(engine, queue.delete_orphans, [])
-        while orphans:
-            for row in await runtime.call(engine, queue.checkpoints, orphans, "children:"):
-                for batch in Children.decode(row.value).batches:
-                    if await _delete_children(context.session, batch):
-                        names.add(batch.queue)
-            remaining = await runtime.call(engine, queue.delete_orphans, orphans)
-            # A busy queue never runs out of orphans, so stop after catching up.
-            orphans = remaining if len(orphans) == rules.CHUNK_SIZE else []
+    engine = context.session.engine
+    seen: set[int] = set()
+    # Each entry has a queue, the orphans to delete from it, and whether to go on with its other orphans.
+    stack: list[tuple[str, list[int], bool]] = [(context.name, [], True)]
+    while stack:
+        name, finished, has_more = stack.pop()
+        queue = engine.queue(name, {})
+        page = await runtime.call(engine, queue.delete_orphans, finished)
+        seen.difference_update(finished)
+        orphans = [job_id for job_id in page if job_id not in seen]
+        if not orphans or not has_more:
+            continue
+        seen.update(orphans)
+        rows = await runtime.call(engine, queue.checkpoints, orphans, "children:")
+        batches = [batch for row in rows for batch in Children.decode(row.value).batches]
+        names = {batch.queue for batch in batches if await _delete_children(context.session, batch)}
+        # A busy queue never runs out of orphans, so stop after catching up.
+        own = name, orphans, len(page) == rules.CHUNK_SIZE
+        below: list[tuple[str, list[int], bool]] = [(other, [], True) for other in names]
+        # A concurrent cancellation needs these checkpoints until the whole tree is gone, unless they crowd the page.
+        stack += [own, *below] if len(page) < rules.CHUNK_SIZE // 2 else [*below, own]
 
 
 async def _delete_children(session: Session, batch: ChildBatch) -> bool:
@@ -101,26 +106,25 @@ async def _delete_children(session: Session, batch: ChildBatch) -> bool:
 async def find(session: Session, states: Sequence[State], limit: int, before: int | None) -> JobPage:
     """Return a page of the workflows in these states, newest first. Jobs without checkpoints are never read."""
     engine = session.engine
-    found: list[JobRecord] = []
+    found: dict[int, tuple[QueueContext, JobRow]] = {}  # A job is found twice if its state changes between two calls.
     for _ in range(_MAX_SCANNED_CHUNKS):
         candidates = await runtime.call(engine, engine.monitoring.checkpointed, rules.CHUNK_SIZE, before)
         by_queue = defaultdict(list)
         for name, job_id in candidates:
             by_queue[name].append(job_id)
-        for name, ids in by_queue.items():
+        for (name, ids), state in itertools.product(by_queue.items(), states):
             queue = QueueContext(session, name)
-            for state in states:
-                where = JobFilter(state, ids=sorted(ids))
-                rows, _ = await runtime.call(engine, queue.engine.list_jobs, where, limit + 1, None, True)
-                # A job is found twice if its state changes between two calls.
-                by_id = {job.id: job for job in (*found, *map(queue.record, rows))}
-                found = sorted(by_id.values(), key=lambda job: -job.id)[: limit + 1]
-        if len(found) > limit:
-            return JobPage(found[:limit], found[limit - 1].id)
-        if len(candidates) < rules.CHUNK_SIZE:
-            return JobPage(found, None)
-        _, before = candidates[-1]
-    return JobPage(found, before)
+            async for row in paging.scan(queue, JobFilter(state, ids=sorted(ids)), limit + 1, newest_first=True):
+                found[row.id], limit = (queue, row), paging.page_size([row], limit)
+                while len(found) > limit + 1:
+                    del found[min(found)]
+                if row.id not in found:
+                    break
+        before = candidates[-1][1] if len(candidates) == rules.CHUNK_SIZE else None
+        if len(found) > limit or before is None:
+            break
+    jobs = [queue.record(row) for _, (queue, row) in sorted(found.items(), reverse=True)[:limit]]
+    return JobPage(jobs, jobs[-1].id if len(found) > limit else before)
 
 
 async def timeline(context: QueueContext, job_id: int) -> list[Step]:

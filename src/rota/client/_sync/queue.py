@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any, ParamSpec, TypeVar, get_args
 
 from rota.client import claims, options, records
-from rota.client._sync import leases, output, runtime, workflows
+from rota.client._sync import leases, output, paging, runtime, workflows
 from rota.client._sync.batch import Batch
 from rota.client._sync.enqueue import store_batch, store_jobs
 from rota.client._sync.job import Job
@@ -53,9 +53,6 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _UNFINISHED: tuple[State, ...] = ("pending", "processing")
-_PAGE_SIZE = 1_000
-_FIRST_PAGE_SIZE = 10
-_MAX_PAGE_CHARACTERS = 4_000_000
 _SAMPLE_PAGE_SIZE = 100
 _MAX_SEARCHED_JOBS = 2_000
 _MAX_RETRYING_SAMPLE = 1_000
@@ -532,7 +529,7 @@ class Queue:
         Returns:
             Dead jobs in ID order.
         """
-        rows = self._scan(options.dead_filter(where), options.count(limit), options.cursor(after))
+        rows = paging.scan(self.context, options.dead_filter(where), options.count(limit), options.cursor(after))
         return [self.context.record(row) for row in rows]
 
     def failures(
@@ -601,7 +598,7 @@ class Queue:
             self._session.check_outside_transaction()
         # Select up front, because a requeued job may die again while this call is running.
         if ids is None:
-            selected = self._scan(options.dead_filter(where), max_jobs)
+            selected = paging.scan(self.context, options.dead_filter(where), max_jobs)
         else:
             selected = self._lookup("dead", options.job_ids(ids))
         dead_ids = [row.id for row in selected]
@@ -854,7 +851,7 @@ class Queue:
             Snapshots of the matching jobs.
         """
         selection = options.job_filter(state, group, name, batch)
-        rows = self._scan(selection, options.count(limit), options.cursor(after), newest_first)
+        rows = paging.scan(self.context, selection, options.count(limit), options.cursor(after), newest_first)
         return [self.context.record(row) for row in rows]
 
     def page(
@@ -989,43 +986,25 @@ class Queue:
             scope.wake(self.context.address)
         return result
 
-    def _scan(
-        self, selection: JobFilter, limit: int, after: int | None = None, newest_first: bool = False
-    ) -> Iterator[JobRow]:
-        """Yield up to `limit` matching jobs, reading as many pages as that takes."""
-        size = _FIRST_PAGE_SIZE
-        while limit > 0:
-            rows, after = self._read(self._engine.list_jobs, selection, min(limit, size), after, newest_first)
-            yield from rows
-            if after is None:
-                return
-            limit, size = limit - len(rows), _next_page_size(rows, _PAGE_SIZE)
-
     def _sample(
         self, selection: JobFilter, limit: int, after: int | None, newest_first: bool
     ) -> tuple[list[JobRow], int | None]:
         """Like the engine's `list_jobs`, but also stop early if the payloads are large."""
         sample: list[JobRow] = []
-        characters, size = 0, _FIRST_PAGE_SIZE
+        characters, size = 0, paging.FIRST_PAGE_SIZE
         while len(sample) < limit and characters < _MAX_SAMPLE_CHARACTERS:
             rows, after = self._read(self._engine.list_jobs, selection, size, after, newest_first)
             sample += rows
             characters += sum(len(str(row.payload)) for row in rows)
             if after is None or len(rows) < size:
                 break
-            size = min(_next_page_size(rows, _SAMPLE_PAGE_SIZE), limit - len(sample))
+            size = min(paging.page_size(rows, _SAMPLE_PAGE_SIZE), limit - len(sample))
         return sample, after
 
     def _lookup(self, state: State, ids: list[int]) -> Iterator[JobRow]:
         """Yield those of the jobs that are in a state."""
         for chunk in _chunks(ids):
-            yield from self._scan(JobFilter(state, ids=chunk), len(chunk))
-
-
-def _next_page_size(rows: list[JobRow], maximum: int) -> int:
-    """Return how many jobs like these can be read at once without using much memory."""
-    largest = max((len(row.payload) for row in rows if isinstance(row.payload, str)), default=0)
-    return max(min(_MAX_PAGE_CHARACTERS // (largest + 1), maximum), 1)
+            yield from paging.scan(self.context, JobFilter(state, ids=chunk), len(chunk))
 
 
 def _chunks(ids: list[int]) -> list[list[int]]:

@@ -233,7 +233,7 @@ class ChildJob:
     output: Output | None = None
     owner: int | None = None
     yield_at = math.inf
-    has_spent = False
+    spend_calls = 0
     has_ended = False
     is_final: Callable[[Claim, Exception], bool]
 

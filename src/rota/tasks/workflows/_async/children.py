@@ -203,10 +203,10 @@ async def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[Child
 
 async def _read_children(session: Session, batch: ChildBatch, now: int) -> list[JobRow]:
     """List a batch's children. Dead-letter expired ones first, since their queue may have no worker to sweep it."""
-    children = await workflows.list_children(session, batch)
+    children = await workflows.list_children(session, batch, with_results=True)
     if any(child.finished_at is None and rules.is_expired(child.expires_at, now) for child in children):
         await AsyncQueue(QueueContext(session, batch.queue)).sweep_expired()
-        return await workflows.list_children(session, batch)
+        return await workflows.list_children(session, batch, with_results=True)
     return children
 
 

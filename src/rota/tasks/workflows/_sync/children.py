@@ -202,10 +202,10 @@ def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[ChildOutcom
 
 def _read_children(session: Session, batch: ChildBatch, now: int) -> list[JobRow]:
     """List a batch's children. Dead-letter expired ones first, since their queue may have no worker to sweep it."""
-    children = workflows.list_children(session, batch)
+    children = workflows.list_children(session, batch, with_results=True)
     if any(child.finished_at is None and rules.is_expired(child.expires_at, now) for child in children):
         Queue(QueueContext(session, batch.queue)).sweep_expired()
-        return workflows.list_children(session, batch)
+        return workflows.list_children(session, batch, with_results=True)
     return children
 
 
