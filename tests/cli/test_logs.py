@@ -29,6 +29,7 @@ TO_FILE = "logging.basicConfig(filename='log', level='INFO')"
         (TO_FILE, ""),
         ("", TO_FILE),
         ("logging.getLogger().addHandler(logging.NullHandler())", ""),
+        ("logging.getLogger().addHandler(rota.JobLogHandler())", ""),
         ("logging.getLogger('rota').addHandler(logging.StreamHandler())", ""),
         ("logging.getLogger('shop').addHandler(logging.StreamHandler())", ""),
         ("", "logging.config.dictConfig({'version': 1})"),

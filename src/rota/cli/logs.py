@@ -6,18 +6,19 @@ import copy
 import logging
 import sys
 
+import rota
 from rota.cli import output
 
 _LEVEL_COLORS = {"INFO": "green", "WARNING": "yellow", "ERROR": "red", "CRITICAL": "red"}
 
 
 def configure_logging(*, verbose: bool, quiet: bool) -> None:
-    """Log to stderr unless the application has a root handler, and set the level of Rota's own logger.
+    """Log to stderr unless the application has a root handler for that, and set the level of Rota's own logger.
 
     Call this after importing the application, because `logging.basicConfig` does nothing once a root handler exists.
     """
     root, logger = logging.getLogger(), logging.getLogger("rota")
-    if all(isinstance(handler, logging.NullHandler) for handler in root.handlers):
+    if all(isinstance(handler, logging.NullHandler | rota.JobLogHandler) for handler in root.handlers):
         root.addHandler(_stderr_handler())
         root.setLevel(min(root.level, logging.INFO))
     if verbose:
