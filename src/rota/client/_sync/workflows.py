@@ -22,6 +22,7 @@ from rota.core.notifier import queue_address
 from rota.core.units import optional_seconds, seconds
 
 _MAX_SCANNED_CHUNKS = 10
+_CROWDED_PAGE = 250  # Orphans. This must be less than a full page on any engine.
 
 
 def signal(context: QueueContext, job_id: int, key: str, value: str, tx: Tx = None) -> bool:
@@ -86,10 +87,11 @@ def clean_up(context: QueueContext) -> None:
         batches = [batch for row in rows for batch in Children.decode(row.value).batches]
         names = {batch.queue for batch in batches if _delete_children(context.session, batch)}
         # A busy queue never runs out of orphans, so stop after catching up.
-        own = name, orphans, len(page) == rules.CHUNK_SIZE
+        is_crowded = len(page) >= _CROWDED_PAGE
+        own = name, orphans, is_crowded
         below: list[tuple[str, list[int], bool]] = [(other, [], True) for other in names]
         # A concurrent cancellation needs these checkpoints until the whole tree is gone, unless they crowd the page.
-        stack += [own, *below] if len(page) < rules.CHUNK_SIZE // 2 else [*below, own]
+        stack += [*below, own] if is_crowded else [own, *below]
 
 
 def _delete_children(session: Session, batch: ChildBatch) -> bool:
