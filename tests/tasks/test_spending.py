@@ -180,3 +180,13 @@ def test_concurrent_calls_never_repeat_paid_work() -> None:
         app.drain()
 
         assert (result.record().state, sorted(paid)) == ("done", [0, 1, 2, 3, 4])
+
+
+def test_a_hook_can_refund() -> None:
+    with rota.open("memory://", clock=ManualClock()) as store:
+        app = llm_app(store, "1/m burst 10")
+        app.on_retry(lambda job, error: job.spend("tokens", -500))
+        result = app.task(name="ask", backoff=0)(lambda: rota.current_job().spend("tokens", 500) or 1 / 0).enqueue()
+        app.drain(raises=False)
+
+        assert result.record().attempts == 3

@@ -141,7 +141,7 @@ class CurrentJob(WorkflowMethods):
 
         Callers are served in order: the call returns once the amounts charged before it have been paid off. If the
         first call of an attempt would wait beyond half of the task's timeout, the job is released instead, without
-        consuming an attempt. In a task that is called directly, this does nothing.
+        consuming an attempt. In a hook, it never waits. In a task that is called directly, it does nothing.
 
         Args:
             limit: The name of a shared limit that the job's queue lists in `limits`. Without a rate, it is unlimited.

@@ -26,7 +26,7 @@ def emit(job: WorkflowJob, value: Any) -> None:
     if not job.claim.keep_done:
         raise UsageError(
             "a stream is kept only as long as its job, and this job is deleted when it is done: annotate the task's "
-            "return type, or set keep_done=3600"
+            "return type, or set keep_done=3600 (in the producer, if it enqueues by name or from SQL)"
         )
     _flusher.get().open(job).emit(value)
 

@@ -23,6 +23,9 @@ class SpendingJob(WorkflowJob, Protocol):
 
     spend_calls: int
 
+    @property
+    def queue(self) -> str | None: ...
+
 
 class Spending:
     """One call of `CurrentJob.spend`. While it is the only one of its run, a release repeats no paid work."""
@@ -31,7 +34,7 @@ class Spending:
         self._job = job
         self._limit = limit
         self._amount = amount
-        self._waits = wait and amount >= 0
+        self._waits = wait and amount >= 0 and job.owner is not None  # A hook has no run to hold up.
         self._has_manual_clock = job.context.session.controllable_clock is not None
         job.spend_calls += 1
 
@@ -101,7 +104,7 @@ async def aspend(job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
 
 
 def _check(job: SpendingJob, limit: str, amount: int) -> bool:
-    """Validate the arguments, and return whether there is a running job to charge."""
+    """Validate the arguments, and return whether there is a job to charge, which a direct call lacks."""
     validation.name(limit, "limit")
     units.integer(amount, "amount", -units.MAX_INT32, units.MAX_INT32)
-    return job.owner is not None
+    return job.queue is not None
