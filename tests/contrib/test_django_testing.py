@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
+from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -14,7 +14,6 @@ from support.scripts import run_python, write_files
 PROJECT = {
     "settings.py": """
 INSTALLED_APPS = ["django.contrib.contenttypes", "django.contrib.auth", "rota.contrib.django", "shop"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "real.db", "TEST": {"NAME": "test.db"}}}
 """,
     "shop/__init__.py": "",
     "shop/migrations/__init__.py": "",
@@ -38,15 +37,19 @@ def note(text: str) -> None:
 @app.task(processes=True)
 def create(name: str) -> None:
     Group.objects.create(name=name)
+
+@app.task
+def create_atomically(name: str) -> None:
+    Group.objects.get_or_create(name=name, id=0)
 """,
     "checks.py": """
 from contextlib import suppress
 from django.contrib.auth.models import Group
-from django.db import connection, transaction
+from django.db import IntegrityError, connection, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 from django.utils.translation import gettext_lazy
 from rota.contrib.django import app
-from shop.tasks import create, note, notes
+from shop.tasks import create, create_atomically, note, notes
 
 class WithoutDatabase(SimpleTestCase):
     def test_enqueue(self):
@@ -82,7 +85,12 @@ class Visibility:
         assert connection.connection is driver
         assert Group.objects.count() == 2
 
-class InTestCase(Visibility, TestCase): ...
+class InTestCase(Visibility, TestCase):
+    def test_a_database_error_in_a_task_leaves_the_test_usable(self):
+        Group.objects.create(name="taken")
+        with self.assertRaises(IntegrityError), transaction.atomic():
+            create_atomically.delay("taken")
+        assert Group.objects.count() == 1
 
 class InTransactionTestCase(Visibility, TransactionTestCase): ...
 
@@ -95,18 +103,35 @@ class WithWorker(TransactionTestCase):
 }
 
 
+@pytest.fixture(params=["sqlite", "postgresql"])
+def url(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[str]:
+    """The URL of a new database."""
+    if request.param == "sqlite":
+        yield f"sqlite:///{tmp_path}/real.db"
+        return
+    server = request.getfixturevalue("postgres_server")
+    name = server.create_database()
+    yield server.dsn(name)
+    server.drop_database(name)
+
+
 @pytest.mark.long
-def test_tests_behave_like_production_and_leave_the_real_database_alone(tmp_path: Path) -> None:
-    write_files(tmp_path, PROJECT)
+def test_tests_behave_like_production_and_leave_the_real_database_alone(tmp_path: Path, url: str) -> None:
+    real = urlsplit(url)
+    database: dict[str, object] = {"NAME": real.path[1:], "TEST": {"NAME": "test.db"}}
+    if real.scheme == "postgresql":
+        database = {"NAME": real.path[1:], "HOST": real.hostname, "PORT": real.port, "USER": real.username}
+    database["ENGINE"] = f"django.db.backends.{real.scheme.replace('sqlite', 'sqlite3')}"
+    write_files(tmp_path, PROJECT | {"settings.py": f"{PROJECT['settings.py']}DATABASES = {{'default': {database}}}"})
     run_python(tmp_path, "-m", "django", "migrate", "--settings", "settings")
 
     for labels in (["WithoutDatabase"], ["InTestCase", "InTransactionTestCase", "WithWorker"]):
         run_python(tmp_path, "-m", "django", "test", "--settings", "settings", *(f"checks.{name}" for name in labels))
 
-    with rota.open(f"sqlite:///{tmp_path}/real.db") as store:
+    with rota.open(url) as store:
         assert [job.payload for job in store.queue("default").jobs()] == [{"text": "backfill"}]
-    with closing(sqlite3.connect(tmp_path / "real.db")) as database:
-        assert database.execute("SELECT count(*) FROM auth_group").fetchone() == (0,)
+    check = "from django.contrib.auth.models import Group; assert not Group.objects.exists()"
+    run_python(tmp_path, "-m", "django", "shell", "--settings", "settings", "-c", check)
 
 
 def test_importing_the_app_in_the_projects_init_works_or_explains_itself(tmp_path: Path) -> None:

@@ -45,8 +45,8 @@ def in_own_atomic(connection: Any) -> bool:
 
 def on_own_commit(connection: Any, action: Callable[[], None]) -> Callable[[], None]:
     """Like `on_commit`, except that in a `TestCase` the application's outermost block counts as a transaction."""
-    if _in_test_case(connection) and _run_after_release not in connection.execute_wrappers:
-        connection.execute_wrappers.insert(0, _run_after_release)
+    if _in_test_case(connection) and _run_before_release not in connection.execute_wrappers:
+        connection.execute_wrappers.insert(0, _run_before_release)
     connection.on_commit(callback := _Callback(action))
     return callback
 
@@ -105,11 +105,12 @@ def _in_test_case(connection: Any) -> bool:
     return any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
 
 
-def _run_after_release(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any) -> Any:
-    result, connection = execute(sql, params, many, context), context["connection"]
+def _run_before_release(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any) -> Any:
+    """Run Rota's hooks as the outermost block ends. After a database error, Django needs the savepoint to roll back."""
+    connection = context["connection"]
     if str(sql).startswith("RELEASE SAVEPOINT") and _in_test_case(connection) and not in_own_atomic(connection):
         due = [hook for _, hook, _ in connection.run_on_commit if isinstance(hook, _Callback)]
         connection.run_on_commit[:] = [entry for entry in connection.run_on_commit if entry[1] not in due]
         for hook in due:
             hook()
-    return result
+    return execute(sql, params, many, context)
