@@ -549,8 +549,8 @@ class App:
     def by_name(self, name: str, **options: Any) -> Enqueuer[..., Any]:
         """Refer to a task by name, in order to enqueue it without importing its function.
 
-        If this process has not imported the task, it cannot check the name or the arguments, which must then be plain
-        JSON and passed by keyword. If it has, the task's own signature and options apply.
+        If this process has not imported the task, it cannot check the name or the arguments, which must then be passed
+        by keyword, and need no annotation to be stored. If it has, the task's own signature and options apply.
 
         Args:
             name: The task's name.

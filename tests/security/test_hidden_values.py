@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any, Literal
 
+import pydantic
+import pytest
 from starlette.testclient import TestClient
 
 import rota
@@ -73,3 +75,16 @@ def test_the_audit_log_omits_signal_values(tmp_path: Path) -> None:
 
         assert [entry.command.split()[3:5] for entry in store.audit_log()] == [["second", "JSON"], ["first", "JSON"]]
         assert SECRET not in repr(store.audit_log())
+
+
+def test_a_mismatch_does_not_quote_the_tag_of_a_union() -> None:
+    class Card(pydantic.BaseModel):
+        kind: Literal["card"]
+
+    class Cash(pydantic.BaseModel):
+        kind: Literal["cash"]
+
+    payment: Any = Annotated[Card | Cash, pydantic.Field(discriminator="kind")]
+    with pytest.raises(rota.PayloadError, match="'kind' should be one of 'card', 'cash'") as raised:
+        rota.TypedCodec(payment).decode(json.dumps({"kind": SECRET}))
+    assert SECRET not in str(raised.value)

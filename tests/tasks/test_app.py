@@ -75,8 +75,8 @@ def test_a_task_can_be_enqueued_by_name_without_importing_it(app: rota.App, jobs
     results = [remote.enqueue(day="2030-01-31"), app.by_name("year").enqueue(date(2031, 1, 1))]
     with pytest.raises(TypeError, match="keyword"):
         remote.enqueue("2030-01-31")
-    with pytest.raises(TypeError, match=r"plain JSON.*day"):
-        remote.enqueue(day=date(2030, 1, 31))
+    with pytest.raises(TypeError, match=r"unannotated values.*day"):
+        remote.enqueue(day={date(2030, 1, 31)})
 
     assert app.drain() == 2
     assert [result.get(wait=0) for result in results] == [2030, 2031]

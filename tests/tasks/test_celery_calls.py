@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -300,3 +300,47 @@ def test_qualified_names_hooks_and_defaults_apply_per_task() -> None:
         other.delay()
         batched.delay(2)
     assert events == [(f"{__name__}.send", "slow", 60), 2, (f"{__name__}.send", "slow", 60), 4]
+
+
+@pytest.mark.parametrize("annotation", [Sequence[Any], dict[Any, Any] | list[Any], list[Any] | dict[Any, Any]])
+def test_tags_work_inside_sequences_and_unions(annotation: Any) -> None:
+    app, sent, received = rota.App(), [UUID(int=1), {1: (2,)}], []
+
+    def note(value: Any) -> None:
+        received.append(value)
+
+    note.__annotations__["value"] = annotation
+    with app.testing(eager=True, raises=True):
+        app.task(note).delay(sent)
+    assert received == [sent]
+
+
+def test_a_producer_without_the_task_can_send_and_receive_tagged_values() -> None:
+    app = rota.App()
+
+    @app.task
+    def bill(order: UUID, lines: dict[int, Decimal], due: date, extra: Any) -> Any:
+        return order, lines, due, extra
+
+    with app.testing() as jobs:
+        frontend = rota.App(jobs.store)
+        remote = frontend.by_name("bill", keep_done=60, max_attempts=1)
+        order, lines, extra = UUID(int=1), {1: Decimal("1.10")}, (UUID(int=2), {"__date__": "mine"})
+        arguments = {"order": order, "lines": lines, "due": "2030-01-31", "extra": extra}
+        results = [remote.enqueue(**arguments), *frontend.enqueue_many([remote.item(**arguments)])]
+        for mistake in ({"order": date(2030, 1, 31)}, {"unknown": 1}, {"lines": {1: math.inf}}):
+            remote.enqueue(**arguments | mistake)
+        app.drain(raises=False)
+
+        assert [result.get(0) for result in results] == [(order, lines, date(2030, 1, 31), extra)] * 2
+        assert [record.state for record in jobs.records()] == ["done"] * 2 + ["pending"] * 3
+
+
+def test_eager_mode_refuses_the_times_that_production_refuses() -> None:
+    app = rota.App()
+
+    @app.task
+    def remind() -> None: ...
+
+    with app.testing(eager=True), pytest.raises(ValueError, match="naive datetime"):
+        remind.apply_async(eta=datetime(2030, 1, 31))

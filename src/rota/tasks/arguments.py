@@ -30,7 +30,7 @@ class Signature(Protocol):
 
 
 class UnknownSignature:
-    """The signature of a task that is known only by name: keyword arguments and a result, all plain JSON."""
+    """The signature of a task that is known only by name: keyword arguments and a result, all unannotated."""
 
     returns_value = False
 
@@ -38,16 +38,16 @@ class UnknownSignature:
         self._task = task
 
     def dump(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
-        """Return a copy of the keyword arguments. Raise TypeError for anything but plain JSON."""
+        """Return a copy of the keyword arguments. Raise TypeError for a value that needs an annotation."""
         from rota.core.tags import tag
 
         if args:
             raise TypeError(f"{self._task} is not imported, so its parameter names are unknown: pass keyword arguments")
         try:
-            payload: dict[str, Any] = JSON.decode(JSON.encode(kwargs))
-        except PayloadError as error:
-            raise TypeError(f"{self._task} is not imported, so its arguments must be plain JSON: {error}") from None
-        return {name: tag(value) for name, value in payload.items()}  # Escapes data that looks like a tag.
+            payload: dict[str, Any] = JSON.decode(JSON.encode({name: tag(value) for name, value in kwargs.items()}))
+        except (PayloadError, RecursionError) as error:
+            raise TypeError(f"{self._task} is not imported, so it takes only unannotated values: {error}") from None
+        return payload
 
     def load_result(self, data: Any) -> Any:
         """Return the stored result with its tags resolved."""

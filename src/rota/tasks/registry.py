@@ -285,7 +285,10 @@ class Registry:
         return self._skip_delay(await arun_enqueue_hooks(self.hooks("on_enqueue", self.find(spec.name)), spec))
 
     def _skip_delay(self, spec: JobSpec[Any]) -> JobSpec[Any]:
-        return spec if self.eager is None else replace(spec, delay=None, run_at=None)
+        if self.eager is None:
+            return spec
+        self.queue(spec.queue).context.new_job(spec)  # A time that production refuses must fail the test too.
+        return replace(spec, delay=None, run_at=None)
 
     # Queues. Their options and handles are looked up on the root, which sees every declaration.
 

@@ -229,7 +229,9 @@ class Result(AwaitGuard, Generic[R]):
         )
 
     def _load(self, stored: Any) -> R:
-        value: R = stored if self._task is None else self._task.signature.load_result(stored)
+        from rota.core.tags import untag
+
+        value: R = untag(stored) if self._task is None else self._task.signature.load_result(stored)
         return value
 
     if not TYPE_CHECKING:  # Type checkers would accept any attribute.

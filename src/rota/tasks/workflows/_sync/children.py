@@ -22,7 +22,7 @@ from rota.client._sync.transaction import Transaction
 from rota.client.context import QueueContext
 from rota.client.options import JobSpec
 from rota.client.session import Session
-from rota.core import checkpoints, rules, tracebacks, units, validation
+from rota.core import checkpoints, rules, tags, tracebacks, units, validation
 from rota.core.checkpoints import ChildBatch, ChildOutcome, Children, Parent
 from rota.core.codecs import decode_headers
 from rota.core.models import JobRow, NewJob, QueueOptions
@@ -222,4 +222,4 @@ def _load_result(run: Run, registry: Registry, item: JobSpec[Any], outcome: Chil
     if outcome.result is None:
         return None
     data, task = run.job.context.session.checkpoint_codec.decode(outcome.result), registry.find(item.name)
-    return data if task is None else task.signature.load_result(data)
+    return tags.untag(data) if task is None else task.signature.load_result(data)
