@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from typing import Any
 
 import pytest
@@ -160,3 +161,24 @@ def test_drain_stops_at_its_limit(manual_store: rota.Store) -> None:
     again.enqueue()
     with pytest.raises(RuntimeError, match="50 jobs have run"):
         app.drain(limit=50)
+
+
+def test_dropped_app_closes_the_loop_of_its_drains() -> None:
+    loops = []
+
+    def drain_once(store: rota.Store) -> None:
+        app = rota.App(store)
+
+        @app.task
+        async def work() -> None:
+            loops.append(asyncio.get_running_loop())
+
+        work.enqueue()
+        app.drain()
+
+    with rota.open("memory://") as store:
+        drain_once(store)
+    del store
+    gc.collect()
+
+    assert [loop.is_closed() for loop in loops] == [True]

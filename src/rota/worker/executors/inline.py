@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
+import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
@@ -57,7 +58,7 @@ class InlineExecutor:
         self._order: deque[str] = deque()
         self._version: int | None = None
         self._maintenance = [Scheduler(registry, store, Turnstile()), BatchMaintainer(store.session, Turnstile())]
-        self._runner = asyncio.Runner()
+        self._runner = asyncio.Runner(loop_factory=self._new_loop)
         # Several threads may drain at once.
         self._claim_lock = threading.RLock()
         self._loop_lock = threading.Lock()
@@ -187,6 +188,12 @@ class InlineExecutor:
 
     def _run_sync(self, execution: Execution) -> Decision:
         return execution.context.run(execute, execution, self.events, execution.handler.run)
+
+    def _new_loop(self) -> asyncio.AbstractEventLoop:
+        """Tests often drop an app without closing it, which must not cause a `ResourceWarning` in a later test."""
+        loop = contextvars.Context().run(asyncio.new_event_loop)  # The current context refers to this executor.
+        weakref.finalize(self, loop.close).atexit = False
+        return loop
 
     def _run_coroutine(self, coroutine: Coroutine[Any, Any, Any], context: contextvars.Context | None = None) -> Any:
         with self._loop_lock:
