@@ -38,13 +38,16 @@ def drop_events(history: History, matches: Callable[[Event], bool]) -> None:
 
 
 def refuse_a_stored_job(history: History) -> None:
-    history.enqueues[0] = history.enqueues[0]._replace(outcome="refused", id=None)
+    index = next(index for index, call in enumerate(history.enqueues) if call.outcome == "stored")
+    history.enqueues[index] = history.enqueues[index]._replace(outcome="refused", id=None)
+
+
+def lose_the_writes(history: History) -> None:
+    history.jobs = [job for job in history.jobs if job.queue != LEDGER]
 
 
 def start_too_early(history: History) -> None:
-    last = done(history, queue="ordered")[-1]
-    drop_events(history, lambda event: event.kind == "start" and event.key == last.key)
-    history.events.append(Event("start", 0, last.queue, last.id, last.key))
+    history.events += [Event("start", 0, job.queue, job.id, job.key) for job in done(history, queue="ordered")]
 
 
 def claim_all_at_once(history: History, queue: str) -> None:
@@ -53,7 +56,8 @@ def claim_all_at_once(history: History, queue: str) -> None:
 
 
 def exceed_the_rate(history: History) -> None:
-    history.events += 20 * [next(event for event in history.events if event.queue == "rate-limit")]
+    starts = (event for event in history.events if (event.kind, event.queue) == ("start", "rate-limit"))
+    history.events += 20 * [next(starts)]
 
 
 def repeat_a_hook(history: History) -> None:
@@ -67,7 +71,7 @@ def stall_during_a_fault(history: History) -> None:
 
 def lose_a_lease_on_a_healthy_shard(history: History) -> None:
     history.faults.append(Fault("shard kill", 0, math.inf, leases=1, spares=(), partitions=(1,)))
-    change(history, done(history, queue="async")[0], attempts=2)
+    change(history, done(history, queue="async")[0], attempts=2, errors=())
 
 
 def stall_after_a_fault(history: History) -> None:
@@ -81,7 +85,7 @@ PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("nothing_lost", lambda history: change(history, done(history, queue="streams")[0], stream="job")),
     ("no_phantom", refuse_a_stored_job),
     ("no_phantom", lambda history: history.jobs.append(done(history, queue="cron")[0]._replace(id=0))),
-    ("atomic_writes", lambda history: history.jobs.remove(next(job for job in history.jobs if job.queue == LEDGER))),
+    ("atomic_writes", lose_the_writes),
     ("group_order", start_too_early),
     ("group_order", lambda history: claim_all_at_once(history, "ordered")),
     ("limits", lambda history: claim_all_at_once(history, "concurrency-limit")),
