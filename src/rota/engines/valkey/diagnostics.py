@@ -98,7 +98,7 @@ def describe_shard(send: Callable[..., Any]) -> dict[str, Any]:
 
 
 def _execute(send: Callable[..., Any], statement: Statement, values: Sequence[Any]) -> Any:
-    """Run a command on one connection, and return None if the server rejects it for good."""
+    """Run a command on one connection, and return None if the server rejects it permanently."""
     try:
         return send(statement.text, *values)
     except redis.ResponseError as error:

@@ -108,7 +108,7 @@ def _wait(run: Run, key: str, timeout: int) -> None:
 
 
 def _execute(run: Run, key: str, call: functools.partial[Any], encode: Callable[[Any], str]) -> str | None:
-    """Make a call and commit its return value as a checkpoint. If it has failed for good, return its `StepError`."""
+    """Make a call and commit its return value as a checkpoint. If it failed permanently, return its `StepError`."""
     if run.has_failures and run.is_branch:
         runtime.sleep(BRANCH_INTERVAL)  # A TaskGroup may be about to cancel this branch.
     run.job.context.session.check_outside_transaction()
