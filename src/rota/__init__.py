@@ -70,7 +70,6 @@ if TYPE_CHECKING:
     from rota.core.codecs import Codec, JsonCodec
     from rota.core.rates import Rate
     from rota.core.serialization import TypedCodec
-    from rota.tasks.celery_calls import FinishedResult
     from rota.tasks.context import CurrentJob, current_job
     from rota.tasks.log_handler import JobLogHandler
     from rota.tasks.outcomes import Fail, Retry, Snooze
@@ -106,7 +105,6 @@ _LAZY_IMPORTS = {
     "DeadLetterFilter": "rota.client.options",
     "ErrorGroup": "rota.client.records",
     "Explanation": "rota.client.records",
-    "FinishedResult": "rota.tasks.celery_calls",
     "Fail": "rota.tasks.outcomes",
     "Failure": "rota.client.records",
     "Group": "rota.client.records",
@@ -181,7 +179,6 @@ __all__ = [
     "Explanation",
     "Fail",
     "Failure",
-    "FinishedResult",
     "Group",
     "InMemoryTransport",
     "Job",

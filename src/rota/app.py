@@ -32,7 +32,6 @@ from rota.tasks.task import AsyncTask, EnqueueHook, Enqueuer, MicrobatchDecorato
 if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
-    from rota.tasks.celery_calls import FinishedResult
     from rota.testing.apps import Testing
     from rota.worker.observability.health import StopReason, WorkerHealth
     from rota.worker.runner import Runner
@@ -104,7 +103,6 @@ class App:
         self._task_defaults = TaskOptions().merge(task_defaults or {}, "task_defaults")
         self._registry = Registry(Binding(store, **store_options), modules)
         self._registry.redact = redact
-        self._registry.apply = self._apply
         self._qualified_names = qualified_names
         self._runners: dict[int, Runner] = {}
 
@@ -881,11 +879,6 @@ class App:
     async def adrain(self, *, raises: bool = True, limit: int = 10_000) -> int:
         """Like `drain`, with async tasks on the current event loop and sync tasks in a thread."""
         return _check_drained(await self._runner.inline().adrain(limit, raises=raises), limit)
-
-    def _apply(self, spec: JobSpec[Any], throw: bool) -> FinishedResult[Any]:
-        from rota.testing.eager import apply
-
-        return apply(self._registry, spec, throw=throw)
 
     @contextmanager
     def testing(self, url: str = "memory://", *, eager: bool = False, raises: bool = False) -> Generator[Testing]:

@@ -22,7 +22,7 @@ from django.db import migrations
 from shop.tasks import note
 
 class Migration(migrations.Migration):
-    operations = [migrations.RunPython(lambda apps, editor: note.delay("backfill"))]
+    operations = [migrations.RunPython(lambda apps, editor: note.enqueue("backfill"))]
 """,
     "shop/tasks.py": """
 from django.contrib.auth.models import Group
@@ -53,7 +53,7 @@ from shop.tasks import create, create_atomically, note, notes
 
 class WithoutDatabase(SimpleTestCase):
     def test_enqueue(self):
-        note.delay(gettext_lazy("unit"))
+        note.enqueue(gettext_lazy("unit"))
         assert app.drain() == 1
 
 class Visibility:
@@ -71,8 +71,8 @@ class Visibility:
                 first = keyed.enqueue("kept")
             assert keyed.enqueue("duplicate").id == first.id
             with transaction.atomic():
-                note.delay("undone")
-                note.delay("undone")
+                note.enqueue("undone")
+                note.enqueue("undone")
                 transaction.set_rollback(True)
             assert self.jobs.records() == notes == []
         assert notes == ["kept"]
@@ -80,23 +80,22 @@ class Visibility:
     def test_the_connection_stays_open(self):
         connection.ensure_connection()
         driver = connection.connection
-        create.delay("eager")
-        create.apply(["applied"])
+        create.enqueue("eager")
         assert connection.connection is driver
-        assert Group.objects.count() == 2
+        assert Group.objects.count() == 1
 
 class InTestCase(Visibility, TestCase):
     def test_a_database_error_in_a_task_leaves_the_test_usable(self):
         Group.objects.create(name="taken")
         with self.assertRaises(IntegrityError), transaction.atomic():
-            create_atomically.delay("taken")
+            create_atomically.enqueue("taken")
         assert Group.objects.count() == 1
 
 class InTransactionTestCase(Visibility, TransactionTestCase): ...
 
 class WithWorker(TransactionTestCase):
     def test_child_process(self):
-        create.delay("child")
+        create.enqueue("child")
         app.run(burst=True)
         assert Group.objects.count() == 1
 """,

@@ -147,6 +147,9 @@ def test_discovery_reports_name_clashes_and_empty_searches(shop: Any, module: st
 @pytest.mark.parametrize(
     ("habit", "equivalent"),
     [
+        (lambda app, task: task.delay(1), ".enqueue("),
+        (lambda app, task: task.apply_async((1,)), ".using(...).enqueue("),
+        (lambda app, task: task.apply((1,)), "eager=True"),
         (lambda app, task: task.s(1), ".item("),
         (lambda app, task: task.using(countdown=5), "delay="),
         (lambda app, task: task.enqueue(1, countdown=5), "delay="),

@@ -159,7 +159,6 @@ def test_limit_without_a_rate_is_unlimited() -> None:
         rota.current_job().spend("tokens", 500)
         return "answer"
 
-    assert ask.apply().get() == "answer"
     with app.testing(eager=True):
         assert [ask.enqueue().get(wait=0) for _ in range(2)] == ["answer"] * 2
 

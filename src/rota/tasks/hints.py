@@ -24,7 +24,10 @@ APP_OPTIONS = {
 }
 TASK_ATTRIBUTES = {
     "AsyncResult": "use .get_result(id)",
-    "apply_async_on_commit": "use .apply_async(...), which joins the transaction with rota.contrib.django",
+    "apply": "call the task directly, or use app.testing(eager=True)",
+    "apply_async": "use .using(...).enqueue(...)",
+    "apply_async_on_commit": "use .using(...).enqueue(...), which joins the transaction with rota.contrib.django",
+    "delay": "use .enqueue(...)",
     "delay_on_commit": "use .enqueue(...), which joins the transaction with rota.contrib.django or .using(tx=...)",
     "on_failure": "use @task.on_dead, or @task.on_retry for failures that will be retried",
     "request": "use rota.current_job()",
@@ -59,17 +62,6 @@ JOB_OPTIONS = {
     "link_error": "use @task.on_dead, which applies to all jobs of the task",
     "routing_key": "use .using(queue=...)",
     "task_id": "use .using(unique_key=...) to deduplicate jobs",
-}
-CALL_OPTIONS = JOB_OPTIONS | {
-    "expires": "use .using(expires=seconds).enqueue(...), which is a deadline for finishing rather than for starting",
-    "ignore_result": "set keep_done=0 on the task, which applies to all of its jobs",
-    "priority": "use .using(priority=...).enqueue(...), where the highest number runs first rather than the lowest",
-    "retries": "call the task in app.testing(), where each failure counts towards current_job().attempts",
-    "retry": "remove it, and catch rota.EngineUnavailable to handle an outage of the store",
-    "retry_policy": "remove it, and catch rota.EngineUnavailable to handle an outage of the store",
-    "serializer": "remove it, arguments are always stored as JSON",
-    "soft_time_limit": "set timeout= on the task, which applies to all of its jobs",
-    "time_limit": "set timeout= on the task, which applies to all of its jobs",
 }
 RESULT_ATTRIBUTES = {
     "failed": "use .record().state",

@@ -55,13 +55,10 @@ class Registry:
         transactions: A web framework's transactions, which enqueues join unless they are given `tx=`.
         eager: Set inside `App.testing(eager=True)`.
         discovery: A web framework's function that imports the project's tasks, until it has run.
-        apply: Runs a job in the caller for `Task.apply`. The app provides it, because that takes a worker.
         redact: The `redact` argument of `App`.
         hook_middleware: Middleware that integrations wrap around each call of an outcome hook.
         version: A counter that changes with every definition.
     """
-
-    apply: Callable[[JobSpec[Any], bool], Any]
 
     def __init__(self, binding: Binding, modules: Iterable[str]) -> None:
         self.own_binding = binding

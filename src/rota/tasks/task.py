@@ -11,7 +11,6 @@ from rota.core.models import EnqueueResult
 from rota.core.units import Duration, Instant
 from rota.tasks import hints, producer
 from rota.tasks.arguments import Args, Kwargs
-from rota.tasks.celery_calls import CeleryCalls
 from rota.tasks.context import CurrentJob
 from rota.tasks.definitions import TaskDefinition, TaskReference
 from rota.tasks.registry import Registry
@@ -30,7 +29,7 @@ C = TypeVar("C", covariant=True)
 _CALL_OPTIONS = ("tx", "on_conflict")
 
 
-class Enqueuer(CeleryCalls[P, R]):
+class Enqueuer(Generic[P, R]):
     """A task with job options applied, returned by `Task.using` and `App.by_name`.
 
     It is not callable, so `task.using(delay=60)(42)` fails instead of silently running the function now.

@@ -1,27 +1,15 @@
-"""Running jobs in the code that enqueues them, for `App.testing(eager=True)` and `Task.apply`."""
+"""Running jobs in the code that enqueues them, for `App.testing(eager=True)`."""
 
 from __future__ import annotations
 
 import contextvars
-import secrets
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from typing import Any
 
-from rota.client._sync.enqueue import store_jobs
-from rota.client.options import JobSpec
-from rota.core import validation
-from rota.tasks.celery_calls import FinishedResult
 from rota.tasks.context import running_job
-from rota.tasks.outcomes import Retry, underlying_error
-from rota.tasks.registry import Registry
-from rota.testing.apps import Testing
 from rota.worker import django
-from rota.worker.execution import Execution
 from rota.worker.executors.inline import InlineExecutor, active_drains
-from rota.worker.hooks import select_hooks
 from rota.worker.runtime import event_loop
 
 __tracebackhide__ = True
@@ -51,36 +39,6 @@ class EagerMode:
         executor = self._executor()
         if executor not in active_drains.get():
             _check_count(await executor.adrain(MAX_ATTEMPTS, raises=self._raises))
-
-
-def apply(registry: Registry, spec: JobSpec[Any], *, throw: bool) -> FinishedResult[Any]:
-    """Run a job to its end in a private store."""
-    spec = registry.prepare(spec)
-    results: list[FinishedResult[Any]] = []
-
-    def record(queue: str, executions: Sequence[Execution]) -> None:
-        for execution in executions:
-            if execution.claim.id == job.id and (execution.outcome == "ack" or execution.is_dead):
-                _, value = select_hooks(execution)
-                if isinstance(value, Retry):
-                    value = underlying_error(value)
-                results.append(FinishedResult(job.id, "FAILURE" if execution.is_dead else "SUCCESS", value))
-
-    with (
-        closing(Testing("memory://", registry.limits())) as private,
-        closing(InlineExecutor(registry, private.store, validation.new_worker_id(), is_eager=True)) as executor,
-    ):
-        # Job IDs serve as idempotency keys, so this one must differ from those of other calls and of stored jobs.
-        private.store.session.engine.transfer.set_last_id(2**52 + secrets.randbits(51))
-        queue = private.store.queue(spec.queue or "default", **registry.fixed_options(spec.queue or "default"))
-        (job,) = store_jobs(queue.context, [queue.context.new_job(spec)], None)
-        executor.events.jobs_settled.subscribe(record)
-        count = 0
-        while not results and _drain(executor, 1, throw):
-            _check_count(count := count + 1)
-    if not results:
-        raise RuntimeError(f"{spec.name} is waiting, so apply() cannot finish it: use app.testing() and its clock")
-    return results[0]
 
 
 def _drain(executor: InlineExecutor, limit: int, raises: bool) -> int:

@@ -1,4 +1,4 @@
-"""Celery's calls and arguments, and the options that ease a migration. Contract: P5."""
+"""Unannotated arguments, eager mode and the other options that ease a migration. Contract: P5."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any, TypedDict
-from unittest import mock
 from uuid import UUID
 
 import pytest
@@ -47,10 +46,10 @@ VALUES = st.recursive(
 @example([math.inf, Decimal("sNaN"), 2**70, {"__date__": "2030-01-31"}])
 def test_what_celery_accepts_arrives_unchanged(value: Any) -> None:
     kombu_json.dumps(value)
-    received = ECHO.apply((value, {"nested": value}), {"extra": value}, throw=True).get()
-    assert repr(received) == repr([value, {"nested": value}, {"extra": value}])
     with ECHO_APP.testing(eager=True, raises=True):
-        assert repr(IDENTITY.delay(value).get()) == repr(value)
+        received = ECHO.enqueue(value, {"nested": value}, extra=value).get(0)
+        assert repr(received) == repr([value, {"nested": value}, {"extra": value}])
+        assert repr(IDENTITY.enqueue(value).get(0)) == repr(value)
 
 
 ECHO_APP = rota.App("memory://", task_defaults={"keep_done": 60})
@@ -97,7 +96,8 @@ def test_untyped_parts_of_an_annotation_are_tagged(app: rota.App, annotation: An
         return value
 
     echo.__annotations__ = {"value": annotation}
-    assert app.task(echo).apply([value]).get() == value
+    with app.testing(eager=True, raises=True):
+        assert app.task(echo).enqueue(value).get(0) == value
 
 
 @pytest.mark.parametrize(
@@ -108,102 +108,8 @@ def test_annotations_are_still_checked(app: rota.App, jobs: Testing, annotation:
 
     send.__annotations__ = {"value": annotation}
     with pytest.raises(TypeError, match="send: value"):
-        app.task(send).delay(value)
+        app.task(send).enqueue(value)
     assert jobs.records() == []
-
-
-def test_delay_and_apply_async_enqueue(app: rota.App, jobs: Testing) -> None:
-    @app.task
-    def send(order: int, copy: bool = False) -> None: ...
-
-    eta = datetime.now(UTC) + timedelta(hours=1)
-    app.queue("mail")
-    send.delay(1, copy=True)
-    send.apply_async([2], {"copy": True}, countdown=60, queue="mail", headers={"a": "b"}, priority=None)
-    send.apply_async(kwargs={"order": 3}, eta=eta, queue=None)
-
-    assert jobs.enqueued() == [
-        send.item(1, copy=True),
-        send.using(delay=60, queue="mail").item(2, copy=True),
-        send.using(run_at=eta).item(3),
-    ]
-    assert jobs.records()[1].headers == {"a": "b"}
-    with mock.patch.object(send, "apply_async") as apply_async:
-        send.delay(4)
-    apply_async.assert_called_once_with((4,), {})
-
-
-@pytest.mark.parametrize(
-    ("options", "fix"),
-    [
-        ({"priority": 0}, "highest number runs first"),
-        ({"expires": 60}, "deadline for finishing"),
-        ({"task_id": "a"}, "unique_key"),
-        ({"colour": "red"}, "choose from args, kwargs, countdown"),
-        ({"args": 42}, r"args=\[value\]"),
-        ({"args": [object()]}, "pass an ID"),
-        ({"args": [1], "headers": {"a": 1}}, "str"),
-    ],
-)
-def test_unsupported_calls_name_the_fix(app: rota.App, jobs: Testing, options: dict[str, Any], fix: str) -> None:
-    @app.task
-    def send(order: Any = None) -> None: ...
-
-    with pytest.raises(TypeError, match=fix):
-        send.apply_async(**options)
-    assert jobs.records() == []
-
-
-def test_apply_runs_like_a_worker_without_touching_the_store(app: rota.App, jobs: Testing) -> None:
-    events: list[Any] = []
-
-    @app.around
-    def middleware() -> Iterator[None]:
-        events.append("middleware")
-        yield
-
-    @app.task
-    def follow_up() -> None: ...
-
-    @app.task
-    def charge(lines: list[int]) -> int:
-        job = rota.current_job()
-        lines.append(job.attempts)
-        if job.attempts == 1:
-            raise rota.Retry(delay=3600)
-        follow_up.delay()
-        return sum(lines)
-
-    app.on_retry(lambda job, error: events.append("retry"))
-    app.on_success(lambda job, result: events.append((job.id, result)))
-    result = charge.apply(([10],))
-
-    assert (result.get(), result.state, result.successful()) == (12, "SUCCESS", True)
-    assert events == ["middleware", "retry", "middleware", (result.id, 12)]
-    assert jobs.enqueued() == [follow_up.item()]
-    assert charge.apply(([10],)).id != result.id
-
-
-def test_apply_keeps_or_throws_the_error(app: rota.App) -> None:
-    @app.task
-    async def charge() -> None:
-        raise ConnectionError(rota.current_job().attempts)
-
-    @app.task
-    def poll() -> None:
-        raise rota.Snooze(60)
-
-    async def apply_on_a_loop() -> rota.FinishedResult[None]:
-        return charge.apply()
-
-    result = asyncio.run(apply_on_a_loop())
-    assert result.failed()
-    with pytest.raises(ConnectionError, match="3"):
-        result.get()
-    with pytest.raises(ConnectionError, match="1"):
-        charge.apply(throw=True)
-    with pytest.raises(RuntimeError, match="poll is waiting"):
-        poll.apply()
 
 
 def test_eager_mode_runs_each_job_inside_its_enqueue(app: rota.App) -> None:
@@ -222,17 +128,17 @@ def test_eager_mode_runs_each_job_inside_its_enqueue(app: rota.App) -> None:
 
     @app.task
     def parent() -> None:
-        child.apply_async(countdown=3600)
+        child.using(delay=3600).enqueue()
         events.append(pool())
 
     with app.testing(eager=True) as jobs:
-        parent.delay()
+        parent.enqueue()
         assert events == ["opened", "child", "child", "child", "pool"]
         assert [job.name for job in jobs.records("dead")] == ["child"]
     with app.testing(eager=True, raises=True), pytest.raises(ValueError):
-        child.delay()
+        child.enqueue()
     with app.testing() as jobs:
-        child.delay()
+        child.enqueue()
         assert jobs.enqueued() == [child.item()]
 
 
@@ -243,7 +149,7 @@ def test_eager_mode_waits_for_the_commit(app: rota.App) -> None:
     def count_down(number: int) -> None:
         seen.append(number)
         if number:
-            count_down.delay(number - 1)
+            count_down.enqueue(number - 1)
 
     with app.testing(eager=True):
         with app.store.transaction() as tx:
@@ -264,11 +170,11 @@ def test_eager_mode_in_async_code(app: rota.App) -> None:
         if number == 2:
             await count_down.aenqueue(1)
         elif number == 1:
-            count_down.delay(0)
+            count_down.enqueue(0)
 
     async def view() -> None:
         await count_down.aenqueue(2)
-        count_down.delay(2)
+        count_down.enqueue(2)
 
     with app.testing(eager=True, raises=True):
         asyncio.run(view())
@@ -295,11 +201,10 @@ def test_qualified_names_hooks_and_defaults_apply_per_task() -> None:
 
     assert other.item().name == "billing.tasks.send"
     assert (other.item().queue, other.item().expires, other.using(expires=9).item().expires) == ("slow", 5, 9)
-    assert batched.apply([1]).get() == 2
     with app.testing(eager=True):
-        other.delay()
-        batched.delay(2)
-    assert events == [(f"{__name__}.send", "slow", 60), 2, (f"{__name__}.send", "slow", 60), 4]
+        other.enqueue()
+        batched.enqueue(2)
+    assert events == [(f"{__name__}.send", "slow", 60), 4]
 
 
 @pytest.mark.parametrize("annotation", [Sequence[Any], dict[Any, Any] | list[Any], list[Any] | dict[Any, Any]])
@@ -311,7 +216,7 @@ def test_tags_work_inside_sequences_and_unions(annotation: Any) -> None:
 
     note.__annotations__["value"] = annotation
     with app.testing(eager=True, raises=True):
-        app.task(note).delay(sent)
+        app.task(note).enqueue(sent)
     assert received == [sent]
 
 
@@ -343,4 +248,4 @@ def test_eager_mode_refuses_the_times_that_production_refuses() -> None:
     def remind() -> None: ...
 
     with app.testing(eager=True), pytest.raises(ValueError, match="naive datetime"):
-        remind.apply_async(eta=datetime(2030, 1, 31))
+        remind.using(run_at=datetime(2030, 1, 31)).enqueue()
