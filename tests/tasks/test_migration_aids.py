@@ -92,12 +92,15 @@ class Box:
     ids=str,
 )
 def test_untyped_parts_of_an_annotation_are_tagged(app: rota.App, annotation: Any, value: Any) -> None:
-    def echo(value: Any) -> Any:
-        return value
+    received = []
+
+    def echo(value: Any) -> None:
+        received.append(value)
 
     echo.__annotations__ = {"value": annotation}
     with app.testing(eager=True, raises=True):
-        assert app.task(echo).enqueue(value).get(0) == value
+        app.task(echo).enqueue(value)
+    assert received == [value]
 
 
 @pytest.mark.parametrize(
