@@ -48,7 +48,8 @@ class Gate:
         return self._enqueue(jobs)
 
     def wait_for(self, count: int) -> None:
-        until(lambda: len(self.queue.context.group_commit.get()._latest.jobs) == count)
+        context = self.queue.context
+        until(lambda: len(context.group_commit.get()._latest[context.engine].jobs) == count)
 
     def gather(self, *calls: Awaitable[int], cancel: tuple[int, ...] = ()) -> list[Any]:
         async def main() -> list[Any]:

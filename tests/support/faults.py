@@ -48,6 +48,10 @@ class _FaultyQueue:
         self._queue = queue
         self._faults = faults
 
+    def for_worker(self) -> _FaultyQueue:
+        view = self._queue.for_worker()
+        return self if view is self._queue else _FaultyQueue(view, self._faults)
+
     def __getattr__(self, name: str) -> Any:
         attribute = getattr(self._queue, name)
         return self._faults.wrap(name, attribute) if callable(attribute) else attribute

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from functools import partial
 from typing import Any, get_args
 
 from rota.client import options, records
@@ -40,7 +39,7 @@ class QueueContext:
         self.address = queue_address(self.name)
         self.queue_options = queue_options or {}
         self.engine = session.engine.queue(self.name, self.queue_options)
-        self.group_commit = ProcessLocal(partial(GroupCommit, self.engine))
+        self.group_commit = ProcessLocal(GroupCommit)
         codec = check_codec(codec) or session.codec
         self.codec = codec or JSON
         # A codec for a single payload type provides a second codec for results.

@@ -16,7 +16,7 @@ from rota.core.models import EnqueueResult, NewJob
 from rota.core.shards import ShardUnavailable
 from rota.core.timeouts import is_burst
 from rota.engines.base.mutex import Mutex
-from rota.engines.protocol import QueueEngine
+from rota.engines.protocol import TransactionalQueueEngine
 from rota.errors import EngineBusy, OutcomeUnknown, RotaError, is_store_fault
 
 if TYPE_CHECKING:
@@ -41,16 +41,15 @@ def can_share(job: NewJob) -> bool:
 class GroupCommit:
     """The commits of one queue handle in one process."""
 
-    def __init__(self, queue: QueueEngine) -> None:
-        self._queue = queue
-        self._latest: Commit | None = None
+    def __init__(self) -> None:
+        self._latest: dict[TransactionalQueueEngine, Commit] = {}
 
-    def join(self, job: NewJob) -> Ticket:
-        """Add a job to the open commit."""
-        commit = self._latest
+    def join(self, queue: TransactionalQueueEngine, job: NewJob) -> Ticket:
+        """Add a job to the open commit. Producers and running jobs have different views of the queue, and never mix."""
+        commit = self._latest.get(queue)
         if commit is None or commit.is_closed or len(commit.jobs) >= MAX_JOBS:
             previous = None if commit is None or commit.is_done else commit.mutex
-            commit = self._latest = Commit(self._queue, previous)
+            commit = self._latest[queue] = Commit(queue, previous)
         # If another thread closes the commit just now, the job stays unsent, and its caller stores it alone.
         ticket = Ticket(commit)
         commit.jobs[ticket] = job
@@ -60,7 +59,7 @@ class GroupCommit:
 class Commit:
     """Jobs that are stored by one engine call."""
 
-    def __init__(self, queue: QueueEngine, previous: Mutex | None) -> None:
+    def __init__(self, queue: TransactionalQueueEngine, previous: Mutex | None) -> None:
         self.jobs: dict[Ticket, NewJob] = {}
         """Popping a job decides atomically whether it is sent or withdrawn."""
         self.loop_events: dict[asyncio.AbstractEventLoop, asyncio.Event] = {}

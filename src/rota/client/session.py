@@ -36,6 +36,8 @@ _THREADS_INHERIT_CONTEXT = getattr(sys.flags, "thread_inherit_context", False)
 
 # Weak references, so that a transaction whose `__exit__` was interrupted does not block writes forever.
 _transactions: ContextVar[tuple[weakref.ref[TransactionState], ...]] = ContextVar("rota_transactions", default=())
+running_app: ContextVar[Any] = ContextVar("rota_running_app", default=None)
+"""The registry of the app whose job, micro-batch or hook runs in this context."""
 
 
 class Random(Protocol):
@@ -51,9 +53,13 @@ class Scope(NamedTuple):
     wake: Callable[..., object]
     """Wakes the waiters on the given addresses once the write is committed."""
     transaction: EngineTransaction | None = None
+    is_in_job: bool = False
+    """Whether the caller is a running job of the same store, rather than a producer."""
 
     def bind(self, queue: QueueEngine) -> TransactionalQueueEngine:
         """Return the queue's operations within this scope."""
+        if self.is_in_job:
+            queue = queue.for_worker()
         return queue if self.transaction is None else self.transaction.queue(queue)
 
 
@@ -125,6 +131,11 @@ class Session:
     def scope(self, tx: Tx, is_async: bool) -> Scope:
         """Return the scope for a write with the given `tx=` argument."""
         self.check_open()
+        scope, app = self._route(tx, is_async), running_app.get()
+        is_in_job = app is not None and app.own_binding.is_open_on(self.engine.store_id)
+        return scope._replace(is_in_job=True) if is_in_job else scope
+
+    def _route(self, tx: Tx, is_async: bool) -> Scope:
         if tx is None:
             self.check_outside_transaction()
             return self._autocommit

@@ -159,7 +159,7 @@ class TransactionalQueueEngine(Protocol):
         Raises `DuplicateJob` and stores nothing if a job's unique key is taken, even by another job of the batch.
         """
 
-    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
+    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Sequence[bool | None]:
         """Apply each outcome and return which claims were valid.
 
         With `strict`, any invalid claim raises `LeaseLost` and nothing changes.
@@ -181,11 +181,12 @@ class TransactionalQueueEngine(Protocol):
         succession is locked most of the time.
         """
 
-    def save_output(self, rows: Sequence[OutputRow]) -> None:
+    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> list[int]:
         """Store the rows whose lease is valid as checkpoints, and wake the waiters on their jobs.
 
-        A stored value is only replaced by a greater one, and attempts are not reset. In a transaction, the rows may be
-        stored at once and survive a rollback.
+        A stored value is only replaced by a greater one. Leases are renewed as by `save_checkpoint`, but attempts are
+        not reset. In a transaction, the rows may be stored at once and survive a rollback. With `skip_locked`, an
+        engine that would have to wait for a job's lock leaves out its rows, and returns the IDs of those jobs.
         """
 
     def signal(self, job_id: int, name: str, value: str) -> bool:
@@ -206,6 +207,9 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
 
     name: str
 
+    def for_worker(self) -> QueueEngine:
+        """Return the queue as workers and their jobs use it. Backpressure that is meant for producers must spare it."""
+
     def claim(
         self,
         worker_id: str,
@@ -222,6 +226,11 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
         A suspect that `suspects` passes over keeps its position, and the rest of its group waits behind it.
         With `only_announced`, the engine may skip partitions in which no poll or wake-up has shown work.
         """
+
+    def settle(
+        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+    ) -> Sequence[bool | None]:
+        """With `skip_locked`, return `None` for a job that a transaction has locked, instead of waiting for it."""
 
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         """Return the checkpoints of these jobs whose names start with `prefix`, in any order, without any output."""

@@ -94,6 +94,10 @@ class Binding:
         store = await self.open()
         return store.as_async().queue(name)
 
+    def is_open_on(self, store_id: str) -> bool:
+        """Return whether this binding has opened the store with that ID."""
+        return self.opened is not None and self.opened.session.engine.store_id == store_id
+
     def has_same_store(self, other: Binding) -> bool:
         """Return whether both bindings lead to the same jobs."""
         if self.opened is not None and other.opened is not None:

@@ -78,7 +78,7 @@ class Flusher:
             for members in by_queue.values():
                 # The rows stay unsaved, and a lasting failure is reported when the run ends.
                 with suppress(Exception), limit_replies(FLUSH_TIMEOUT):
-                    flush(members[0][0], [output for _, output in members])
+                    flush(members[0][0], [output for _, output in members], skip_locked=True)
 
 
 _flusher = forks.ProcessLocal(Flusher)

@@ -12,6 +12,7 @@ from dataclasses import replace
 from importlib import import_module
 from typing import Any
 
+from rota.client import session
 from rota.client._sync.queue import Queue
 from rota.client.options import JobSpec
 from rota.tasks.binding import Binding
@@ -23,8 +24,7 @@ from rota.tasks.transactions import AmbientTransactions, EagerRunner
 
 logger = logging.getLogger("rota.tasks")
 
-running_app: ContextVar[Registry | None] = ContextVar("rota_running_app", default=None)
-"""The registry of the app whose worker is running the current job."""
+running_app: ContextVar[Registry | None] = session.running_app
 
 _registries: weakref.WeakSet[Registry] = weakref.WeakSet()
 

@@ -41,11 +41,11 @@ class Consumer:
         self.config = config
         self.name = config.name
         self.visibility = units.seconds(config.visibility)
-        self.engine = session.engine.queue(config.name, config.fixed_options)
+        self.engine = session.engine.queue(config.name, config.fixed_options).for_worker()
         self.leases: set[Execution] = set()
         """Jobs that are claimed and not yet settled. Several threads change this, so iterate over a copy."""
         self.stranded: set[Execution] = set()
-        """Those of the leases whose outcome is waiting for an unreachable shard."""
+        """Those of the leases whose outcome is waiting for an unreachable shard or a transaction's lock."""
         self._session = session
         self._events = events
         self._worker_id = worker_id
@@ -126,7 +126,7 @@ class Consumer:
 
     def renew(self, executions: Sequence[Execution]) -> Calls[list[Execution]]:
         """Renew leases and store reported progress. Return the jobs whose lease is gone."""
-        now = monotonic()
+        now, full_lease = monotonic(), self._session.engine.now() + self.config.visibility
         progress = [unsaved_progress(execution.job) for execution in executions]
         claims = [execution.claim for execution in executions]
         deadlines = yield self.engine.heartbeat, (claims, None, progress if any(progress) else ())
@@ -135,18 +135,23 @@ class Consumer:
             if deadline is None:
                 lost.append(execution)
                 continue
-            execution.renewed_at = now
-            record_heartbeat(execution.job, deadline, text)
-            if text is not None:
-                self._session.notifier.wake(execution.claim.id)
+            # The store skips a locked job, which then stays due. The second test is for a clock that stands still.
+            if deadline != execution.job.deadline or deadline >= full_lease:
+                execution.renewed_at = now
+                record_heartbeat(execution.job, deadline, text)
+                if text is not None:
+                    self._session.notifier.wake(execution.claim.id)
         return lost
 
-    def settle(self, executions: Sequence[Execution], *, maybe_stored: bool = False) -> Calls[None]:
-        """Store the decisions of finished jobs in one call.
+    def settle(
+        self, executions: Sequence[Execution], *, maybe_stored: bool = False, skip_locked: bool = False
+    ) -> Calls[list[Execution]]:
+        """Store the decisions of finished jobs in one call. Return the jobs that were skipped.
 
         Args:
             executions: The finished jobs.
             maybe_stored: An earlier call raised `OutcomeUnknown`, so a lease may be missing because it succeeded.
+            skip_locked: Do not wait for jobs that a transaction has locked.
         """
         leased = [
             execution
@@ -155,20 +160,25 @@ class Consumer:
         ]
         if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
             yield from self.renew(with_progress)
+        locked = []
         if leased:
-            stored = yield self.engine.settle, ([self._settlement(execution) for execution in leased],)
+            stored = yield self.engine.settle, ([self._settlement(execution) for execution in leased], skip_locked)
             for execution, is_stored in zip(leased, stored, strict=True):
-                if is_stored:
+                if is_stored is None:
+                    locked.append(execution)
+                elif is_stored:
                     execution.outcome = execution.decision.outcome
                 elif maybe_stored or execution.job.is_settled is None:
                     execution.outcome = self._find_outcome(execution, maybe_stored)
                 if execution.outcome == "retry" and execution.is_dead:
                     self._confirm_dead(execution)
-            self._notify(leased)
-        for execution in executions:
+            self._notify([execution for execution in leased if execution not in locked])
+        settled = [execution for execution in executions if execution not in locked]
+        for execution in settled:
             if execution.job.is_settled:
                 execution.outcome = execution.job.settled_as
-        self.untrack(executions)
+        self.untrack(settled)
+        return locked
 
     def _find_outcome(self, execution: Execution, maybe_stored: bool) -> Outcome | None:
         """Return which unconfirmed settlement ended a lease, the handler's or the worker's. `None` if it expired."""

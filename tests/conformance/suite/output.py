@@ -58,3 +58,19 @@ def test_output_is_deleted_with_its_job(queue: Any, clock: ManualClock) -> None:
     queue.sweep_expired()
 
     assert read(queue, job, "chunk") == [None]
+
+
+def test_output_renews_a_lease_once_a_third_has_passed(queue: Any, clock: ManualClock) -> None:
+    """Contract: O2."""
+    queue.enqueue("job")
+    job = queue.claim_one(visibility=30)
+    clock.advance(10)
+    save(queue, job, first="1")
+    assert queue.get_job(job.id).claim_expires_at == job.claim_expires_at
+
+    clock.advance(0.000001)
+    save(queue, job, second="1")
+    clock.advance(30)
+
+    assert queue.claim_one() is None
+    assert job.ack()

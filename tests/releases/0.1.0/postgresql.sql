@@ -205,6 +205,7 @@ CREATE FUNCTION rota._available_starts(p_now bigint, l rota.limits) RETURNS bigi
         / l.rate_interval
 $$;
 CREATE FUNCTION rota._await_group_lock(p_queue text) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._await_limit(p_key text) RETURNS rota.limits LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._can_settle(j rota.jobs, p_now bigint, p_options rota.queues) RETURNS boolean LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._cancel_callback(p_now bigint, p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._candidate_ids(p_now bigint, p_queue text, f rota.job_filter) RETURNS bigint[] LANGUAGE plpgsql STABLE AS '';
@@ -611,6 +612,7 @@ BEGIN
 EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
     RETURN '[]';
 END $$;
+CREATE FUNCTION rota._record_save(p_now bigint, p_job rota.jobs, p_visibility bigint, p_attempts bigint) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._release_dead_members(p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
@@ -622,7 +624,7 @@ CREATE FUNCTION rota._retains_dead_members(p_batch bigint) RETURNS boolean LANGU
 CREATE FUNCTION rota._run_timers(p_now bigint, p_queue text, p_ranges rota.key_range[], OUT o_dead_ids bigint[], OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._scan_cursor(p_queue text) RETURNS rota.scan_cursors LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._scan_jobs(p_queue text, p_stages text[], p_max_key numeric DEFAULT 'Infinity'::numeric) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
-CREATE FUNCTION rota._settle(p_now bigint, p_queue text, p_settlements rota.settlement[], p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._settle(p_now bigint, p_queue text, p_settlements rota.settlement[], p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._settle_unsuccessful(p_now bigint, p_options rota.queues, p_settlements rota.settlement[], p_in_transaction boolean) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._start_wait(p_now bigint, p_queue text, s rota.settlement) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._survey(p_queue text, OUT o_ready nummultirange, OUT o_first_timer numeric, OUT o_is_dirty boolean, OUT o_needs_compaction boolean) RETURNS record LANGUAGE plpgsql STABLE AS '';
@@ -632,6 +634,7 @@ CREATE FUNCTION rota._timed_stages() RETURNS text[] LANGUAGE sql IMMUTABLE
 $$;
 CREATE FUNCTION rota._try_fail_exhausted(p_now bigint, p_queue text, p_ids bigint[]) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._try_group_lock(p_queue text) RETURNS boolean LANGUAGE sql AS '';
+CREATE FUNCTION rota._try_lock_jobs(p_queue text, p_ids bigint[], p_skip_locked boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._try_lock_row(p_row tid) RETURNS boolean LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._waiting_key(p_stage text, p_ordered boolean, p_priority integer, p_run_at bigint, p_id bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
@@ -651,7 +654,7 @@ CREATE FUNCTION rota._waiting_stage(p_now bigint, p_ordered boolean, p_group tex
         ELSE 'ready'
     END
 $$;
-CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_skip_locked boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
@@ -712,9 +715,9 @@ CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues 
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.save_output(p_now bigint, p_queue text, p_rows json) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.save_output(p_now bigint, p_queue text, p_rows json, p_skip_locked boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.search_queues(p_now bigint, p_id bigint, p_name text) RETURNS TABLE(o_queue text, o_id bigint) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean) RETURNS bigint[] LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
@@ -894,7 +897,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, 'b3308fb418d0e5e9', '2026-12-25 21:41:24.048534+00', false, '2026-12-25 21:41:23.148424+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '025bdd30331c8655', '2026-12-26 01:55:40.021151+00', false, '2026-12-26 01:55:39.823309+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

@@ -147,7 +147,7 @@ async def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob,
         if settlement.outcome != "ack" or job.group is not None:
             addresses.add(context.address)
     scope.wake(*addresses)
-    return sum(valid)
+    return valid.count(True)
 
 
 async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Duration | None, tx: Tx) -> set[ClaimedJob]:

@@ -10,7 +10,7 @@ from rota.client._sync import runtime
 from rota.client._sync.batch import Batch
 from rota.client.context import QueueContext
 from rota.client.group_commit import can_share
-from rota.client.session import Tx
+from rota.client.session import Scope, Tx
 from rota.core.models import EnqueueResult, NewBatch, NewJob
 from rota.core.notifier import WORKERS
 
@@ -21,7 +21,7 @@ def store_jobs(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> list[En
     if not jobs:
         return []
     with telemetry.ProducerSpan(context.name, jobs) as span:
-        if tx is None and len(jobs) == 1 and (result := _store_in_group_commit(context, span.jobs[0])):
+        if tx is None and len(jobs) == 1 and (result := _store_in_group_commit(context, scope, span.jobs[0])):
             results = [result]
         else:
             results = runtime.call(scope.runner, scope.bind(context.engine).enqueue, span.jobs)
@@ -30,12 +30,12 @@ def store_jobs(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> list[En
     return results
 
 
-def _store_in_group_commit(context: QueueContext, job: NewJob) -> EnqueueResult | None:
+def _store_in_group_commit(context: QueueContext, scope: Scope, job: NewJob) -> EnqueueResult | None:
     """Store a job together with those of concurrent callers. Return `None` if it needs a call of its own."""
     engine = context.session.engine
     if not engine.durable or not can_share(job):
         return None
-    with context.group_commit.get().join(job) as ticket:
+    with context.group_commit.get().join(scope.bind(context.engine), job) as ticket:
         runtime.run_commit(engine, ticket.commit)
     return ticket.result()
 

@@ -148,7 +148,7 @@ def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob, Settl
         if settlement.outcome != "ack" or job.group is not None:
             addresses.add(context.address)
     scope.wake(*addresses)
-    return sum(valid)
+    return valid.count(True)
 
 
 def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Duration | None, tx: Tx) -> set[ClaimedJob]:

@@ -26,19 +26,18 @@ def resume(context: QueueContext, output: Output) -> None:
         output.resume(Head() if head is None else Head.decode(head))
 
 
-def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None) -> None:
+def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None, *, skip_locked: bool = False) -> None:
     """Store the output of running jobs in one call. A transaction may roll back, so its rows stay unsaved."""
-    session = context.session
-    scope = session.scope(tx, runtime.IS_ASYNC)
+    scope = context.session.scope(tx, runtime.IS_ASYNC)
     for output in outputs:
         resume(context, output)
     rows = {output: output.unsaved_rows() for output in outputs}
     if all_rows := list(itertools.chain(*rows.values())):
-        runtime.call(scope.runner, scope.bind(context.engine).save_output, all_rows)
+        skipped = runtime.call(scope.runner, scope.bind(context.engine).save_output, all_rows, skip_locked)
         scope.wake(*(output.claim.id for output in outputs))
-    if tx is None:
         for output, saved in rows.items():
-            output.record_saved(saved)
+            if tx is None and output.claim.id not in skipped:
+                output.record_saved(saved)
 
 
 def stream(context: QueueContext, job_id: int, after: int) -> Iterator[StreamEntry]:

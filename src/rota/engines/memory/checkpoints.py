@@ -23,14 +23,18 @@ def save(writes: WriteSet, queue: QueueState, claim: Claim, name: str, value: st
     if lease is None or not _is_valid(lease, claim, queue.now):
         return False
     writes.write_job(queue, job, version)
-    if lease.claim_expires_at < queue.now + claim.visibility * 2 // 3:
-        settle.heartbeat(writes, queue, [claim], None, ())
+    _renew_if_due(writes, queue, claim, lease)
     writes.defer(_apply_save, queue, job, CheckpointRow(job.id, name, queue.now, value))
     return True
 
 
-def _is_valid(lease: Claim | None, claim: Claim, now: int) -> bool:
-    return lease is not None and lease.token == claim.token and not rules.is_lease_expired(lease.claim_expires_at, now)
+def _renew_if_due(writes: WriteSet, queue: QueueState, claim: Claim, lease: Claim) -> None:
+    if lease.claim_expires_at < queue.now + claim.visibility * 2 // 3:
+        settle.heartbeat(writes, queue, [claim], None, ())
+
+
+def _is_valid(lease: Claim, claim: Claim, now: int) -> bool:
+    return lease.token == claim.token and not rules.is_lease_expired(lease.claim_expires_at, now)
 
 
 def _apply_save(queue: QueueState, job: Job, checkpoint: CheckpointRow) -> None:
@@ -71,9 +75,12 @@ def save_output(store: StoreState, queue: QueueState, rows: Sequence[OutputRow])
     """Store the rows whose lease is valid."""
     for claim, name, value in rows:
         job = queue.jobs.get(claim.id)
-        if job is not None and _is_valid(job.claim, claim, queue.now):
+        if job is not None and job.claim is not None and _is_valid(job.claim, claim, queue.now):
             (stored,) = read_output(store, queue, job.id, [name])
             queue.put_checkpoint(CheckpointRow(job.id, name, queue.now, max(value, stored or "")))
+            writes = WriteSet(store)
+            _renew_if_due(writes, queue, claim, job.claim)
+            writes.commit()
 
 
 def read_output(store: StoreState, queue: QueueState, job_id: int, names: Sequence[str]) -> list[str | None]:

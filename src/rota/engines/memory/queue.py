@@ -48,6 +48,9 @@ class MemoryQueue:
         """Return this handle on a transaction's connection. The two share their options, which are saved only once."""
         return MemoryQueue(connection, self.name, self._unsaved_options)
 
+    def for_worker(self) -> MemoryQueue:
+        return self
+
     def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
         return self._stage(enqueue.enqueue, jobs) if jobs else []
 
@@ -68,8 +71,10 @@ class MemoryQueue:
             return ClaimResult([])
         return self._write(claim.claim, worker_id, n, visibility, min_priority, prefetch, suspects)
 
-    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
-        return self._stage(settle.settle, settlements, strict)
+    def settle(
+        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+    ) -> list[bool | None]:
+        return self._stage(settle.settle, settlements, skip_locked, strict)
 
     def heartbeat(
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
@@ -85,8 +90,9 @@ class MemoryQueue:
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         return self._read(checkpoints.load, job_ids, prefix)
 
-    def save_output(self, rows: Sequence[OutputRow]) -> None:
+    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> list[int]:
         self._write(checkpoints.save_output, rows)
+        return []
 
     def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
         return self._read(checkpoints.read_output, job_id, names)

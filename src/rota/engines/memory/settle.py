@@ -18,9 +18,16 @@ from rota.engines.memory.writes import JobVersion, WriteSet
 from rota.errors import EngineBusy, LeaseLost
 
 
-def settle(writes: WriteSet, queue: QueueState, settlements: Sequence[Settlement], strict: bool) -> list[bool]:
+def settle(
+    writes: WriteSet, queue: QueueState, settlements: Sequence[Settlement], skip_locked: bool, strict: bool
+) -> list[bool | None]:
     """Stage each outcome, and return which leases were valid."""
-    valid = [_stage(writes, queue, settlement) for settlement in settlements]
+    valid = [
+        None
+        if skip_locked and ("job", queue.name, settlement.claim.id) in writes.store.locks
+        else _stage(writes, queue, settlement)
+        for settlement in settlements
+    ]
     if strict and not all(valid):
         raise LeaseLost(
             f"{valid.count(False)} of {len(valid)} leases on queue {queue.name!r} were lost, so nothing was changed: "

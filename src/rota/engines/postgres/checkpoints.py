@@ -11,7 +11,7 @@ from rota.engines.postgres.parameters import BIGINTS, JSON, to_bigints, to_json
 SAVE = Statement("SELECT {schema}.save_checkpoint(%s, %s, %s, %s, %s, %s, %s)")
 SIGNAL = Statement("SELECT {schema}.signal(%s, %s, %s, %s, %s)")
 LOAD = Statement(f"SELECT job_id, name, at, value FROM {{schema}}.list_checkpoints(%s, {BIGINTS}, %s)")
-SAVE_OUTPUT = Statement(f"SELECT {{schema}}.save_output(%s, %s, {JSON})")
+SAVE_OUTPUT = Statement(f"SELECT {{schema}}.save_output(%s, %s, {JSON}, %s)")
 READ_OUTPUT = Statement(f"SELECT {{schema}}.read_output(%s, %s, {JSON})")
 DELETE_ORPHANS = Statement(f"SELECT {{schema}}.delete_orphans(%s, {BIGINTS})")
 
@@ -34,10 +34,14 @@ def load(queue: str, job_ids: Sequence[int], prefix: str) -> Steps[list[Checkpoi
     return [CheckpointRow._make(row) for row in rows]
 
 
-def save_output(now: int | None, queue: str, rows: Sequence[OutputRow]) -> Steps[None]:
-    """Store the rows whose lease is valid."""
-    records = [{"id": claim.id, "token": claim.token, "name": name, "value": value} for claim, name, value in rows]
-    yield SAVE_OUTPUT, (now, queue, to_json(records))
+def save_output(now: int | None, queue: str, rows: Sequence[OutputRow], skip_locked: bool) -> Steps[list[int]]:
+    """Store the rows whose lease is valid, and return the IDs of the jobs that were skipped."""
+    records = [
+        {"id": claim.id, "token": claim.token, "visibility": claim.visibility, "name": name, "value": value}
+        for claim, name, value in rows
+    ]
+    ((skipped,),) = yield SAVE_OUTPUT, (now, queue, to_json(records), skip_locked)
+    return list(skipped)
 
 
 def read_output(queue: str, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:

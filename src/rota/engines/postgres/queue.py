@@ -76,10 +76,10 @@ class PostgresQueue:
         )
 
     def _limit_idle_time(self, steps: Steps[T]) -> Steps[T]:
-        """Apply the idle timeout without another round trip. Each statement must be a `SELECT` without `FROM`."""
+        """Apply the idle timeout without another round trip. Each statement must be a `SELECT` of one function."""
 
         def extend(statement: Statement, values: Sequence[Any]) -> tuple[Statement, Sequence[Any]]:
-            text = statement.text + " FROM {schema}.limit_idle_time(%s)"
+            text = statement.text + ("," if " FROM " in statement.text else " FROM") + " {schema}.limit_idle_time(%s)"
             return statement._replace(text=text), (*values, math.ceil(self._idle_timeout * 1000))
 
         return rewrite(steps, extend) if self._idle_timeout else steps
@@ -89,6 +89,9 @@ class PostgresQueue:
         if self._unsaved_options:
             yield from admin.store_options(self._now(), self.name, self._unsaved_options)
             self._unsaved_options = {}
+
+    def for_worker(self) -> PostgresQueue:
+        return self
 
     @operation
     def enqueue(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
@@ -123,9 +126,11 @@ class PostgresQueue:
         )
 
     @operation
-    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Steps[list[bool]]:
+    def settle(
+        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+    ) -> Steps[list[bool | None]]:
         return self._limit_idle_time(
-            settle.settle_jobs(self._now(), self.name, settlements, strict, self._in_transaction)
+            settle.settle_jobs(self._now(), self.name, settlements, skip_locked, strict, self._in_transaction)
         )
 
     @operation
@@ -149,8 +154,8 @@ class PostgresQueue:
         return checkpoints.load(self.name, job_ids, prefix)
 
     @operation
-    def save_output(self, rows: Sequence[OutputRow]) -> Steps[None]:
-        return self._limit_idle_time(checkpoints.save_output(self._now(), self.name, rows))
+    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
+        return self._limit_idle_time(checkpoints.save_output(self._now(), self.name, rows, skip_locked))
 
     @read_operation
     def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:

@@ -11,14 +11,19 @@ from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, to_bigints, to_json, without_nulls
 from rota.errors import LeaseLost
 
-ACK = Statement(f"SELECT {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS})")
-SETTLE = Statement(f"SELECT {{schema}}.settle(%s, %s, {JSON}, %s, %s)")
+ACK = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS}, %s)")
+SETTLE = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.settle(%s, %s, {JSON}, %s, %s, %s)")
 HEARTBEAT = Statement(f"SELECT {{schema}}.heartbeat(%s, %s, {JSON}, %s)")
 
 
 def settle_jobs(
-    now: int | None, queue: str, settlements: Sequence[Settlement], strict: bool, in_transaction: bool
-) -> Steps[list[bool]]:
+    now: int | None,
+    queue: str,
+    settlements: Sequence[Settlement],
+    skip_locked: bool,
+    strict: bool,
+    in_transaction: bool,
+) -> Steps[list[bool | None]]:
     """Apply outcomes and return which claims were valid. If a claim is repeated, only its first outcome counts."""
     if not settlements:
         return []
@@ -28,25 +33,33 @@ def settle_jobs(
     if strict and len(by_token) < len(settlements):
         raise LeaseLost(f"a job of queue {queue!r} was settled twice in one call, so nothing was changed")
 
-    for lost_token in (yield from _send(now, queue, by_token.values(), strict, in_transaction)):
+    lost_tokens, skipped_ids = yield from _send(now, queue, by_token.values(), skip_locked, strict, in_transaction)
+    for lost_token in lost_tokens:
         job_id = by_token.pop(lost_token).claim.id
         if strict:
             raise LeaseLost(f"the lease on job {job_id} of queue {queue!r} is no longer valid, so nothing was changed")
-    return [by_token.pop(settlement.claim.token, None) is not None for settlement in settlements]
+    claims = (settlement.claim for settlement in settlements)
+    return [None if claim.id in skipped_ids else by_token.pop(claim.token, None) is not None for claim in claims]
 
 
 def _send(
-    now: int | None, queue: str, settlements: Collection[Settlement], strict: bool, in_transaction: bool
-) -> Steps[list[int]]:
-    """Run the cheapest statement that can apply the settlements, and return the tokens of the lost leases."""
+    now: int | None,
+    queue: str,
+    settlements: Collection[Settlement],
+    skip_locked: bool,
+    strict: bool,
+    in_transaction: bool,
+) -> Steps[tuple[list[int], list[int]]]:
+    """Run the cheapest suitable statement. Return the tokens of lost leases and the IDs of skipped jobs."""
     only_plain_acks = all(settlement.outcome == "ack" and settlement.result is None for settlement in settlements)
     if only_plain_acks and not strict and not in_transaction:
         ids = to_bigints(settlement.claim.id for settlement in settlements)
         tokens = to_bigints(settlement.claim.token for settlement in settlements)
-        ((lost,),) = yield ACK, (now, queue, ids, tokens)
+        ((lost, skipped),) = yield ACK, (now, queue, ids, tokens, skip_locked)
     else:
-        ((lost,),) = yield SETTLE, (now, queue, to_json(list(map(_encode, settlements))), strict, in_transaction)
-    return list(lost)
+        encoded = to_json(list(map(_encode, settlements)))
+        ((lost, skipped),) = yield SETTLE, (now, queue, encoded, skip_locked, strict, in_transaction)
+    return lost or [], skipped or []
 
 
 def _encode(settlement: Settlement) -> dict[str, Any]:

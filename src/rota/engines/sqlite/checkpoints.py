@@ -19,10 +19,7 @@ def save(db: Database, queue: StoredQueue, claim: Claim, name: str, value: str) 
     attempts, deadline = row
     if attempts > 1:
         db.execute("UPDATE rota_jobs SET attempts = 1 WHERE id = :id", id=claim.id)
-    if deadline < db.now + claim.visibility * 2 // 3:
-        db.execute(
-            "UPDATE rota_jobs SET valid_until = :now + :lease WHERE id = :id", id=claim.id, lease=claim.visibility
-        )
+    _renew_if_due(db, claim, deadline)
     put(db, queue, CheckpointRow(claim.id, name, db.now, value))
     return True
 
@@ -30,8 +27,16 @@ def save(db: Database, queue: StoredQueue, claim: Claim, name: str, value: str) 
 def save_output(db: Database, queue: StoredQueue, rows: Sequence[OutputRow]) -> None:
     """Store the rows whose lease is valid."""
     for claim, name, value in rows:
-        if _find_lease(db, queue, claim) is not None:
+        if lease := _find_lease(db, queue, claim):
+            _renew_if_due(db, claim, deadline=lease[1])
             put(db, queue, CheckpointRow(claim.id, name, db.now, max(value, _get(db, claim.id, name) or "")))
+
+
+def _renew_if_due(db: Database, claim: Claim, deadline: int) -> None:
+    if deadline < db.now + claim.visibility * 2 // 3:
+        db.execute(
+            "UPDATE rota_jobs SET valid_until = :now + :lease WHERE id = :id", id=claim.id, lease=claim.visibility
+        )
 
 
 def read_output(db: Database, queue: StoredQueue, job_id: int, names: Sequence[str]) -> list[str | None]:

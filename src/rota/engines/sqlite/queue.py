@@ -63,6 +63,9 @@ class SqliteQueue:
         """Return this queue on another executor, such as a transaction."""
         return SqliteQueue(executor, self._handle)
 
+    def for_worker(self) -> "SqliteQueue":
+        return self
+
     def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
         return self._write(enqueue.enqueue, jobs) if jobs else []
 
@@ -93,7 +96,9 @@ class SqliteQueue:
                 raise
         return ClaimResult(claims or [], tuple(dead_ids))
 
-    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> list[bool]:
+    def settle(
+        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+    ) -> list[bool]:
         return self._write(settle.settle, settlements, strict)
 
     def heartbeat(
@@ -111,8 +116,9 @@ class SqliteQueue:
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
         return self._read(checkpoints.load, job_ids, prefix)
 
-    def save_output(self, rows: Sequence[OutputRow]) -> None:
+    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> list[int]:
         self._write(checkpoints.save_output, rows)
+        return []
 
     @read_only
     def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:

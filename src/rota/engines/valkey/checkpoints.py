@@ -28,17 +28,16 @@ def load(keyspace: Keyspace, queue: str, job_ids: Sequence[int], name_prefix: st
     return [CheckpointRow(job_id, name.decode(), at, value.decode()) for job_id, name, at, value in rows]
 
 
-def save_output(keyspace: Keyspace, queue: str, rows: Sequence[OutputRow]) -> Steps[None]:
-    """Store the rows whose lease is valid. A shard that is down does not hold up the others."""
-    records = [
-        {"id": claim.id, "token": claim.token, "name": name, "value": text.encode()} for claim, name, text in rows
-    ]
+def save_output(keyspace: Keyspace, queue: str, rows: Sequence[OutputRow]) -> Steps[list[int]]:
+    """Store the rows whose lease is valid, even of locked jobs. A shard that is down does not hold up the others."""
+    records = [encode_save(*row) for row in rows]
     ids = [row.claim.id for row in rows]
     calls = [
         keyspace.call("save_output", prefix, rows=[records[index] for index in indexes])
         for prefix, indexes in partitions.split_ids((yield from keyspace.partitions(queue)), ids).items()
     ]
     raise_first((yield PIPELINE, calls))
+    return []
 
 
 def delete_orphans(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:

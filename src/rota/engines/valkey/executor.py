@@ -36,7 +36,7 @@ from rota.engines.valkey.errors import (
     had_no_effect,
     is_missing_function,
 )
-from rota.engines.valkey.functions import Functions
+from rota.engines.valkey.functions import CONFIRMED, Functions
 from rota.errors import EngineUnavailable, OutcomeUnknown, RotaError
 
 T = TypeVar("T")
@@ -45,15 +45,7 @@ MAX_ATTEMPTS = 15
 # About 30 seconds.
 MAX_ATTEMPTS_WHILE_MIGRATING = 400
 REPLICATION_TIMEOUT = 5.0
-
-# If a failover loses one of these calls, a job runs again but none is lost. They wait briefly for replicas and then go
-# on without them, because a claim that is reported as failed costs its jobs an attempt.
-LEASE_FUNCTIONS = frozenset({"claim", "settle", "save_checkpoint", "commit_with_lease"})
-LEASE_REPLICATION_TIMEOUT = 0.5
-# These never wait. Replication is ordered, so the next write that does wait covers them.
-UNCONFIRMED_FUNCTIONS = frozenset(
-    {"heartbeat", "lock_leases", "prepare_enqueue", "prepare_signal", "renew_locks", "release_locks"}
-)
+BRIEF_REPLICATION_TIMEOUT = 0.5
 
 
 class ValkeyExecutor(PoolExecutor):
@@ -222,14 +214,13 @@ class ValkeyExecutor(PoolExecutor):
             self._replicate({request[0].text}, node, connection)
         return reply
 
-    def _replicate(self, functions: set[str], node: Node, connection: Connection) -> None:
-        if functions - LEASE_FUNCTIONS - UNCONFIRMED_FUNCTIONS:
+    def _replicate(self, names: set[str], node: Node, connection: Connection) -> None:
+        if names & CONFIRMED:
             self._wait_for_replicas(connection, REPLICATION_TIMEOUT)
-        elif functions & LEASE_FUNCTIONS:
+        # While a replica is down, waiting in every call would slow the workers to a crawl.
+        elif time.monotonic() >= node.replicas_missing_until:
             try:
-                # While a replica is down, waiting in every call would slow the workers to a crawl.
-                if time.monotonic() >= node.replicas_missing_until:
-                    self._wait_for_replicas(connection, LEASE_REPLICATION_TIMEOUT)
+                self._wait_for_replicas(connection, BRIEF_REPLICATION_TIMEOUT)
             except OutcomeUnknown:
                 node.replicas_missing_until = time.monotonic() + REPLICATION_TIMEOUT
 

@@ -22,7 +22,15 @@ from rota.engines.valkey.errors import error_code, is_unknown_command
 logger = logging.getLogger("rota.valkey")
 
 # A server that is out of memory refuses only these functions, so that workers can still drain the queues.
-DENY_OOM = frozenset({"enqueue", "enqueue_batch", "replace_schedule", "commit", "load"})
+DENY_OOM = frozenset({"enqueue", "enqueue_batch", "replace_schedule", "fire_schedule", "commit", "load"})
+# These fail unless the replicas confirm them. If a failover loses any other write, work is repeated but none is lost.
+CONFIRMED = frozenset(
+    {"enqueue", "enqueue_batch", "signal", "commit"}
+    | {"set_options", "define_limit", "replace_schedule", "pause", "resume", "run_now", "redrive"}
+    | {"cancel", "cancel_batch", "purge", "load", "advance_sequence", "clear_queue", "clear_store"}
+)
+# Workers call the confirmed functions under a second name, which is in neither set.
+BY_WORKER = "_by_worker"
 MAX_IDLE_SECONDS = 7 * 86_400
 
 
@@ -45,7 +53,8 @@ class Functions:
         # two keys that never exist makes both nodes refuse it until the migration is complete.
         keys = [prefix, f"{prefix}absent"] if self._is_cluster else [prefix]
         if self._as_scripts:
-            return ["EVALSHA", _script_digest(name in DENY_OOM), len(keys), *keys, *arguments, name]
+            digest = _script_digest(name in DENY_OOM)
+            return ["EVALSHA", digest, len(keys), *keys, *arguments, name.removesuffix(BY_WORKER)]
         return ["FCALL", f"{library_name()}_{name}", len(keys), *keys, *arguments]
 
     def load(self, send: Callable[..., Any]) -> None:
@@ -90,11 +99,12 @@ def _library() -> str:
     library = library_name()
     lines = [f"#!lua name={library}", _source(), f"redis.register_function('{library}_idle', idle_seconds)"]
     # Lua cannot iterate over `api` itself, because `pairs` is not available while a library loads.
-    for name in re.findall(r"^function api\.(\w+)", _source(), re.MULTILINE):
+    names = re.findall(r"^function api\.(\w+)", _source(), re.MULTILINE)
+    for name in names + [name + BY_WORKER for name in sorted(CONFIRMED)]:
         flags = "" if name in DENY_OOM else "'allow-oom'"
         lines.append(
             f"redis.register_function{{function_name = '{library}_{name}', flags = {{{flags}}}, "
-            f"callback = function(keys, args) return dispatch('{name}', keys, args) end}}"
+            f"callback = function(keys, args) return dispatch('{name.removesuffix(BY_WORKER)}', keys, args) end}}"
         )
     return "\n".join(lines)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
@@ -9,6 +10,7 @@ from typing import Any, TypeVar
 from rota.core.shards import ShardUnavailable, may_skip_shards
 from rota.engines.base.pipeline import PIPELINE, raise_first
 from rota.engines.base.statements import Statement, Steps
+from rota.engines.valkey.functions import BY_WORKER, CONFIRMED
 from rota.engines.valkey.hints import Hints
 from rota.engines.valkey.partitions import hash_tags
 from rota.engines.valkey.records import decode_options, without_none
@@ -35,6 +37,13 @@ class Keyspace:
         self.hints = Hints(self.store_prefix)
         self.known_queues: dict[str, list[str]] = {}
         """The partitions of queues that are known to exist. Their number never changes."""
+        self.is_for_worker = False
+
+    def for_worker(self) -> Keyspace:
+        """Return a view whose writes succeed even if the server is full or its replicas are missing."""
+        view = copy.copy(self)
+        view.is_for_worker = True
+        return view
 
     def call(self, function: str, prefix: str | None = None, /, **request: Any) -> Call:
         """Return a call of the Lua function `api.<function>` on a queue, or on the store if there is no prefix.
@@ -49,7 +58,8 @@ class Keyspace:
             return len(attachments) + 1  # Lua counts from 1, and the request comes first.
 
         text = json.dumps(without_none(now=self.now(), **request), default=attach, ensure_ascii=False)
-        return Statement(function), (prefix or self.store_prefix, text.encode(errors="replace"), *attachments)
+        name = function + BY_WORKER if self.is_for_worker and function in CONFIRMED else function
+        return Statement(name), (prefix or self.store_prefix, text.encode(errors="replace"), *attachments)
 
     def read_many(self, calls: Sequence[Call]) -> Steps[list[Any]]:
         """Make read-only calls in one round trip per node. Within `partial_reads`, a missing shard reads as empty."""

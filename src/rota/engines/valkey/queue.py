@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import random
 from collections.abc import Callable, Sequence
 from itertools import count
@@ -46,31 +47,39 @@ class ValkeyQueue:
     def __init__(self, executor: Executor, keyspace: Keyspace, name: str, options: dict[str, Any]) -> None:
         self.executor = executor
         self.name = name
-        self._keyspace = keyspace
+        self.keyspace = keyspace
         self._options = options
-        self._has_stored_options = not options
+        self._unstored_options = set(options)
+        self._worker_view: ValkeyQueue | None = None
         # Successive claims start at successive partitions.
         self._rotation = count(random.randrange(MAX_PARTITIONS))
 
+    def for_worker(self) -> ValkeyQueue:
+        if self._worker_view is None:
+            view = copy.copy(self)
+            view.keyspace = self.keyspace.for_worker()
+            self._worker_view = view
+        return self._worker_view
+
     def write(self, action: Callable[[list[str]], Steps[T]]) -> Steps[T]:
         """Run an action that needs the queue to exist, passing it the partitions."""
-        prefixes = self._keyspace.known_queues.get(self.name) if self._has_stored_options else None
+        prefixes = None if self._unstored_options else self.keyspace.known_queues.get(self.name)
         try:
             return (yield from action(prefixes or (yield from self._create())))
         except QueueMissing:
             return (yield from action((yield from self._create())))
 
     def _create(self) -> Steps[list[str]]:
-        prefixes = yield from admin.create_queue(self._keyspace, self.name, self._options)
-        self._has_stored_options = True
+        prefixes = yield from admin.create_queue(self.keyspace, self.name, self._options)
+        self._unstored_options.clear()
         return prefixes
 
     def _store_options(self) -> Steps[list[str]]:
         """Store the explicit options if that is still to be done, and return the partitions."""
-        return self._partitions() if self._has_stored_options else self._create()
+        return self._create() if self._unstored_options else self._partitions()
 
     def _partitions(self) -> Steps[list[str]]:
-        return self._keyspace.partitions(self.name)
+        return self.keyspace.partitions(self.name)
 
     def _partition_of(self, job_id: int) -> Steps[str]:
         return partitions.for_id((yield from self._partitions()), job_id)
@@ -81,11 +90,11 @@ class ValkeyQueue:
     def enqueue(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
         if not jobs:
             return []
-        return (yield from self.write(lambda prefixes: enqueue.enqueue(self._keyspace, self.name, prefixes, jobs)))
+        return (yield from self.write(lambda prefixes: enqueue.enqueue(self.keyspace, self.name, prefixes, jobs)))
 
     @operation
     def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
-        return self.write(lambda prefixes: batches.enqueue(self._keyspace, self.name, prefixes, jobs, batch))
+        return self.write(lambda prefixes: batches.enqueue(self.keyspace, self.name, prefixes, jobs, batch))
 
     @operation
     def claim(
@@ -104,17 +113,19 @@ class ValkeyQueue:
         start = next(self._rotation) % len(prefixes)
         rotated = prefixes[start:] + prefixes[:start]
         request = {"worker": worker_id, "visibility": visibility, "min_priority": min_priority}
-        return (yield from claim.claim(self._keyspace, rotated, n, prefetch, suspects, only_announced, **request))
+        return (yield from claim.claim(self.keyspace, rotated, n, prefetch, suspects, only_announced, **request))
 
     @operation
-    def settle(self, settlements: Sequence[Settlement], *, strict: bool = False) -> Steps[list[bool]]:
-        return settle.settle(self._keyspace, self.name, settlements, strict=strict)
+    def settle(
+        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+    ) -> Steps[list[bool | None]]:
+        return settle.settle(self.keyspace, self.name, settlements, skip_locked=skip_locked, strict=strict)
 
     @operation
     def heartbeat(
         self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
-        return settle.heartbeat(self._keyspace, self.name, claims, extend, progress)
+        return settle.heartbeat(self.keyspace, self.name, claims, extend, progress)
 
     # Checkpoints
 
@@ -122,133 +133,133 @@ class ValkeyQueue:
     def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
         prefix = yield from self._partition_of(claim.id)
         request = checkpoints.encode_save(claim, name, value)
-        return bool((yield self._keyspace.call("save_checkpoint", prefix, **request)))
+        return bool((yield self.keyspace.call("save_checkpoint", prefix, **request)))
 
     @operation
     def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:
         prefix = yield from self._partition_of(job_id)
-        return bool((yield self._keyspace.call("signal", prefix, id=job_id, name=name, value=value.encode())))
+        return bool((yield self.keyspace.call("signal", prefix, id=job_id, name=name, value=value.encode())))
 
     @read_operation
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
-        return checkpoints.load(self._keyspace, self.name, job_ids, prefix)
+        return checkpoints.load(self.keyspace, self.name, job_ids, prefix)
 
     @operation
-    def save_output(self, rows: Sequence[OutputRow]) -> Steps[None]:
-        return checkpoints.save_output(self._keyspace, self.name, rows)
+    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
+        return checkpoints.save_output(self.keyspace, self.name, rows)
 
     @read_operation
     def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
         prefix = yield from self._partition_of(job_id)
-        return list(map(decode_text, (yield self._keyspace.call("read_output", prefix, id=job_id, names=list(names)))))
+        return list(map(decode_text, (yield self.keyspace.call("read_output", prefix, id=job_id, names=list(names)))))
 
     @operation
     def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:
-        return checkpoints.delete_orphans(self._keyspace, self.name, job_ids)
+        return checkpoints.delete_orphans(self.keyspace, self.name, job_ids)
 
     # Administration
 
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:
         prefix = yield from self._partition_of(job_id)
-        return bool((yield self._keyspace.call("cancel", prefix, id=job_id)))
+        return bool((yield self.keyspace.call("cancel", prefix, id=job_id)))
 
     @operation
     def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
-        prefix = self._keyspace.queue_prefix(self.name)  # A partitioned queue has no limits.
-        reply = yield self._keyspace.call("spend", prefix, name=limit, amount=amount, max_wait=max_wait)
+        prefix = self.keyspace.queue_prefix(self.name)  # A partitioned queue has no limits.
+        reply = yield self.keyspace.call("spend", prefix, name=limit, amount=amount, max_wait=max_wait)
         return Charge(reply[0], is_charged=bool(reply[1])) if reply else None
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:
         prefix = yield from self._partition_of(job_id)
-        return bool((yield self._keyspace.call("run_now", prefix, id=job_id)))
+        return bool((yield self.keyspace.call("run_now", prefix, id=job_id)))
 
     @operation
     def pause(self, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
-        return self.write(lambda prefixes: admin.pause(self._keyspace, self.name, prefixes, group, reason, until))
+        return self.write(lambda prefixes: admin.pause(self.keyspace, self.name, prefixes, group, reason, until))
 
     @operation
     def resume(self, group: str | None) -> Steps[bool]:
         prefixes = yield from self._partitions()
-        return (yield from admin.resume(self._keyspace, prefixes, group))
+        return (yield from admin.resume(self.keyspace, prefixes, group))
 
     @operation
     def sweep(self) -> Steps[int]:
         prefixes = yield from self._partitions()
-        yield from admin.copy_options(self._keyspace, self.name, prefixes)
-        return (yield from admin.sweep(self._keyspace, prefixes))
+        yield from admin.copy_options(self.keyspace, self.name, prefixes)
+        return (yield from admin.sweep(self.keyspace, prefixes))
 
     @operation
     def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> Steps[list[RedriveRow]]:
         prefixes = yield from self._store_options()
-        return (yield from admin.redrive(self._keyspace, prefixes, ids, position, times))
+        return (yield from admin.redrive(self.keyspace, prefixes, ids, position, times))
 
     @operation
     def purge(self, where: JobFilter) -> Steps[int]:
         prefixes = yield from self._partitions()
-        return (yield from admin.purge(self._keyspace, prefixes, where))
+        return (yield from admin.purge(self.keyspace, prefixes, where))
 
     @operation
     def configure(self, changes: dict[str, Any]) -> Steps[None]:
         yield from self._store_options()
-        yield from admin.configure(self._keyspace, self.name, changes)
+        yield from admin.configure(self.keyspace, self.name, changes)
 
     # Queries
 
     @read_operation
     def options(self) -> Steps[QueueOptions]:
-        stored = yield from self._keyspace.read_options(self._keyspace.queue_prefix(self.name))
+        stored = yield from self.keyspace.read_options(self.keyspace.queue_prefix(self.name))
         return decode_options(stored)
 
     @read_operation
     def get(self, job_id: int) -> Steps[JobRow | None]:
         prefix = yield from self._partition_of(job_id)
-        return (yield from queries.get_job(self._keyspace, prefix, job_id))
+        return (yield from queries.get_job(self.keyspace, prefix, job_id))
 
     @read_operation
     def watch(self, job_id: int) -> Steps[JobRow | None]:
         prefix = yield from self._partition_of(job_id)
-        return (yield from queries.get_job(self._keyspace, prefix, job_id, watch=True))
+        return (yield from queries.get_job(self.keyspace, prefix, job_id, watch=True))
 
     @read_operation
     def peek(self, n: int) -> Steps[list[JobRow]]:
         prefixes = yield from self._partitions()
-        return (yield from claim.peek(self._keyspace, prefixes, n))
+        return (yield from claim.peek(self.keyspace, prefixes, n))
 
     @read_operation
     def list_jobs(
         self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
     ) -> Steps[tuple[list[JobRow], int | None]]:
         prefixes = yield from self._partitions()
-        return (yield from queries.list_jobs(self._keyspace, prefixes, where, limit, after, newest_first))
+        return (yield from queries.list_jobs(self.keyspace, prefixes, where, limit, after, newest_first))
 
     @read_operation
     def find_key(self, unique_key: str) -> Steps[int | None]:
         prefixes = yield from self._partitions()
-        return (yield from queries.find_key(self._keyspace, prefixes, unique_key))
+        return (yield from queries.find_key(self.keyspace, prefixes, unique_key))
 
     @read_operation
     def failures(self, where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
         prefixes = yield from self._partitions()
-        return (yield from queries.failures(self._keyspace, prefixes, where, limit))
+        return (yield from queries.failures(self.keyspace, prefixes, where, limit))
 
     @read_operation
     def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
         prefixes = yield from self._partitions()
-        return (yield from queries.groups(self._keyspace, prefixes, limit, after, paused))
+        return (yield from queries.groups(self.keyspace, prefixes, limit, after, paused))
 
     @read_operation
     def explain_input(self, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
         prefixes = yield from self._partitions()
-        return (yield from queries.explain_input(self._keyspace, prefixes, job_id, group))
+        return (yield from queries.explain_input(self.keyspace, prefixes, job_id, group))
 
     @read_operation
     def stats(self) -> Steps[StatsRow]:
         prefixes = yield from self._partitions()
-        return queries.combine_stats((yield from queries.partition_stats(self._keyspace, prefixes)))
+        return queries.combine_stats((yield from queries.partition_stats(self.keyspace, prefixes)))
 
     @read_operation
     def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
         prefixes = yield from self._partitions()
-        return (yield from queries.next_due(self._keyspace, prefixes, elapsed))
+        return (yield from queries.next_due(self.keyspace, prefixes, elapsed))

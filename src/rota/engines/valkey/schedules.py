@@ -45,24 +45,24 @@ class ValkeySchedules:
     def replace(
         self, name: str, old: ScheduleRow | None, new: ScheduleRow | None, jobs: Sequence[NewJob], *, wait: bool = True
     ) -> Steps[list[EnqueueResult] | None]:
-        # `wait` has no effect: transactions do not lock schedules, but check their versions at commit.
+        # Transactions do not lock schedules, but check their versions at commit. So `wait` only concerns replicas.
         keyspace = self._keyspace
         if new is not None and keyspace.is_cluster:
             prefixes = yield from keyspace.partitions(new.queue)
             keyspace.require_same_slot([keyspace.store_prefix, *prefixes], "a schedule")
         row = new or old
         assert row is not None
-        return (yield from self._replace(name, row.queue, old.version if old else 0, new, jobs))
+        return (yield from self._replace(name, row.queue, old.version if old else 0, new, jobs, wait))
 
     def _replace(
-        self, name: str, queue: str, expected_version: int, new: ScheduleRow | None, jobs: Sequence[NewJob]
+        self, name: str, queue: str, expected_version: int, new: ScheduleRow | None, jobs: Sequence[NewJob], wait: bool
     ) -> Steps[list[EnqueueResult] | None]:
         prefix = None
         if jobs:
             # All jobs of a schedule have the same group and unique key.
             prefix = partitions.for_job((yield from admin.create_queue(self._keyspace, queue, {})), jobs[0])
         reply = yield self._keyspace.call(
-            "replace_schedule",
+            "replace_schedule" if wait else "fire_schedule",
             prefix,
             change=encode_change(name, new),
             expected_version=expected_version,

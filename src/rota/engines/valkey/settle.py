@@ -15,17 +15,20 @@ from rota.engines.valkey.records import without_none
 from rota.engines.valkey.replies import lease_lost
 
 
-def settle(keyspace: Keyspace, queue: str, settlements: Sequence[Settlement], *, strict: bool) -> Steps[list[bool]]:
+def settle(
+    keyspace: Keyspace, queue: str, settlements: Sequence[Settlement], *, skip_locked: bool, strict: bool
+) -> Steps[list[bool | None]]:
     """Apply the settlements in one call per cluster slot, and return which leases were valid."""
     prefixes = yield from keyspace.partitions(queue)
     split = partitions.split_ids(prefixes, [settlement.claim.id for settlement in settlements])
     if strict:
         keyspace.require_same_slot(split, "settling these jobs")
-    valid: list[bool] = []
+    valid: list[bool | None] = []
     for slot in keyspace.group_by_slot(split):
         parts = [_encode_partition(prefix, [settlements[index] for index in split[prefix]]) for prefix in slot]
         with bulk_step("settling these jobs", has_changes=any(valid)):
-            valid += map(bool, (yield keyspace.call("settle", slot[0], partitions=parts, strict=strict)))
+            reply = yield keyspace.call("settle", slot[0], partitions=parts, skip_locked=skip_locked, strict=strict)
+        valid += (None if answer == b"locked" else bool(answer) for answer in reply)
     for prefix, indexes in split.items():
         if any(settlements[index].outcome != "ack" or settlements[index].claim.group for index in indexes):
             keyspace.hints.announce(prefix)

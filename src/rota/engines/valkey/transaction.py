@@ -137,6 +137,8 @@ class ValkeyTransaction:
 
     def queue(self, queue: QueueEngine) -> TransactionalQueueEngine:
         assert isinstance(queue, ValkeyQueue)
+        if queue.keyspace.is_for_worker:
+            self.keyspace = queue.keyspace
         return TransactionQueue(self, queue)
 
     @property
@@ -207,9 +209,10 @@ class ValkeyTransaction:
         if not changes.locks and not changes.notifications:
             return
         has_lease = any(entry["kind"] in ("settle", "checkpoint") for entry in changes.log)
-        conflict = yield self.call(
-            "commit_with_lease" if has_lease else "commit",
+        conflict = yield (self.keyspace.for_worker() if has_lease else self.keyspace).call(
+            "commit",
             next(iter(changes.locks), self.keyspace.store_prefix),
+            transaction=self._id,
             locks={prefix: list(names) for prefix, names in changes.locks.items()},
             log=changes.log,
             notifications=changes.notifications,
@@ -297,7 +300,7 @@ class TransactionQueue:
         return bool(locked)
 
     @operation
-    def save_output(self, rows: Sequence[OutputRow]) -> Steps[None]:
+    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
         return checkpoints.save_output(self._transaction.keyspace, self.name, rows)
 
     @operation
@@ -427,7 +430,7 @@ class TransactionSchedules(ValkeySchedules):
         return now, self._transaction.changes.schedules.get(name, committed)
 
     def _replace(
-        self, name: str, queue: str, expected_version: int, new: ScheduleRow | None, jobs: Sequence[NewJob]
+        self, name: str, queue: str, expected_version: int, new: ScheduleRow | None, jobs: Sequence[NewJob], wait: bool
     ) -> Steps[list[EnqueueResult] | None]:
         now, current = yield from self._read(name)
         if (current.version if current else 0) != expected_version:

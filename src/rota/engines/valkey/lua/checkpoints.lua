@@ -56,16 +56,21 @@ function checkpoints.start_wait(queue, job, name)
     return not get(queue, job, name)
 end
 
+-- Saves a job, and renews its lease if a third of that has passed.
+local function save_and_renew(queue, job, request)
+    if not job.is_locked and job.deadline < now + request.visibility * 2 / 3 then
+        settle.renew(queue, job, request)
+    else
+        jobs.save(queue, job)
+    end
+end
+
 -- Applies a request of save_checkpoint whose lease is valid.
 function checkpoints.save(queue, request)
     local job = jobs.find(queue, request.id)
     checkpoints.put(queue, job.id, request.name, now, util.attachment(request.value))
     job.attempts = 1
-    if job.deadline < now + request.visibility * 2 / 3 then
-        settle.renew(queue, job, request)
-    else
-        jobs.save(queue, job)
-    end
+    save_and_renew(queue, job, request)
 end
 
 -- Returns the job that a signal is for, or false if the job cannot accept it.
@@ -117,14 +122,14 @@ function api.list_checkpoints(queue, request)
 end
 
 -- Stores the rows whose lease is valid. A value is only replaced by a greater one.
--- Request: rows, each with id, token, name, value (an attachment)
+-- Request: rows, each like a request of save_checkpoint
 function api.save_output(queue, request)
     for _, row in ipairs(request.rows) do
         local job, value = settle.find_running(queue, row), util.attachment(row.value)
         if job and value > (get(queue, job, row.name) or '') then
             checkpoints.put(queue, job.id, row.name, now, value)
             jobs.wake_watchers(job)
-            jobs.save(queue, job)
+            save_and_renew(queue, job, row)
         end
     end
 end

@@ -64,3 +64,8 @@ function api.replace_schedule(queue, request)
     schedules.apply(change)
     return {'ok', results}
 end
+
+-- It has its own name because it needs no confirmation from replicas: if a failover loses it, the schedule fires again.
+function api.fire_schedule(queue, request)
+    return api.replace_schedule(queue, request)
+end

@@ -21,12 +21,15 @@ local function is_valid_lease(queue, job, token)
 end
 
 -- Returns the job of each lease, or false if the lease is lost or listed for the second time.
-function settle.find_leased(queue, ids, tokens)
+-- With skip_locked, the caller must check whether the jobs are locked.
+function settle.find_leased(queue, ids, tokens, skip_locked)
     local leased, seen = jobs.load_many(queue, util.map(ids, util.to_ref)), {}
     for i = 1, #leased do
         local job = leased[i]
         if is_valid_lease(queue, job, tokens[i]) and not seen[job] then
-            locks.check_job(queue, job)
+            if not skip_locked then
+                locks.check_job(queue, job)
+            end
             seen[job] = true
         else
             leased[i] = false
@@ -116,17 +119,22 @@ local function try_plain_acks(queue, partition)
     return true
 end
 
--- Returns whether each lease was valid. With "strict", nothing is applied unless all of them are.
--- Request: strict, partitions = list of {prefix, ids, tokens, settlements}
+-- Returns whether each lease was valid, or 'locked' for a job that was skipped. With "strict", nothing is applied unless
+-- all of them are valid.
+-- Request: skip_locked, strict, partitions = list of {prefix, ids, tokens, settlements}
 function api.settle(first_queue, request)
     if #request.partitions == 1 and try_plain_acks(first_queue, request.partitions[1]) then
         return util.map(request.partitions[1].ids, function() return true end)
     end
     local valid, all_valid = {}, true
     for _, partition in ipairs(request.partitions) do
-        partition.jobs = settle.find_leased(queues.open(partition.prefix), partition.ids, partition.tokens)
+        local queue = queues.open(partition.prefix)
+        if request.skip_locked then
+            locks.release_expired(queue)
+        end
+        partition.jobs = settle.find_leased(queue, partition.ids, partition.tokens, request.skip_locked)
         for _, job in ipairs(partition.jobs) do
-            valid[#valid + 1] = job ~= false
+            valid[#valid + 1] = job and (job.is_locked and 'locked' or true)
             all_valid = all_valid and job
         end
     end
@@ -136,7 +144,7 @@ function api.settle(first_queue, request)
     for _, partition in ipairs(request.partitions) do
         local queue = queues.open(partition.prefix)
         for i, job in ipairs(partition.jobs) do
-            if job then
+            if job and not job.is_locked then
                 settle.apply(queue, job, partition.settlements[i])
             end
         end

@@ -180,9 +180,3 @@ function api.commit(_, request)
     end
     return false
 end
-
--- A commit that settles a job or saves a checkpoint. It has its own name so that a full server still runs it, because
--- otherwise workers could not drain the queues.
-function api.commit_with_lease(queue, request)
-    return api.commit(queue, request)
-end

@@ -63,7 +63,7 @@ async def is_saved(run: Run, key: str, value: str) -> bool:
 
 async def offer(run: Run, key: str, value: str) -> bool:
     """Add a checkpoint unless it exists. Unlike `save`, this does not count as progress."""
-    is_added = await call_with_retries(run, run.job.context.engine.signal, run.job.claim.id, key, value)
+    is_added = await call_with_retries(run, run.job.context.engine.for_worker().signal, run.job.claim.id, key, value)
     if is_added:
         run.stored[key] = value
     return is_added

@@ -18,6 +18,20 @@ BEGIN
     UPDATE finished_jobs SET has_checkpoints = true WHERE queue = p_queue AND id = p_id AND NOT has_checkpoints;
 END $$;
 
+-- Marks a running job that the caller has locked as checkpointed, and renews its lease if a third of that has passed.
+CREATE OR REPLACE FUNCTION _record_save(p_now bigint, p_job jobs, p_visibility bigint, p_attempts bigint) RETURNS void
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_deadline bigint := CASE WHEN p_job.claim_expires_at < p_now + p_visibility * 2 / 3 THEN p_now + p_visibility
+        ELSE p_job.claim_expires_at END;
+BEGIN
+    IF p_job.attempts <> p_attempts OR NOT p_job.has_checkpoints OR v_deadline <> p_job.claim_expires_at THEN
+        UPDATE jobs SET attempts = p_attempts, has_checkpoints = true, claim_expires_at = v_deadline,
+            sort_key = _lease_key(v_deadline, id)
+        WHERE queue = p_job.queue AND id = p_job.id;
+    END IF;
+END $$;
+
 -- Returns false if the lease is lost.
 CREATE OR REPLACE FUNCTION save_checkpoint(
     p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text
@@ -25,7 +39,6 @@ CREATE OR REPLACE FUNCTION save_checkpoint(
 DECLARE
     v_job jobs;
     v_now bigint;
-    v_deadline bigint;
 BEGIN
     SELECT * INTO v_job FROM jobs WHERE queue = p_queue AND id = p_id AND token = p_token FOR UPDATE;
     v_now := clock(p_now);
@@ -33,13 +46,7 @@ BEGIN
         RETURN false;
     END IF;
     PERFORM _put_checkpoint(v_now, p_queue, p_id, p_name, p_value);
-    v_deadline := CASE WHEN v_job.claim_expires_at < v_now + p_visibility * 2 / 3 THEN v_now + p_visibility
-        ELSE v_job.claim_expires_at END;
-    IF v_job.attempts > 1 OR NOT v_job.has_checkpoints OR v_deadline <> v_job.claim_expires_at THEN
-        UPDATE jobs
-        SET attempts = 1, has_checkpoints = true, claim_expires_at = v_deadline, sort_key = _lease_key(v_deadline, id)
-        WHERE queue = p_queue AND id = p_id;
-    END IF;
+    PERFORM _record_save(v_now, v_job, p_visibility, 1);
     RETURN true;
 END $$;
 
@@ -91,28 +98,33 @@ BEGIN
     WHERE job_id = ANY (p_ids) AND queue = p_queue AND starts_with(name, p_prefix) AND name < {OUTPUT_PREFIX};
 END $$;
 
--- Stores the rows whose lease is valid. A value is only replaced by a greater one.
-CREATE OR REPLACE FUNCTION save_output(p_now bigint, p_queue text, p_rows json) RETURNS void
+-- Stores the rows whose lease is valid, and returns the IDs of the jobs that were skipped. A value is only replaced by a
+-- greater one.
+CREATE OR REPLACE FUNCTION save_output(p_now bigint, p_queue text, p_rows json, p_skip_locked boolean) RETURNS bigint[]
 LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
+    v_skipped bigint[] := _try_lock_jobs(
+        p_queue, ARRAY(SELECT DISTINCT id FROM json_to_recordset(p_rows) AS r (id bigint)), p_skip_locked);
+    v_now bigint := clock(p_now);
     v_row record;
+    v_job jobs;
     v_ids bigint[] := '{}';
 BEGIN
     FOR v_row IN
-        SELECT * FROM json_to_recordset(p_rows) AS r (id bigint, token bigint, name text, value text) ORDER BY id
+        SELECT * FROM json_to_recordset(p_rows) AS r (id bigint, token bigint, visibility bigint, name text, value text)
+        WHERE id <> ALL (v_skipped)
     LOOP
-        PERFORM FROM jobs j
-        WHERE queue = p_queue AND id = v_row.id AND token = v_row.token AND _is_leased(j, clock(p_now)) FOR UPDATE;
+        SELECT * INTO v_job FROM jobs j
+        WHERE queue = p_queue AND id = v_row.id AND token = v_row.token AND _is_leased(j, v_now);
         CONTINUE WHEN NOT FOUND;
-        INSERT INTO checkpoints AS c VALUES (v_row.id, clock(p_now), p_queue, v_row.name, v_row.value)
+        INSERT INTO checkpoints AS c VALUES (v_row.id, v_now, p_queue, v_row.name, v_row.value)
         ON CONFLICT (job_id, queue, name) DO UPDATE SET value = excluded.value
         WHERE excluded.value > c.value COLLATE "C";
-        IF v_row.id <> ALL (v_ids) THEN
-            PERFORM _mark_checkpointed(p_queue, v_row.id);
-            v_ids := v_ids || v_row.id;
-        END IF;
+        PERFORM _record_save(v_now, v_job, v_row.visibility, v_job.attempts);
+        v_ids := v_ids || v_row.id;
     END LOOP;
     PERFORM _notify_waiters(v_ids);
+    RETURN v_skipped;
 END $$;
 
 CREATE OR REPLACE FUNCTION read_output(p_queue text, p_id bigint, p_names json) RETURNS SETOF text

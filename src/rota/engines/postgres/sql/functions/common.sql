@@ -101,3 +101,17 @@ BEGIN
     PERFORM FROM (SELECT unnest(p_ids) AS id ORDER BY id) wanted,
         LATERAL (SELECT FROM jobs WHERE queue = p_queue AND id = wanted.id FOR UPDATE) locked;
 END $$;
+
+-- Like _lock_jobs, but with p_skip_locked it returns the jobs that others have locked, instead of waiting for them.
+CREATE OR REPLACE FUNCTION _try_lock_jobs(p_queue text, p_ids bigint[], p_skip_locked boolean) RETURNS bigint[]
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT p_skip_locked THEN
+        PERFORM _lock_jobs(p_queue, p_ids);
+        RETURN '{}';
+    END IF;
+    RETURN ARRAY(
+        SELECT job_id FROM unnest(p_ids) AS job_id
+        WHERE CASE WHEN EXISTS (SELECT FROM jobs WHERE queue = p_queue AND id = job_id FOR UPDATE SKIP LOCKED) THEN false
+            ELSE EXISTS (SELECT FROM _job_row(p_queue, job_id)) END);
+END $$;

@@ -68,6 +68,14 @@ BEGIN
     RETURN v_count - cardinality(v_rows);
 END $$;
 
+-- Returns a limit once it is locked, or NULL if its holder is stuck, as when a worker vanishes during a claim.
+CREATE OR REPLACE FUNCTION _await_limit(p_key text) RETURNS limits LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
+BEGIN
+    RETURN (SELECT l FROM limits l WHERE key <= p_key ORDER BY key DESC LIMIT 1 FOR NO KEY UPDATE);
+EXCEPTION WHEN lock_not_available THEN
+    RETURN NULL;
+END $$;
+
 -- Locks limits, and returns how many of p_n jobs they allow.
 CREATE OR REPLACE FUNCTION _reserve_capacity(p_now bigint, p_keys text[], p_n bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
@@ -83,7 +91,15 @@ BEGIN
         RETURN 0;
     END IF;
     FOREACH v_key IN ARRAY p_keys LOOP
-        SELECT * INTO v_limit FROM limits WHERE key <= v_key ORDER BY key DESC LIMIT 1 FOR NO KEY UPDATE;
+        -- Waiting needs a subtransaction, which an uncontended claim is spared.
+        SELECT * INTO v_limit FROM limits WHERE key BETWEEN v_key AND v_key
+        ORDER BY key DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
+        IF NOT FOUND THEN
+            v_limit := _await_limit(v_key);
+        END IF;
+        IF v_limit.key IS NULL THEN
+            RETURN 0;
+        END IF;
         v_now := clock(p_now);
         IF v_limit.rate_full_at - v_limit.rate_debt > v_now + v_limit.rate_burst * v_limit.rate_interval THEN
             -- The clock went back, so restart the wait from now.
@@ -109,7 +125,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION spend(p_now bigint, p_queue text, p_key text, p_amount bigint, p_max_wait bigint)
-RETURNS TABLE (o_wait bigint, o_is_charged boolean) LANGUAGE plpgsql AS $$
+RETURNS TABLE (o_wait bigint, o_is_charged boolean) LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
     l limits;
     v_now bigint;

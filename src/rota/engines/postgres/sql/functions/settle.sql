@@ -91,60 +91,64 @@ BEGIN
     FROM unnest(p_settlements) WHERE pause_group IS NOT NULL AND delay > 0 ORDER BY pause_group;
 END $$;
 
--- Returns the tokens of the leases that are not valid. With p_strict, nothing changes if there are any.
+-- Returns the tokens of the leases that are not valid, and the IDs of the jobs that were skipped. With p_strict, nothing
+-- changes unless all leases are valid.
 CREATE OR REPLACE FUNCTION _settle(
-    p_now bigint, p_queue text, p_settlements settlement[], p_strict boolean, p_in_transaction boolean
-) RETURNS bigint[] LANGUAGE plpgsql AS $$
+    p_now bigint, p_queue text, p_settlements settlement[], p_skip_locked boolean, p_strict boolean,
+    p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[]
+) LANGUAGE plpgsql AS $$
 DECLARE
     v_options queues := _queue_options(p_queue);
     v_now bigint;
-    v_lost bigint[];
     v_acked bigint[];
     v_results text[];
     v_others settlement[];
 BEGIN
-    PERFORM _lock_jobs(p_queue, ARRAY(SELECT id FROM unnest(p_settlements)));
+    o_skipped := _try_lock_jobs(p_queue, ARRAY(SELECT id FROM unnest(p_settlements)), p_skip_locked);
     v_now := clock(p_now);
     SELECT array_agg(token) FILTER (WHERE is_valid IS NULL),
         array_agg(id) FILTER (WHERE is_valid AND outcome = 'ack'),
         array_agg(result) FILTER (WHERE is_valid AND outcome = 'ack'),
         array_agg(s) FILTER (WHERE is_valid AND outcome <> 'ack')
-    INTO v_lost, v_acked, v_results, v_others
+    INTO o_lost, v_acked, v_results, v_others
     FROM unnest(p_settlements) s LEFT JOIN LATERAL (
         SELECT true AS is_valid FROM jobs j
         WHERE queue = p_queue AND j.id = s.id AND j.token = s.token AND _can_settle(j, v_now, v_options) OFFSET 0
-    ) lease ON true;
-    IF p_strict AND v_lost IS NOT NULL THEN
-        RETURN v_lost;
+    ) lease ON true WHERE s.id <> ALL (o_skipped);
+    IF p_strict AND o_lost IS NOT NULL THEN
+        RETURN;
     END IF;
     IF v_acked IS NOT NULL THEN
         PERFORM _finish_jobs(v_now, p_queue, v_acked, 'done', v_results, p_in_transaction);
     END IF;
     PERFORM _settle_unsuccessful(v_now, v_options, v_others, p_in_transaction);
-    RETURN coalesce(v_lost, '{}');
 END $$;
 
 -- p_settlements must have distinct tokens.
 CREATE OR REPLACE FUNCTION settle(
-    p_now bigint, p_queue text, p_settlements json, p_strict boolean, p_in_transaction boolean
-) RETURNS bigint[] LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+    p_now bigint, p_queue text, p_settlements json, p_skip_locked boolean, p_strict boolean, p_in_transaction boolean,
+    OUT o_lost bigint[], OUT o_skipped bigint[]
+) LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 BEGIN
-    RETURN _settle(p_now, p_queue, ARRAY(SELECT s FROM json_populate_recordset(NULL::settlement, p_settlements) s),
-        p_strict, p_in_transaction);
+    SELECT * INTO o_lost, o_skipped FROM _settle(p_now, p_queue,
+        ARRAY(SELECT s FROM json_populate_recordset(NULL::settlement, p_settlements) s),
+        p_skip_locked, p_strict, p_in_transaction);
 END $$;
 
 -- A cheaper settle for acks without results, outside an application's transaction. One statement deletes the jobs that
 -- leave nothing behind, and _settle handles the rest.
-CREATE OR REPLACE FUNCTION ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[]) RETURNS bigint[]
-LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+CREATE OR REPLACE FUNCTION ack(
+    p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_skip_locked boolean,
+    OUT o_lost bigint[], OUT o_skipped bigint[]
+) LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
     v_acked bigint[];
     v_groups text[];
 BEGIN
     WITH deleted AS (
         DELETE FROM jobs j
-        USING (SELECT * FROM unnest(p_ids, p_tokens) AS lease (id, token) ORDER BY id) lease,
-            _job_row(p_queue, lease.id)
+        USING unnest(p_ids, p_tokens) AS lease (id, token), LATERAL (
+            SELECT ctid AS row_id FROM jobs WHERE queue = p_queue AND id = lease.id FOR UPDATE SKIP LOCKED) unlocked
         WHERE j.ctid = row_id AND j.token = lease.token AND _is_leased(j, clock(p_now))
             AND keep_done = 0 AND progress IS NULL AND NOT is_sentinel AND NOT has_checkpoints
         RETURNING j.token, group_key
@@ -156,11 +160,12 @@ BEGIN
     END IF;
     PERFORM _compact_ranges_after_delete(p_queue, cardinality(v_acked));
     IF cardinality(v_acked) = cardinality(p_ids) THEN
-        RETURN '{}';
+        RETURN;
     END IF;
-    RETURN _settle(p_now, p_queue, ARRAY(
+    SELECT * INTO o_lost, o_skipped FROM _settle(p_now, p_queue, ARRAY(
         SELECT ROW(id, token, 'ack', NULL, NULL, NULL, NULL, NULL, NULL)::settlement
-        FROM unnest(p_ids, p_tokens) AS lease (id, token) WHERE token NOT IN (SELECT unnest(v_acked))), false, false);
+        FROM unnest(p_ids, p_tokens) AS lease (id, token) WHERE token NOT IN (SELECT unnest(v_acked))),
+        p_skip_locked, false, false);
 END $$;
 
 -- Renews leases and returns their deadlines, with NULL for each lost lease. A job that another transaction has locked
