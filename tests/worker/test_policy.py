@@ -4,27 +4,23 @@ from __future__ import annotations
 
 import pytest
 
-import rota
-from rota.worker import policy
+from rota.core.models import Claim
+from rota.tasks.options import TaskOptions
+from rota.worker import policy, verdict
 
-
-def test_retry_without_a_reason_stores_its_cause() -> None:
-    for reason, stored in [(None, "ValueError: cause"), ("reason", "reason")]:
-        error = rota.Retry(1, reason)
-        error.__cause__ = ValueError("cause")
-        assert policy.decide_error(error).error == stored
+CLAIM = Claim(**dict.fromkeys(Claim._fields, 0))
 
 
 def test_long_errors_keep_their_start_and_end() -> None:
-    text = policy.decide_error(ValueError("x" * 500_000 + "END")).error or ""
+    text = verdict.decide_error(ValueError("x" * 500_000 + "END"), CLAIM, TaskOptions()).error or ""
     assert len(text.encode()) < 65_536
     assert text.startswith("ValueError")
     assert text.endswith("END")
 
 
-def test_deferral_doubles_up_to_a_minute() -> None:
-    assert [policy.defer(releases, random=1).delay for releases in (0, 1, 5, 6, 10_000)] == [1, 2, 32, 60, 60]
-    assert policy.defer(3, random=0).delay == 4
+@pytest.mark.parametrize(("releases", "ceiling"), [(0, 1), (1, 2), (5, 32), (6, 60), (10_000, 60)])
+def test_deferral_doubles_up_to_a_minute(releases: int, ceiling: float) -> None:
+    assert ceiling / 2 <= verdict.defer(CLAIM._replace(releases=releases)).delay <= ceiling
 
 
 def test_outage_backoff_doubles_up_to_a_second() -> None:

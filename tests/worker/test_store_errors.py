@@ -1,85 +1,84 @@
-"""An error of the store inside a task is not the task's failure. Contract: K7."""
+"""Store errors while a job runs. Contract: K7."""
 
 from __future__ import annotations
 
+import sqlite3
 from contextlib import closing
+from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
+from unittest.mock import Mock
 
 import pytest
 
 import rota
-from rota.testing import ManualClock
-from support.postgres import Server as PostgresServer
+from rota.tasks.workflows._sync import storage
 from support.valkey import Server
 from support.wait import until
-from support.workers import MEMORY, is_empty, logged
+from support.workers import MEMORY, is_empty, logged, record
+
+ERRORS = [
+    rota.EngineUnavailable("down"),
+    rota.EngineBusy("locked"),
+    rota.EngineFull("full"),
+    rota.OutcomeUnknown("cut off"),
+    rota.TransactionAborted("deadlock", transient=True),
+]
 
 
 @MEMORY
-@pytest.mark.parametrize(
-    ("error", "is_deferred"),
-    [
-        (rota.EngineUnavailable("down"), True),
-        (rota.EngineBusy("locked"), True),
-        (rota.EngineFull("full"), True),
-        (rota.OutcomeUnknown("cut off"), True),
-        (rota.TransactionAborted("deadlock", transient=True), True),
-        (ExceptionGroup("", [rota.EngineFull(), rota.EngineBusy()]), True),
-        (ExceptionGroup("", [rota.EngineFull(), KeyError()]), False),
-        (rota.EngineUnavailable("no driver", permanent=True), False),
-        (rota.TransactionAborted("constraint"), False),
-        (rota.TransactionError("misuse"), False),
-    ],
-    ids=repr,
-)
+@pytest.mark.parametrize("error", ERRORS, ids=repr)
 @pytest.mark.parametrize("in_step", [False, True])
-def test_store_error_keeps_the_attempt(
-    manual_store: rota.Store, clock: ManualClock, caplog: Any, error: Exception, is_deferred: bool, in_step: bool
-) -> None:
-    app, errors, hooks = rota.App(manual_store), [error] * 4, list[object]()
-    app.on_retry(lambda job, error: hooks.append(error))
+def test_store_error_in_the_tasks_own_code_costs_an_attempt(store: rota.Store, error: Exception, in_step: bool) -> None:
+    app = rota.App(store)
 
     def call_store() -> None:
-        if errors:
-            raise errors.pop()
+        raise error
 
-    @app.task(max_attempts=1, retry_on=ConnectionError, keep_done=60)
+    @app.task(backoff=0)
     def work() -> None:
         rota.current_job().step("call", call_store) if in_step else call_store()
 
-    result = work.enqueue()
-    while app.drain(raises=False):
-        clock.advance(5)
-
-    job = result.record()
-    assert job is not None
-    assert (job.state, job.attempts, hooks) == ("done" if is_deferred else "dead", 1, [])
-    assert len(logged(caplog, "job_deferred")) == (4 if is_deferred else 0)
+    work.enqueue()
+    assert app.drain(raises=False) == 3
+    (job,) = store.queue().dead_letters()
+    assert [type(error).__name__ in failure.error for failure in job.failures] == [True] * 3
 
 
-@pytest.mark.parametrize("cause", ["lost connection", "failed statement"])
-def test_aborted_transaction_counts_only_if_the_task_caused_it(
-    postgres_url: str, postgres_server: PostgresServer, cause: str
+@MEMORY
+@pytest.mark.parametrize("error", ERRORS, ids=repr)
+@pytest.mark.parametrize("write", ["save_checkpoint", "spend"])
+def test_outage_during_rotas_own_write_keeps_the_attempt(
+    store: rota.Store, monkeypatch: pytest.MonkeyPatch, caplog: Any, error: Exception, write: str
 ) -> None:
-    with closing(rota.App(postgres_url)) as app:
+    app, is_outage = rota.App(store), not isinstance(error, rota.EngineBusy)
+    monkeypatch.setattr(storage, "RETRY_SECONDS", 0)
+    monkeypatch.setattr(type(store.queue().context.engine), write, Mock(side_effect=error))
 
-        @app.task(max_attempts=1)
-        def work() -> None:
-            with app.store.transaction() as tx:
-                if cause == "lost connection":
-                    postgres_server.terminate_sessions(urlsplit(postgres_url).path.lstrip("/"))
-                else:
-                    with pytest.raises(Exception, match="division"):
-                        tx.connection.execute("SELECT 1 / 0")
-                rota.current_job().ack(tx=tx)
+    @app.task(max_attempts=1)
+    def work() -> None:
+        job = rota.current_job()
+        job.spend("tokens", 1) if write == "spend" else job.step("count", int)
 
-        result = work.enqueue()
-        with pytest.raises(rota.TransactionAborted):
-            app.step()
-        job = result.record()
-        assert job is not None
-        assert (job.state, job.attempts) == (("pending", 0) if cause == "lost connection" else ("dead", 1))
+    job_id = work.enqueue().id
+    assert app.drain(raises=False) == 1
+    job = record(store.queue(), job_id)
+    assert (job.state, job.attempts) == (("pending", 0) if is_outage else ("dead", 1))
+    assert len(logged(caplog, "job_deferred")) == is_outage
+
+
+def test_task_that_waits_for_its_own_sqlite_lock_is_dead_lettered(sqlite_file: Path) -> None:
+    with closing(rota.App(f"sqlite:///{sqlite_file}?busy_timeout=0.05")) as app:
+
+        @app.task(backoff=0)
+        def checkout() -> None:
+            with closing(sqlite3.connect(sqlite_file)) as connection:
+                connection.execute("BEGIN IMMEDIATE")
+                checkout.enqueue()
+
+        result = checkout.enqueue()
+        assert app.drain(raises=False) == 3
+        with pytest.raises(rota.JobDead, match="EngineBusy"):
+            result.get(wait=0)
 
 
 @pytest.mark.parametrize("kind", ["gather", "ack"])

@@ -8,10 +8,9 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from rota.client._sync.batch import Batch
-from rota.core import rules
+from rota.core import rules, units, validation
 from rota.tasks import output, spending
 from rota.tasks.outcomes import Fail
-from rota.tasks.spending import SpendingJob
 from rota.tasks.workflows.api import WorkflowMethods
 from rota.tasks.workflows.run import WorkflowJob
 
@@ -158,11 +157,19 @@ class CurrentJob(WorkflowMethods):
             job.spend("tokens", answer.tokens - estimate, wait=False)
             ```
         """
-        spending.spend(cast(SpendingJob, self._job), limit, amount, wait)
+        if self._can_spend(limit, amount):
+            spending.spend(cast(WorkflowJob, self._job), limit, amount, wait)
 
     async def aspend(self, limit: str, amount: int, *, wait: bool = True) -> None:
         """Async version of `spend`."""
-        await spending.aspend(cast(SpendingJob, self._job), limit, amount, wait)
+        if self._can_spend(limit, amount):
+            await spending.aspend(cast(WorkflowJob, self._job), limit, amount, wait)
+
+    def _can_spend(self, limit: str, amount: int) -> bool:
+        """Validate the arguments, and return whether there is a job to charge, which a direct call lacks."""
+        validation.name(limit, "limit")
+        units.integer(amount, "amount", -units.MAX_INT32, units.MAX_INT32)
+        return self.queue is not None
 
     def ack(self, *, tx: Any = None) -> bool:
         """Acknowledge the job now, instead of leaving that to the worker.

@@ -16,7 +16,7 @@ from rota.core import validation
 from rota.core.codecs import Codec
 from rota.core.units import Duration
 from rota.tasks.arguments import Signature, UnknownSignature
-from rota.tasks.options import RetryPolicy, TaskOptions
+from rota.tasks.options import TaskOptions
 
 if TYPE_CHECKING:
     from rota.tasks.signature import TaskSignature
@@ -114,7 +114,10 @@ class JobHandler(NamedTuple):
     """Selects jobs by name. None accepts every job."""
     label: str | None = None
     """The handler's name in logs. Defaults to the function's name."""
-    retry_policy: RetryPolicy | None = None
+    options: TaskOptions = TaskOptions()
+    """Supplies `retry_on`, `fail_on` and the retry function."""
+    format_error: Callable[[BaseException], str] | None = None
+    """Returns the text to store for an error, if that is not its traceback."""
 
 
 class ScheduleDefinition(NamedTuple):

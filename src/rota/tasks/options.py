@@ -63,12 +63,6 @@ class TaskOptions(NamedTuple):
         """The function that chooses each retry's delay, if there is one."""
         return self.backoff if callable(self.backoff) else None
 
-    def is_final(self, error: BaseException) -> bool:
-        """Return whether this error dead-letters the job even if it has attempts left."""
-        if isinstance(error, self.fail_on):
-            return True
-        return isinstance(error, Exception) and not isinstance(error, self.retry_on)
-
 
 def timeout_seconds(timeout: Duration | None) -> float | None:
     """Validate a timeout and convert it to seconds."""

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import random
+
 from rota.client.options import pause_scope
 from rota.core import tracebacks, units
 from rota.core.models import PauseScope
 from rota.core.units import Duration
-from rota.errors import reduce_error
+from rota.errors import EngineBusy, is_store_fault, reduce_error
+
+MAX_OUTAGE_DELAY = 5.0
 
 
 class Retry(Exception):
@@ -73,7 +77,25 @@ class Snooze(Exception):
     __reduce__ = reduce_error
 
 
-def underlying_error(outcome: BaseException) -> BaseException:
-    """Return the exception that made a task raise `Retry` or `Fail`, or the outcome itself if there was none."""
-    cause = outcome.__cause__ if outcome.__suppress_context__ else outcome.__context__
-    return outcome if cause is None else cause
+class Deferred(Snooze):
+    """One of Rota's own calls for a job, such as saving a checkpoint, met a store outage."""
+
+    def __init__(self, cause: BaseException) -> None:
+        super().__init__(MAX_OUTAGE_DELAY * random.uniform(0.5, 1))
+        self.args, self.__cause__ = (tracebacks.clean_error(cause),), cause
+
+
+def defer_if_outage(error: BaseException) -> BaseException:
+    """Return what the failure of one of Rota's own calls means for its job.
+
+    A lock timeout costs an attempt, because the task itself may hold the lock, and would do so in every run.
+    """
+    return Deferred(error) if is_store_fault(error) and not isinstance(error, EngineBusy) else error
+
+
+def underlying_error(error: BaseException) -> BaseException:
+    """Look behind a `Retry` or `Fail` without a reason, for the exception that made the task raise it."""
+    if not isinstance(error, Retry | Fail) or error.reason:
+        return error
+    cause = error.__cause__ if error.__suppress_context__ else error.__context__
+    return error if cause is None else cause

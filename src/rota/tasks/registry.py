@@ -56,7 +56,7 @@ class Registry:
         eager: Set inside `App.testing(eager=True)`.
         discovery: A web framework's function that imports the project's tasks, until it has run.
         redact: The `redact` argument of `App`.
-        hook_middleware: Middleware that integrations wrap around each call of an outcome hook.
+        scopes: Middleware of integrations, which encloses each run and its verdict, and each call of an outcome hook.
         version: A counter that changes with every definition.
     """
 
@@ -78,7 +78,7 @@ class Registry:
         self._schedules: dict[str, ScheduleDefinition] = {}
         self._resources: list[Resource[Any]] = []
         self._middleware: list[Resource[Any]] = []
-        self.hook_middleware: list[Resource[Any]] = []
+        self.scopes: list[Resource[Any]] = []
         self._hooks: dict[tuple[HookName, str | None], list[Hook]] = {}
         self._test_lock = threading.RLock()
         self.is_under_test = False
@@ -123,11 +123,6 @@ class Registry:
         """Register a resource, or middleware if it is opened per job."""
         (self._middleware if resource.is_per_job else self._resources).append(resource)
         self.add_setup_module(resource.__module__)
-
-    def add_outermost_middleware(self, middleware: Resource[Any]) -> None:
-        """Register middleware that wraps all other middleware."""
-        self._middleware.insert(0, middleware)
-        self._record_change()
 
     def add_hook(self, name: HookName, hook: Hook, task: str | None = None) -> None:
         """Register a hook for all jobs, or for one task. Raise TypeError if its signature is wrong."""

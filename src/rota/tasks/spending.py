@@ -6,31 +6,22 @@ import math
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Protocol
 
-from rota.core import units, validation
+from rota.core import units
 from rota.core.clock import monotonic
 from rota.core.models import Charge
-from rota.errors import OutcomeUnknown
+from rota.errors import OutcomeUnknown, RotaError
+from rota.tasks.outcomes import defer_if_outage
 from rota.tasks.workflows.run import Run, WorkflowJob, is_worker_stopping
 
 CHECK_INTERVAL = 0.1
 """Seconds between checks for a lost lease or a shutdown while a job waits."""
 
 
-class SpendingJob(WorkflowJob, Protocol):
-    """What spending needs from the worker's job handle."""
-
-    spend_calls: int
-
-    @property
-    def queue(self) -> str | None: ...
-
-
 class Spending:
     """One call of `CurrentJob.spend`. While it is the only one of its run, a release repeats no paid work."""
 
-    def __init__(self, job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
+    def __init__(self, job: WorkflowJob, limit: str, amount: int, wait: bool) -> None:
         self._job = job
         self._limit = limit
         self._amount = amount
@@ -46,10 +37,13 @@ class Spending:
         """Charge the amount, unless the job had better be released."""
         if self._job.lost.is_set() and self._waits:
             raise Run.of(self._job).suspend()
-        with suppress(OutcomeUnknown):
-            return self._send()
-        # Err on the side of the quota: a charge may count twice, and a refund may be lost.
-        return self._send() if self._amount >= 0 else Charge(0, is_charged=True)
+        try:
+            with suppress(OutcomeUnknown):
+                return self._send()
+            # Err on the side of the quota: a charge may count twice, and a refund may be lost.
+            return self._send() if self._amount >= 0 else Charge(0, is_charged=True)
+        except RotaError as error:
+            raise defer_if_outage(error) if self._may_release else error  # noqa: B904
 
     def pauses(self, charge: Charge) -> Iterator[float]:
         """Yield seconds to sleep until the earlier debt is repaid, or end the run and release the job."""
@@ -84,27 +78,18 @@ class Spending:
         return max(round(seconds * units.MICROSECONDS), 0) if self._may_release and seconds < math.inf else None
 
 
-def spend(job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
+def spend(job: WorkflowJob, limit: str, amount: int, wait: bool) -> None:
     """Implement `CurrentJob.spend`."""
-    if _check(job, limit, amount):
-        spending = Spending(job, limit, amount, wait)
-        for seconds in spending.pauses(spending.charge()):
-            time.sleep(seconds)
+    spending = Spending(job, limit, amount, wait)
+    for seconds in spending.pauses(spending.charge()):
+        time.sleep(seconds)
 
 
-async def aspend(job: SpendingJob, limit: str, amount: int, wait: bool) -> None:
+async def aspend(job: WorkflowJob, limit: str, amount: int, wait: bool) -> None:
     """Implement `CurrentJob.aspend`."""
     from rota.client._async import runtime
 
-    if _check(job, limit, amount):
-        spending = Spending(job, limit, amount, wait)
-        await runtime.sleep(0)  # Lets the other calls of an `asyncio.gather` be counted first.
-        for seconds in spending.pauses(await runtime.run_blocking(spending.charge)):
-            await runtime.sleep(seconds)
-
-
-def _check(job: SpendingJob, limit: str, amount: int) -> bool:
-    """Validate the arguments, and return whether there is a job to charge, which a direct call lacks."""
-    validation.name(limit, "limit")
-    units.integer(amount, "amount", -units.MAX_INT32, units.MAX_INT32)
-    return job.queue is not None
+    spending = Spending(job, limit, amount, wait)
+    await runtime.sleep(0)  # Lets the other calls of an `asyncio.gather` be counted first.
+    for seconds in spending.pauses(await runtime.run_blocking(spending.charge)):
+        await runtime.sleep(seconds)

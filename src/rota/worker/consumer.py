@@ -23,8 +23,9 @@ from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
-from rota.worker.observability.logs import ERROR, WARNING, log, log_job
-from rota.worker.policy import Decision, decide_unstorable_result, is_last_attempt, shows_outcome
+from rota.worker.observability.logs import ERROR, WARNING, log
+from rota.worker.policy import shows_outcome
+from rota.worker.verdict import Decision, apply_retry_policy, decide_unstorable_result
 
 WORKER_LOST = "the job's worker was lost: it crashed or froze, and the lease on the last attempt expired"
 
@@ -206,7 +207,7 @@ class Consumer:
         self.stranded.difference_update(executions)
         for execution in executions:
             # The traceback refers back to the execution. Breaking the cycle frees the handler's locals at once.
-            execution.decision.exception = None
+            execution.decision.exception = execution.decision.raised = None
 
     def _settlement(self, execution: Execution) -> Settlement:
         claim, decision = execution.claim, execution.decision
@@ -218,26 +219,12 @@ class Consumer:
             remaining = max(decision.wait.until - self._session.engine.now(), 0)
             decision.delay = units.seconds(remaining)
             return Settlement(claim, "release", remaining, wake_on=decision.wait.key)
+        if execution.interruption == "timeout":  # The handler's own decision was overruled.
+            execution.context.copy().run(apply_retry_policy, decision, claim, execution.handler.options)
         if decision.outcome == "retry" and decision.delay is None:
-            decision.delay = units.seconds(self._retry_delay(execution))
+            decision.delay = units.seconds(rules.backoff(claim.backoff, claim.attempts, self._session.rng.random()))
         delay = None if decision.delay is None else round(decision.delay * units.MICROSECONDS)
         return Settlement(claim, decision.outcome, delay, tracebacks.clean_error(decision.error), pause=decision.pause)
-
-    def _retry_delay(self, execution: Execution) -> int:
-        """Ask the task's retry policy for the delay in microseconds, and fall back on exponential backoff."""
-        claim, policy, error = execution.job.claim, execution.handler.retry_policy, execution.decision.exception
-        if (
-            policy is not None
-            and error is not None
-            and not isinstance(error, WorkerLost)
-            and not is_last_attempt(claim)
-        ):
-            try:
-                if (delay := execution.context.copy().run(policy, claim.attempts, error)) is not None:
-                    return units.not_negative(delay, "the delay")
-            except BaseException as failure:
-                log_job(ERROR, "backoff_failed", execution, failure, error=failure)
-        return rules.backoff(claim.backoff, claim.attempts, self._session.rng.random())
 
     def _notify(self, executions: Sequence[Execution]) -> None:
         addresses: list[Address] = [execution.claim.id for execution in executions]

@@ -12,7 +12,8 @@ from rota.worker.consumer import Consumer
 from rota.worker.execution import Execution, Interruption
 from rota.worker.executors.base import Executor
 from rota.worker.handlers import ExecutorKind
-from rota.worker.policy import Decision, Prefetch, is_last_attempt
+from rota.worker.policy import Prefetch, is_last_attempt
+from rota.worker.verdict import Decision
 
 
 class Dispatcher:

@@ -13,7 +13,8 @@ from rota.errors import RotaError
 from rota.tasks import outcomes
 
 _CALLER_PACKAGES = (__file__, outcomes.__file__, asyncio.__file__, concurrent.futures.__file__)
-_CALLER_PATHS = (*(os.path.dirname(file) + os.sep for file in _CALLER_PACKAGES), contextlib.__file__)
+_CONTRIB = os.path.join(os.path.dirname(os.path.dirname(__file__)), "contrib", "")
+_CALLER_PATHS = (*(os.path.dirname(file) + os.sep for file in _CALLER_PACKAGES), _CONTRIB, contextlib.__file__)
 
 
 class WorkerLost(RotaError):
@@ -30,6 +31,10 @@ class IncompatiblePayload(UnreadablePayload):
 
 class UnknownTask(LookupError):
     """This worker has no handler for a job's name."""
+
+
+class CallTimedOut(TimeoutError):
+    """The micro-batch call that included a job's item exceeded the task's timeout."""
 
 
 class ProcessStartError(RuntimeError):

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Generic, TypeVarTuple
 
 from rota.worker.execution import Execution
-from rota.worker.policy import Decision
+from rota.worker.verdict import Decision
 
 Args = TypeVarTuple("Args")
 

@@ -8,11 +8,9 @@ from typing import Literal
 from rota.core.clock import monotonic
 from rota.core.models import Outcome
 from rota.errors import EngineUnavailable, OutcomeUnknown
-from rota.worker import policy
-from rota.worker.errors import IncompatiblePayload
 from rota.worker.handlers import Handler
 from rota.worker.jobs import TrackedJob
-from rota.worker.policy import Decision
+from rota.worker.verdict import Decision, decide_timeout, is_fatal
 
 Interruption = Literal["timeout", "lease_lost", "shutdown"]
 
@@ -44,7 +42,7 @@ class Execution:
     @property
     def is_dead(self) -> bool:
         """Whether the stored outcome dead-lettered the job."""
-        return self.outcome == "fail" or (self.outcome == "retry" and policy.is_last_attempt(self.claim))
+        return is_fatal(self.outcome, self.claim)
 
     def is_stranded_by(self, error: object) -> bool:
         """Return whether an error may mean that only this job's shard is down."""
@@ -60,9 +58,7 @@ class Execution:
         self.stop_timer()
         self.claim = self.job.claim  # A checkpoint resets `attempts`.
         if self.interruption == "timeout":
-            decision = policy.decide_timeout(self.handler.timeout, decision.exception)
+            decision = decide_timeout(self.handler.timeout, decision.exception)
         elif self.interruption == "shutdown" and decision.outcome != "ack":
             decision = Decision("release")
-        elif isinstance(decision.exception, IncompatiblePayload):
-            decision = policy.decide_incompatible(decision, self.claim, self.job.context.session.engine.now())
         self.decision = decision

@@ -94,7 +94,7 @@ def run_hooks(execution: Execution, hooks: Hooks, argument: Any) -> None:
 def _call_hook(hook: Callable[..., Any], execution: Execution, argument: Any) -> None:
     running_job.set(execution.job)
     execution.job.owner = None  # The run is over, so a hook cannot take workflow steps.
-    with open_resources([*django.middleware(is_async=False), *execution.handler.hook_middleware]):
+    with open_resources([*django.middleware(is_async=False), *execution.handler.scopes]):
         result = hook(CurrentJob(execution.job), argument)
         if inspect.iscoroutine(result):
             run_on_loop.get()(_await_hook(result))

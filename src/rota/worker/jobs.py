@@ -28,13 +28,15 @@ _lost_event_lock = threading.Lock()
 
 
 class TrackedJob(ClaimedJob):
-    """A claimed job that remembers whether its handler settled it."""
+    """The running job, in a thread, an asyncio task, a child process, a micro-batch or a drain."""
 
     task: TaskDefinition | None = None
     returned: Any = None
     """The handler's return value, available while middleware unwinds."""
     settled_as: Outcome | None = None
     """Set from the moment the handler starts to settle the job itself."""
+    fatal_error: BaseException | None = None
+    """Tells the integrations' scopes, as they close, which error is about to dead-letter the job."""
     # See `WorkflowJob` for these.
     workflow: Run | None = None
     output: Output | None = None

@@ -86,7 +86,7 @@ class DjangoApp(App):
 
     def _add_hook(self, name: HookName, hook: Hook) -> None:
         check_hook(name, hook)
-        super()._add_hook(name, hook if name == "on_enqueue" else adapt_hook(hook))
+        super()._add_hook(name, adapt_hook(hook) if name == "on_success" else hook)
 
 
 class _SettingsBinding(Binding):

@@ -8,7 +8,7 @@ from types import FrameType, TracebackType
 
 from rota.core import tracebacks
 from rota.core.checkpoints import StepError
-from rota.tasks.outcomes import Fail, Retry
+from rota.tasks.outcomes import Fail, Retry, underlying_error
 from rota.tasks.workflows.definitions import StepFailed
 
 MAX_MESSAGE_LENGTH = 1_000
@@ -37,7 +37,7 @@ def _module(frame: FrameType) -> str:
 
 def find_original(error: Exception) -> BaseException:
     """Look behind a `Retry`, which says nothing about what went wrong."""
-    return error.__cause__ if isinstance(error, Retry) and error.__cause__ else error
+    return error.__cause__ if isinstance(error, Retry) and error.__cause__ else underlying_error(error)
 
 
 def describe(error: BaseException) -> StepError:

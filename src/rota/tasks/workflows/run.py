@@ -15,7 +15,8 @@ from rota.core.checkpoints import StepError, label
 from rota.core.clock import monotonic
 from rota.core.models import CheckpointRow, Claim
 from rota.core.output import Output
-from rota.tasks.outcomes import Fail
+from rota.errors import is_store_fault
+from rota.tasks.outcomes import Fail, defer_if_outage
 from rota.tasks.workflows import errors
 from rota.tasks.workflows.definitions import ChildFailed, StepFailed, Suspended, UsageError
 
@@ -28,7 +29,7 @@ _creation_lock = threading.Lock()
 
 
 class WorkflowJob(Protocol):
-    """What a workflow needs from the worker's job handle."""
+    """What steps, streams and spending need from the worker's `TrackedJob`."""
 
     claim: Claim
     workflow: Run | None
@@ -41,6 +42,7 @@ class WorkflowJob(Protocol):
     """The `caller_id` of the handler. `None` outside a run."""
     yield_at: float
     """The monotonic time at which half of the handler's timeout has passed."""
+    spend_calls: int
     is_final: Callable[[Claim, Exception], bool]
     """Tells whether an error would dead-letter the job."""
 
@@ -98,6 +100,7 @@ class Run:
         self.unsaved: dict[str, str] = {}
         self.causes: dict[str, BaseException] = {}
         self._raised: list[tuple[str, Fail]] = []
+        self._step_errors: list[BaseException] = []
         self._lock = threading.Lock()
         self._size = 0
         self._has_saved = False
@@ -184,6 +187,10 @@ class Run:
         """Whether this run has raised a failure in the workflow."""
         return bool(self._raised)
 
+    def is_outage(self, error: BaseException) -> bool:
+        """Return whether the store failed one of Rota's own calls, as opposed to one that a step's function made."""
+        return is_store_fault(error) and error not in self._step_errors
+
     def must_hold(self, key: str) -> bool:
         """Return whether a failure has to wait for parallel steps. Of several, every run raises the same one first."""
         with self._lock:
@@ -239,7 +246,7 @@ class Run:
         except (StepFailed, ChildFailed):
             raise
         except (Exception, SystemExit) as error:
-            raise self.abort(error) from None
+            raise self.abort(defer_if_outage(error) if self.is_outage(error) else error) from None
         finally:
             self._active.discard(key)
 
@@ -254,6 +261,9 @@ class Run:
         token = _current_step.set((self, key))
         try:
             yield
+        except Exception as error:
+            self._step_errors.append(error)
+            raise
         finally:
             _current_step.reset(token)
         if self.job.lost.is_set():  # The function may have returned early, so its value must not be stored.

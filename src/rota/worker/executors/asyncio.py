@@ -10,7 +10,7 @@ from typing import Any
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute_async
-from rota.worker.policy import Decision
+from rota.worker.verdict import Decision
 
 
 class AsyncioExecutor(Executor):

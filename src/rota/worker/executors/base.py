@@ -13,7 +13,7 @@ from rota.core.clock import monotonic
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.observability.logs import ERROR, log_job
-from rota.worker.policy import Decision
+from rota.worker.verdict import Decision
 
 DoneCallback = Callable[[Execution, Decision], Execution | None]
 """Reports a handler's decision. May return another job, which the executor must run next."""
@@ -57,14 +57,19 @@ async def execute_async(execution: Execution, events: Events) -> Decision:
     if handler.timeout is None:
         decision = await handler.arun(execution.job)
     else:
-        async with asyncio.timeout(handler.timeout) as timeout:
-            decision = await handler.arun(execution.job)
-        if timeout.expired():
-            execution.interruption = execution.interruption or "timeout"
+        timer = asyncio.get_running_loop().call_later(handler.timeout, _time_out, execution, asyncio.current_task())
+        decision = await handler.arun(execution.job)
+        timer.cancel()
     if depth != _fork_depth:
         _exit_forked_child(execution)
     events.job_returned.emit(execution, decision)
     return decision
+
+
+def _time_out(execution: Execution, task: Any) -> None:
+    execution.interruption = execution.interruption or "timeout"
+    execution.job.lost.set()
+    task.cancel()
 
 
 def _exit_forked_child(execution: Execution) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rota.core.models import Claim, Outcome
-from rota.worker.policy import Decision
+from rota.worker.verdict import Decision
 
 
 @dataclass

@@ -8,7 +8,6 @@ import multiprocessing
 import multiprocessing.util  # Registers its exit handler now, so that the worker's runs first and stops the children.
 import os
 import pickle
-import random
 import signal
 import sys
 import threading
@@ -43,8 +42,8 @@ from rota.worker.executors.messages import (
 )
 from rota.worker.executors.thread import ThreadExecutor
 from rota.worker.observability.logs import INFO, WARNING, log, log_job
-from rota.worker.policy import Decision, decide_error, decide_unstorable_result, defer
 from rota.worker.runtime.threads import ThreadPool
+from rota.worker.verdict import Decision, decide_error, decide_unstorable_result, defer
 
 POLL_INTERVAL = 0.1
 # Importing large libraries can take minutes on a busy machine.
@@ -100,7 +99,7 @@ class ChildProcess:
         running_job.set(job)  # For the filters that see relayed log records.
         if job.store_codec is not None:
             if isinstance(job.payload, PayloadError):
-                return decide_error(IncompatiblePayload(job.payload))
+                return decide_error(_incompatible(job.payload), claim, execution.handler.options)
             claim = claim._replace(payload=json.dumps(job.payload))
         self.jobs_run += 1
         try:
@@ -181,6 +180,12 @@ class ChildProcess:
         self.kill()
         self._connection.close()
         self._control.close()
+
+
+def _incompatible(cause: PayloadError) -> IncompatiblePayload:
+    error = IncompatiblePayload(cause)
+    error.__cause__ = cause
+    return error
 
 
 def _restore_decision(execution: Execution, message: Finished) -> Decision:
@@ -302,13 +307,12 @@ class ProcessExecutor(ThreadExecutor):
         except ProcessStartError as error:
             if error.transient or self._pool.has_run_jobs:
                 log_job(WARNING, "process_start_failed", execution, error=error)
-                releases = execution.claim.releases
-                return defer(releases, random.random()) if releases else Decision("release")
+                return defer(execution.claim) if execution.claim.releases else Decision("release")
             self._on_fatal(error)  # The app is probably broken, and every job would fail the same way.
         except EOFError:
             pass  # The child was killed before it received the job.
         except Exception as error:
-            return decide_error(error)
+            return decide_error(error, execution.claim, execution.handler.options)
         finally:
             self._permits.release()
         return Decision("release")

@@ -8,8 +8,8 @@ from functools import partial
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute
-from rota.worker.policy import Decision
 from rota.worker.runtime.threads import ThreadPool
+from rota.worker.verdict import Decision
 
 
 class ThreadExecutor(Executor):

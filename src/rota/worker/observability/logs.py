@@ -9,9 +9,9 @@ from contextlib import suppress
 from typing import Any
 
 from rota.client.session import Session
-from rota.errors import RotaError, is_store_fault
+from rota.errors import RotaError
 from rota.tasks.arguments import PayloadMismatch
-from rota.tasks.outcomes import Fail, Retry
+from rota.tasks.outcomes import Deferred, Fail, Retry
 from rota.tasks.workflows.definitions import StepFailed, UnstorableValue
 from rota.worker.errors import (
     IncompatiblePayload,
@@ -100,6 +100,8 @@ class JobLogger:
         decision = execution.decision
         duration = None if execution.duration is None else round(execution.duration, 4)
         delay = None if decision.delay is None else round(decision.delay, 1)
+        if text := decision.backoff_error:
+            log_job(ERROR, "backoff_failed", execution, RemoteError("\n" + text), error=text.rpartition("\n")[2])
         if execution.outcome is None:
             is_failure = decision.outcome in ("retry", "fail") and execution.interruption is None
             error, exception = _describe_error(execution) if is_failure else (None, None)
@@ -127,8 +129,8 @@ class JobLogger:
             see = self._session.command("show", execution.claim.id)
             hint = "the payload does not fit this version of the code: finish the deployment, or fix the task"
             log_job(WARNING, "unreadable_job", execution, delay=delay, hint=hint, see=see)
-        elif decision.exception is not None and is_store_fault(decision.exception):
-            log_job(WARNING, "job_deferred", execution, duration=duration, delay=delay, error=decision.exception)
+        elif isinstance(decision.exception, Deferred):
+            log_job(WARNING, "job_deferred", execution, duration=duration, delay=delay, error=str(decision.exception))
         else:
             log_job(DEBUG if duration is None else INFO, "job_released", execution, duration=duration, delay=delay)
 
@@ -154,9 +156,6 @@ def _describe_error(execution: Execution) -> tuple[str | None, BaseException | N
         # From a child process, the cause is only text, and lacks the integrations' markers.
         original = None if isinstance(error.__cause__, RemoteError) else error.__cause__
         return f"{error.error_type} in step {error.step!r}", original or error
-    if isinstance(error, Retry | Fail) and error.__cause__ is not None and "\n" in (error.reason or ""):
-        # The reason is the cause's traceback, which would otherwise be logged three times.
-        error = error.__cause__
     summary = type(error).__name__
     if isinstance(error, UnreadablePayload | PayloadMismatch | UnstorableValue):
         redacted = type(error)("details omitted because they may quote the payload: see the job's last error")
@@ -166,7 +165,8 @@ def _describe_error(execution: Execution) -> tuple[str | None, BaseException | N
         return f"{summary}: {error}", error
     if isinstance(error, Retry | Fail):
         # A requested retry is routine, so it gets a traceback only if another error caused it.
-        has_traceback = execution.is_dead or error.__cause__ is not None
+        cause = error.__cause__ or error.__context__
+        has_traceback = execution.is_dead or (cause is not None and not isinstance(cause, RemoteError))
         message = f"{summary}: {error.reason}" if error.reason else summary
         return message, error if has_traceback else None
     return summary, error

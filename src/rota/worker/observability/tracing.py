@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from rota import telemetry
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.policy import Decision
+from rota.worker.verdict import Decision
 
 
 class Tracer:

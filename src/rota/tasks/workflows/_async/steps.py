@@ -139,7 +139,9 @@ async def _execute(run: Run, key: str, call: functools.partial[Any], encode: Cal
 
 def _is_failure(run: Run, error: Exception) -> bool:
     """Return whether a step's error is final, and so for the workflow to handle."""
-    return not isinstance(error, UsageError) and not run.job.lost.is_set() and run.job.is_final(run.job.claim, error)
+    if isinstance(error, UsageError) or run.job.lost.is_set() or run.is_outage(error):
+        return False
+    return run.job.is_final(run.job.claim, error)
 
 
 async def _record_failure(run: Run, key: str, error: BaseException) -> str:

@@ -1,0 +1,131 @@
+"""What the end of an attempt means for its job, wherever it ran. Times are in seconds."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import dataclass
+from typing import Any
+
+from rota.core import units
+from rota.core.models import Claim, Outcome, PauseScope
+from rota.tasks.options import TaskOptions
+from rota.tasks.outcomes import Fail, Retry, Snooze, underlying_error
+from rota.tasks.workflows.definitions import Suspended, UnstorableValue
+from rota.tasks.workflows.run import Wait
+from rota.worker.errors import CallTimedOut, IncompatiblePayload, UnknownTask, format_error, unwrap_group
+from rota.worker.policy import is_last_attempt
+
+TIMED_OUT = "timed out after"
+
+
+@dataclass(slots=True)
+class Decision:
+    """How to settle an attempt."""
+
+    outcome: Outcome
+    error: str | None = None
+    delay: float | None = None
+    """`None` means the job's backoff for a retry, and its original ready time for a release."""
+    pause: PauseScope | None = None
+    result: Any = None
+    exception: BaseException | None = None
+    """What went wrong, for logs, hooks and the retry function. Only `error` is stored."""
+    raised: BaseException | None = None
+    """What the handler raised, which may be a `Retry` or `Fail` around `exception`."""
+    wait: Wait | None = None
+    """What a released workflow waits for."""
+    backoff_error: str | None = None
+    """The traceback of a retry function that failed."""
+
+
+ACK = Decision("ack")
+"""Shared by all jobs that succeed without a result."""
+
+
+def decide_error(raised: BaseException, claim: Claim, options: TaskOptions) -> Decision:
+    """Decide what a handler's error means. Nothing else does. Even `SystemExit` only ends the attempt."""
+    error = unwrap_group(raised)
+    if isinstance(error, CallTimedOut):
+        return decide_timeout(options.timeout, None)
+    try:
+        decision = _interpret(error, claim, options)
+    except Exception as invalid:
+        error, decision = invalid, Decision("retry")
+    decision.raised, decision.exception = error, underlying_error(error)
+    if decision.outcome != "release":
+        decision.error = decision.error or format_error(decision.exception)
+    return decision
+
+
+def _interpret(error: BaseException, claim: Claim, options: TaskOptions) -> Decision:
+    # Subclasses can bypass validation, so their attributes go through the constructors again.
+    match error:
+        case UnknownTask():
+            return defer(claim)
+        case IncompatiblePayload() if claim.claimed_at - claim.enqueued_at <= units.DAY:
+            return defer(claim)  # During a deployment, another version of the app may read it.
+        case IncompatiblePayload() if _is_caused_by(error, OSError):
+            return Decision("retry", error.reason)  # The codec may read from a service that is down.
+        case Snooze():
+            snooze = Snooze(error.delay, pause=error.pause)
+            return Decision("release", delay=snooze.delay, pause=snooze.pause)
+        case Fail():
+            return Decision("fail", Fail(error.reason).reason)
+        case Retry():
+            retry = Retry(error.delay, error.reason, pause=error.pause)
+            return Decision("retry", retry.reason, retry.delay, retry.pause)
+        case _:
+            is_excluded = isinstance(error, Exception) and not isinstance(error, options.retry_on)
+            return Decision("fail" if is_excluded or isinstance(error, options.fail_on) else "retry")
+
+
+def _is_caused_by(error: BaseException | None, kind: type[BaseException]) -> bool:
+    while error is not None and not isinstance(error, kind):
+        error = error.__cause__
+    return error is not None
+
+
+def is_fatal(outcome: Outcome | None, claim: Claim) -> bool:
+    """Return whether storing an outcome dead-letters the job."""
+    return outcome == "fail" or (outcome == "retry" and is_last_attempt(claim))
+
+
+def apply_retry_policy(decision: Decision, claim: Claim, options: TaskOptions) -> None:
+    """Let the task's retry function choose the delay of a retry that has none. Call this in the job's context."""
+    policy, error = options.retry_policy, decision.exception
+    needs_delay = decision.outcome == "retry" and decision.delay is None and not is_last_attempt(claim)
+    if needs_delay and policy is not None and error is not None:
+        try:
+            if (delay := policy(claim.attempts, error)) is not None:
+                decision.delay = units.seconds(units.not_negative(delay, "the delay"))
+        except BaseException as failure:
+            decision.backoff_error = format_error(failure)
+
+
+def decide_wait(wait: Wait, error: BaseException) -> Decision:
+    """Release a suspended workflow. Any other error came from a `finally` block or the like, and is only logged."""
+    _, rest = BaseExceptionGroup("", [error]).split(Suspended)
+    other = None if rest is None else unwrap_group(rest)
+    return Decision("release", wait=wait, exception=other, raised=other)
+
+
+def decide_unstorable_result(returned: str, cause: object) -> Decision:
+    """Dead-letter a job that keeps its result but cannot store it. A retry would only repeat the work."""
+    error = UnstorableValue(
+        f"the task finished, but its result, a {returned}, cannot be stored ({cause}): annotate the task's return "
+        "type, and return references to large data"
+    )
+    return Decision("fail", error.reason, exception=error)
+
+
+def decide_timeout(timeout: float | None, cause: BaseException | None) -> Decision:
+    """Retry a job that timed out. `cause` shows where its handler was interrupted."""
+    error = TimeoutError(f"{TIMED_OUT} {timeout:g} s")
+    error.__cause__ = cause
+    return Decision("retry", str(error), exception=error, raised=error)
+
+
+def defer(claim: Claim) -> Decision:
+    """Release a job that this worker cannot run now, with a delay that doubles up to a minute."""
+    ceiling = min(2.0 ** min(claim.releases, 6), 60.0)
+    return Decision("release", delay=ceiling * random.uniform(0.5, 1))
