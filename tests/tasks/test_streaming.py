@@ -181,6 +181,34 @@ def test_only_a_lost_stream_makes_a_job_run_again(app: rota.App, emits: bool) ->
     assert (result.record().state, result.record().attempts) == (("pending", 0) if emits else ("done", 1))
 
 
+@MEMORY
+@pytest.mark.parametrize("error", [rota.EngineBusy("locked"), rota.EngineFull("full")], ids=repr)
+@pytest.mark.parametrize("acks", [True, False])
+def test_log_lines_never_hold_up_a_job(app: rota.App, error: Exception, acks: bool) -> None:
+    """Contract: O4."""
+    faults, calls = Faults(app.store), list[str]()
+
+    def fail(arguments: object) -> Exception:
+        calls.append(threading.current_thread().name)
+        return error
+
+    @app.task(max_attempts=1)
+    def flow() -> None:
+        job = rota.current_job()
+        job.emit("stored")
+        job.step("first", logger.info, "line")
+        faults.fails["save_output"] = fail
+        job.step("second", logger.info, "line")
+        if acks:
+            job.ack()
+
+    result = flow.enqueue()
+    app.drain()
+
+    assert result.record().state == "done"
+    assert len([name for name in calls if name != "rota-output"]) == 1
+
+
 class Reversed:
     def encode(self, value: Any) -> str:
         return json.dumps(value)[::-1]

@@ -257,6 +257,12 @@ def test_backlog_of_a_paused_group_is_not_falling_behind(
     assert "falling behind" not in read("/")
 
 
+def test_queue_conflict(read: Callable[[str], str], store: rota.Store) -> None:
+    report(store, "ledger", conflicts={"ledger": "it has jobs"})
+
+    assert "Workers cannot serve the ledger queue it has jobs" in read("/")
+
+
 def test_unreadable_jobs(read: Callable[[str], str], store: rota.Store) -> None:
     report(store, "mails", unreadable=[("mails", "shop.refund")])
 

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
 
 import rota
+from rota.testing import ManualClock
 from support.faults import Faults
 from support.wait import FOREVER, until
 from support.workers import MEMORY, HandlerApp, as_style, counts, record
@@ -84,6 +88,61 @@ def test_lost_lease_interrupts_the_handler_and_discards_its_outcome(store: rota.
     until(lambda: len(ends) == 3 and not any(queue.running for queue in worker.health().queues))
     assert ends == dict.fromkeys(ids, True)
     until(lambda: counts(worker) == {"lost": 3})
+
+
+@MEMORY
+def test_worker_knows_that_a_lease_has_run_out(
+    manual_store: rota.Store, clock: ManualClock, running: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Unless the job's own transaction holds it. Contract: K8, X2."""
+    app, ends, proceed = rota.App(manual_store, task_defaults={"max_attempts": 1}), dict[str, bool](), threading.Event()
+    app.queue("default", visibility=1)
+    is_cut_off = threading.Barrier(5)
+
+    def run(name: str, condition: Callable[[], object] = proceed.is_set) -> None:
+        is_cut_off.wait(FOREVER)
+        until(condition)
+        ends[name] = rota.current_job().is_lost
+
+    @contextmanager
+    def slow_commit() -> Iterator[rota.Transaction]:
+        with manual_store.transaction() as tx:
+            yield tx
+            run("checkpointed")
+
+    @app.task
+    def in_thread() -> None:
+        run("thread", lambda: rota.current_job().is_lost)
+
+    @app.task
+    async def in_task() -> None:
+        try:
+            await asyncio.to_thread(is_cut_off.wait, FOREVER)
+            await asyncio.sleep(FOREVER)
+        finally:
+            ends["task"] = rota.current_job().is_lost
+
+    @app.task
+    def settled() -> None:
+        with manual_store.transaction() as tx:
+            rota.current_job().ack(tx=tx)
+            run("settled")
+
+    @app.task
+    def checkpointed() -> None:
+        rota.current_job().step("write", rota.atomic(slow_commit)(lambda tx: None))
+
+    for task in (settled, checkpointed, in_thread, in_task):
+        task.enqueue()
+    monkeypatch.setattr("rota.worker.heartbeat.Heartbeat.step", lambda self: None)
+    running(app)
+    is_cut_off.wait(FOREVER)
+    clock.advance(2)
+    until(lambda: len(ends) == 2)
+    proceed.set()
+
+    until(lambda: len(ends) == 4)
+    assert ends == {"thread": True, "task": True, "settled": False, "checkpointed": False}
 
 
 @MEMORY

@@ -372,6 +372,8 @@ class WorkerRecord:
     """`(queue, task name)` of jobs that it keeps releasing because it has no handler for them."""
     unreadable: list[tuple[str, str | None]]
     """Likewise, jobs whose payload does not fit its version of the task or codec."""
+    conflicts: dict[str, str]
+    """The queues that it does not serve because their options cannot be stored, with the reason and the fix."""
     started_at: float
     seen_at: float
     lost: bool
@@ -631,6 +633,7 @@ def worker(row: WorkerRow, now: int) -> WorkerRecord:
         running=[RunningJob(id, queue, name, seconds(since)) for id, queue, name, since in about["running"]],
         unknown=[(queue, name) for queue, name in about.get("unknown", ())],
         unreadable=[(queue, name) for queue, name in about.get("unreadable", ())],
+        conflicts=dict(about.get("conflicts", ())),
         started_at=seconds(row.started_at),
         seen_at=seconds(row.seen_at),
         lost=now - row.seen_at > rules.LOST_AFTER,

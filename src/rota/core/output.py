@@ -14,6 +14,8 @@ grows, which makes it harmless to repeat or reorder writes.
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, NamedTuple
 
 from rota.core.codecs import JSON, Codec, to_text
@@ -43,9 +45,18 @@ class Head(NamedTuple):
         return " ".join(f"{number:09}" for number in self)
 
     @classmethod
-    def decode(cls, text: str) -> Head:
-        """Undo `encode`."""
-        return cls(*map(int, text.split()))
+    def decode(cls, text: str | None) -> Head:
+        """Undo `encode`. `None` means that nothing is stored."""
+        return cls(*map(int, (text or "").split()))
+
+
+class Remainder(NamedTuple):
+    """The state of an `Output` whose entries are stored."""
+
+    is_resumed: bool = False
+    head: Head = Head(run=1)
+    lines: Sequence[str] = ()
+    unsaved: Sequence[OutputRow] = ()
 
 
 def chunk_name(number: int) -> str:
@@ -61,24 +72,34 @@ class Output:
         error: Why entries had to be dropped. The job must not succeed with an incomplete stream.
     """
 
-    def __init__(self, claim: Claim, codec: Codec) -> None:
-        self.is_resumed = False
+    def __init__(self, claim: Claim, codec: Codec, remainder: Remainder | None = None) -> None:
+        remainder = remainder or Remainder()
+        self.is_resumed = remainder.is_resumed
         self.error: BaseException | None = None
         self.claim = claim
         self._codec = codec
         self._lock = threading.Lock()
         self._seal_lock = threading.Lock()
-        self._head = Head(run=1)
+        self._head = remainder.head
         """The totals, including the buffers."""
-        self._has_emitted = False
         self._entries: list[str] = []
-        self._lines: list[str] = []
-        self._unsaved: list[OutputRow] = []
+        self._lines = list(remainder.lines)
+        self._unsaved = list(remainder.unsaved)
+        self._last_with_entries: OutputRow | None = None
 
     @property
     def has_unsaved(self) -> bool:
         """Whether anything is not known to be stored."""
         return bool(self._entries or self._lines or self._unsaved)
+
+    @property
+    def has_unsaved_entries(self) -> bool:
+        """Whether the stream is incomplete. Unlike log lines, that is a reason to delay or fail a job."""
+        return bool(self._entries) or self._last_with_entries in self._unsaved
+
+    def tolerate_lost_lines(self) -> AbstractContextManager[None]:
+        """Return a context manager that suppresses the errors of a flush, if only log lines are at stake."""
+        return nullcontext() if self.has_unsaved_entries else suppress(Exception)
 
     def emit(self, value: Any) -> None:
         """Buffer a copy of a plain JSON value, or raise `PayloadError`."""
@@ -88,7 +109,6 @@ class Output:
             if size > MAX_BYTES:
                 raise _too_large(size)
             self._entries.append(text)
-            self._has_emitted = True
             self._head = self._head._replace(entry_bytes=size)
 
     def log(self, line: str) -> None:
@@ -125,10 +145,12 @@ class Output:
         with self._lock:
             self._unsaved = [row for row in self._unsaved if row not in rows]
 
-    def record_failure(self, error: BaseException) -> None:
-        """Note that the last flush failed. Losing log lines is no reason to run a job again."""
-        if self._has_emitted:
-            self.error = error
+    def hand_over(self) -> Remainder:
+        """Remove the log lines that are still unsaved, so that another process can store them."""
+        with self._seal_lock, self._lock:
+            remainder = Remainder(self.is_resumed, self._head, self._lines, self._unsaved)
+            self._lines, self._unsaved = [], []
+        return remainder
 
     def _seal(self) -> None:
         entries, lines = self._entries.copy(), self._lines.copy()
@@ -138,6 +160,8 @@ class Output:
         text = to_text(self._codec, [self._head.run, list(map(JSON.decode, entries)), lines], 16 * MAX_BYTES)
         with self._lock:
             self._unsaved.append(OutputRow(self.claim, chunk_name(self._head.chunks), text))
+            if entries:
+                self._last_with_entries = self._unsaved[-1]
             del self._entries[: len(entries)], self._lines[: len(lines)]
             self._head = self._head._replace(chunks=self._head.chunks + 1)
 

@@ -37,6 +37,7 @@ async def load_alerts(store: AsyncStore, health: StoreSnapshot, now: float) -> l
         *await _failing_jobs(store, health),
         *await _dead_jobs(store, health, now),
         *_missing_workers(health),
+        *_conflicts(health),
         *_unknown_tasks(health),
         *_unreadable_jobs(health),
         *_lost_workers(health, now),
@@ -123,6 +124,15 @@ def _describe_backlog(*queues: QueueSnapshot) -> str:
 
 def _with_reason(detail: str, reason: str | None) -> str:
     return f"{detail} Reason: {reason}" if reason else detail
+
+
+def _conflicts(health: StoreSnapshot) -> list[Alert]:
+    conflicts = {queue: reason for worker in health.workers for queue, reason in worker.conflicts.items()}
+    alerts = [
+        Alert("danger", f"Workers cannot serve the {queue} queue", reason, "/queues/detail", {"queue": queue})
+        for queue, reason in sorted(conflicts.items())
+    ]
+    return _collapse(alerts, "Workers cannot serve {} queues", "/queues")
 
 
 def _unknown_tasks(health: StoreSnapshot) -> list[Alert]:

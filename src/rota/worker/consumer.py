@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from contextvars import Context
+from typing import cast
 
 from rota.client.claims import claim_of, record_heartbeat, unsaved_progress
 from rota.client.context import QueueContext
@@ -14,6 +15,8 @@ from rota.core.checkpoints import WAKE_TASK
 from rota.core.clock import monotonic
 from rota.core.models import Claim, JobRow, LimitRow, Outcome, QueueOptions, Settlement, Suspects
 from rota.core.notifier import Address, queue_address
+from rota.core.output import HEAD, Head, Output
+from rota.engines.base.pipeline import gather, raise_first
 from rota.engines.protocol import Calls
 from rota.errors import RotaError
 from rota.tasks.registry import Registry
@@ -47,6 +50,8 @@ class Consumer:
         """Jobs that are claimed and not yet settled. Several threads change this, so iterate over a copy."""
         self.stranded: set[Execution] = set()
         """Those of the leases whose outcome is waiting for an unreachable shard or a transaction's lock."""
+        self.conflict: str | None = None
+        """Why the declared options cannot be stored, and the fix. Meanwhile the queue is not served."""
         self._session = session
         self._events = events
         self._worker_id = worker_id
@@ -58,12 +63,12 @@ class Consumer:
 
     def store_options(self) -> None:
         """Store the queue options that the app declares, and warn about any that replace an operator's."""
-        if not self.config.mutable_options:
+        if not self.config.mutable_options and not self.config.fixed_options:
             return
         stored, defaults = self.engine.options()._asdict(), QueueOptions()._asdict()
         changes = {name: value for name, value in self.config.mutable_options.items() if value != stored[name]}
-        if changes:
-            self.engine.configure(changes)
+        if changes or self.config.fixed_options:
+            self.engine.configure(changes)  # A handle's first write also stores its fixed options.
         for name, value in changes.items():
             if stored[name] != defaults[name]:
                 log(WARNING, "queue_option_changed", queue=self.name, option=name, old=stored[name], new=value)
@@ -144,6 +149,16 @@ class Consumer:
                     self._session.notifier.wake(execution.claim.id)
         return lost
 
+    def is_expired(self, execution: Execution) -> bool:
+        """Return whether a lease has gone unrenewed for its whole length, without asking the store."""
+        job = execution.job
+        return (
+            monotonic() > max(execution.renewed_at + self.visibility, job.held_until)
+            # The last renewal may have waited for a lock, and so be later than its call.
+            and rules.is_lease_expired(job.deadline, self._session.engine.now())
+            and job.settled_as is None
+        )
+
     def settle(
         self, executions: Sequence[Execution], *, maybe_stored: bool = False, skip_locked: bool = False
     ) -> Calls[list[Execution]]:
@@ -161,8 +176,8 @@ class Consumer:
         ]
         if with_progress := [execution for execution in leased if unsaved_progress(execution.job)]:
             yield from self.renew(with_progress)
-        locked = []
-        if leased:
+        locked = yield from self._store_logs(leased, skip_locked)
+        if leased := [execution for execution in leased if execution not in locked]:
             stored = yield self.engine.settle, ([self._settlement(execution) for execution in leased], skip_locked)
             for execution, is_stored in zip(leased, stored, strict=True):
                 if is_stored is None:
@@ -180,6 +195,21 @@ class Consumer:
                 execution.outcome = execution.job.settled_as
         self.untrack(settled)
         return locked
+
+    def _store_logs(self, executions: Sequence[Execution], skip_locked: bool) -> Calls[list[Execution]]:
+        """Store the last log lines while the leases are valid, or drop them. Return the jobs that were skipped."""
+        outputs = [output for execution in executions if (output := execution.job.output) and output.has_unsaved]
+        with suppress(Exception):
+            reads = gather([self._resume(output) for output in outputs if not output.is_resumed])
+            raise_first((yield from cast("Calls[list[Exception | None]]", reads)))
+            if rows := [row for output in outputs for row in output.unsaved_rows()]:
+                skipped = yield self.engine.save_output, (rows, skip_locked)
+                return [execution for execution in executions if execution.claim.id in skipped]
+        return []
+
+    def _resume(self, output: Output) -> Calls[None]:
+        (head,) = yield self.engine.read_output, (output.claim.id, [HEAD])
+        output.resume(Head.decode(head))
 
     def _find_outcome(self, execution: Execution, maybe_stored: bool) -> Outcome | None:
         """Return which unconfirmed settlement ended a lease, the handler's or the worker's. `None` if it expired."""

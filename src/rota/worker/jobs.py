@@ -17,9 +17,11 @@ from rota.client._sync.queue import Queue
 from rota.client._sync.store import Store
 from rota.client.claims import ClaimedJob
 from rota.client.session import has_committed
+from rota.core.clock import monotonic
 from rota.core.codecs import Codec
 from rota.core.models import Claim, Outcome
 from rota.core.output import Output
+from rota.core.units import seconds
 from rota.errors import LeaseLost
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.workflows.run import Run
@@ -37,6 +39,8 @@ class TrackedJob(ClaimedJob):
     """Set from the moment the handler starts to settle the job itself."""
     fatal_error: BaseException | None = None
     """Tells the integrations' scopes, as they close, which error is about to dead-letter the job."""
+    held_until = 0.0
+    """The monotonic time until which a checkpoint keeps the job, even without heartbeats."""
     # See `WorkflowJob` for these.
     workflow: Run | None = None
     output: Output | None = None
@@ -79,9 +83,11 @@ class TrackedJob(ClaimedJob):
             self.workflow.check_can_ack()
         self.settled_as, self._settled_in = outcome, tx
 
-    def reset_attempts(self) -> None:
-        """Mirror the store, where saving a checkpoint has restarted the count."""
-        self.claim = self.claim._replace(attempts=1)
+    def record_checkpoint(self, is_committed: bool) -> None:
+        """Mirror the store, where a checkpoint locks the job until it commits, and then has renewed the lease."""
+        self.held_until = monotonic() + seconds(self.claim.visibility) * 2 / 3 if is_committed else math.inf
+        if is_committed and self.claim.attempts > 1:
+            self.claim = self.claim._replace(attempts=1)
 
     def dump_result(self, value: Any) -> Any:
         """Convert a return value according to the task's annotation."""
@@ -92,7 +98,8 @@ class TrackedJob(ClaimedJob):
         if not self._can_complete(tx):
             return False
         if self.output is not None:
-            sync_output.flush(self.context, [self.output], tx)
+            with self.output.tolerate_lost_lines():
+                sync_output.flush(self.context, [self.output], tx)
         return Queue(self.context).ack(cast(Job, self), self.dump_result(self.returned), tx=tx)
 
     async def acomplete(self, tx: Any) -> bool:
@@ -100,7 +107,8 @@ class TrackedJob(ClaimedJob):
         if not self._can_complete(tx):
             return False
         if self.output is not None:
-            await async_output.flush(self.context, [self.output], tx)
+            with self.output.tolerate_lost_lines():
+                await async_output.flush(self.context, [self.output], tx)
         return await AsyncQueue(self.context).ack(cast(AsyncJob, self), self.dump_result(self.returned), tx=tx)
 
     def _can_complete(self, tx: Any) -> bool:

@@ -1,4 +1,4 @@
-"""Enforces timeouts and detects stalls."""
+"""Enforces timeouts and lease expiry, and detects stalls."""
 
 from __future__ import annotations
 
@@ -125,6 +125,8 @@ class Watchdog(Service):
         if buffered and now - buffered[0].claimed_at > MAX_BUFFER_WAIT:
             dispatcher.release_buffer()
         for execution in list(dispatcher.running):
+            if execution.duration is None and dispatcher.consumer.is_expired(execution):
+                dispatcher.interrupt(execution, "lease_lost")
             if execution.started_at is None:
                 if now - execution.claimed_at > MAX_START_WAIT:
                     dispatcher.withdraw(execution)

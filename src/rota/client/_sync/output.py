@@ -23,7 +23,7 @@ def resume(context: QueueContext, output: Output) -> None:
     """Find out, once, where the output of a job's earlier runs ends."""
     if not output.is_resumed:
         (head,) = runtime.call(context.session.engine, context.engine.read_output, output.claim.id, [HEAD])
-        output.resume(Head() if head is None else Head.decode(head))
+        output.resume(Head.decode(head))
 
 
 def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None, *, skip_locked: bool = False) -> None:

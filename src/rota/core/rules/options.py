@@ -60,7 +60,8 @@ def nonempty_queue_error(queue: str, stored: dict[str, Any], wanted: dict[str, A
         value = bool(wanted.get(option))
         if value != bool(stored.get(option)):
             return ValueError(
-                f"queue {queue!r} has jobs, so {option} cannot become {value}: change it while the queue is empty"
+                f"queue {queue!r} has jobs, so {option} cannot become {value}: change it while the queue is empty, "
+                f"after running its jobs with {option}={not value} or deleting them with `rota purge {queue}`"
             )
     return None
 

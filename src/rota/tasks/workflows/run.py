@@ -52,7 +52,7 @@ class WorkflowJob(Protocol):
     @property
     def lost(self) -> Any: ...
 
-    def reset_attempts(self) -> None: ...
+    def record_checkpoint(self, is_committed: bool) -> None: ...
 
 
 class Wait(NamedTuple):
@@ -147,8 +147,7 @@ class Run:
             self._size = self._size_with(key, value)
             self.stored[key] = value
         self._has_saved = True
-        if self.job.claim.attempts > 1:
-            self.job.reset_attempts()
+        self.job.record_checkpoint(is_committed=True)
 
     def _size_with(self, key: str, value: str) -> int:
         return self._size + len(value.encode()) - len(self.stored.get(key, "").encode())

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from rota.core.models import Claim, Outcome
+from rota.core.output import Remainder
 from rota.worker.verdict import Decision
 
 
@@ -85,8 +86,10 @@ class Progress:
 
 
 @dataclass
-class AttemptsReset:
-    """From the child: a workflow saved a checkpoint, which restarts the count of attempts."""
+class Checkpointed:
+    """From the child: a workflow saved a checkpoint, or added one to an open transaction."""
+
+    is_committed: bool
 
 
 @dataclass
@@ -107,6 +110,8 @@ class Finished:
     traceback: str | None
     markers: dict[str, object]
     is_over_memory: bool
+    output: Remainder | None
+    """The last log lines, which the worker stores with the outcome."""
 
 
-ChildMessage = Ready | Log | Progress | AttemptsReset | Settling | Finished
+ChildMessage = Ready | Log | Progress | Checkpointed | Settling | Finished

@@ -16,6 +16,7 @@ from contextlib import suppress
 
 from rota.client.claims import announce_settlement
 from rota.core.clock import monotonic
+from rota.core.output import Output
 from rota.errors import PayloadError
 from rota.tasks.context import running_job
 from rota.tasks.registry import Registry
@@ -28,7 +29,7 @@ from rota.worker.execution import Execution
 from rota.worker.executors import child, log_relay
 from rota.worker.executors.base import execute
 from rota.worker.executors.messages import (
-    AttemptsReset,
+    Checkpointed,
     ChildMessage,
     Finished,
     Interrupt,
@@ -120,8 +121,8 @@ class ChildProcess:
                     return _restore_decision(execution, message)
                 case Progress(done, text):
                     execution.job.progress(done, text)
-                case AttemptsReset():
-                    execution.job.reset_attempts()
+                case Checkpointed(is_committed):
+                    execution.job.record_checkpoint(is_committed)
                 case Settling(outcome):
                     # Like an external transaction, the child cannot promise that its settlement committed.
                     announce_settlement(execution.job, outcome, self)
@@ -190,7 +191,9 @@ def _incompatible(cause: PayloadError) -> IncompatiblePayload:
 
 def _restore_decision(execution: Execution, message: Finished) -> Decision:
     """Reattach the result or exception that the child pickled separately."""
-    decision = message.decision
+    decision, job = message.decision, execution.job
+    if message.output is not None:
+        job.output = Output(job.claim, job.context.session.checkpoint_codec, message.output)
     try:
         value = pickle.loads(message.value)
     except Exception:

@@ -40,6 +40,8 @@ class QueueHealth:
     """Total duration of all finished attempts."""
     durations: tuple[int, ...]
     """Attempts per bucket of `DURATION_BOUNDS`, followed by those that took longer."""
+    conflict: str | None = None
+    """If the worker is not serving the queue because its declared options cannot be stored, the reason and the fix."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -78,6 +78,8 @@ class HealthServer:
             return Response(503, f"not ready: {health.state}\n")
         if health.store_failing_since is not None or self._stats.get(PROBE_TIMEOUT) is None:
             return Response(503, "not ready: the store is unavailable\n")
+        if conflicts := [queue.conflict for queue in health.queues if queue.conflict]:
+            return Response(503, "".join(f"not ready: {conflict}\n" for conflict in conflicts))
         return Response(200, "ready\n")
 
     def _metrics(self) -> Response:

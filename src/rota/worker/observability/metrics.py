@@ -120,7 +120,12 @@ class Metrics:
             return self._snapshot
 
     def queue_health(
-        self, config: QueueConfig, running: Sequence[Execution] = (), overdue: int = 0, buffered: int = 0
+        self,
+        config: QueueConfig,
+        running: Sequence[Execution] = (),
+        overdue: int = 0,
+        buffered: int = 0,
+        conflict: str | None = None,
     ) -> QueueHealth:
         """Combine a queue's totals with its current jobs."""
         tasks = [task for (queue, _), task in self.snapshot().items() if queue == config.name]
@@ -131,6 +136,7 @@ class Metrics:
             name=config.name,
             concurrency=config.concurrency,
             running=len(start_times),
+            conflict=conflict,
             overdue=overdue,
             waiting=buffered + len(running) - len(start_times),
             longest_running=monotonic() - min(start_times) if start_times else 0.0,

@@ -26,8 +26,8 @@ def call_with_retries(run: Run, operation: Callable[[*Ts], T], *args: *Ts) -> T:
 
 
 def flush_output(job: WorkflowJob) -> None:
-    """Store what a job has emitted and logged, riding out a short outage."""
-    if (unsaved := job.output) is not None and unsaved.has_unsaved:
+    """Store what a job has emitted, riding out a short outage. Log lines alone are left to the background."""
+    if (unsaved := job.output) is not None and unsaved.has_unsaved_entries:
         _with_retries(job, lambda: output.flush(job.context, [unsaved]))
 
 
@@ -83,8 +83,9 @@ def stage(run: Run, key: str, value: str, tx: Tx) -> None:
     """Like `save`, in a transaction. Call `run.record_saved` once that has committed."""
     run.check_size(key, value)
     context = run.job.context
-    if run.job.output is not None:
+    if run.job.output is not None and run.job.output.has_unsaved_entries:
         output.flush(context, [run.job.output], tx)
     scope = context.session.scope(tx, runtime.IS_ASYNC)
     if not runtime.call(scope.runner, scope.bind(context.engine).save_checkpoint, run.job.claim, key, value):
         raise run.suspend()
+    run.job.record_checkpoint(is_committed=False)

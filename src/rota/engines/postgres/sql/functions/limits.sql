@@ -125,7 +125,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION spend(p_now bigint, p_queue text, p_key text, p_amount bigint, p_max_wait bigint)
-RETURNS TABLE (o_wait bigint, o_is_charged boolean) LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+RETURNS TABLE (o_wait bigint, o_is_charged boolean) LANGUAGE plpgsql SET lock_timeout = '5s' AS $$
 DECLARE
     l limits;
     v_now bigint;

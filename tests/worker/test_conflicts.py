@@ -1,0 +1,57 @@
+"""A queue whose declared options cannot be stored does not stop the others. Contract: K9."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+import rota
+from support.probes import address_of, get
+from support.wait import WAIT_TIMEOUT, until
+from support.workers import MEMORY, is_empty, logged
+
+
+def app_with_an_early_job(store: rota.Store) -> rota.App:
+    app = rota.App(store)
+    app.queue("ledger", ordered=True)
+    app.task(queue="ledger", name="book")(lambda: None)
+    store.queue("ledger").enqueue({}, name="book", group="acme")
+    return app
+
+
+def test_other_queues_are_served_until_the_conflict_is_resolved(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("rota.worker.fetcher.CONFLICT_RETRY_INTERVAL", 0.05)
+    monkeypatch.setattr("rota.worker.maintenance.reporter.INTERVAL", 0.05)
+    monkeypatch.setattr("rota.worker.observability.health_server.PROBE_TIMEOUT", WAIT_TIMEOUT)
+    app, ledger = app_with_an_early_job(store), store.queue("ledger")
+    app.task(name="mail")(lambda: None).enqueue()
+    running(app, health=0)
+    until(lambda: is_empty(store.queue()))
+
+    status, _, text = get(address_of(app), "/readyz")
+    assert (status, "rota purge ledger" in text) == (503, True)
+    assert get(address_of(app), "/healthz")[0] == 200
+    until(lambda: "rota purge ledger" in store.workers()[0].conflicts.get("ledger", ""))
+    assert ledger.stats().pending == 1
+
+    ledger.purge()
+    until(lambda: get(address_of(app), "/readyz")[0] == 200)
+    assert ledger.context.engine.options().ordered
+    ledger.enqueue({}, name="book", group="acme")
+    until(lambda: is_empty(ledger))
+    assert len(logged(caplog, "queue_conflict")) == 1
+
+
+@MEMORY
+def test_burst_worker_fails_only_if_it_can_serve_no_queue(store: rota.Store) -> None:
+    app = app_with_an_early_job(store)
+    app.task(name="mail")(lambda: None).enqueue()
+
+    app.run(burst=True)
+
+    assert is_empty(store.queue())
+    with pytest.raises(ValueError, match="ordered cannot become True"):
+        app.run(queues=["ledger"], burst=True)
