@@ -189,7 +189,7 @@ class App:
         """Turn a function that takes a list into a task that takes one item. Workers collect the items into calls.
 
         The function returns None, or one result for each item. An exception in that list fails only its own job. If the
-        call itself raises, its jobs are retried in calls a tenth the size, and their last attempts run alone.
+        call itself raises, its jobs are retried, and on their last attempt it is bisected to find the bad item.
 
         Args:
             size: Maximum number of items in a call.

@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -46,6 +47,8 @@ def act(mode: str, value: Any = None) -> object:
             raise Closed
         case "die":
             os.kill(os.getpid(), signal.SIGKILL)
+        case "hang":
+            time.sleep(600)
         case "exit":
             os._exit(3)
         case "not done":

@@ -16,7 +16,7 @@ from pydantic import BaseModel
 import rota
 from support.forks import Fork
 from support.wait import FOREVER, WAIT_TIMEOUT, until
-from support.workers import MEMORY, is_empty, logged
+from support.workers import MEMORY, counts, is_empty, logged
 
 DURABLE = ["sqlite", "postgresql", "valkey"]
 
@@ -75,6 +75,58 @@ def test_raising_items_are_the_only_dead_letters(store: rota.Store, running: Any
 
     assert finish(store) == sorted(bad)
     until(lambda: seen == [error] * len(bad))
+
+
+@MEMORY
+@pytest.mark.parametrize("max_attempts", [3, None])
+def test_retries_after_an_outage_have_the_full_size(store: rota.Store, running: Any, max_attempts: int | None) -> None:
+    app, sizes = rota.App(store), []
+
+    def send(numbers: list[int]) -> list[int]:
+        sizes.append(len(numbers))
+        if len(sizes) <= 2:
+            raise ConnectionError
+        return numbers
+
+    task = batched(app, "sync", send, size=50, wait=FOREVER, max_attempts=max_attempts)
+    app.enqueue_many(map(task.item, range(50)))
+    running(app)
+
+    assert (finish(store), sizes) == ([], [50, 50, 50])
+
+
+@MEMORY
+@pytest.mark.parametrize("max_attempts", [3, None])
+def test_third_attempt_is_bisected(store: rota.Store, running: Any, max_attempts: int | None) -> None:
+    app, sizes = rota.App(store), []
+
+    def send(numbers: list[int]) -> list[int]:
+        sizes.append(len(numbers))
+        if 5 in numbers:
+            raise ConnectionError
+        return numbers
+
+    task = batched(app, "sync", send, size=16, wait=FOREVER, max_attempts=max_attempts)
+    app.enqueue_many(map(task.item, range(16)))
+    running(app)
+
+    until(lambda: counts(app).get("acked") == 15 and len(sizes) == 11)
+    assert sorted(sizes) == [1, 1, 2, 2, 4, 4, 8, 8, 16, 16, 16]
+
+
+@MEMORY
+def test_sync_middleware_may_block(store: rota.Store, running: Any, style: str) -> None:
+    app, pool = rota.App(store), threading.Semaphore(3)
+
+    @app.around
+    def connection() -> Iterator[None]:
+        with pool:
+            yield
+
+    app.enqueue_many(map(batched(app, style, list, size=20, wait=0.01).item, range(20)))
+    running(app)
+
+    assert finish(store) == []
 
 
 @pytest.mark.long

@@ -21,7 +21,6 @@ from support.workers import (
     HandlerApp,
     as_style,
     counts,
-    logged,
     record,
 )
 
@@ -44,26 +43,33 @@ def test_async_handler_is_cancelled_at_its_timeout(store: rota.Store) -> None:
     assert [(job.state, job.last_error) for job in queue.jobs()] == [("pending", "timed out after 0.1 s")] * 2
 
 
-def test_retry_waits_for_the_timed_out_thread(store: rota.Store, running: Any, caplog: Any) -> None:
+@pytest.mark.parametrize("end", ["thread", "limit", "shutdown"])
+def test_timed_out_thread_keeps_its_lease_but_not_its_slot(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
     """Contract: K4."""
-    app, proceed, attempts = HandlerApp(store), threading.Event(), list[int]()
+    app, proceed, acks = HandlerApp(store), threading.Event(), list[bool]()
+    monkeypatch.setattr(watchdog, "MAX_OVERRUN", FOREVER)
+    app.handles("q", concurrency=1)(lambda payload: None)
 
-    @app.handles("q", timeout=0.5)
-    def handle(job: rota.Job) -> int:
-        attempts.append(job.attempts)
-        if job.attempts == 1:
-            assert job.lost.wait(WAIT_TIMEOUT)
-            proceed.wait(WAIT_TIMEOUT)
-        return job.attempts
+    @app.handles("q", name="hang", timeout=0.05)
+    def handle(job: rota.Job) -> None:
+        assert job.lost.wait(WAIT_TIMEOUT)
+        acks.append(job.ack())
+        proceed.wait(WAIT_TIMEOUT)
 
-    queue = store.queue("q", keep_done=60, backoff=0)
-    job_id = queue.enqueue(1)
-    running(app)
-    until(lambda: logged(caplog, "retry_deferred"))
-    assert (attempts, app.health().queues[0].overdue) == ([1], 1)
+    queue = store.queue("q", max_attempts=1)
+    job_id, _ = queue.enqueue_many([rota.JobSpec(1, name="hang"), "healthy"])
+    worker = running(app)
+    until(lambda: acks and counts(app) == {"acked": 1})
+    assert (acks, record(queue, job_id).state, app.health().queues[0].overdue) == ([False], "processing", 1)
+
+    if end == "limit":
+        monkeypatch.setattr(watchdog, "MAX_OVERRUN", 0)
+    else:
+        proceed.set() if end == "thread" else worker.stop()
+    assert until(lambda: record(queue, job_id).last_error) == "timed out after 0.05 s"
     proceed.set()
-    assert queue.result(job_id, wait=WAIT_TIMEOUT) == 2
-    assert record(queue, job_id).last_error == "timed out after 0.5 s"
 
 
 def test_hung_threads_are_replaced_up_to_a_limit(store: rota.Store, running: Any) -> None:
@@ -84,7 +90,10 @@ def test_hung_threads_are_replaced_up_to_a_limit(store: rota.Store, running: Any
 
 
 @pytest.mark.parametrize("blocks_loop", [True, False])
-def test_unstoppable_async_handler_loses_its_job(store: rota.Store, running: Any, blocks_loop: bool) -> None:
+def test_unstoppable_async_handler_loses_its_job(
+    store: rota.Store, running: Any, blocks_loop: bool, monkeypatch: Any
+) -> None:
+    monkeypatch.setattr(watchdog, "MAX_OVERRUN", 0)
     app, proceed, queue = HandlerApp(store), threading.Event(), store.queue("q", backoff=600)
 
     @app.handles("q", timeout=0.1)

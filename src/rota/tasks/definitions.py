@@ -66,6 +66,7 @@ class TaskDefinition(TaskReference):
         self.function: Callable[..., Any] = function
         self.aliases = tuple(validation.name(alias, "aliases") for alias in aliases)
         self.is_async = inspect.iscoroutinefunction(function)
+        self.wraps_async = wraps_async(function)
         self._functions = _with_closure(function)
 
     @cached_property
@@ -168,6 +169,11 @@ def check_function(function: Any, name: str | None, options: TaskOptions) -> Non
             f"{function.__qualname__} cannot run with processes=True: define it with plain def at the top level of a "
             "module, or set processes=False"
         )
+
+
+def wraps_async(function: Any) -> bool:
+    """Return whether a function is a plain decorator around an async one."""
+    return not inspect.iscoroutinefunction(function) and inspect.iscoroutinefunction(inspect.unwrap(function))
 
 
 def _with_closure(outermost: Any) -> list[Any]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import operator
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property, reduce, update_wrapper
 from inspect import Parameter
@@ -14,14 +14,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Union, get_args, get_origin
 from rota.core import units
 from rota.core.units import Duration
 from rota.tasks.context import in_microbatch, running_job
-from rota.tasks.definitions import TaskDefinition, check_function
+from rota.tasks.definitions import TaskDefinition, check_function, wraps_async
 from rota.tasks.options import TaskOptions
 
 if TYPE_CHECKING:
     from rota.tasks.signature import TaskSignature
-
-# Each retry runs in calls this many times smaller, so that a bad item takes fewer and fewer others with it.
-SHRINK_FACTOR = 10
 
 
 class Batching(NamedTuple):
@@ -42,12 +39,6 @@ class Batching(NamedTuple):
         """The number of slots with which the next batches fill while the current ones run."""
         return 2 * self.size * self.max_calls
 
-    def size_for(self, attempt: int, max_attempts: int | None) -> int:
-        """Return the size of the largest call that an attempt may join. A last attempt runs alone."""
-        if attempt == max_attempts:
-            return 1
-        return max(self.size // int(SHRINK_FACTOR ** min(attempt - 1, 18)), 1)
-
 
 class MicrobatchDefinition(TaskDefinition):
     """A task that takes one item. Outside a worker, its `function` calls `batch_function` with a list of one."""
@@ -64,6 +55,7 @@ class MicrobatchDefinition(TaskDefinition):
         super().__init__(_for_one_item(function), name, aliases, options)
         self.batch_function: Callable[[list[Any]], Any] = function
         self.batching = batching
+        self.wraps_async = wraps_async(function)
 
     @cached_property
     def signature(self) -> TaskSignature:
@@ -112,11 +104,15 @@ def check_results(returned: Any, count: int) -> list[Any]:
 def _for_one_item(function: Callable[[list[Any]], Any]) -> Callable[[Any], Any]:
     def call(item: Any) -> Any:
         with outside_job():
-            return _only_result(function([item]))
+            returned = function([item])
+        return finish(returned) if inspect.iscoroutine(returned) else _only_result(returned)
 
     async def acall(item: Any) -> Any:
+        return await call(item)
+
+    async def finish(coroutine: Awaitable[Any]) -> Any:
         with outside_job():
-            return _only_result(await function([item]))
+            return _only_result(await coroutine)
 
     wrapper: Any = update_wrapper(acall if inspect.iscoroutinefunction(function) else call, function, updated=())
     del wrapper.__wrapped__  # It would make the wrapper look like a decorator that passes on its arguments.
@@ -142,6 +138,6 @@ def _check_options(options: TaskOptions) -> None:
         raise ValueError("a micro-batch cannot use processes=True: start more workers, or use a pool from a resource")
     if options.max_attempts == 1:
         raise ValueError(
-            "a micro-batch isolates a bad item by retrying, so max_attempts=1 would dead-letter its whole batch: "
+            "with max_attempts=1, an item that crashes the worker would dead-letter its whole micro-batch: "
             "use 2 or more"
         )

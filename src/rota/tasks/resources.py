@@ -22,8 +22,8 @@ class Resource(Generic[T]):
     """
 
     def __init__(self, function: Callable[[], Any], *, is_per_job: bool) -> None:
-        self._is_async = inspect.isasyncgenfunction(function)
-        if not self._is_async and not inspect.isgeneratorfunction(function):
+        self.is_async = inspect.isasyncgenfunction(function)
+        if not self.is_async and not inspect.isgeneratorfunction(function):
             raise TypeError(f"{function!r} must be a generator function with one yield")
         self.is_per_job = is_per_job
         self._function = function
@@ -69,14 +69,14 @@ class Resource(Generic[T]):
         if self._overrides:
             return
         with self._expecting_yield():
-            if self._is_async:
+            if self.is_async:
                 value = stack.enter_context(_LoopBridge(asynccontextmanager(self._function)()))
             else:
                 value = stack.enter_context(contextmanager(self._function)())
         self._provide(value, stack)
 
     async def _aopen(self, stack: AsyncExitStack) -> None:
-        if not self._is_async:
+        if not self.is_async:
             self._open(stack)
         elif not self._overrides:
             with self._expecting_yield():

@@ -117,6 +117,12 @@ class QueueConfig:
         return [handler.collector for handler in self.default_handlers if isinstance(handler, MicrobatchHandler)]
 
     @property
+    def initial_processes(self) -> int:
+        """The number of child processes to start with the worker. Any more start on demand."""
+        has_process_tasks = any(handler.executor == "process" for handler in self.default_handlers)
+        return min(self.max_processes, self.concurrency, cpu_count()) if has_process_tasks else 0
+
+    @property
     def concurrency_hint(self) -> str | None:
         """Advice, if the number of slots does not suit the queue's micro-batch tasks or their neighbours."""
         size = max((collector.size for collector in self.collectors), default=0)

@@ -15,13 +15,16 @@ from rota.worker.handlers import ExecutorKind
 from rota.worker.policy import Prefetch, is_last_attempt
 from rota.worker.verdict import Decision
 
+# Long enough for an idle worker to notice a released job.
+YIELD_SECONDS = 0.3
+
 
 class Dispatcher:
     """One queue's prefetch buffer and slots, which all executors share.
 
     A slot passes directly from a finished job to the next buffered one. That hand-over uses only atomic deque and dict
     operations, because a lock taken for every job would make the threads convoy behind the GIL. The thread that pops
-    a job from `buffer` or `running` is responsible for completing it.
+    a job from `buffer`, `running` or `overdue` is responsible for completing it.
 
     Args:
         consumer: The queue.
@@ -45,7 +48,11 @@ class Dispatcher:
         self.buffer: deque[Execution] = deque()
         self.running: dict[Execution, Executor] = {}
         self.abandoned: set[Execution] = set()
-        """Handlers that could not be stopped. Their jobs are settled, and they no longer occupy a slot."""
+        """Handlers that could not be stopped. They no longer occupy a slot."""
+        self.overdue: dict[Execution, float] = {}
+        """Since when the abandoned handlers that still hold their lease have been abandoned."""
+        self.yields_until = 0.0
+        """While set, the queue is left to other workers."""
         self._executors = executors
         self._admit = admit
         self._complete = complete
@@ -54,7 +61,7 @@ class Dispatcher:
     @property
     def unsettled(self) -> int:
         """The approximate number of finished jobs whose outcome is not stored yet."""
-        return max(len(self.consumer.leases) - len(self.buffer) - len(self.running), 0)
+        return max(len(self.consumer.leases) - len(self.buffer) - len(self.running) - len(self.overdue), 0)
 
     def submit(self, executions: Iterable[Execution]) -> None:
         """Start as many jobs as there are free slots, and buffer the rest."""
@@ -65,9 +72,9 @@ class Dispatcher:
         for _ in range(slots):
             self._fill_slot()
 
-    def release(self, execution: Execution, decision: Decision | None = None) -> None:
+    def release(self, execution: Execution) -> None:
         """Return a job to its queue without consuming an attempt."""
-        execution.finish(decision or Decision("release"))
+        execution.finish(Decision("release"))
         self._complete(execution, False)
 
     def release_buffer(self) -> None:
@@ -78,9 +85,13 @@ class Dispatcher:
                 self.release(self.buffer.pop())
 
     def withdraw(self, execution: Execution) -> None:
-        """Release a job that its executor has been unable to start. The slot stays taken until it catches up."""
+        """Release a job that its executor has been unable to start. A blocked event loop keeps the slot."""
         executor = self.running.get(execution)
         if executor is not None and executor.withdraw(execution) and self.running.pop(execution, None) is not None:
+            if execution.handler.executor == "process":
+                # The slot is needed for thread and async jobs, but must not take the same job back at once.
+                self.yields_until = monotonic() + YIELD_SECONDS
+                self._fill_slot()
             self.release(execution)
 
     def interrupt(self, execution: Execution, reason: Interruption) -> None:
@@ -91,17 +102,23 @@ class Dispatcher:
                 executor.interrupt(execution)
 
     def abandon(self, execution: Execution, reason: Interruption) -> bool:
-        """Settle a job without waiting for its handler, and reuse its slot. Return False if it already finished."""
+        """Reuse a handler's slot, but keep its lease until it ends. Return False if it already has."""
         with self._lock:
             executor = self.running.pop(execution, None)
             if executor is None:
                 return False
+            execution.interruption = execution.interruption or reason
+            execution.stop_timer()
             self.abandoned.add(execution)
-        execution.interruption = execution.interruption or reason
+            self.overdue[execution] = monotonic()
         executor.interrupt(execution)
-        self.release(execution)  # `Execution.finish` turns this into a retry after a timeout.
         self._fill_slot()
         return True
+
+    def settle_overdue(self, execution: Execution) -> None:
+        """Stop holding the lease of an abandoned handler."""
+        if self.overdue.pop(execution, None) is not None:
+            self.release(execution)  # `Execution.finish` turns this into a retry after a timeout.
 
     def _on_done(self, execution: Execution, decision: Decision) -> Execution | None:
         if self.running.pop(execution, None):
@@ -112,6 +129,7 @@ class Dispatcher:
             with self._lock:
                 if execution in self.abandoned:
                     self.abandoned.remove(execution)
+                    self.settle_overdue(execution)
                     return None
         return self._fill_slot(execution.handler.executor)
 

@@ -125,8 +125,16 @@ class WorkerJob(TrackedJob, Job):
 
     _event_type = threading.Event
 
+    def ack(self, result: Any = None, *, tx: Any = None) -> bool:
+        """Mark the job as done, unless it has timed out."""
+        return self._can_complete(tx) and super().ack(result, tx=tx)
+
 
 class AsyncWorkerJob(TrackedJob, AsyncJob):
     """The job passed to an async handler."""
 
     _event_type = asyncio.Event
+
+    async def ack(self, result: Any = None, *, tx: Any = None) -> bool:
+        """Mark the job as done, unless it has timed out."""
+        return self._can_complete(tx) and await super().ack(result, tx=tx)

@@ -17,6 +17,8 @@ from rota.worker.service import Service
 MIN_INTERVAL, MAX_INTERVAL = 0.01, 0.25
 MAX_BUFFER_WAIT = 0.25
 MAX_START_WAIT = 1.0
+# Seconds for which a handler that outlives its timeout keeps its lease, so that no retry runs beside it.
+MAX_OVERRUN = 60.0
 # Seconds that a cancelled async handler has to unwind before it is abandoned.
 CANCELLATION_TIMEOUT = 1.0
 # Seconds for which a timed-out async handler may go on blocking the event loop.
@@ -73,11 +75,15 @@ class Watchdog(Service):
         self._next_check = now + self._interval
         self._stalled_after = self._next_check + self._stall_threshold
         for dispatcher in self._dispatchers:
+            if dispatcher.yields_until and now >= dispatcher.yields_until:
+                dispatcher.yields_until = 0
+                dispatcher.on_slot_freed()
             if dispatcher.running or dispatcher.buffer:
                 self._check_queue(dispatcher, now)
             if self._collectors[dispatcher]:
                 self._check_hung(dispatcher)
             if dispatcher.abandoned:
+                self._check_overdue(dispatcher, now)
                 self._check_event_loop(dispatcher, now)
         return max(self._next_check - monotonic(), 0)
 
@@ -106,6 +112,11 @@ class Watchdog(Service):
             message = "hooks have stopped returning, so the worker must be restarted: add timeouts to their calls"
             self._on_fatal(RuntimeError(message))
 
+    def _check_overdue(self, dispatcher: Dispatcher, now: float) -> None:
+        for execution, abandoned_at in dispatcher.overdue.copy().items():
+            if now - abandoned_at > MAX_OVERRUN:
+                dispatcher.settle_overdue(execution)
+
     def _check_event_loop(self, dispatcher: Dispatcher, now: float) -> None:
         """Unlike a hung thread, a blocked event loop cannot be replaced."""
         for execution in list(dispatcher.abandoned):
@@ -120,7 +131,7 @@ class Watchdog(Service):
                     self._on_fatal(RuntimeError(message))
 
     def _check_queue(self, dispatcher: Dispatcher, now: float) -> None:
-        # Give jobs that are stuck behind slow ones, or behind a blocked event loop, to other workers.
+        # Give jobs that are stuck behind slow ones, a blocked event loop or busy child processes to other workers.
         buffered = list(dispatcher.buffer)
         if buffered and now - buffered[0].claimed_at > MAX_BUFFER_WAIT:
             dispatcher.release_buffer()

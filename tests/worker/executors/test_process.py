@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.worker import config, watchdog
 from rota.worker.config import cpu_count
 from support.cli import is_alive
 from support.wait import WAIT_TIMEOUT, until
@@ -93,6 +94,32 @@ def test_interrupted_child_is_killed_with_its_subprocesses(
         until(lambda: counts(app) == {"retried": 1, "timed_out": 1})
         assert record(result).last_error == "timed out after 3 s"
     until(lambda: not any(map(is_alive, processes)))
+
+
+def test_children_start_with_a_worker_that_has_process_tasks(running: Callable[..., WorkerThread]) -> None:
+    app.queue("plain")
+    before = set(multiprocessing.active_children())
+    for queue, expected in ("plain", 0), ("shared", 1):
+        worker = running(app, queues=[queue], concurrency=1)
+        assert len(set(multiprocessing.active_children()) - before) == expected
+        worker.stop()
+
+
+@pytest.mark.usefixtures("releases_waiting_jobs")
+def test_job_without_a_child_is_left_to_other_workers(
+    running: Callable[..., WorkerThread], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Contract: K11."""
+    monkeypatch.setattr(config, "cpu_count", lambda: 1)
+    monkeypatch.setattr(watchdog, "MAX_START_WAIT", 0.2)
+    app.queue("mixed")
+    first = act.using(queue="mixed").enqueue("hang")
+    second = act.using(queue="mixed").enqueue("hang")
+    running(app, queues=["mixed"])
+    until(lambda: counts(app).get("released"))
+
+    job = until(app.store.queue("mixed").claim_one)
+    assert (job.id, job.attempts) in [(first.id, 1), (second.id, 1)]
 
 
 def test_import_error_in_a_child_stops_the_worker_without_consuming_attempts(monkeypatch: pytest.MonkeyPatch) -> None:

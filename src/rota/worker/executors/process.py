@@ -11,6 +11,7 @@ import pickle
 import signal
 import sys
 import threading
+from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -27,7 +28,7 @@ from rota.worker.errors import IncompatiblePayload, ProcessStartError, RemoteErr
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors import child, log_relay
-from rota.worker.executors.base import execute
+from rota.worker.executors.base import DoneCallback, Executor, execute
 from rota.worker.executors.messages import (
     Checkpointed,
     ChildMessage,
@@ -41,7 +42,6 @@ from rota.worker.executors.messages import (
     Setup,
     Stopping,
 )
-from rota.worker.executors.thread import ThreadExecutor
 from rota.worker.observability.logs import INFO, WARNING, log, log_job
 from rota.worker.runtime.threads import ThreadPool
 from rota.worker.verdict import Decision, decide_error, decide_unstorable_result, defer
@@ -74,6 +74,10 @@ class ChildProcess:
     def is_alive(self) -> bool:
         """Return whether the process is running."""
         return self._process.is_alive()
+
+    def has_started(self) -> bool:
+        """Return whether the child may have opened resources, which it should get the time to close."""
+        return self.jobs_run > 0 or self._connection.poll()
 
     def wait_until_ready(self, execution: Execution) -> None:
         """Wait until the child has loaded the app, or the job that needs it is interrupted."""
@@ -212,7 +216,7 @@ def _restore_decision(execution: Execution, message: Finished) -> Decision:
 
 
 class ProcessPool:
-    """The child processes that all queues share. They start on demand."""
+    """The child processes that all queues share."""
 
     def __init__(self, registry: Registry, options: WorkerOptions) -> None:
         self._registry = registry
@@ -223,6 +227,12 @@ class ProcessPool:
         self._is_closed = False
         self.has_run_jobs = False
         """Whether any child has started successfully."""
+
+    def start(self, count: int) -> None:
+        """Let children import the app before their first job. If they cannot, that job finds out why."""
+        with self._lock, suppress(ProcessStartError):
+            for _ in range(count):
+                self._idle.insert(0, self._spawn())
 
     def acquire(self) -> ChildProcess:
         """Return an idle child, or start a new one."""
@@ -278,31 +288,53 @@ class ProcessPool:
             process.request_exit()
         deadline = monotonic() + CLEANUP_TIMEOUT
         for process in idle:
-            process.close(deadline)
+            process.close(deadline if process.has_started() else 0)
 
 
-class ProcessExecutor(ThreadExecutor):
-    """Runs one queue's jobs in at most `max_processes` children at a time. A pool thread supervises each job."""
+class ProcessExecutor(Executor):
+    """Runs one queue's jobs in child processes. Each of `threads` supervises one job, so they limit the children."""
 
     def __init__(
         self,
         pool: ProcessPool,
-        max_processes: int,
         threads: ThreadPool,
         events: Events,
         on_fatal: Callable[[BaseException], None],
         admit: Callable[[Execution], bool],
     ) -> None:
-        super().__init__(threads, events, on_fatal)
         self._pool = pool
-        self._permits = threading.Semaphore(max_processes)
-        self._entrance = threading.Lock()
+        self._threads = threads
+        self._events = events
+        self._on_fatal = on_fatal
         self._admit = admit
+        # Popping a job from here is the atomic step that decides between starting and withdrawing it.
+        self._waiting: OrderedDict[Execution, DoneCallback] = OrderedDict()
+
+    def submit(self, execution: Execution, on_done: DoneCallback) -> None:
+        """Run the job once a child is free."""
+        self._waiting[execution] = on_done
+        try:
+            self._threads.submit(self._run_next)
+        except RuntimeError as error:
+            self._on_fatal(error)
+
+    def interrupt(self, execution: Execution) -> None:
+        """Set `job.lost`. The supervising thread passes the interruption on to the child."""
+        execution.job.lost.set()
+
+    def withdraw(self, execution: Execution) -> bool:
+        """Take back a job that is waiting for a child."""
+        return self._waiting.pop(execution, None) is not None
+
+    def _run_next(self) -> None:
+        try:
+            execution, on_done = self._waiting.popitem(last=False)
+        except KeyError:
+            return
+        if successor := on_done(execution, self._run(execution)):
+            self.submit(successor, on_done)
 
     def _run(self, execution: Execution) -> Decision:
-        # Semaphores are unfair: without the lock, a thread that just finished would overtake the waiting ones forever.
-        with self._entrance:
-            self._permits.acquire()
         try:
             # The worker may have begun to shut down during the wait.
             if self._admit(execution) and execution.interruption is None:
@@ -316,8 +348,6 @@ class ProcessExecutor(ThreadExecutor):
             pass  # The child was killed before it received the job.
         except Exception as error:
             return decide_error(error, execution.claim, execution.handler.options)
-        finally:
-            self._permits.release()
         return Decision("release")
 
     def _run_in_child(self, execution: Execution) -> Decision:
