@@ -1,19 +1,21 @@
-"""A saga: book a trip step by step, and undo the bookings if a later step keeps failing."""
+"""A saga: book a trip step by step, and undo the bookings if a step keeps failing or the order is cancelled."""
 
 import logging
+from datetime import timedelta
 
 import rota
 
 app = rota.App()
+confirmed = rota.Signal("confirmed", bool)
 
 
-def reserve(item: str, trip: int) -> str:
-    logging.info("trip %s: reserved the %s", trip, item)
-    return f"{item}-{trip}"
+def reserve(booking: str) -> None:
+    logging.info("reserved %s", booking)
 
 
-def cancel(booking: str) -> None:
-    logging.info("cancelled %s", booking)
+def release(booking: str) -> None:
+    """Idempotent, and harmless for a booking that was never made."""
+    logging.info("released %s", booking)
 
 
 def charge(card: str) -> None:
@@ -21,20 +23,34 @@ def charge(card: str) -> None:
         raise ConnectionError("the payment provider does not answer")
 
 
-@app.task(max_attempts=3, backoff=0.5)
-def book_trip(trip: int, card: str) -> bool:
+def undo(bookings: list[str]) -> None:
     job = rota.current_job()
-    bookings = []
+    for booking in reversed(bookings):
+        try:
+            job.step(f"release {booking}", release, booking)
+        except rota.Cancelled:  # The order was cancelled while it was already being undone.
+            job.step(f"release {booking}", release, booking)
+
+
+@app.task(max_attempts=3, backoff=0.5)
+def book_trip(trip: int, card: str, ask_first: bool = False) -> bool:
+    job, bookings = rota.current_job(), []
     try:
-        for item in ("flight", "hotel"):
-            bookings.append(job.step(f"reserve {item}", reserve, item, trip))
-        job.step("charge", charge, card)
+        for booking in (f"flight-{trip}", f"hotel-{trip}"):
+            bookings.append(booking)  # Before the step, which may take effect just before a crash.
+            job.step(f"reserve {booking}", reserve, booking)
+        if not ask_first or job.receive(confirmed, timeout=timedelta(days=1)):
+            job.step("charge", charge, card)
+            return True
+    except rota.Cancelled:
+        undo(bookings)
+        raise
     except rota.StepFailed:  # Raised only after the last attempt.
-        for booking in reversed(bookings):
-            job.step(f"cancel {booking}", cancel, booking)
-        return False
-    return True
+        logging.info("trip %s cannot be booked", trip)
+    undo(bookings)
+    return False
 
 
 if __name__ == "__main__":
-    print("enqueued jobs", book_trip.enqueue(1, "valid").id, book_trip.enqueue(2, "unlucky").id)
+    orders = [book_trip.item(1, "valid"), book_trip.item(2, "unlucky"), book_trip.item(3, "valid", ask_first=True)]
+    print("enqueued jobs", *(result.id for result in app.enqueue_many(orders)))

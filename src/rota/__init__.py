@@ -76,7 +76,7 @@ if TYPE_CHECKING:
     from rota.tasks.resources import Resource
     from rota.tasks.result import Result
     from rota.tasks.task import Task
-    from rota.tasks.workflows.definitions import ChildFailed, Signal, StepFailed, atomic
+    from rota.tasks.workflows.definitions import Cancelled, ChildFailed, Signal, StepFailed, atomic
     from rota.worker.errors import WorkerLost
     from rota.worker.observability.health import QueueHealth, WorkerHealth
 
@@ -97,6 +97,7 @@ _LAZY_IMPORTS = {
     "AuditEntry": "rota.client.records",
     "Batch": "rota.client._sync.batch",
     "BatchStats": "rota.client.records",
+    "Cancelled": "rota.tasks.workflows.definitions",
     "ChildCounts": "rota.client.records",
     "ChildFailed": "rota.tasks.workflows.definitions",
     "Clock": "rota.core.clock",
@@ -165,6 +166,7 @@ __all__ = [
     "AuditEntry",
     "Batch",
     "BatchStats",
+    "Cancelled",
     "ChildCounts",
     "ChildFailed",
     "Clock",

@@ -21,7 +21,7 @@ def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example])
     assert "probing" not in second.output
 
 
-def test_the_saga_undoes_its_bookings_in_reverse_order(example: Callable[[str], Example]) -> None:
+def test_the_saga_undoes_its_bookings_after_a_failure_or_cancellation(example: Callable[[str], Example]) -> None:
     trips = example("workflow")
     trips.run("python trips.py")
     worker = trips.start("rota worker trips")
@@ -29,4 +29,8 @@ def test_the_saga_undoes_its_bookings_in_reverse_order(example: Callable[[str], 
     until(lambda: worker.output.count("job_succeeded") == 2)
 
     assert worker.output.count("job_failed") == 2
-    assert re.findall(r"cancelled (\S+)", worker.output) == ["hotel-2", "flight-2"]
+    until(lambda: "job_suspended" in worker.output)
+    trips.run("rota cancel 3")
+    until(lambda: "job_cancelled" in worker.output)
+
+    assert re.findall(r"released (\S+)", worker.output) == ["hotel-2", "flight-2", "hotel-3", "flight-3"]

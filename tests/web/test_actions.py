@@ -27,6 +27,18 @@ def test_action_is_audited_and_flashed_once(client: Client, store: rota.Store) -
     assert (entry.who, entry.queue, entry.ids) == ("127.0.0.1", "mails", [job_id])
 
 
+def test_a_workflow_is_cancelled_with_or_without_its_cleanup(client: Client, store: rota.Store) -> None:
+    app, queue = rota.App(store), store.queue("default")
+    job_id = app.task(name="book")(lambda: rota.current_job().sleep("wait", 60)).enqueue().id
+    app.drain()
+
+    client.perform("cancel", queue="default", id=job_id)
+    assert "Delete without cleanup" in client.text(f"/jobs/{job_id}")
+    assert "cleanup is skipped" in client.text(f"/actions/cancel?queue=default&id={job_id}&force=1")
+    assert f"rota cancel default {job_id} --force" in client.perform("cancel", queue="default", id=job_id, force=1)
+    assert queue.get_job(job_id) is None
+
+
 def test_action_succeeds_if_the_audit_log_fails(client: Client) -> None:
     with patch.object(rota.AsyncStore, "log_action", side_effect=rota.EngineUnavailable("disk full")):
         page = client.perform("pause", queue="mails")

@@ -226,11 +226,11 @@ class StreamEntry:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A step, loop or wait in a workflow's timeline."""
+    """A step, loop, wait or cancellation request in a workflow's timeline."""
 
-    kind: Literal["step", "loop", "sleep", "signal", "gather"]
+    kind: Literal["step", "loop", "sleep", "signal", "gather", "cancellation"]
     name: str
-    state: Literal["done", "in progress", "waiting", "timed out", "failed"]
+    state: Literal["done", "in progress", "waiting", "timed out", "failed", "cancelled"]
     at: float
     """When it finished. Otherwise when the wait began, or when the loop finished its latest round."""
     value: Any = None

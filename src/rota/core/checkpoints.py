@@ -2,6 +2,7 @@
 
 | Checkpoint         | Value                                                                            |
 |--------------------|----------------------------------------------------------------------------------|
+| `workflow`         | `NO_VALUE`, from the moment the job enters its first step or wait                |
 | `step:NAME`        | The encoded return value                                                         |
 | `loop:NAME`        | A `LoopState`                                                                    |
 | `signal:NAME`      | The encoded signal, or `NO_VALUE` after the timeout                              |
@@ -12,10 +13,13 @@
 | `gather:NAME`      | A `ChildOutcome` for each child                                                  |
 | `failed:KEY`       | The `StepError` or `ChildOutcome`s of `KEY`, once the workflow has acted on them |
 | `error:N:KEY`      | A `StepError` without frames. Only the timeline reads it.                        |
+| `cancel`           | `NO_VALUE`, once a cancellation has been requested                               |
+| `failed:cancel`    | The `KEY` that raised `Cancelled`, once the workflow has acted on that           |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
 
 A job that only waits for a time names a checkpoint that is never written: `pause:NAME` between the rounds of a loop,
-or `redriven:NAME:N` while it polls a redriven child.
+or `redriven:NAME:N` while it polls a redriven child. A cancellation ends a signal, sleep or pause by storing
+`CANCELLED` as its value.
 
 Application data is encoded with the store's codec. The structures around it are JSON arrays. The value or
 failure of a step may follow a line with the digest of its arguments.
@@ -28,6 +32,10 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 NO_VALUE = ""
+CANCELLED = "#cancelled"
+STARTED = "workflow"
+CANCEL = "cancel"
+CANCEL_RAISED = f"failed:{CANCEL}"
 WAKE_TASK = "rota.wake"
 """The name of the batch callback that wakes a parent."""
 PARENT_HEADER = "rota-parent"

@@ -153,18 +153,25 @@ class Result(AwaitGuard, Generic[R]):
         async for entry in queue.stream(self.id, after=after):
             yield entry
 
-    def cancel(self) -> bool:
-        """Delete the job if it is waiting or running.
+    def cancel(self, *, force: bool = False) -> bool:
+        """Cancel the job if it is waiting or running.
+
+        A plain task is deleted. A workflow that has started is asked to stop instead: its next unfinished step or wait
+        raises `rota.Cancelled`, so that it can undo its work. Its children are cancelled in the same way.
+
+        Args:
+            force: Delete a workflow and its descendants at once, which skips their cleanup.
 
         Returns:
-            Whether the job was deleted.
+            False if the job has finished or does not exist.
         """
-        return self._queue().cancel(self.id)
+        queue = self._queue()
+        return queue.cancel(self.id) if force else queue.request_cancel(self.id)
 
-    async def acancel(self) -> bool:
+    async def acancel(self, *, force: bool = False) -> bool:
         """Async version of `cancel`."""
         queue = await self._async_queue()
-        return await queue.cancel(self.id)
+        return await (queue.cancel(self.id) if force else queue.request_cancel(self.id))
 
     def send(self, signal: Signal[T], value: T, *, tx: object = None) -> bool:
         """Send a signal to the job's workflow, before or during its wait. The first value of a signal wins.

@@ -34,6 +34,11 @@ _SCHEDULE_OPERATIONS = {
     "resume": "The schedule continues with its next run.",
     "delete": "Existing jobs are kept. If your app declares this schedule, the next worker to start recreates it.",
 }
+_CANCEL_DESCRIPTION = (
+    "Plain jobs are deleted. A running one may complete, but its result is discarded. Workflows that have started run "
+    "their cleanup first."
+)
+_FORCE_CANCEL_DESCRIPTION = "Deletes workflows and their children at once. Their cleanup is skipped."
 _RUN_NOW_DESCRIPTION = "Skips the remaining delay or retry backoff. Pauses and limits still apply."
 _REDRIVE_WARNING = "Dead jobs get a fresh set of attempts. Side effects of earlier attempts may be repeated."
 
@@ -96,18 +101,19 @@ def command_line(command: str, *arguments: object, **options: object) -> str:
 
 
 def _cancel(form: Form) -> Action:
-    queue, ids = form.name("queue"), form.job_ids()
+    queue, ids, force = form.name("queue"), form.job_ids(), bool(form.get("force"))
 
     async def run(store: AsyncStore) -> Outcome:
-        cancelled = [id for id in ids if await store.queue(queue).cancel(id)]
-        return Outcome(_summarize("Cancelled", len(cancelled), ids, "already finished"), cancelled)
+        cancel = store.queue(queue).cancel if force else store.queue(queue).request_cancel
+        cancelled = [id for id in ids if await cancel(id)]
+        verb = "Deleted" if force else "Cancelled"
+        return Outcome(_summarize(verb, len(cancelled), ids, "already finished"), cancelled)
 
     return Action(
-        verb="Delete",
+        verb="Delete" if force else "Cancel",
         subject=_describe_jobs(ids),
-        description="Cancels and deletes unfinished jobs, and the children of workflows. A running job may complete, "
-        "but its result is discarded.",
-        command=command_line("cancel", queue, *ids),
+        description=_FORCE_CANCEL_DESCRIPTION if force else _CANCEL_DESCRIPTION,
+        command=command_line("cancel", queue, *ids, force=force or None),
         queue=queue,
         run=run,
         next_page=_job_list(form),

@@ -190,11 +190,17 @@ class Consumer:
                     self._confirm_dead(execution)
             self._notify([execution for execution in leased if execution not in locked])
         settled = [execution for execution in executions if execution not in locked]
-        for execution in settled:
+        yield from self._conclude(settled)
+        return locked
+
+    def _conclude(self, executions: Sequence[Execution]) -> Calls[None]:
+        for execution in executions:
             if execution.job.is_settled:
                 execution.outcome = execution.job.settled_as
-        self.untrack(settled)
-        return locked
+            elif execution.decision.is_cancelled and execution.outcome is not None:
+                yield self.engine.cancel, (execution.claim.id,)
+                self._notify([execution])
+        self.untrack(executions)
 
     def _store_logs(self, executions: Sequence[Execution], skip_locked: bool) -> Calls[list[Execution]]:
         """Store the last log lines while the leases are valid, or drop them. Return the jobs that were skipped."""

@@ -34,6 +34,8 @@ class Decision:
     """What the handler raised, which may be a `Retry` or `Fail` around `exception`."""
     wait: Wait | None = None
     """What a released workflow waits for."""
+    is_cancelled: bool = False
+    """Whether to delete the job once it is released. Unlike a deletion, the release proves that the lease was valid."""
     backoff_error: str | None = None
     """The traceback of a retry function that failed."""
 
@@ -107,6 +109,11 @@ def decide_wait(wait: Wait, error: BaseException) -> Decision:
     _, rest = BaseExceptionGroup("", [error]).split(Suspended)
     other = None if rest is None else unwrap_group(rest)
     return Decision("release", wait=wait, exception=other, raised=other)
+
+
+def decide_cancelled() -> Decision:
+    """End a workflow that `Cancelled` has escaped from. If the worker dies halfway, a replay ends it later."""
+    return Decision("release", delay=30, is_cancelled=True)
 
 
 def decide_unstorable_result(returned: str, cause: object) -> Decision:

@@ -163,6 +163,17 @@ def test_cancel_skips_finished_jobs(cli: Cli, store: rota.Store) -> None:
     assert states(store) == ["dead", "pending"]
 
 
+def test_cancel_deletes_a_started_workflow_only_by_force(cli: Cli, store: rota.Store) -> None:
+    app = rota.App(store)
+    result = app.task(name="book")(lambda: rota.current_job().sleep("wait", 60)).enqueue()
+    app.drain()
+
+    cli.ok("cancel", str(result.id))
+    assert "cancellation" in cli.ok("show", str(result.id)).out
+    assert "skipping any cleanup" in cli.ok("cancel", str(result.id), "--force").out
+    assert result.record() is None
+
+
 def test_run_now_makes_waiting_jobs_ready(cli: Cli, store: rota.Store) -> None:
     store.queue("q").enqueue(1, delay=3600)
 

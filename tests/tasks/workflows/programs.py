@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import rota
 
 MAX_ATTEMPTS = 4
-CAUGHT = {"step": rota.StepFailed, "child": rota.ChildFailed, "any": Exception, "nothing": ()}
+CAUGHT = {"step": rota.StepFailed, "child": rota.ChildFailed, "cancel": rota.Cancelled, "any": Exception, "nothing": ()}
 Block = list[tuple[Any, ...]]
 
 
@@ -29,6 +29,15 @@ class Action(NamedTuple):
     fails: str
     is_atomic: bool = False
     loses_lease: bool = False
+
+
+class Cancellation(NamedTuple):
+    """When a program is cancelled."""
+
+    raised_at: str
+    """The step or wait that must raise `Cancelled`."""
+    moment: str
+    """The moment of the request: `"before NAME"` is entered, while it is `"running NAME"`, or `"waiting at NAME"`."""
 
 
 class Declined(Exception):
@@ -63,7 +72,7 @@ def generate(seed: int) -> Block:
                 return kind, name, [Action(each) for each in fails]
             case "try":
                 handler = block(depth - 1, 0) + ([("reraise",)] if rng.random() < 0.3 else [])
-                (caught,) = rng.choices(list(CAUGHT), [3, 1, 3, 1])
+                (caught,) = rng.choices(list(CAUGHT), [3, 1, 1, 3, 1])
                 return kind, block(depth - 1), caught, handler, block(depth - 1, 0), block(depth - 1, 0)
             case "if":
                 return kind, block(depth - 1), block(depth - 1)
@@ -76,8 +85,29 @@ def generate(seed: int) -> Block:
     return block(3, minimum=2)
 
 
+def choose_cancellation(program: Block, seed: int) -> Cancellation | None:
+    """Return a random point after the program's first step or wait, if it has any."""
+    direct = Direct(World())
+    with suppress(rota.Fail):
+        complete(direct.run(program))
+    choices = []
+    for previous, name in itertools.pairwise(direct.operations):
+        # Any of several parallel steps may be the next, and a signal that has been sent is a finished wait.
+        if name.startswith("parallel") or (name.startswith("signal") and len(name) % 2):
+            continue
+        choices.append(Cancellation(name, f"before {name}"))
+        if name.startswith(("sleep", "signal")):
+            choices.append(Cancellation(name, f"waiting at {name}"))
+        if (previous, "done") in direct.world.effects:
+            choices.append(Cancellation(name, f"running {previous}"))
+    return random.Random(seed).choice(choices) if choices else None
+
+
 class World:
     """The outside world of one execution. `effects` lists the calls of step functions in order."""
+
+    reach: Callable[[str], object] = staticmethod(lambda moment: None)
+    """Called with each moment at which a `Cancellation` may be requested."""
 
     def __init__(self, lose_lease: Callable[[], object] = lambda: None) -> None:
         self.effects: list[tuple[str, str]] = []
@@ -99,6 +129,7 @@ class World:
             self.effects.append((name, "failed"))
             raise rota.Fail(name) if action.fails == "fatally" else Declined(name)
         self.effects.append((name, "committed" if action.is_atomic else "done"))
+        self.reach(f"running {name}")
         return name.upper()
 
 
@@ -176,6 +207,8 @@ class Interpreter:
 
 def describe(error: BaseException) -> str:
     """Describe an error without the job IDs that only a real workflow has."""
+    if isinstance(error, rota.Cancelled):
+        return "cancelled"
     return "a child failed" if isinstance(error, rota.ChildFailed) else str(error)
 
 
@@ -184,15 +217,20 @@ class Direct(Interpreter):
 
     Args:
         redrive_at: The step at whose failure an operator repairs the world and redrives the job.
+        cancel_at: The step or wait that raises `Cancelled` instead of running.
     """
 
-    def __init__(self, world: World, prefix: str = "", redrive_at: str | None = None) -> None:
+    def __init__(
+        self, world: World, prefix: str = "", redrive_at: str | None = None, cancel_at: str | None = None
+    ) -> None:
         super().__init__(world, prefix)
-        self.last_operation: str | None = None
-        self._redrive_at = redrive_at
+        self.operations: list[str] = []
+        self._redrive_at, self._cancel_at = redrive_at, cancel_at
 
     async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
-        self.last_operation = name
+        self.operations.append(name)
+        if name == self._cancel_at:
+            raise rota.Cancelled
         return await super().perform(kind, name, *arguments)
 
     def _retry(self, step: str, effect: str, action: Action) -> str:
@@ -255,6 +293,16 @@ class Workflow(Interpreter):
     def __init__(self, world: World, prefix: str, store: rota.Store, child: Callable[..., Any], is_async: bool) -> None:
         super().__init__(world, prefix)
         self._job, self._store, self._child, self._is_async = rota.current_job(), store, child, is_async
+        self._is_unwinding = False
+
+    async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
+        if not self._is_unwinding:  # A suspended run still passes through its `finally` blocks.
+            self.world.reach(f"before {name}")
+        try:
+            return await super().perform(kind, name, *arguments)
+        except BaseException as error:
+            self._is_unwinding |= not isinstance(error, Exception)
+            raise
 
     async def _call(self, method: str, *args: Any, **kwargs: Any) -> Any:
         if self._is_async:

@@ -1,7 +1,7 @@
 """The worker of the saga storm: `python saga_app.py URL DIRECTORY`.
 
-Each effect creates the file `NUMBER.STEP` in the directory. The worker prints a line before and after it, so that the
-test can kill it at either point.
+Each effect adds a line to the file `NUMBER.log` in the directory. The worker prints a line before and after it, so that
+the test can kill it at either point.
 """
 
 import os
@@ -17,31 +17,48 @@ app = rota.App("memory://")
 app.queue("default", concurrency=4, visibility=1)
 
 
+def read_effects(directory: Path, number: int) -> list[str]:
+    log = directory / f"{number}.log"
+    return log.read_text().splitlines() if log.exists() else []
+
+
 def perform(number: int, step: str) -> None:
     directory, rng = Path(sys.argv[2]), random.Random(f"{number} {step}")
     os.write(1, b"before\n")
     # A broken step recovers once the compensation has begun, so a run that forgot its failure would complete the saga.
-    is_compensating = any((directory / f"{number}.undo {name}").exists() for name in STEPS)
-    if rng.random() < 0.15 and not (is_compensating and step in STEPS):
+    is_compensating = any(effect.startswith("undo") for effect in read_effects(directory, number))
+    if rng.random() < 0.15 and step in STEPS and not is_compensating:
         raise rota.Fail("refused") if rng.random() < 0.5 else ConnectionError("down")
     if rng.random() < 0.2 and rota.current_job().attempts == 1:
         raise ConnectionError("flaky")
-    (directory / f"{number}.{step}").touch()
+    with open(directory / f"{number}.log", "a") as log:
+        log.write(f"{step}\n")
     os.write(1, b"after\n")
     time.sleep(0.003)
 
 
+def undo(number: int, step: str) -> None:
+    job = rota.current_job()
+    try:
+        job.step(f"undo {step}", perform, number, f"undo {step}")
+        job.sleep(f"after undo {step}", 0.01)
+    except rota.Cancelled:
+        job.step(f"undo {step} again", perform, number, f"undo {step}")
+
+
 @app.task(backoff=0, keep_done=3600)
 def saga(number: int) -> str:
-    job, done = rota.current_job(), []
+    job, begun = rota.current_job(), []
     try:
         for step in STEPS:
+            begun.append(step)
             job.step(step, perform, number, step)
-            done.append(step)
-    except rota.StepFailed:
-        for step in reversed(done):
-            job.step(f"undo {step}", perform, number, f"undo {step}")
-            job.sleep(f"after undo {step}", 0.01)
+            job.sleep(f"after {step}", 0.05)
+    except (rota.StepFailed, rota.Cancelled) as error:
+        for step in reversed(begun):
+            undo(number, step)
+        if isinstance(error, rota.Cancelled):
+            raise
         return "compensated"
     return "completed"
 

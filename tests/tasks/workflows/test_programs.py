@@ -1,4 +1,4 @@
-"""Random workflows do what the same code does in plain Python. Contract: F1, F2, F3, F5, F6, F8, F12.
+"""Random workflows do what the same code does in plain Python. Contract: F1, F2, F3, F5, F6, F8, F12, F16.
 
 `ROTA_TEST_SCALE=10` runs 2,000 programs on memory, and 200 on each other engine.
 """
@@ -23,21 +23,21 @@ SCALE = int(os.environ.get("ROTA_TEST_SCALE", "1"))
 MEMORY = pytest.mark.parametrize("engine", ["memory"], indirect=True)
 
 
-def run_directly(program: Block, redrive_at: str | None = None) -> tuple[Any, World, str | None]:
+def run_directly(program: Block, cancel_at: str | None, redrive_at: str | None = None) -> tuple[Any, World, str | None]:
     """Return a program's outcome, its world, and its last step or wait."""
-    direct = Direct(World(), redrive_at=redrive_at)
+    direct = Direct(World(), redrive_at=redrive_at, cancel_at=cancel_at)
     try:
         outcome = complete(direct.run(program))
-    except rota.Fail as error:
+    except (rota.Fail, rota.Cancelled) as error:
         outcome = programs.describe(error)
-    return outcome, direct.world, direct.last_operation
+    return outcome, direct.world, direct.operations[-1] if direct.operations else None
 
 
 @pytest.fixture
 def compare(
     app: rota.App, jobs: Any, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[int], None]:
-    """A function that runs the program with this seed both ways, and redrives it if it dies."""
+    """A function that runs the program with this seed both ways, cancels it if that is odd, and redrives it."""
     # Formatting the other records would take most of the time.
     monkeypatch.setattr(logging.getLogger("rota.worker"), "filters", [lambda record: "step" in vars(record)])
     queue, ledger, blocks = jobs.store.queue("default"), jobs.store.queue("ledger"), {}
@@ -59,10 +59,15 @@ def compare(
         for _ in range(500):
             app.drain(raises=False)
             job = queue.get_job(job_id)
+            if job is None:
+                return "cancelled"
             if job.state == "done":
                 return job.result
             if job.state == "dead":
                 return "a child failed" if job.last_error.startswith("a child") else job.last_error.splitlines()[0]
+            for step in queue.steps(job_id):
+                if step.state == "waiting":
+                    world.reach(f"waiting at {step.name}")
             jobs.clock.advance(1)
         raise AssertionError("the workflow does not finish")
 
@@ -73,14 +78,16 @@ def compare(
         ledger.purge()
         caplog.clear()
         (result,) = app.enqueue_many([item(program, "")])
+        cancel_at, moment = (seed % 2 and programs.choose_cancellation(program, seed)) or (None, None)
+        world.reach = lambda reached: reached == moment and result.cancel()
 
-        outcome, expected, last_operation = run_directly(program)
+        outcome, expected, last_operation = run_directly(program, cancel_at)
         assert (finish(result.id), in_order(world.effects)) == (outcome, in_order(expected.effects)), seed
-        if isinstance(outcome, str):
+        if isinstance(outcome, str) and outcome != "cancelled":
             world.is_repaired = True
             queue.redrive([result.id])
             # Only a failure that nothing has followed is retried.
-            outcome, expected, _ = run_directly(program, redrive_at=last_operation)
+            outcome, expected, _ = run_directly(program, cancel_at, redrive_at=last_operation)
             assert (finish(result.id), in_order(world.effects)) == (outcome, in_order(expected.effects)), seed
 
         committed = [name for name, effect in expected.effects if effect == "committed"]
@@ -121,6 +128,8 @@ FAULTS = {
     "no error is final": (Handler, "_is_final", lambda *args: False),
     "handlers see retried errors": (Run, "abort", lambda run, error: error),
     "parallel steps are not awaited": (Run, "must_hold", lambda run, key: False),
+    "cancellations are ignored": (Run, "can_be_cancelled", False),
+    "cancellations move in replays": (Run, "find_failure", lambda run, key: run.stored.get(f"failed:{key}")),
     "atomic steps have no checkpoint": (storage, "stage", lambda *args: None),
 }
 

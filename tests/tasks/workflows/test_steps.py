@@ -63,7 +63,7 @@ def test_a_lost_lease_ends_the_run(app: rota.App, jobs: Any) -> None:
 
     @app.task
     def flow() -> None:
-        current_job().step("cancel", result.cancel)
+        current_job().step("cancel", result.cancel, force=True)
         pytest.fail("the run went on")
 
     result = flow.enqueue()
@@ -186,7 +186,7 @@ def test_a_loop_resumes_at_its_cursor_and_progress_restores_attempts(app: rota.A
 
     assert cursors == [0, 0, 1, 1, 2, 2, 3, 3]
     assert dead == []
-    assert len(jobs.store.queue("default").context.engine.checkpoints([result.id])) == 1
+    assert len(jobs.store.queue("default").context.engine.checkpoints([result.id], "loop:")) == 1
 
 
 def test_a_loop_pauses_between_rounds(app: rota.App, jobs: Any) -> None:
@@ -264,7 +264,7 @@ def test_a_dead_workflow_resumes_at_its_failed_step(app: rota.App, jobs: Any) ->
     assert (result.get(0), calls) == ("book", [1])
 
 
-def test_checkpoints_are_read_once_per_run_and_never_for_plain_jobs(app: rota.App, jobs: Any) -> None:
+def test_a_step_costs_one_read_and_one_write_and_a_plain_job_none(app: rota.App, jobs: Any) -> None:
     """Contract: F15."""
     calls = Faults(jobs.store).calls
 
@@ -276,7 +276,7 @@ def test_checkpoints_are_read_once_per_run_and_never_for_plain_jobs(app: rota.Ap
     for steps, reads in [(0, 0), (5, 1)]:
         flow.enqueue(steps)
         app.drain()
-        assert (calls["checkpoints"], calls["save_checkpoint"]) == (reads, steps)
+        assert (calls["checkpoints"], calls["save_checkpoint"]) == (reads + steps, steps)
 
 
 def test_a_task_can_be_a_step(app: rota.App, jobs: Any) -> None:

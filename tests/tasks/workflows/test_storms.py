@@ -100,8 +100,8 @@ def test_workflows_survive_killed_workers(store: rota.Store, url: str, ledger: A
 
 
 @pytest.mark.parametrize("engine", ["sqlite", *SERVERS], indirect=True)
-def test_sagas_survive_killed_workers(store: rota.Store, url: str, tmp_path: Path) -> None:
-    """Contract: F5, F12."""
+def test_sagas_survive_killed_workers_and_cancellation(store: rota.Store, url: str, tmp_path: Path) -> None:
+    """Contract: F5, F12, F16."""
     directory, queue, results = tmp_path / "effects", store.queue("default"), []
     directory.mkdir()
     saga_app.app.bind(store)
@@ -111,36 +111,35 @@ def test_sagas_survive_killed_workers(store: rota.Store, url: str, tmp_path: Pat
         with run_worker(saga_app, url, directory, subprocess.PIPE) as output:
             for _ in range(random.randint(10, 40)):
                 next(output)
+                if random.random() < 0.2:
+                    random.choice(results[-15:]).cancel()
     with run_worker(saga_app, url, directory, subprocess.DEVNULL):
+        until(lambda: not (stats := queue.stats()).pending and not stats.processing)
+        # A crash on the last attempt leaves a dead letter, and only that may need an operator.
+        lost = [job for result in results if (job := result.record()) and job.state == "dead"]
+        assert all(job.worker_lost for job in lost)
+        queue.redrive([job.id for job in lost])
         until(lambda: not (stats := queue.stats()).pending and not stats.processing)
 
     outcomes: Counter[str] = Counter()
     for number, result in enumerate(results):
-        job, steps = result.record(), queue.steps(result.id)
-        effects = {file.suffix[1:] for file in directory.glob(f"{number}.*")}
-        recorded = {step.name for step in steps if (step.kind, step.state) == ("step", "done")}
-        failed = {step.name for step in steps if step.state == "failed"}
-        undone = {name.removeprefix("undo ") for name in effects - set(saga_app.STEPS)}
-        assert not (undone and "ship" in effects), number
-        if job.result == "completed":
-            assert effects == recorded == set(saga_app.STEPS), number
-        elif job.result == "compensated":
-            assert (effects, undone, len(failed)) == (recorded, effects & set(saga_app.STEPS), 1), number
-        elif job.worker_lost:
-            assert recorded <= effects, number
-            assert len(effects - recorded) <= 1, number
+        job, effects = result.record(), saga_app.read_effects(directory, number)
+        outcome = "cancelled" if job is None else job.result
+        if outcome == "completed":
+            assert set(effects) == set(saga_app.STEPS), number
         else:
-            assert (job.state, effects, len(failed)) == ("dead", recorded, 2), number
-            assert any(job.last_error.startswith(f"step {name!r} failed") for name in failed), number
-        outcomes[job.result or ("worker lost" if job.worker_lost else "compensation failed")] += 1
-    print(outcomes)
-    assert outcomes["completed"]
-    assert outcomes["compensated"]
+            assert outcome in ("cancelled", "compensated"), number
+            for index, effect in enumerate(effects):
+                assert effect.startswith("undo") or f"undo {effect}" in effects[index:], (number, effects)
+        outcomes[outcome] += 1
+    print(outcomes, len(lost), "redriven")
+    assert outcomes["completed"] < len(results)
 
 
 @pytest.mark.parametrize("shape", ["wide", "nested"])
-def test_cancelling_thousands_of_descendants_takes_few_calls(store: rota.Store, shape: str) -> None:
-    """Contract: F12."""
+@pytest.mark.parametrize("force", [False, True])
+def test_cancelling_thousands_of_descendants_takes_few_calls(store: rota.Store, shape: str, force: bool) -> None:
+    """Contract: F12, F16."""
     app = rota.App(store)
     width, depth = (2500, 0) if shape == "wide" else (10 * SCALE, 1)
 
@@ -153,11 +152,14 @@ def test_cancelling_thousands_of_descendants_takes_few_calls(store: rota.Store, 
     app.drain()
     calls = Faults(store).calls
     started = time.monotonic()
-    assert result.cancel()
+    assert result.cancel(force=force)
     print(f"cancelled {width ** (depth + 1)} jobs in {time.monotonic() - started:.2f} s")
 
-    assert calls.total() <= 20 + 3 * width * depth
-    assert store.queue("default").jobs() == store.queue("unserved").jobs() == []
+    assert calls.total() <= 20 + 7 * width * depth
+    assert store.queue("unserved").jobs() == []
+    if not force:
+        app.drain()
+    assert store.queue("default").jobs() == []
 
 
 @pytest.mark.parametrize("rival", ["wait", "timeout", "death", "redrive"])

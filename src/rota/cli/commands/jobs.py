@@ -282,15 +282,18 @@ def run_now(
 
 @options.command()
 @options.selection("[QUEUE] ID...")
+@click.option("--force", is_flag=True, help="Delete workflows at once, which skips their cleanup.")
 @options.common
-def cancel(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
+def cancel(ctx: CliContext, targets: tuple[str, ...], queue: str | None, force: bool) -> None:
     """Cancel pending or running jobs.
 
-    A running job's worker finds out at its next heartbeat. A workflow's children are cancelled too. To delete a dead
-    job, use `rota purge ID`.
+    A plain job is deleted, and its worker finds out at the next heartbeat. A workflow that has started first runs its
+    cleanup, as do its children. To delete a dead job, use `rota purge ID`.
     """
     queue, ids = ctx.select(targets, queue)
-    _change_jobs(ctx, queue, ids, rota.Queue.cancel, message="Cancelled {}.", required="pending or running")
+    change = rota.Queue.cancel if force else rota.Queue.request_cancel
+    message = "Deleted {}, skipping any cleanup." if force else "Cancelled {}."
+    _change_jobs(ctx, queue, ids, change, message=message, required="pending or running")
 
 
 @options.command()

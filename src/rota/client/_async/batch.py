@@ -52,7 +52,7 @@ class AsyncBatch(AwaitGuard):
         scope = self._session.scope(None, runtime.IS_ASYNC)
         deleted = await runtime.call(scope.runner, self._session.engine.batches.cancel, self.id)
         scope.wake(queue_address(self.queue))
-        await workflows.cancel_children(QueueContext(self._session, self.queue), "cancel")
+        await workflows.delete_descendants(QueueContext(self._session, self.queue), "cancel")
         return deleted
 
     def __repr__(self) -> str:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, ParamSpec, TypeVar, get_args
 
 from rota.client import claims, options, records
-from rota.client._async import leases, output, paging, runtime, workflows
+from rota.client._async import cancellation, leases, output, paging, runtime, workflows
 from rota.client._async.batch import AsyncBatch
 from rota.client._async.enqueue import store_batch, store_jobs
 from rota.client._async.job import AsyncJob
@@ -410,7 +410,7 @@ class AsyncQueue:
     async def cancel(self, id: int) -> bool:
         """Delete a pending or running job. A running job finds out at its next heartbeat.
 
-        The children of a workflow, and their descendants, are deleted too.
+        A workflow is deleted with its descendants, and none of them gets to clean up: see `request_cancel`.
 
         Args:
             id: The job ID.
@@ -422,7 +422,7 @@ class AsyncQueue:
         cancelled = await self._write(self._engine.cancel, job_id)
         if cancelled:
             self._session.notifier.wake(job_id)
-        await workflows.cancel_children(self.context, "cancel", [job_id])
+        await workflows.delete_descendants(self.context, "cancel", [job_id])
         return cancelled
 
     async def run_now(self, id: int) -> bool:
@@ -506,13 +506,13 @@ class AsyncQueue:
             raise ValueError('where= selects dead letters: write purge("dead", where=…) without group=')
         if ids is None:
             deleted = await self._write(self._engine.purge, selection)
-            await workflows.cancel_children(self.context, "purge")
+            await workflows.delete_descendants(self.context, "purge")
             return deleted
         deleted = 0
         for chunk in _chunks(options.job_ids(ids)):
             with bulk_step("purge", has_changes=deleted > 0):
                 deleted += await self._write(self._engine.purge, selection._replace(ids=chunk))
-            await workflows.cancel_children(self.context, "purge", chunk)
+            await workflows.delete_descendants(self.context, "purge", chunk)
         return deleted
 
     # Dead letters
@@ -637,6 +637,23 @@ class AsyncQueue:
 
     # Workflows
 
+    async def request_cancel(self, id: int) -> bool:
+        """Cancel a job, letting a workflow run its compensation. Applications normally use `Result.cancel`.
+
+        If the job has entered a step or wait, its next unfinished one raises `rota.Cancelled`, and its children are
+        cancelled in the same way. Any other job is deleted, as by `cancel`.
+
+        Args:
+            id: The job ID.
+
+        Returns:
+            False if the job has finished or does not exist.
+        """
+        job = await self._read(self._engine.get, options.job_id(id))
+        if job is not None and job.state in _UNFINISHED and await cancellation.request(self.context, job.id):
+            return True
+        return await self.cancel(id)
+
     async def signal(self, id: int, name: str, value: Any, *, tx: Tx = None) -> bool:
         """Send a signal to a workflow without checking its type. Applications normally use `Result.send`.
 
@@ -647,7 +664,7 @@ class AsyncQueue:
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
-            False if the job already has this signal, has timed out waiting for it, or is done or gone.
+            False if the job already has this signal, has stopped waiting for it, or is done or gone.
 
         Raises:
             PayloadError: If the value cannot be encoded or is too large.

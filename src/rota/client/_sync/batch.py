@@ -53,7 +53,7 @@ class Batch(AwaitGuard):
         scope = self._session.scope(None, runtime.IS_ASYNC)
         deleted = runtime.call(scope.runner, self._session.engine.batches.cancel, self.id)
         scope.wake(queue_address(self.queue))
-        workflows.cancel_children(QueueContext(self._session, self.queue), "cancel")
+        workflows.delete_descendants(QueueContext(self._session, self.queue), "cancel")
         return deleted
 
     def __repr__(self) -> str:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any, ParamSpec, TypeVar, get_args
 
 from rota.client import claims, options, records
-from rota.client._sync import leases, output, paging, runtime, workflows
+from rota.client._sync import cancellation, leases, output, paging, runtime, workflows
 from rota.client._sync.batch import Batch
 from rota.client._sync.enqueue import store_batch, store_jobs
 from rota.client._sync.job import Job
@@ -409,7 +409,7 @@ class Queue:
     def cancel(self, id: int) -> bool:
         """Delete a pending or running job. A running job finds out at its next heartbeat.
 
-        The children of a workflow, and their descendants, are deleted too.
+        A workflow is deleted with its descendants, and none of them gets to clean up: see `request_cancel`.
 
         Args:
             id: The job ID.
@@ -421,7 +421,7 @@ class Queue:
         cancelled = self._write(self._engine.cancel, job_id)
         if cancelled:
             self._session.notifier.wake(job_id)
-        workflows.cancel_children(self.context, "cancel", [job_id])
+        workflows.delete_descendants(self.context, "cancel", [job_id])
         return cancelled
 
     def run_now(self, id: int) -> bool:
@@ -505,13 +505,13 @@ class Queue:
             raise ValueError('where= selects dead letters: write purge("dead", where=…) without group=')
         if ids is None:
             deleted = self._write(self._engine.purge, selection)
-            workflows.cancel_children(self.context, "purge")
+            workflows.delete_descendants(self.context, "purge")
             return deleted
         deleted = 0
         for chunk in _chunks(options.job_ids(ids)):
             with bulk_step("purge", has_changes=deleted > 0):
                 deleted += self._write(self._engine.purge, selection._replace(ids=chunk))
-            workflows.cancel_children(self.context, "purge", chunk)
+            workflows.delete_descendants(self.context, "purge", chunk)
         return deleted
 
     # Dead letters
@@ -636,6 +636,23 @@ class Queue:
 
     # Workflows
 
+    def request_cancel(self, id: int) -> bool:
+        """Cancel a job, letting a workflow run its compensation. Applications normally use `Result.cancel`.
+
+        If the job has entered a step or wait, its next unfinished one raises `rota.Cancelled`, and its children are
+        cancelled in the same way. Any other job is deleted, as by `cancel`.
+
+        Args:
+            id: The job ID.
+
+        Returns:
+            False if the job has finished or does not exist.
+        """
+        job = self._read(self._engine.get, options.job_id(id))
+        if job is not None and job.state in _UNFINISHED and cancellation.request(self.context, job.id):
+            return True
+        return self.cancel(id)
+
     def signal(self, id: int, name: str, value: Any, *, tx: Tx = None) -> bool:
         """Send a signal to a workflow without checking its type. Applications normally use `Result.send`.
 
@@ -646,7 +663,7 @@ class Queue:
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
-            False if the job already has this signal, has timed out waiting for it, or is done or gone.
+            False if the job already has this signal, has stopped waiting for it, or is done or gone.
 
         Raises:
             PayloadError: If the value cannot be encoded or is too large.

@@ -13,9 +13,9 @@ from rota.client._sync import paging, runtime
 from rota.client.context import QueueContext
 from rota.client.records import ChildCounts, JobPage, Step
 from rota.client.session import Session, Tx
-from rota.core import rules
+from rota.core import checkpoints, rules
 from rota.core.bulk import bulk_step
-from rota.core.checkpoints import NO_VALUE, ChildBatch, Children, LoopState, StepError, decode_outcomes, split_digest
+from rota.core.checkpoints import CANCELLED, NO_VALUE, ChildBatch, Children, LoopState, StepError
 from rota.core.codecs import from_text
 from rota.core.models import CheckpointRow, JobFilter, JobRow, State
 from rota.core.notifier import queue_address
@@ -59,8 +59,8 @@ def list_children(session: Session, batch: ChildBatch, *, with_results: bool = F
     return [row._replace(payload="", result=row.result if with_results else None) for row in rows]
 
 
-def cancel_children(context: QueueContext, operation: str, job_ids: list[int] | None = None) -> None:
-    """Finish an operation that has deleted these jobs, or else unknown ones, by cancelling what they gathered."""
+def delete_descendants(context: QueueContext, operation: str, job_ids: list[int] | None = None) -> None:
+    """Finish an operation that has deleted these jobs, or else unknown ones, by deleting what they gathered."""
     engine = context.session.engine
     with bulk_step(operation, has_changes=True):
         gathers = runtime.call(engine, context.engine.checkpoints, job_ids, "children:") if job_ids else []
@@ -162,13 +162,17 @@ def _describe(session: Session, row: CheckpointRow, stored: Mapping[str, Checkpo
     at = seconds(row.at)
     match row.name.split(":", 1):
         case ["step", name]:
-            return Step("step", name, "done", at, _decode(session, split_digest(row.value)[1]))
+            return Step("step", name, "done", at, _decode(session, checkpoints.split_digest(row.value)[1]))
+        case [checkpoints.CANCEL]:
+            return Step("cancellation", "cancel", "done" if checkpoints.CANCEL_RAISED in stored else "in progress", at)
         case ["sleep", name]:
-            return Step("sleep", name, "done", at)
-        case ["signal", name] if row.value == NO_VALUE:
-            return Step("signal", name, "timed out", at)
+            return Step("sleep", name, "cancelled" if row.value == CANCELLED else "done", at)
+        case ["signal", name] if row.value in (NO_VALUE, CANCELLED):
+            return Step("signal", name, "cancelled" if row.value == CANCELLED else "timed out", at)
         case ["signal", name]:
             return Step("signal", name, "done", at, _decode(session, row.value))
+        case ["loop", name] if _raised_cancelled(row.name, stored):
+            return Step("loop", name, "cancelled", at)
         case ["loop", name]:
             cursor, resume_at = LoopState(*json.loads(row.value))
             if cursor is None:
@@ -185,7 +189,7 @@ def _describe_gather(session: Session, name: str, stored: Mapping[str, Checkpoin
     batches = Children.decode(started.value).batches
     total, links = sum(batch.size for batch in batches), tuple((batch.queue, batch.id) for batch in batches)
     if finished := stored.get(f"gather:{name}") or stored.get(f"failed:gather:{name}"):
-        outcomes = decode_outcomes(finished.value)
+        outcomes = checkpoints.decode_outcomes(finished.value)
         done = sum(outcome.error is None for outcome in outcomes)
         results = [_decode(session, outcome.result) for outcome in outcomes]
         counts = ChildCounts(done, total - done, 0, links)
@@ -195,8 +199,14 @@ def _describe_gather(session: Session, name: str, stored: Mapping[str, Checkpoin
     states = Counter([child.state for batch in batches for child in list_children(session, batch)])
     unfinished = states["pending"] + states["processing"]
     counts = ChildCounts(states["done"], total - states["done"] - unfinished, unfinished, links)
+    if _raised_cancelled(f"gather:{name}", stored):
+        return Step("gather", name, "cancelled", seconds(started.at), children=counts)
     has_failed = counts.failed and not unfinished
     return Step("gather", name, "failed" if has_failed else "waiting", seconds(started.at), children=counts)
+
+
+def _raised_cancelled(key: str, stored: Mapping[str, CheckpointRow]) -> bool:
+    return checkpoints.CANCEL_RAISED in stored and stored[checkpoints.CANCEL_RAISED].value == key
 
 
 def _decode(session: Session, text: str | None) -> Any:

@@ -18,6 +18,8 @@ T = TypeVar("T")
 class WorkflowMethods:
     """Steps and waits. After a crash, a retry or a wait, the task runs again from the top and skips finished ones.
 
+    After `Result.cancel`, the next unfinished one raises `rota.Cancelled`.
+
     A mistake, such as using a name twice in one run, bypasses `except Exception` and dead-letters the job with advice.
     """
 

@@ -54,6 +54,14 @@ class ChildFailed(Fail):
     """
 
 
+class Cancelled(Exception):
+    """The workflow was asked to stop, for example by `Result.cancel`.
+
+    Its next unfinished step or wait raises this once, and later ones run normally. Catch it to compensate, and then
+    re-raise it: once it escapes, the job is deleted without a dead letter.
+    """
+
+
 class Signal(Generic[T]):
     """The name and type of a value that a workflow can wait for.
 

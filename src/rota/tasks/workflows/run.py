@@ -11,14 +11,14 @@ from typing import Any, NamedTuple, Protocol
 
 from rota.client.context import QueueContext
 from rota.core import validation
-from rota.core.checkpoints import StepError, label
+from rota.core.checkpoints import CANCEL, CANCEL_RAISED, CANCELLED, StepError, label
 from rota.core.clock import monotonic
 from rota.core.models import CheckpointRow, Claim
 from rota.core.output import Output
 from rota.errors import is_store_fault
 from rota.tasks.outcomes import Fail, defer_if_outage
 from rota.tasks.workflows import errors
-from rota.tasks.workflows.definitions import ChildFailed, StepFailed, Suspended, UsageError
+from rota.tasks.workflows.definitions import Cancelled, ChildFailed, StepFailed, Suspended, UsageError
 
 MAX_NAMES = 10_000
 MAX_BYTES = 16 * 1024 * 1024
@@ -88,6 +88,7 @@ class Run:
         unsaved: The failures that the workflow has seen, by checkpoint name. The next step or wait stores them. If
             there is none, nothing depends on them, and a redrive can try again.
         causes: The original exceptions of the steps that failed in this run.
+        cancellation: The `Cancelled` that this run has raised, or is about to.
     """
 
     def __init__(self, job: WorkflowJob) -> None:
@@ -99,6 +100,7 @@ class Run:
         self.failing: dict[str, str] = {}
         self.unsaved: dict[str, str] = {}
         self.causes: dict[str, BaseException] = {}
+        self.cancellation: Cancelled | None = None
         self._raised: list[tuple[str, Fail]] = []
         self._step_errors: list[BaseException] = []
         self._lock = threading.Lock()
@@ -132,7 +134,6 @@ class Run:
             for row in rows:
                 self.stored.setdefault(row.name, row.value)
             self._size = sum(len(value.encode()) for value in self.stored.values())
-            self.is_loaded = True
 
     def check_size(self, key: str, value: str) -> None:
         """Refuse a checkpoint that would make the job too expensive to resume."""
@@ -184,7 +185,7 @@ class Run:
     @property
     def has_failures(self) -> bool:
         """Whether this run has raised a failure in the workflow."""
-        return bool(self._raised)
+        return bool(self._raised) or self.cancellation is not None
 
     def is_outage(self, error: BaseException) -> bool:
         """Return whether the store failed one of Rota's own calls, as opposed to one that a step's function made."""
@@ -198,15 +199,25 @@ class Run:
     def hold(self, key: str, value: str) -> None:
         """Keep a failure from the workflow until `release`."""
         with self._lock:
-            self.failing[key] = value
+            if value != CANCELLED:  # See `hold_cancellation`.
+                self.failing[key] = value
+
+    def find_failure(self, key: str) -> str | None:
+        """Return the failure that an earlier run has acted on, which may be `CANCELLED`."""
+        if self.stored.get(CANCEL_RAISED) == key and self.hold_cancellation(key):
+            return CANCELLED
+        return self.stored.get(f"failed:{key}")
 
     def release(self, key: str, failure: Fail) -> Fail:
         """Return a failure to raise. It may hide the others that were held, so those are stored with it."""
+        self._release_held()
+        self._raised.append((key, failure))
+        return failure
+
+    def _release_held(self) -> None:
         with self._lock:
             self.unsaved |= {f"failed:{name}": value for name, value in self.failing.items()}
             self.failing.clear()
-            self._raised.append((key, failure))
-        return failure
 
     def final_error(self, raised: BaseException) -> BaseException:
         """Return the error that the job ends with, given what its function raised."""
@@ -223,6 +234,35 @@ class Run:
                 failure.reason = errors.explain(failure, stored, is_permanent=text is not None)
                 uncaught = failure
         return uncaught or raised
+
+    # Cancellation
+
+    @property
+    def can_be_cancelled(self) -> bool:
+        """Whether no step or wait has raised `Cancelled` yet, in this run or an earlier one."""
+        return self.cancellation is None and CANCEL_RAISED not in self.stored
+
+    def hold_cancellation(self, key: str) -> bool:
+        """Choose the step or wait that raises `Cancelled`. Return False if this run has chosen another."""
+        with self._lock:
+            if self.cancellation is not None:
+                return False
+            self.cancellation = Cancelled(f"job {self.job.claim.id} was cancelled at {label(key)}")
+            # It is held and stored like the failure of a step, and sorts before all of those.
+            self.failing[CANCEL] = key
+        return True
+
+    def release_cancellation(self, key: str) -> Cancelled:
+        """Return the exception to raise. A step that it interrupts has not run, and may be called again."""
+        assert self.cancellation is not None
+        self._release_held()
+        if key.startswith("step:"):
+            self._used.discard(key)
+        return self.cancellation
+
+    def is_cancellation(self, error: BaseException) -> bool:
+        """Return whether an error that has escaped from the workflow ends it as cancelled."""
+        return self.cancellation is not None and BaseExceptionGroup("", [error]).split(Cancelled)[1] is None
 
     # Rules
 
@@ -242,15 +282,15 @@ class Run:
                 self._check_rules(key, waits)
                 self._used.add(key)
             yield key
-        except (StepFailed, ChildFailed):
-            raise
         except (Exception, SystemExit) as error:
+            if isinstance(error, StepFailed | ChildFailed) or error is self.cancellation:
+                raise
             raise self.abort(defer_if_outage(error) if self.is_outage(error) else error) from None
         finally:
             self._active.discard(key)
 
     def record_cancelled(self, key: str) -> None:
-        """Forbid further steps in the branches that can see a step's cancellation."""
+        """Forbid further steps in the branches that can see asyncio cancel a step."""
         self._cancelled.setdefault(caller_id(), key)
         self._cancelled.setdefault(self.job.owner, key)
 
@@ -304,6 +344,6 @@ class Run:
 
 def _is_failure_group(error: BaseException, member: Fail) -> bool:
     """Return whether an error is a group of nothing but failed steps, which a retry would not help."""
-    if not isinstance(error, ExceptionGroup) or error.split(StepFailed)[1] is not None:
+    if not isinstance(error, ExceptionGroup) or error.split((StepFailed, Cancelled))[1] is not None:
         return False
     return error.subgroup(lambda other: other is member) is not None

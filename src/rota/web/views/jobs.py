@@ -23,10 +23,10 @@ _TABS = {
 # The actions that each tab offers for selected rows, and their button labels.
 _BULK_ACTIONS = {
     None: {"redrive": "Retry dead", "run-now": "Run now", "purge": "Delete"},
-    "pending": {"run-now": "Run now", "cancel": "Delete"},
-    "scheduled": {"run-now": "Run now", "cancel": "Delete"},
-    "retrying": {"run-now": "Retry now", "cancel": "Delete"},
-    "processing": {"cancel": "Delete"},
+    "pending": {"run-now": "Run now", "cancel": "Cancel"},
+    "scheduled": {"run-now": "Run now", "cancel": "Cancel"},
+    "retrying": {"run-now": "Retry now", "cancel": "Cancel"},
+    "processing": {"cancel": "Cancel"},
     "done": {"purge": "Delete"},
     "dead": {"redrive": "Retry", "purge": "Delete"},
 }

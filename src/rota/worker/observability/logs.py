@@ -119,7 +119,9 @@ class JobLogger:
 
     def _log_release(self, execution: Execution, duration: float | None, delay: float | None) -> None:
         decision = execution.decision
-        if decision.wait is not None:
+        if decision.is_cancelled:
+            log_job(INFO, "job_cancelled", execution, duration=duration)
+        elif decision.wait is not None:
             log_job(INFO, "job_suspended", execution, duration=duration, waits_for=decision.wait.key, delay=delay)
             if decision.exception is not None:
                 self._log_failure(WARNING, "error_during_suspension", execution)

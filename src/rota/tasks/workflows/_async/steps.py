@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 from rota.client._async import runtime
 from rota.client.session import Tx
 from rota.core import units
-from rota.core.checkpoints import NO_VALUE, LoopState, StepError, add_digest, label, split_digest
+from rota.core.checkpoints import CANCEL, CANCELLED, NO_VALUE, LoopState, StepError, add_digest, label, split_digest
 from rota.core.units import Duration
 from rota.errors import TransactionError
 from rota.tasks.workflows import errors
@@ -34,12 +34,11 @@ async def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any,
         codec = ValueCodec(run.job.context.session, key, _check_callable(key, function))
         digest = digest_arguments(args, kwargs)
         await storage.load(run)
-        if failure := run.stored.get(f"failed:{key}"):
+        if failure := run.find_failure(key):
             _check_arguments(run, key, digest, failure)
         elif key not in run.stored:
             call = functools.partial(function, *args, **kwargs)
-            if failure := await _execute(run, key, call, lambda value: add_digest(digest, codec.encode(value))):
-                failure = add_digest(digest, failure)
+            failure = await _execute(run, key, call, codec.encode, digest)
         if failure is None:
             # Decoding in the first run too means that every run sees the same value.
             return codec.decode(_check_arguments(run, key, digest, run.stored[key]))
@@ -58,14 +57,14 @@ async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, 
             return json.dumps(LoopState(None if cursor is None else codec.encode(cursor), resume_at))
 
         await storage.load(run)
-        failure = run.stored.get(f"failed:{key}")
+        failure = run.find_failure(key)
         if failure is None and key not in run.stored:
             failure = await _execute(run, key, functools.partial(function, start), encode)
         while failure is None:
             state = LoopState(*json.loads(run.stored[key]))
             if state.cursor is None:
                 return
-            if state.resume_at is not None and run.now() < state.resume_at:
+            if state.resume_at is not None and run.now() < state.resume_at and not await storage.is_cancel_pending(run):
                 raise run.suspend(f"pause:{name}", state.resume_at)
             failure = await _execute(run, key, functools.partial(function, codec.decode(state.cursor)), encode)
         run.hold(key, failure)
@@ -87,31 +86,34 @@ async def receive(run: Run, signal: Signal[Any], timeout: Duration) -> Any:
 
 
 async def _wait(run: Run, key: str, timeout: int) -> None:
-    """Return once the checkpoint `key` exists."""
+    """Return once the checkpoint `key` exists, unless a cancellation has written it."""
     await storage.load(run)
     await storage.save_failures(run)
-    if key in run.stored:
-        return
-    deadline_key = f"deadline:{key}"
-    if deadline_key not in run.stored:
-        await storage.save(run, deadline_key, str(run.now() + timeout))
-    if run.now() < (deadline := int(run.stored[deadline_key])):
-        raise run.suspend(key, deadline)
+    if key not in run.stored:
+        deadline_key = f"deadline:{key}"
+        if deadline_key not in run.stored:
+            await storage.save(run, deadline_key, str(run.now() + timeout))
+        # A later request finds the deadline, and signals this wait.
+        is_cancelled = await storage.is_cancel_pending(run)
+        if not is_cancelled and run.now() < (deadline := int(run.stored[deadline_key])):
+            raise run.suspend(key, deadline)
+        # Both endings are signals too, so that the store decides whether they or a sender came first.
+        await storage.decide(run, key, CANCELLED if is_cancelled else NO_VALUE)
+    if run.stored[key] == CANCELLED:
+        run.hold_cancellation(key)
+        raise run.release_cancellation(key)
 
-    # The timeout is itself a signal, so that the store decides whether it or a sender came first.
-    if await storage.offer(run, key, NO_VALUE):
-        return
-    await storage.load(run, refresh=True)
-    if key not in run.stored:  # The job was cancelled.
-        raise run.suspend()
 
-
-async def _execute(run: Run, key: str, call: functools.partial[Any], encode: Callable[[Any], str]) -> str | None:
-    """Make a call and commit its return value as a checkpoint. If it failed permanently, return its `StepError`."""
+async def _execute(
+    run: Run, key: str, call: functools.partial[Any], encode: Callable[[Any], str], digest: str | None = None
+) -> str | None:
+    """Make a call and commit its return value as a checkpoint. Otherwise return its `StepError`, or `CANCELLED`."""
     if run.has_failures and run.is_branch:
         await runtime.sleep(BRANCH_INTERVAL)  # A TaskGroup may be about to cancel this branch.
     run.job.context.session.check_outside_transaction()
     await storage.save_failures(run)
+    if await storage.is_cancel_pending(run) and run.hold_cancellation(key):
+        return CANCELLED
     run.yield_if_due()
     staged = None
     try:
@@ -120,7 +122,7 @@ async def _execute(run: Run, key: str, call: functools.partial[Any], encode: Cal
                 async with call.func.begin() as tx:
                     _check_transaction(run, key, tx)
                     bound = functools.partial(call.func.function, tx, *call.args, **call.keywords)
-                    staged = encode(await _call(run, key, bound))
+                    staged = add_digest(digest, encode(await _call(run, key, bound)))
                     await storage.stage(run, key, staged, tx)
                 run.record_saved(key, staged)
                 return None
@@ -129,8 +131,8 @@ async def _execute(run: Run, key: str, call: functools.partial[Any], encode: Cal
             # A commit can raise after it has succeeded, for example from an `on_commit` callback.
             if not _is_failure(run, error) or (staged is not None and await storage.is_saved(run, key, staged)):
                 raise
-            return await _record_failure(run, key, errors.find_original(error))
-        await storage.save(run, key, encode(returned))
+            return add_digest(digest, await _record_failure(run, key, errors.find_original(error)))
+        await storage.save(run, key, add_digest(digest, encode(returned)))
     except runtime.CANCELLATIONS:
         run.record_cancelled(key)
         raise
@@ -158,15 +160,18 @@ async def _raise_failure(run: Run, key: str, failure: str) -> NoReturn:
 
     Any sooner, a TaskGroup would cancel them, and the next run would start them again after the compensation.
     """
-    # Later runs have no way to repeat a cancellation, so it must not replace the failure.
+    held = CANCEL if failure == CANCELLED else key
+    # Later runs have no way to repeat asyncio's cancellation, so it must not replace the failure.
     with suppress(*runtime.CANCELLATIONS):
         await runtime.sleep(BRANCH_INTERVAL if run.is_branch else 0)
-        while run.must_hold(key) and not run.job.lost.is_set():
+        while run.must_hold(held) and not run.job.lost.is_set():
             run.check_not_suspended()
             await runtime.sleep(BRANCH_INTERVAL)
     run.check_not_suspended()
     if run.job.lost.is_set():
         raise run.suspend()
+    if failure == CANCELLED:
+        raise run.release_cancellation(key)
     error = StepError.decode(failure)
     raise run.release(key, StepFailed(key.partition(":")[2], error.error_type, error.message))
 

@@ -7,7 +7,9 @@ from typing import TypeVar, TypeVarTuple
 
 from rota.client._async import output, runtime
 from rota.client.session import Tx
+from rota.core.checkpoints import CANCEL, CANCEL_RAISED, NO_VALUE, STARTED, parent_of
 from rota.core.clock import monotonic
+from rota.core.codecs import decode_headers
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
 from rota.tasks.workflows.run import Run, WorkflowJob
 
@@ -41,10 +43,41 @@ async def _with_retries(job: WorkflowJob, call: Callable[[], runtime.Pending[T]]
         await runtime.sleep(RETRY_INTERVAL)
 
 
-async def load(run: Run, *, refresh: bool = False) -> None:
-    """Read the job's checkpoints, once per run unless `refresh` is set."""
-    if refresh or not run.is_loaded:
-        run.record_loaded(await call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id]))
+async def load(run: Run) -> None:
+    """Read the job's checkpoints once per run, and record that the workflow has started."""
+    if run.is_loaded:
+        return
+    await _read(run)
+    if STARTED not in run.stored:
+        await decide(run, STARTED, NO_VALUE)
+    if await _is_parent_cancelled(run):  # Its canceller may have missed that this job has started.
+        await decide(run, CANCEL, NO_VALUE)
+    run.is_loaded = True
+
+
+async def _read(run: Run) -> None:
+    run.record_loaded(await call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id]))
+
+
+async def _is_parent_cancelled(run: Run) -> bool:
+    """Children that a parent starts after it has raised `Cancelled` are part of its compensation."""
+    parent = parent_of(decode_headers(run.job.claim.headers))
+    if parent is None:
+        return False
+    read = run.job.context.session.engine.queue(parent.queue, {}).checkpoints
+    is_requested = await call_with_retries(run, read, [parent.id], CANCEL)
+    return bool(is_requested) and not await call_with_retries(run, read, [parent.id], CANCEL_RAISED)
+
+
+async def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
+    """Ask the store whether there is a cancellation that the workflow has yet to raise."""
+    if not run.can_be_cancelled:
+        return False
+    if tx is None:
+        return await is_saved(run, CANCEL, NO_VALUE)
+    context = run.job.context
+    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    return bool(await runtime.call(scope.runner, scope.bind(context.engine).checkpoints, [run.job.claim.id], CANCEL))
 
 
 async def save_failures(run: Run) -> None:
@@ -67,6 +100,15 @@ async def offer(run: Run, key: str, value: str) -> bool:
     if is_added:
         run.stored[key] = value
     return is_added
+
+
+async def decide(run: Run, key: str, value: str) -> str:
+    """Offer a checkpoint, and return the value that came first. End the run if its job has been deleted."""
+    if not await offer(run, key, value):
+        await _read(run)
+    if key not in run.stored:
+        raise run.suspend()
+    return run.stored[key]
 
 
 async def save(run: Run, key: str, value: str) -> None:

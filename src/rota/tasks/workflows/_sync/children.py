@@ -15,7 +15,7 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
-from rota.client._sync import runtime, workflows
+from rota.client._sync import cancellation, runtime, workflows
 from rota.client._sync.enqueue import store_batch
 from rota.client._sync.queue import Queue
 from rota.client._sync.transaction import Transaction
@@ -23,7 +23,7 @@ from rota.client.context import QueueContext
 from rota.client.options import JobSpec
 from rota.client.session import Session
 from rota.core import checkpoints, rules, tags, tracebacks, units, validation
-from rota.core.checkpoints import ChildBatch, ChildOutcome, Children, Parent
+from rota.core.checkpoints import CANCELLED, ChildBatch, ChildOutcome, Children, Parent
 from rota.core.codecs import decode_headers
 from rota.core.models import JobRow, NewJob, QueueOptions
 from rota.errors import PayloadError, TransactionError
@@ -56,13 +56,16 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
         _check_items(name, specs)
         storage.load(run)
         storage.save_failures(run)
+        if run.find_failure(key) == CANCELLED:
+            raise run.release_cancellation(key)
         if f"children:{name}" not in run.stored:
+            _raise_if_cancelled(run, key)
             _start(run, registry, name, specs)
         children = Children.decode(run.stored[f"children:{name}"])
         _check_unchanged(name, specs, children)
 
         stored = run.stored.get(key) or run.stored.get(f"failed:{key}")
-        text = stored or json.dumps(_collect(run, name, children.batches), ensure_ascii=False)
+        text = stored or _finish(run, name, children.batches)
         outcomes = checkpoints.decode_outcomes(text)
         if errors == "raise" and (error := next(filter(None, (outcome.error for outcome in outcomes)), None)):
             run.hold(key, text)  # Unless the workflow goes on, a redriven child still counts.
@@ -70,6 +73,20 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
         if stored is None:
             storage.save(run, key, text)
         return [_load_result(run, registry, spec, outcome) for spec, outcome in zip(specs, outcomes, strict=True)]
+
+
+def _finish(run: Run, name: str, batches: list[ChildBatch]) -> str:
+    """Return the children's encoded outcomes. Even a cancelled workflow waits until all of them have ended."""
+    if storage.is_cancel_pending(run):  # Its canceller may have crashed halfway.
+        cancellation.cancel_children(run.job.context.session, batches)
+    outcomes = _collect(run, name, batches)
+    _raise_if_cancelled(run, f"gather:{name}")
+    return json.dumps(outcomes, ensure_ascii=False)
+
+
+def _raise_if_cancelled(run: Run, key: str) -> None:
+    if storage.is_cancel_pending(run) and run.hold_cancellation(key):
+        raise run.release_cancellation(key)
 
 
 def _check_items(name: str, items: Iterable[object]) -> None:
@@ -127,6 +144,9 @@ def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
                 batch = store_batch(queue, jobs, parent_queue.new_batch(callback, "settled", name), tx)
                 children.batches.append(ChildBatch(queue.name, batch.id, len(jobs)))
             storage.stage(run, key, json.dumps(children), tx)
+            # The job is locked now, so a cancellation is either visible here or will find the children.
+            if storage.is_cancel_pending(run, tx):
+                raise run.suspend()
     except (PayloadError, TransactionError) as error:
         raise Fail(f"the children of gather {name!r} cannot be enqueued: {error}") from error
     run.record_saved(key, json.dumps(children))

@@ -1,0 +1,296 @@
+"""Cancelling workflows. `test_programs.py` covers where `Cancelled` is raised in ordinary code. Contract: F16."""
+
+import asyncio
+import logging
+import random
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+import rota
+from rota import current_job
+from support.wait import until
+from support.workers import WorkerThread, logged
+
+paid = rota.Signal("paid", bool)
+
+
+@contextmanager
+def compensated(effects: list[str], name: str) -> Iterator[None]:
+    try:
+        yield
+    except rota.Cancelled:
+        current_job().step(f"undo {name}", effects.append, f"undo {name}")
+        raise
+
+
+def test_a_cancellation_ends_without_a_record_or_hooks(
+    app: rota.App, jobs: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    effects: list[str] = []
+    caplog.set_level(logging.INFO)
+    for register in (app.on_success, app.on_retry, app.on_dead):
+        register(lambda job, *_: effects.append("hook"))
+
+    @app.task
+    def book() -> bool | None:
+        with compensated(effects, "room"):
+            return current_job().receive(paid, timeout=3600)
+
+    result = book.enqueue()
+    app.drain()
+    assert result.cancel()
+    assert result.cancel()
+    assert not result.send(paid, True)
+    timeline = {(step.kind, step.state) for step in jobs.store.queue("default").steps(result.id)}
+    app.drain()
+
+    assert timeline == {("signal", "cancelled"), ("cancellation", "in progress")}
+    assert (effects, result.record(), result.cancel()) == (["undo room"], None, False)
+    assert len(logged(caplog, "job_cancelled")) == 1
+    assert not logged(caplog, "lease_lost")
+
+
+@pytest.mark.parametrize("how", ["before it starts", "force", "core API", "purge"])
+def test_deleting_skips_the_cleanup(app: rota.App, jobs: Any, how: str) -> None:
+    effects: list[str] = []
+
+    @app.task
+    def book() -> None:
+        with compensated(effects, "room"):
+            current_job().sleep("wait", 3600)
+
+    result, queue = book.enqueue(), jobs.store.queue("default")
+    if how == "before it starts":
+        assert result.send(paid, True)
+        assert result.cancel()
+    else:
+        app.drain()
+        deletions = {"force": lambda: result.cancel(force=True), "core API": lambda: queue.cancel(result.id)}
+        assert deletions.get(how, queue.purge)()
+
+    assert result.record() is None
+    app.drain()
+    assert effects == []
+
+
+@pytest.mark.parametrize(("moment", "expected"), [("before", []), ("during", ["room", "undo room"])])
+def test_the_first_step_decides_whether_there_is_cleanup(app: rota.App, jobs: Any, moment: str, expected: Any) -> None:
+    effects: list[str] = []
+
+    def reserve() -> None:
+        result.cancel()
+        effects.append("room")
+
+    @app.task
+    def book() -> None:
+        if moment == "before":
+            result.cancel()
+        with compensated(effects, "room"):
+            current_job().step("room", reserve)
+            current_job().step("charge", effects.append, "charge")
+
+    result = book.enqueue()
+    app.drain()
+
+    assert (effects, result.record()) == (expected, None)
+
+
+@pytest.mark.parametrize("wait", ["sleep", "pause", "backoff"])
+def test_a_request_wakes_the_job_even_as_it_is_released(app: rota.App, jobs: Any, wait: str) -> None:
+    effects: list[str] = []
+
+    @app.task(backoff=3600)
+    def book() -> None:
+        job = current_job()
+        try:
+            with compensated(effects, "room"):
+                if wait == "sleep":
+                    job.sleep("wait", 3600)
+                job.loop("poll", lambda cursor: cursor + 1 / (wait == "pause"), 0.0, pause=3600)
+        finally:
+            if wait != "backoff":
+                result.cancel()
+
+    result = book.enqueue()
+    app.drain(raises=False)
+    result.cancel() if wait == "backoff" else None
+    app.drain()
+
+    assert (effects, result.record()) == (["undo room"], None)
+
+
+def test_an_interrupted_compensation_can_be_repeated_and_redriven(app: rota.App, jobs: Any) -> None:
+    attempts: list[str] = []
+
+    def release() -> None:
+        attempts.append("release")
+        if len(attempts) <= 2:
+            raise ConnectionError("down")
+
+    @app.task(max_attempts=2, backoff=0)
+    def book() -> None:
+        job = current_job()
+        job.step("cancel", result.cancel)
+        try:
+            job.step("release", release)
+        except rota.Cancelled:
+            job.step("release", release)
+            job.sleep("confirm", 1)
+            raise
+
+    result = book.enqueue()
+    app.drain(raises=False)
+    assert result.record().last_error.startswith("step 'release' failed with ConnectionError")
+    assert not result.cancel()
+
+    jobs.store.queue("default").redrive([result.id])
+    app.drain()
+    jobs.clock.advance(1)
+    app.drain()
+    assert (len(attempts), result.record()) == (3, None)
+
+
+def test_children_end_before_their_parent_compensates(app: rota.App, jobs: Any) -> None:
+    effects: list[str] = []
+    unserved = rota.JobSpec(None, queue="unserved")
+
+    @app.task
+    def refund() -> None:
+        current_job().step("refund", effects.append, "refund")
+
+    @app.task
+    def leg(depth: int) -> None:
+        job = current_job()
+        with compensated(effects, f"leg {depth}"):
+            try:
+                job.gather("rest", [unserved, leg.item(depth - 1)] if depth else [unserved])
+            except rota.Cancelled:
+                job.sleep("slowly", 1)
+                raise
+
+    @app.task
+    def trip() -> None:
+        try:
+            current_job().gather("legs", [leg.item(1), leg.using(delay=60).item(5)], errors="return")
+        except rota.Cancelled:
+            current_job().gather("refunds", [refund.item()])
+            raise
+
+    result = trip.enqueue()
+    app.drain()
+    assert result.cancel()
+    assert jobs.store.queue("unserved").jobs() == []
+    assert [job.payload for job in jobs.store.queue("default").jobs(name="leg")] == [{"depth": 1}, {"depth": 0}]
+
+    for _ in range(3):
+        app.drain()
+        result.cancel()
+        jobs.clock.advance(1)
+    assert effects == ["undo leg 0", "undo leg 1", "refund"]
+    assert jobs.store.queue("default").jobs() == []
+
+
+def test_no_child_starts_after_a_request(app: rota.App, jobs: Any) -> None:
+    effects: list[str] = []
+    child = app.task(name="child")(lambda: effects.append("child"))
+
+    @app.task
+    def parent() -> None:
+        with compensated(effects, "all"):
+            current_job().gather("all", [child.item()])
+
+    result = parent.enqueue()
+    app.on_enqueue(lambda spec: result.cancel() and None)
+    app.drain()
+
+    assert (effects, result.record()) == (["undo all"], None)
+
+
+def test_a_cancelled_child_fails_its_parents_gather(app: rota.App, jobs: Any) -> None:
+    effects: list[str] = []
+
+    @app.task
+    def child() -> None:
+        job = current_job()
+        with compensated(effects, "child"):
+            job.step("cancel", child.get_result(job.id).cancel)
+            job.sleep("wait", 60)
+
+    @app.task
+    def parent() -> str:
+        return str(*current_job().gather("all", [child.item()], errors="return"))
+
+    result = parent.enqueue()
+    app.drain()
+
+    assert (effects, result.get(0)) == (["undo child"], "item 0 of gather 'all' was cancelled or purged")
+
+
+def test_parallel_steps_finish_before_cancelled_is_raised(app: rota.App, jobs: Any) -> None:
+    effects: list[str] = []
+
+    @app.task
+    async def book() -> None:
+        job, has_begun, is_requested = current_job(), asyncio.Event(), asyncio.Event()
+
+        async def record(effect: str) -> None:
+            if effect == "slow":
+                has_begun.set()
+                await is_requested.wait()
+                await asyncio.sleep(0.05)
+            effects.append(effect)
+
+        async def cancel_and_continue() -> None:
+            if not effects:
+                await has_begun.wait()
+                await result.acancel()
+                is_requested.set()
+            await job.astep("next", record, "next")
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(job.astep("slow", record, "slow"))
+                group.create_task(cancel_and_continue())
+        except* rota.Cancelled:
+            await job.astep("undo", record, "undo")
+            await job.asleep("replay", 1)
+            raise
+
+    result = book.enqueue()
+    app.drain()
+    jobs.clock.advance(1)
+    app.drain()
+
+    assert (effects, result.record()) == (["slow", "undo"], None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
+def test_a_racing_request_never_skips_a_compensation(url: str, seed: int) -> None:
+    app, effects, rng = rota.App(url), [], random.Random(seed)
+
+    @app.task
+    def book(name: str, depth: int) -> None:
+        job = current_job()
+        with compensated(effects, name):
+            job.step("reserve", effects.append, name)
+            job.gather("parts", [book.item(f"{name}/{part}", depth - 1) for part in range(3 * depth)])
+            job.sleep("wait", 3600)
+
+    worker = WorkerThread(app)
+    try:
+        for number in range(25):
+            result = book.enqueue(str(number), 1)
+            time.sleep(rng.random() ** 2 * 0.06)
+            assert result.cancel()
+        until(lambda: not app.store.queue("default").jobs())
+    finally:
+        worker.stop()
+        app.close()
+
+    for index, effect in enumerate(effects):
+        assert effect.startswith("undo") or f"undo {effect}" in effects[index:]
