@@ -8,14 +8,16 @@ import threading
 from collections.abc import Callable
 from typing import Any, cast
 
+from rota.client._async import leases as async_leases
 from rota.client._async import output as async_output
 from rota.client._async.job import AsyncJob
 from rota.client._async.queue import AsyncQueue
+from rota.client._sync import leases as sync_leases
 from rota.client._sync import output as sync_output
 from rota.client._sync.job import Job
 from rota.client._sync.queue import Queue
 from rota.client._sync.store import Store
-from rota.client.claims import ClaimedJob
+from rota.client.claims import ClaimedJob, unsaved_progress
 from rota.client.session import has_committed
 from rota.core.clock import monotonic
 from rota.core.codecs import Codec
@@ -39,6 +41,8 @@ class TrackedJob(ClaimedJob):
     """Set from the moment the handler starts to settle the job itself."""
     fatal_error: BaseException | None = None
     """Tells the integrations' scopes, as they close, which error is about to dead-letter the job."""
+    cancel: Callable[[], object] | None = None
+    """Cancels the coroutine that a sync handler is waiting for. Thread-safe."""
     held_until = 0.0
     """The monotonic time until which a checkpoint keeps the job, even without heartbeats."""
     # See `WorkflowJob` for these.
@@ -100,6 +104,8 @@ class TrackedJob(ClaimedJob):
         if self.output is not None:
             with self.output.tolerate_lost_lines():
                 sync_output.flush(self.context, [self.output], tx)
+        if self.claim.keep_done and unsaved_progress(self):
+            sync_leases.renew(self.context, [self], None, tx)
         return Queue(self.context).ack(cast(Job, self), self.dump_result(self.returned), tx=tx)
 
     async def acomplete(self, tx: Any) -> bool:
@@ -109,6 +115,8 @@ class TrackedJob(ClaimedJob):
         if self.output is not None:
             with self.output.tolerate_lost_lines():
                 await async_output.flush(self.context, [self.output], tx)
+        if self.claim.keep_done and unsaved_progress(self):
+            await async_leases.renew(self.context, [self], None, tx)
         return await AsyncQueue(self.context).ack(cast(AsyncJob, self), self.dump_result(self.returned), tx=tx)
 
     def _can_complete(self, tx: Any) -> bool:

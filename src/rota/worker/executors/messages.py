@@ -97,6 +97,7 @@ class Settling:
     """From the child: the task is settling its own job, or with `None` failed to."""
 
     outcome: Outcome | None
+    is_committed: bool = False
 
 
 @dataclass

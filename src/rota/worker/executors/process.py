@@ -127,9 +127,9 @@ class ChildProcess:
                     execution.job.progress(done, text)
                 case Checkpointed(is_committed):
                     execution.job.record_checkpoint(is_committed)
-                case Settling(outcome):
-                    # Like an external transaction, the child cannot promise that its settlement committed.
-                    announce_settlement(execution.job, outcome, self)
+                case Settling(outcome, is_committed):
+                    # Until then, the child is like an external transaction, which does not tell whether it commits.
+                    announce_settlement(execution.job, outcome, None if is_committed else self)
             if not has_announced_stop and is_worker_stopping.get()():
                 self._control.send(Stopping())
                 has_announced_stop = True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from rota.worker.events import Events
@@ -31,6 +32,9 @@ class ThreadExecutor(Executor):
     def interrupt(self, execution: Execution) -> None:
         """Set `job.lost`. Threads cannot be killed, so the handler has to check it."""
         execution.job.lost.set()
+        if cancel := execution.job.cancel:
+            with suppress(RuntimeError):  # The loop is closed.
+                cancel()
 
     def _work(self, execution: Execution | None, on_done: DoneCallback) -> None:
         while execution is not None:

@@ -1,0 +1,244 @@
+"""Runs the programs in `scenario.json` as tasks, and notes what they and their observers see in `notes.jsonl`.
+
+A job's only argument is its key, `"NUMBER/WAY"`. Child processes import this module.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import json
+import logging
+import os
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import rota
+from rota.worker.runtime import event_loop
+from worker.differential import faults
+
+SCENARIO = json.loads(Path("scenario.json").read_text())
+SETUP, TIMEOUT = SCENARIO["setup"], SCENARIO["timeout"]
+NEIGHBOUR = "neighbour"
+logger = logging.getLogger("program")
+
+
+def current_key() -> str:
+    payload = rota.current_job().payload
+    return payload.get("key") or payload.get("item") or payload["args"][0]
+
+
+def note(kind: str, value: Any, key: str | None = None) -> None:
+    with open("notes.jsonl", "a") as file:
+        file.write(json.dumps([key or current_key(), kind, value]) + "\n")
+
+
+def is_first_time(key: str) -> bool:
+    with suppress(FileExistsError):
+        os.mkdir(key.replace("/", " "))
+        return True
+    return False
+
+
+def end(key: str, ending: str) -> Any:
+    """End a program in any way but a timeout."""
+    errors = {
+        "raise": KeyError("missing"),
+        "raise unpicklable": ValueError("locked"),
+        "raise group": ExceptionGroup("several", [PermissionError("denied")]),
+        "raise store error": rota.EngineFull("full"),
+        "exit": SystemExit("bye"),
+        "fail_on": PermissionError("denied"),
+        "Retry": rota.Retry(0, "later"),
+        "Fail": rota.Fail("never"),
+    }
+    vars(errors["raise unpicklable"])["lock"] = threading.Lock()
+    if ending.endswith("once") and is_first_time(key):
+        raise rota.Snooze(0) if ending == "Snooze once" else errors["raise"]
+    if ending.endswith("in except"):
+        try:
+            raise ConnectionError("refused")
+        except ConnectionError:
+            raise rota.Retry() if ending.startswith("Retry") else rota.Fail()  # noqa: B904
+    if ending in errors:
+        raise errors[ending]
+    return {"return None": None, "return unstorable": "x" * 2_000_000}.get(ending, {"answer": 42})
+
+
+class Program:
+    """One run of a program. Without `is_async` it never suspends, so sync code can drive it."""
+
+    def __init__(self, key: str, *, is_async: bool) -> None:
+        self.key, self.is_async, self.job = key, is_async, rota.current_job()
+        self.does = SCENARIO["programs"][int(key.partition("/")[0])]
+
+    async def run(self) -> Any:
+        does = self.does
+        note("overlaps", self.running_mark.exists(), self.key)
+        if does["step"] == "first":
+            await self.step("first", self.prepare)
+        else:
+            await self.prepare()
+        if does["ack"] == "first":
+            note("ack", await self.call("ack"))
+        try:
+            return await (self.step("ending", self.end) if does["step"] == "around the ending" else self.end())
+        finally:
+            if does["ack"] == "finally":
+                note("ack", await self.call("ack"))
+
+    async def prepare(self) -> None:
+        does = self.does
+        if does["progress"]:
+            self.job.progress(0.5, "half")
+        if does["emit"]:
+            self.job.emit({"attempt": self.job.attempts})
+        if does["log"]:
+            logger.warning("working")
+        if does["spend"]:
+            await self.call("spend", "tokens", 1)
+        if does["follow_up"]:
+            follow_up = app.by_name("follow_up", queue="follow_ups")
+            await follow_up.aenqueue(key=self.key) if self.is_async else follow_up.enqueue(key=self.key)
+
+    async def end(self) -> Any:
+        if self.does["ending"] != "time out":
+            return end(self.key, self.does["ending"])
+        note("hangs", True, self.key)
+        if self.is_async:
+            await asyncio.Event().wait()
+        if "batch" in self.key:
+            threading.Event().wait()
+        while not self.job.is_lost:
+            time.sleep(0.01)  # noqa: ASYNC251
+        self.running_mark.touch()
+        try:
+            time.sleep(0.2)  # noqa: ASYNC251
+        finally:
+            self.running_mark.unlink(missing_ok=True)
+        return "too late"
+
+    @property
+    def running_mark(self) -> Path:
+        return Path("running " + self.key.replace("/", " "))
+
+    async def call(self, method: str, *args: Any) -> Any:
+        return await getattr(self.job, "a" + method)(*args) if self.is_async else getattr(self.job, method)(*args)
+
+    async def step(self, name: str, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        return await self.call("step", name, function if self.is_async else lambda: drive(function()))
+
+
+def drive(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        result = stop.value
+    return result
+
+
+def run(key: str) -> Any:
+    return drive(Program(key, is_async=False).run())
+
+
+async def arun(key: str) -> Any:
+    return await Program(key, is_async=True).run()
+
+
+def run_batch(keys: list[str]) -> list[Any]:
+    return [None if key == NEIGHBOUR else run(key) for key in keys]
+
+
+async def arun_batch(keys: list[str]) -> list[Any]:
+    return [None if key == NEIGHBOUR else await arun(key) for key in keys]
+
+
+def decorated(function: Callable[..., Any]) -> Callable[..., Any]:
+    return functools.wraps(function)(lambda *args, **kwargs: function(*args, **kwargs))
+
+
+def retry_function(attempt: int, error: BaseException) -> float:
+    note("retry function", [attempt, type(error).__name__])
+    return 0
+
+
+@contextmanager
+def watch() -> Iterator[None]:
+    try:
+        yield
+    except BaseException as error:
+        note("middleware", type(error).__name__)
+        raise
+    note("middleware", None)
+
+
+def sync_middleware() -> Iterator[None]:
+    note("blocks the loop", event_loop.is_running() and "batch" in current_key())
+    with watch():
+        yield
+
+
+async def async_middleware() -> AsyncIterator[None]:
+    with watch():
+        yield
+
+
+def note_hook(name: str, job: rota.CurrentJob, outcome: Any) -> None:
+    note("hooks", [name, job.attempts, outcome if name == "on_success" else type(outcome).__name__])
+
+
+def note_event(event: Any, hint: Any) -> None:
+    note("sentry", event["exception"]["values"][-1]["type"])
+
+
+class WorkerLog(logging.Handler):
+    def emit(self, record: Any) -> None:
+        if record.event in ("job_failed", "job_dead", "lease_lost", "error_after_settlement"):
+            note("worker log", [record.event, (record.error or "").partition(":")[0]])
+
+
+def instrument(app: rota.App, *queues: str) -> None:
+    app.store.limit("tokens", rate="1000000/s")
+    for queue in queues:
+        app.queue(queue, limits=["tokens"])
+    if SETUP["middleware"]:
+        app.around(sync_middleware if SETUP["middleware"] == "sync" else async_middleware)
+    if SETUP["hooks"]:
+        for name in ("on_success", "on_retry", "on_dead"):
+            getattr(app, name)(functools.partial(note_hook, name))
+    if SETUP["sentry"]:
+        from rota.contrib import sentry
+
+        sentry.install(app)
+
+
+if SETUP["sentry"]:
+    import sentry_sdk
+
+    sentry_sdk.init("http://key@127.0.0.1/1", before_send=note_event, default_integrations=False)
+logger.propagate = False
+logger.addHandler(rota.JobLogHandler() if SETUP["job_log"] else logging.NullHandler())
+faults.FAULTS.get(SCENARIO["fault"], lambda: None)()
+
+OPTIONS = {
+    "max_attempts": 2,
+    "backoff": retry_function if SETUP["retry_function"] else 0,
+    "fail_on": PermissionError,
+    "keep_done": 3600,
+}
+app = rota.App("sqlite:///tasks.db?durability=normal", task_defaults=OPTIONS)
+instrument(app, "default")
+
+
+@app.task(processes=True)
+def in_process(key: str) -> Any:
+    return run(key)
+
+
+@app.task(processes=True, timeout=TIMEOUT)
+def in_process_with_timeout(key: str) -> Any:
+    return run(key)

@@ -1,0 +1,139 @@
+"""A job behaves the same however it is run. Contract: K15."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from support.scripts import run_python, write_files
+from worker.differential import factors
+from worker.differential.factors import ENDINGS, FULL, PLAIN, WAYS, Choice
+
+SEED = int(os.environ.get("ROTA_TEST_SEED", "0"))
+SETUPS = factors.pairwise_setups()
+Seen = dict[str, Any]
+
+
+@pytest.fixture(autouse=True)
+def importable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]), prepend=os.pathsep)
+
+
+@functools.cache
+def pairwise_programs() -> list[list[Choice]]:
+    return factors.pairwise_programs(SETUPS, SEED)
+
+
+def observe(folder: Path, **scenario: Any) -> dict[str, Seen]:
+    """Run a scenario, and again with a longer timeout if that struck before a program had begun to hang."""
+    for timeout in (0.5, 2, 8):
+        write_files(folder / str(timeout), {"scenario.json": json.dumps(scenario | {"timeout": timeout})})
+        seen = json.loads(run_python(folder / str(timeout), "-m", "worker.differential.runner"))
+        hanging = [
+            job for key, job in seen.items() if key[0].isdigit() and program_of(key, scenario)["ending"] == "time out"
+        ]
+        if all(len(job.get("hangs", [])) >= job["attempts"] for job in hanging):
+            break
+    return seen
+
+
+def program_of(key: str, scenario: dict[str, Any]) -> Choice:
+    return scenario["programs"][int(key.partition("/")[0])]
+
+
+def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) -> tuple[Seen, Seen]:
+    """Remove the differences that the contract lists, and nothing else."""
+    ignored = {"hangs", "overlaps", "blocks the loop"}
+    seen, reference = ({**job, "errors": list(map(last_line, job["errors"]))} for job in (seen, reference))
+    if program["ending"] == "time out":
+        ignored.add("middleware")
+    if way == "process" and program["ending"] == "raise unpicklable":
+        for kind in ("hooks", "worker log"):
+            seen[kind] = json.loads(json.dumps(seen.get(kind)).replace("RemoteError", "ValueError"))
+    if "batch" in way:
+        ignored.add("job log")
+        for job in (seen, reference):
+            job["follow-ups"] = bool(job.get("follow-ups"))
+    if "django" in way:
+        seen["result"] = seen["result"] and seen["result"]["return_value"]
+        seen["errors"] = [
+            re.sub(r"^rota\S+(Retry: |Fail: |StepFailed: .* failed with )", "", error) for error in seen["errors"]
+        ]
+        if program["ending"] == "return unstorable":
+            ignored |= {"errors", "hooks", "middleware", "sentry", "worker log"}
+    return tuple(
+        {kind: value for kind, value in job.items() if value and kind not in ignored} for job in (seen, reference)
+    )
+
+
+def last_line(error: str) -> str:
+    return error.strip().rpartition("\n")[2]
+
+
+def broken_rules(seen: Seen, setup: Choice, program: Choice) -> Iterator[str]:
+    """Check what agreement cannot show, because a fault may be the same everywhere."""
+    if any(seen.get("overlaps", [])):
+        yield "two attempts ran at once"
+    if any(seen.get("blocks the loop", [])):
+        yield "sync middleware ran on the event loop"
+    if setup["sentry"] and len(seen.get("sentry", [])) != (seen["state"] == "dead"):
+        yield f"Sentry got {seen.get('sentry')} for a job that is {seen['state']}"
+    state, attempts, error = ENDINGS[program["ending"]]
+    if not program["ack"] and not program["step"]:
+        if (seen["state"], seen["attempts"]) != (state, attempts):
+            yield f"the job is {seen['state']} after {seen['attempts']} attempts"
+        reported = {name for _, name in seen.get("worker log", [])} - {"RemoteError"}
+        if error is not None and reported - {error}:
+            yield f"the log names {reported} instead of {error}"
+
+
+def differences(
+    folder: Path, setup: Choice, programs: list[Choice], ways: Sequence[str] = WAYS, fault: str | None = None
+) -> list[str]:
+    """Run programs in several ways, and describe everything that differs from a thread or breaks a rule."""
+    seen = observe(folder, setup=setup, programs=programs, ways=["thread", *ways], fault=fault)
+    found = [f"a healthy item of {name} is dead" for name in seen.pop("neighbour")["dead"]]
+    for key, job in seen.items():
+        number, way = key.split("/")
+        program = programs[int(number)]
+        label = f"{way}, { ({name: value for name, value in program.items() if value}) }"
+        found += [f"{label}: {rule}" for rule in broken_rules(job, setup, program)]
+        job, reference = allow_differences(job, seen[f"{number}/thread"], program, way)
+        kinds = sorted(kind for kind in job | reference if job.get(kind) != reference.get(kind))
+        found += [f"{label}: {kind} is {job.get(kind)}, but {reference.get(kind)} in a thread" for kind in kinds]
+    return found
+
+
+def test_every_ending_agrees(tmp_path: Path) -> None:
+    found = differences(tmp_path, FULL, [PLAIN | {"ending": ending} for ending in ENDINGS])
+    assert not found, "\n".join(found)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(len(SETUPS)))
+def test_every_pair_of_factors_agrees(tmp_path: Path, number: int) -> None:
+    found = differences(tmp_path, SETUPS[number], pairwise_programs()[number])
+    assert not found, "\n".join(found)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("fault", "program", "way", "finding"),
+    [
+        ("child_acks_after_its_timeout", {"ending": "time out", "ack": "finally"}, "process", "state is done"),
+        ("sentry_counts_retried_items", {"ending": "raise"}, "batch", "Sentry got"),
+        ("retry_function_misses_a_childs_error", {"ending": "raise unpicklable"}, "process", "retry function is"),
+        ("hooks_miss_the_cause_of_a_retry", {"ending": "Retry in except"}, "thread", "instead of ConnectionError"),
+        ("retry_runs_beside_a_thread", {"ending": "time out"}, "thread", "two attempts ran at once"),
+        ("sync_middleware_blocks_the_loop", {}, "batch", "ran on the event loop"),
+    ],
+)
+def test_faults_are_caught(tmp_path: Path, fault: str, program: Choice, way: str, finding: str) -> None:
+    assert finding in "\n".join(differences(tmp_path, FULL, [PLAIN | program], [way], fault))
