@@ -16,7 +16,7 @@ from rota.cli.main import cli
 from rota.testing import plugin
 
 SNAPSHOT = Path(__file__).with_name("public_api.txt")
-MODULES = ("rota", "rota.testing", "rota.web", "rota.contrib.django", "rota.contrib.sentry")
+MODULES = ("rota", "rota.testing", "rota.web", "rota.contrib.celery", "rota.contrib.django", "rota.contrib.sentry")
 SHARED_OPTIONS = ("help", "url", "app", "json")
 
 # Only Rota instantiates the other classes, so their constructors are not public.

@@ -1,12 +1,12 @@
-"""The shop's orders."""
-
-import uuid
-
 from django.db import models
 
 
-class Order(models.Model):
-    id = models.UUIDField(primary_key=True, default=uuid.uuid4)
-    address = models.EmailField()
-    is_paid = models.BooleanField(default=False)
-    payment_job = models.CharField(max_length=36, blank=True)
+class Event(models.Model):
+    """Something that happened to an order."""
+
+    order = models.CharField(max_length=64)
+    text = models.CharField(max_length=200)
+
+    @classmethod
+    def history(cls, order):
+        return list(cls.objects.filter(order=order).order_by("id").values_list("text", flat=True))

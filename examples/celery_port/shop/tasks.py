@@ -1,28 +1,80 @@
 """The shop's tasks."""
 
-from django.core.mail import send_mail
+import time
 
-import rota
-from rota.contrib.django import app
-from shop import gateway
-from shop.models import Order
+from celery import Task, shared_task, signals
+from celery.exceptions import SoftTimeLimitExceeded
+from config.celery import app
+from django.db import transaction
+
+from shop.models import Event
+
+gateway = {}
 
 
-@app.task(max_attempts=3)
-def charge(order_id, details):
+class Declined(Exception):
+    pass
+
+
+@signals.worker_process_init.connect
+def connect_to_gateway(**kwargs):
+    gateway["is_connected"] = True
+
+
+@signals.task_failure.connect
+def record_failure(task_id, exception, **kwargs):
+    note(task_id, f"failed with {type(exception).__name__}")
+
+
+class TenantTask(Task):
+    """Takes a `tenant` argument that the function does not see."""
+
+    def __call__(self, *args, tenant, **kwargs):
+        self.tenant = tenant
+        return super().__call__(*args, **kwargs)
+
+    def on_retry(self, exc, task_id, args, kwargs, einfo):
+        note(args[0], "retrying")
+
+
+@shared_task
+def note(order, text):
+    Event.objects.create(order=order, text=text)
+
+
+@app.task(base=TenantTask, bind=True, throws=(Declined,), typing=False, acks_late=True)
+@transaction.atomic
+def charge(self, order, amount):
+    note(order, f"charged {amount} for {self.tenant}")
+    if self.request.retries == 0:
+        raise self.retry(countdown=0.1)
+    if amount > 100:
+        raise Declined(amount)
+    return {"amount": amount, **gateway}
+
+
+@shared_task
+def price(quantity):
+    if quantity < 0:
+        raise ValueError(quantity)
+    return quantity * 10
+
+
+@shared_task
+def total(prices):
+    return sum(prices)
+
+
+@shared_task
+def apologize(request, exc, traceback, order):
+    note(order, "apologized")
+
+
+@shared_task(soft_time_limit=1)
+def export(order, seconds):
     try:
-        gateway.charge(order_id, details["total"])
-    except ConnectionError as error:
-        raise rota.Retry(delay=20) from error
-    Order.objects.filter(id=order_id).update(is_paid=True)
-    send_email.delay(order_id, subject=f"Paid {details['total']:.2f} on {details['day']:%d %B}")
-
-
-@app.task
-def send_email(order_id, subject):
-    send_mail(subject, "", None, [Order.objects.get(id=order_id).address])
-
-
-@app.task
-def count_paid():
-    return Order.objects.filter(is_paid=True).count()
+        note(order, "exporting")
+        time.sleep(seconds)
+    except SoftTimeLimitExceeded:
+        return "partial"
+    return "complete"

@@ -58,6 +58,9 @@ class TaskReference:
 class TaskDefinition(TaskReference):
     """A task together with the function that runs it."""
 
+    outlasts_grace = False
+    """Whether a graceful shutdown waits for the task however long it takes, because it cannot run again."""
+
     def __init__(self, function: Any, name: str | None, aliases: Iterable[str], options: TaskOptions) -> None:
         check_function(function, name, options)
         if isinstance(aliases, str):

@@ -1,0 +1,81 @@
+"""What a job remembers between deliveries. Marks are stored beside its output, so they do not make it a workflow."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any
+
+from rota.core import units
+from rota.core.models import OutputRow
+from rota.core.rates import Rate
+from rota.core.rules import OUTPUT_PREFIX
+from rota.errors import LeaseLost, RotaError, is_store_fault
+from rota.tasks.outcomes import Snooze
+
+RATE_LIMIT_QUEUE = "celery.rate_limits"
+"""Has no jobs. A shared limit can only be charged through a queue that lists it, and that throttles all its claims."""
+UNITS_PER_TURN = 100  # A charge may overdraw a limit by one unit, which is then a small part of a turn.
+MAX_TURN_WAIT = 10 * units.MINUTE  # Bounds the delay that cancelled jobs leave behind.
+MAX_TURN_LATENESS = 2 * units.MICROSECONDS
+
+
+def start_once(job: Any) -> bool:
+    """Record that a job starts. Return False if it has started before, and has not been redriven since."""
+    claim = job.claim
+    is_first_delivery = claim.attempts == 1 and not claim.releases and claim.last_error is None
+    if not is_first_delivery and (start := _read(job, "start")):
+        claimed_at, attempts = start
+        failures = json.loads(job.context.engine.get(claim.id).failures or "[]")
+        # After a failure, only a redrive keeps the number of attempts from rising.
+        if not failures or failures[-1]["at"] < claimed_at or claim.attempts > attempts:
+            return False
+    _write(job, "start", claim.claimed_at, claim.attempts)
+    return True
+
+
+def count_restart(job: Any) -> int:
+    """Record that a job starts again after a crash, and return how often it has."""
+    count, attempts = _read(job, "restarts") or (0, 0)
+    if attempts != job.claim.attempts:
+        count += 1
+        _write(job, "restarts", count, job.claim.attempts)
+    return count
+
+
+def wait_for_turn(job: Any, per_second: float) -> None:
+    """Reserve the job's turn under its task's rate limit, and raise `Snooze` unless that is now."""
+    store, name = job.store, f"{job.claim.name} at {per_second:g}/s"
+    engine = store.session.engine
+    # Late jobs queue up again, or they would all start at once after an outage.
+    if job.claim.releases and (turn := _read(job, "turn")) and engine.now() <= turn[0] + MAX_TURN_LATENESS:
+        return
+    limits = engine.queue(RATE_LIMIT_QUEUE, {})
+    while (charge := limits.spend(name, UNITS_PER_TURN, MAX_TURN_WAIT)) is None:
+        store.limit(name, rate=Rate(UNITS_PER_TURN, per=max(1 / per_second, 1e-4)))
+        store.configure(RATE_LIMIT_QUEUE, limits=[*limits.options().limits, name])
+    if charge.wait:
+        if charge.is_charged:
+            _write(job, "turn", engine.now() + charge.wait)
+        raise Snooze(units.seconds(charge.wait))
+
+
+def _read(job: Any, name: str) -> list[int]:
+    (value,) = job.context.engine.read_output(job.claim.id, [f"{OUTPUT_PREFIX}celery:{name}"])
+    return [int(number) for number in (value or "").split()]
+
+
+def _write(job: Any, name: str, *numbers: int) -> None:
+    """Store a mark, which only replaces a smaller one. An unconfirmed start would count as a run, so this persists."""
+    row = OutputRow(job.claim, f"{OUTPUT_PREFIX}celery:{name}", " ".join(f"{number:020}" for number in numbers))
+    while not job.lost.is_set():
+        try:
+            job.context.engine.save_output([row])
+            if _read(job, name) == list(numbers):
+                return
+            break
+        except RotaError as error:
+            if not is_store_fault(error):
+                raise
+            time.sleep(0.5)
+    raise LeaseLost(f"job {job.claim.id} lost its lease before its task started")
