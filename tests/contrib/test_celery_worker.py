@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from support.cli import Shell
+from support.cli import Shell, is_alive
 from support.scripts import run_python, write_files
 from support.wait import WAIT_TIMEOUT, until
 
@@ -96,8 +96,9 @@ def test_kill_in_a_task_a_chain_and_a_chord(shell: Shell, task: str, victim: str
     run_python(shell.directory, "-c", SEND.replace("{task}", task))
     worker = shell.start("worker", "shop", "--quiet", "--concurrency", "3")
     until(lambda: len(blocked(shell)) == 3)
-    for pid in [worker.pid, *blocked(shell)] if victim == "worker" else blocked(shell):
+    for pid in [worker.pid] if victim == "worker" else blocked(shell):
         os.kill(pid, signal.SIGKILL)
+    until(lambda: not any(map(is_alive, blocked(shell))))
     (shell.directory / "proceed").touch()
     if victim == "worker":
         shell.start("worker", "shop", "--quiet", "--concurrency", "1")

@@ -118,8 +118,7 @@ def run_command(command: str, output: str, location: str, deadline: float) -> No
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
         printed = read(file)
-    # Celery's worker exits with status 1 after Ctrl-C.
-    if code and not (interrupt and code == 1 and command.startswith("exec celery ")):
+    if code:
         raise ExampleError(f"{location}: {command}\nexited with status {code}:\n{printed}")
     if output:
         compare(above + below, printed, location)
