@@ -43,6 +43,10 @@ PRODUCER_LIBRARIES = [
     *(library for library in LIBRARIES if library.name != "Rota (processes)"),
     Library("Rota (no group commit)", "PostgreSQL", "rota_app", ROTA, 10, 0, {"BENCH_NO_GROUP_COMMIT": "1"}),
 ]
+CELERY_WORKERS = [
+    Library("Celery (prefork)", "Redis", "celery_app", CELERY, 2, 2_000, {"C_FORCE_ROOT": "1"}),
+    *(Library("Rota", each, "celery_on_rota_app", ROTA, 2, 2_000) for each in ("Redis", "PostgreSQL", "SQLite")),
+]
 FEATURES = {
     "plain": Library("Rota", "any database", "rota_features_app", ROTA, 1, 30),
     "microbatch": Library("Rota", "any database", "rota_features_app", ROTA, 1, 2_000, {"BENCH_MICROBATCH": "1"}),

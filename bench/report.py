@@ -114,6 +114,8 @@ def _summary(results: Results) -> str:
 
     pairs = {
         "10 ms jobs in processes, against Celery": (("Rota (processes)", "io"), ("Celery (prefork)", "io")),
+        "Celery tasks with `acks_late`, against Celery": (("Rota", "acks_late"), ("Celery (prefork)", "acks_late")),
+        "Celery tasks without it, against Celery": (("Rota", "early ack"), ("Celery (prefork)", "early ack")),
         "Enqueues from 8 threads, against no group commit": (
             ("Rota", "8 threads"),
             ("Rota (no group commit)", "8 threads"),
@@ -168,6 +170,12 @@ def render_markdown(results: Results) -> str:
             "Micro-batching and streaming",
             "The function costs 20 ms per call plus 0.1 ms per item, and one call runs at a time.",
             FEATURES,
+        ),
+        results.section(
+            "Celery tasks",
+            "Jobs/s for the same no-op Celery task in two child processes: median and range.",
+            {"acks_late": "With `acks_late`", "early ack": "Without"},
+            ranges=True,
         ),
         results.section("Workflow steps", "Ten concurrent workflows of 100 steps each.", WORKFLOWS, ranges=True),
         results.section(
