@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 from celery import Celery, _state, signals
 from celery.app.trace import reset_worker_optimizations
-from celery.exceptions import ImproperlyConfigured, Reject, WorkerLostError
+from celery.exceptions import Reject, WorkerLostError
+from celery.worker.request import Request
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
@@ -39,7 +40,7 @@ def celery(app: rota.App, monkeypatch: pytest.MonkeyPatch) -> Iterator[Celery]:
     monkeypatch.setenv("CELERY_BROKER_URL", "redis+socket:///nowhere")
     celery = Celery(set_as_current=False, fixups=[])
     attach(app, celery)
-    celery.config_from_object({"CELERY_RESULT_BACKEND": "cache+memory://"}, namespace="CELERY")
+    celery.config_from_object({"result_backend": "cache+memory://"})
     yield celery
     reset_worker_optimizations(celery)
 
@@ -135,6 +136,40 @@ def test_a_job_that_never_started_survives_any_number_of_crashes(
     assert runs == [1]
 
 
+def test_a_crash_is_reported_even_if_the_task_has_expired(
+    app: rota.App, jobs: Testing, note: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    result = note.apply_async(["crash"], expires=3600)
+    app.step(raises=False)
+    monkeypatch.setattr(Request, "maybe_expire", lambda self: True)
+    settle(app, jobs)
+    assert isinstance(result.result, WorkerLostError)
+
+
+@pytest.mark.parametrize("error", [rota.EngineUnavailable, rota.OutcomeUnknown])
+def test_a_retry_survives_an_outage_exactly_once(
+    app: rota.App, jobs: Testing, celery: Celery, runs: list[Any], error: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    enqueue_many = rota.Queue.enqueue_many
+
+    def fail_once(*args: Any) -> None:
+        monkeypatch.setattr(rota.Queue, "enqueue_many", enqueue_many)
+        if error is rota.OutcomeUnknown:
+            enqueue_many(*args)
+        raise error("connection lost")
+
+    @celery.task(bind=True, shared=False)
+    def stumble(self: Any) -> None:
+        runs.append(self.request.retries)
+        if not self.request.retries:
+            monkeypatch.setattr(rota.Queue, "enqueue_many", fail_once)
+            raise self.retry(countdown=0)
+
+    result = stumble.delay()
+    app.drain()
+    assert (runs, result.state) == ([0, 1], "SUCCESS")
+
+
 def test_a_task_can_requeue_itself(app: rota.App, jobs: Testing, celery: Celery, runs: list[Any]) -> None:
     @celery.task(bind=True, acks_late=True, shared=False)
     def insist(self: Any) -> None:
@@ -225,7 +260,7 @@ def test_worker_signals(app: rota.App, jobs: Testing, celery: Celery, runs: list
 @pytest.mark.parametrize(
     ("setting", "value", "alternative"),
     [
-        ("CELERY_RESULT_BACKEND", "rpc://", "database or Redis"),
+        ("result_backend", "rpc://", "database or Redis"),
         ("task_protocol", 1, "remove it"),
         ("worker_pool", "gevent", "prefork or threads"),
         ("task_queues", [Broadcast("all")], "notify"),
@@ -236,7 +271,7 @@ def test_unsupported_settings_are_refused(
 ) -> None:
     celery.conf[setting] = value
     for _ in range(2):
-        with pytest.raises(ImproperlyConfigured, match=alternative):
+        with pytest.raises(ValueError, match=alternative):
             app.run(burst=True, signals=False)
 
 

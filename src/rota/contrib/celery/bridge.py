@@ -5,7 +5,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import ContextVar
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from celery import Celery
@@ -15,8 +18,7 @@ from rota.client.options import JobSpec
 from rota.contrib.celery import internals, marks, settings
 from rota.contrib.celery.alarm import Alarm
 from rota.core.redaction import store_location
-from rota.core.units import DAY, seconds
-from rota.errors import is_store_fault
+from rota.errors import RotaError
 from rota.tasks.context import current_job, running_job
 from rota.tasks.outcomes import Fail, Snooze
 from rota.worker import django
@@ -24,7 +26,8 @@ from rota.worker import django
 MAX_RUNS = 3
 """How often an `acks_late` task may be lost before it is dead-lettered."""
 REVOKED_QUEUE = "celery.revoked"
-REVOKED_SECONDS = seconds(30 * DAY)
+REVOKED_SECONDS = 30 * 86_400
+SUCCESSOR_KEY_SECONDS = 60
 
 _delivery: ContextVar[internals.Delivery | None] = ContextVar("rota_celery_delivery", default=None)
 
@@ -92,9 +95,9 @@ class Bridge:
 
     def _check(self) -> None:
         if not self._is_checked:
-            url = str(self._registry.binding.address[0])
             files = {store_location(f"sqlite:///{name}") for name in django.database_names().values()}
-            settings.check(self.celery, would_deadlock=store_location(url) in files and not self._atomic)
+            is_shared = store_location(str(self._registry.binding)) in files
+            settings.check(self.celery, would_deadlock=is_shared and not self._atomic)
             self._is_checked = True
 
     # Workers
@@ -112,15 +115,15 @@ class Bridge:
             self.app.queue(queue, concurrency=declared or settings.concurrency(self.celery))
 
     def _lifespan(self) -> Iterator[None]:
-        runs_tasks = self._registry.root.is_child or not settings.uses_processes(self.celery)
         if self._registry.root.is_child:
-            internals.start_process(self.celery, is_child=True, runs_tasks=runs_tasks)
+            internals.start_process(self.celery, is_child=True, runs_tasks=True)
             self._alarm.start()
             yield
-            internals.stop_process(self.celery, is_child=True, runs_tasks=runs_tasks)
+            internals.stop_process(self.celery, is_child=True, runs_tasks=True)
             return
         settings.warn_about_ignored(self.celery)
         logging.getLogger("rota.worker").addFilter(self._is_news)
+        runs_tasks = not settings.uses_processes(self.celery)
         with ThreadPoolExecutor(1) as thread:  # Signal receivers may use Django's ORM, which refuses an event loop.
             thread.submit(internals.start_process, self.celery, is_child=False, runs_tasks=runs_tasks).result()
         yield
@@ -134,41 +137,40 @@ class Bridge:
     def _run(self, id: str, args: str, kwargs: str, __message__: str) -> None:
         """Run a job. `args` and `kwargs` are only for people to read."""
         job = running_job.get()
-        is_redelivered = job.claim.attempts > 1 or job.claim.releases > 0
-        delivery = internals.Delivery(self.celery, __message__, is_redelivered)
+        delivery = internals.Delivery(self.celery, __message__, job.claim.attempts > 1 or job.claim.releases > 0)
         _delivery.set(delivery)
-        try:
-            if not delivery.receive(is_revoked=self._has_tombstone(id)):
-                return self._finish(delivery)
-            if rate := settings.rate_limit(delivery.task):
-                marks.wait_for_turn(job, rate)
-            is_lost = self._is_lost(job, delivery.task)
-        except Exception as error:
-            if is_store_fault(error):
-                raise Snooze(1) from error  # A failed attempt would be taken for a crash.
-            raise
-        if is_lost:
-            delivery.report_loss()
-        else:
-            delivery.run(self._alarm, lambda: self._has_tombstone(f"terminate:{id}"))
-        self._finish(delivery)
-        if not delivery.task.acks_late:
-            current_job().ack()  # The worker acks in batches, and a crash before that would look like a loss.
-
-    def _is_lost(self, job: Any, task: Any) -> bool:
-        """Return whether an earlier run was cut short, and Celery would not run the task again."""
-        if not task.acks_late:
-            return not marks.start_once(job)
-        if job.claim.attempts == 1:
-            return False
-        # Celery redelivers a task whose whole worker died, but by default not one whose child process did.
-        is_redelivered = job.claim.has_lost_lease or task.reject_on_worker_lost
-        return not is_redelivered or marks.count_restart(job) >= MAX_RUNS
-
-    def _finish(self, delivery: internals.Delivery) -> None:
-        for spec in delivery.successors:
-            self._enqueue(spec)
+        if delivery.decode():
+            self._deliver(job, delivery)
+        for number, spec in enumerate(delivery.successors):
+            once = replace(spec, unique_key=f"celery:{job.claim.token}:{number}", unique_for=SUCCESSOR_KEY_SECONDS)
+            marks.persist(job, partial(self._enqueue, once))
         if delivery.is_requeued:
             raise Snooze(0)
         if delivery.error is not None and not delivery.successors:
             raise Fail(delivery.traceback) from delivery.error
+        if not delivery.task.acks_late:
+            with suppress(RotaError):
+                current_job().ack()  # The worker acks in batches, and a crash before that would look like a loss.
+
+    def _deliver(self, job: Any, delivery: internals.Delivery) -> None:
+        """Run a task, unless it is lost, revoked or over its rate limit."""
+        task = delivery.task
+        if marks.persist(job, lambda: _is_lost(job, task)):
+            delivery.report_loss()
+        elif delivery.accept(is_revoked=marks.persist(job, lambda: self._has_tombstone(delivery.id))):
+            if rate := settings.rate_limit(task):
+                marks.persist(job, lambda: marks.wait_for_turn(job, rate))
+            if not task.acks_late:
+                marks.persist(job, lambda: marks.record_start(job))
+            delivery.run(self._alarm, lambda: self._has_tombstone(f"terminate:{delivery.id}"))
+
+
+def _is_lost(job: Any, task: Any) -> bool:
+    """Return whether an earlier run was cut short, and Celery would not run the task again."""
+    if not task.acks_late:
+        return marks.has_started(job)
+    if job.claim.attempts == 1:
+        return False
+    # Celery redelivers a task whose whole worker died, but by default not one whose child process did.
+    is_redelivered = job.claim.has_lost_lease or task.reject_on_worker_lost
+    return not is_redelivered or marks.count_restart(job) >= MAX_RUNS

@@ -23,7 +23,6 @@ from celery.exceptions import Ignore, Retry, TimeLimitExceeded, WorkerLostError
 from celery.utils.time import maybe_make_aware
 from celery.worker import state as worker_state
 from kombu import Connection
-from kombu.exceptions import ContentDisallowed, DecodeError
 from kombu.serialization import prepare_accept_content
 from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils import json
@@ -72,6 +71,9 @@ def replace_broker(celery: Celery, broker: Broker) -> None:
 
     TRANSPORT_ALIASES["rota"] = f"{__name__}:Transport"
     celery.connection = celery.broker_connection = celery.connection_for_read = celery.connection_for_write = connect
+    celery._pool = None  # A task that was sent earlier has left connections to the old broker.
+    if "amqp" in vars(celery):
+        celery.amqp._producer_pool = None
     celery.control = RemoteControl(celery, broker)
 
 
@@ -215,17 +217,20 @@ class Delivery:
         self.error: BaseException | None = None
         self.traceback: str | None = None
 
-    def receive(self, *, is_revoked: bool) -> bool:
-        """Decode the message. Return False, after reporting why, if it is unreadable, revoked or expired."""
+    def decode(self) -> bool:
+        """Decode the message, or report why that is impossible and return False."""
         try:
             self._request = symbol_by_name(self.task.Request)(
                 self._message, app=self.task.app, task=self.task, hostname=HOSTNAME, on_reject=self._on_reject
             )
-        except (ContentDisallowed, DecodeError) as error:
+        except Exception as error:
             logger.exception("Cannot decode the message of %s[%s]", self.task.name, self.id)
             self.task.backend.mark_as_failure(self.id, error)
             self.error = error
-            return False
+        return self.error is None
+
+    def accept(self, *, is_revoked: bool) -> bool:
+        """Return True, or report that the task is revoked or expired and return False."""
         if is_revoked:
             worker_state.revoked.add(self.id)
         return not self._request.revoked()

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import json
-import time
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from rota.core import units
 from rota.core.models import OutputRow
 from rota.core.rates import Rate
-from rota.core.rules import OUTPUT_PREFIX
-from rota.errors import LeaseLost, RotaError, is_store_fault
+from rota.core.rules import OUTPUT_PREFIX, read_failures
+from rota.errors import EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown
 from rota.tasks.outcomes import Snooze
+
+T = TypeVar("T")
 
 RATE_LIMIT_QUEUE = "celery.rate_limits"
 """Has no jobs. A shared limit can only be charged through a queue that lists it, and that throttles all its claims."""
@@ -20,18 +21,31 @@ MAX_TURN_WAIT = 10 * units.MINUTE  # Bounds the delay that cancelled jobs leave 
 MAX_TURN_LATENESS = 2 * units.MICROSECONDS
 
 
-def start_once(job: Any) -> bool:
-    """Record that a job starts. Return False if it has started before, and has not been redriven since."""
+def persist(job: Any, call: Callable[[], T]) -> T:
+    """Repeat a call while the store is down and the lease lasts. A failed attempt would look like a crash."""
+    while True:
+        try:
+            return call()
+        except (EngineBusy, EngineUnavailable, OutcomeUnknown):
+            if job.lost.wait(0.5):
+                raise
+
+
+def record_start(job: Any) -> None:
+    """Record that a job is about to run."""
+    _write(job, "start", job.claim.claimed_at, job.claim.attempts)
+
+
+def has_started(job: Any) -> bool:
+    """Return whether a job has recorded a start, and has not been redriven since."""
     claim = job.claim
-    is_first_delivery = claim.attempts == 1 and not claim.releases and claim.last_error is None
-    if not is_first_delivery and (start := _read(job, "start")):
-        claimed_at, attempts = start
-        failures = json.loads(job.context.engine.get(claim.id).failures or "[]")
-        # After a failure, only a redrive keeps the number of attempts from rising.
-        if not failures or failures[-1]["at"] < claimed_at or claim.attempts > attempts:
-            return False
-    _write(job, "start", claim.claimed_at, claim.attempts)
-    return True
+    if (claim.attempts == 1 and not claim.releases) or not (start := _read(job, "start")):
+        return False
+    claimed_at, attempts = start
+    row = job.context.engine.get(claim.id)
+    has_failed = any(failure["at"] >= claimed_at for failure in read_failures(row and row.failures))
+    # After a failure, only a redrive keeps the number of attempts from rising.
+    return not has_failed or claim.attempts > attempts
 
 
 def count_restart(job: Any) -> int:
@@ -66,16 +80,8 @@ def _read(job: Any, name: str) -> list[int]:
 
 
 def _write(job: Any, name: str, *numbers: int) -> None:
-    """Store a mark, which only replaces a smaller one. An unconfirmed start would count as a run, so this persists."""
-    row = OutputRow(job.claim, f"{OUTPUT_PREFIX}celery:{name}", " ".join(f"{number:020}" for number in numbers))
-    while not job.lost.is_set():
-        try:
-            job.context.engine.save_output([row])
-            if _read(job, name) == list(numbers):
-                return
-            break
-        except RotaError as error:
-            if not is_store_fault(error):
-                raise
-            time.sleep(0.5)
-    raise LeaseLost(f"job {job.claim.id} lost its lease before its task started")
+    """Store a mark, which only replaces a smaller one. Without a lease, the store silently ignores it."""
+    text = " ".join(f"{number:020}" for number in numbers)
+    job.context.engine.save_output([OutputRow(job.claim, f"{OUTPUT_PREFIX}celery:{name}", text)])
+    if _read(job, name) != list(numbers):
+        raise LeaseLost(f"job {job.claim.id} lost its lease before its task started")

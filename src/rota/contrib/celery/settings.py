@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any
 
 from celery import Celery, signals
-from celery.exceptions import ImproperlyConfigured
 from celery.utils.time import rate
 
 logger = logging.getLogger("rota.celery")
@@ -22,7 +21,7 @@ _IGNORED = {
 
 
 def check(celery: Celery, *, would_deadlock: bool) -> None:
-    """Raise `ImproperlyConfigured` for all the settings that would change the results of tasks."""
+    """Raise `ValueError` for all the settings that would change the results of tasks."""
     conf = celery.conf
     has_fanout = any(queue.exchange and queue.exchange.type == "fanout" for queue in celery.amqp.queues.values())
     problems = {
@@ -38,7 +37,7 @@ def check(celery: Celery, *, would_deadlock: bool) -> None:
         "custom bootsteps need Celery's worker: use worker signals, or --health for probes": any(celery.steps.values()),
     }
     if found := [problem for problem, is_present in problems.items() if is_present]:
-        raise ImproperlyConfigured("\n  ".join(["Rota cannot run this Celery app:", *found]))
+        raise ValueError("\n  ".join(["Rota cannot run this Celery app:", *found]))
 
 
 def warn_about_ignored(celery: Celery) -> None:
@@ -54,7 +53,7 @@ def queues(celery: Celery) -> list[str]:
     """Return the queues that the settings, the tasks and the beat schedule name."""
     conf = celery.conf
     named = [getattr(task, "queue", None) for task in celery.tasks.values()]
-    named += [entry.get("options", {}).get("queue") for entry in conf.beat_schedule.values()]
+    named += [(entry.get("options") or {}).get("queue") for entry in conf.beat_schedule.values()]
     for name, task in celery.tasks.items():
         with suppress(Exception):  # A router function may need the real arguments.
             named.append(celery.amqp.router.route({}, name, (), {}, task)["queue"])
