@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Iterator
 from datetime import timedelta
@@ -21,6 +22,13 @@ from rota.contrib.celery import attach
 from rota.testing import Testing
 from support.cli import Cli
 from support.scripts import run_python, write_files
+
+
+@pytest.fixture(params=["sqlite", *(pytest.param(name, marks=pytest.mark.long) for name in ("postgresql", "valkey"))])
+def url(request: pytest.FixtureRequest, sqlite_file: Path, new_sqlite_store: Path) -> str:
+    if request.param == "sqlite":
+        return f"sqlite:///{shutil.copy(new_sqlite_store, sqlite_file)}?durability=normal"
+    return str(request.getfixturevalue("valkey_url" if request.param == "valkey" else "warm_postgres_url"))
 
 
 @pytest.fixture
