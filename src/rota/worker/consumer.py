@@ -195,7 +195,7 @@ class Consumer:
 
     def _conclude(self, executions: Sequence[Execution]) -> Calls[None]:
         for execution in executions:
-            if execution.job.is_settled:
+            if execution.job.settled_as and execution.job.is_settled:
                 execution.outcome = execution.job.settled_as
             elif execution.decision.is_cancelled and execution.outcome is not None:
                 yield self.engine.cancel, (execution.claim.id,)
@@ -271,7 +271,7 @@ class Consumer:
 
 def may_unblock_jobs(executions: Sequence[Execution]) -> bool:
     """Return whether settling these jobs can make a job claimable, concurrency limits aside."""
-    return any(execution.outcome != "ack" or execution.claim.group is not None for execution in executions)
+    return True in [execution.outcome != "ack" or execution.claim.group is not None for execution in executions]
 
 
 def _ack_with_result(execution: Execution) -> Settlement:

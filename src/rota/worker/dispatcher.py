@@ -12,7 +12,7 @@ from rota.worker.consumer import Consumer
 from rota.worker.execution import Execution, Interruption
 from rota.worker.executors.base import Executor
 from rota.worker.handlers import ExecutorKind
-from rota.worker.policy import Prefetch, is_last_attempt
+from rota.worker.policy import Prefetch
 from rota.worker.verdict import Decision
 
 # Long enough for an idle worker to notice a released job.
@@ -124,7 +124,7 @@ class Dispatcher:
         if self.running.pop(execution, None):
             execution.finish(decision)
             # A crash in the meantime would dead-letter a last attempt.
-            self._complete(execution, bool(self.buffer) and not is_last_attempt(execution.claim))
+            self._complete(execution, bool(self.buffer) and execution.claim.attempts != execution.claim.max_attempts)
         else:
             with self._lock:
                 if execution in self.abandoned:

@@ -44,6 +44,8 @@ class HookRunner:
 
     def _on_settled(self, queue: str, executions: Sequence[Execution]) -> None:
         for execution in executions:
+            if execution.outcome == "ack" and not execution.handler.on_success:
+                continue
             hooks, argument = select_hooks(execution)
             if hooks:
                 self._submit(execution.claim.id, partial(run_hooks, execution, hooks, argument))

@@ -163,7 +163,7 @@ def _find_candidates(db: Database, queue: StoredQueue, request: ClaimRequest, li
 
 def _may_add_heads(queue: StoredQueue, candidates: list[Claim]) -> bool:
     """Return whether leasing these jobs can make further jobs of their groups claimable."""
-    return queue.options.max_running_per_group != 1 and any(job.group is not None for job in candidates)
+    return queue.options.max_running_per_group != 1 and bool({job.group for job in candidates} - {None})
 
 
 def _cut_off(candidates: list[Claim], request: ClaimRequest, leased: int) -> list[Claim]:

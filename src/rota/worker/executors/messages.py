@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from rota.core.models import Claim, Outcome
+from rota.core.models import Claim
 from rota.core.output import Remainder
 from rota.worker.verdict import Decision
 
@@ -78,26 +79,11 @@ class Log:
 
 
 @dataclass
-class Progress:
-    """From the child: the task reported progress."""
+class JobCall:
+    """From the child: repeat a call on the worker's copy of the job."""
 
-    done: float
-    text: str
-
-
-@dataclass
-class Checkpointed:
-    """From the child: a workflow saved a checkpoint, or added one to an open transaction."""
-
-    is_committed: bool
-
-
-@dataclass
-class Settling:
-    """From the child: the task is settling its own job, or with `None` failed to."""
-
-    outcome: Outcome | None
-    is_committed: bool = False
+    function: Callable[..., None]
+    args: tuple[Any, ...]
 
 
 @dataclass
@@ -115,4 +101,4 @@ class Finished:
     """The last log lines, which the worker stores with the outcome."""
 
 
-ChildMessage = Ready | Log | Progress | Checkpointed | Settling | Finished
+ChildMessage = Ready | Log | JobCall | Finished

@@ -14,8 +14,8 @@ import threading
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
-from rota.client.claims import announce_settlement
 from rota.core.clock import monotonic
 from rota.core.output import Output
 from rota.errors import PayloadError
@@ -30,18 +30,17 @@ from rota.worker.execution import Execution
 from rota.worker.executors import child, log_relay
 from rota.worker.executors.base import DoneCallback, Executor, execute
 from rota.worker.executors.messages import (
-    Checkpointed,
     ChildMessage,
     Finished,
     Interrupt,
+    JobCall,
     Log,
-    Progress,
     Ready,
     RunJob,
-    Settling,
     Setup,
     Stopping,
 )
+from rota.worker.jobs import TrackedJob
 from rota.worker.observability.logs import INFO, WARNING, log, log_job
 from rota.worker.runtime.threads import ThreadPool
 from rota.worker.verdict import Decision, decide_error, decide_unstorable_result, defer
@@ -98,17 +97,12 @@ class ChildProcess:
                 hint += ", and move the task to its own module, because __main__ cannot always be imported"
             raise ProcessStartError(f"a child process failed to start ({status}): {hint}") from None
 
-    def run(self, execution: Execution) -> Decision:
+    def run(self, request: RunJob, execution: Execution, job: TrackedJob) -> Decision:
         """Run a job in the child and wait for its decision."""
-        claim, job = execution.claim, execution.job
         running_job.set(job)  # For the filters that see relayed log records.
-        if job.store_codec is not None:
-            if isinstance(job.payload, PayloadError):
-                return decide_error(_incompatible(job.payload), claim, execution.handler.options)
-            claim = claim._replace(payload=json.dumps(job.payload))
         self.jobs_run += 1
         try:
-            self._connection.send_bytes(pickle.dumps(RunJob(execution.queue, execution.handler.task_name, claim)))
+            self._connection.send_bytes(pickle.dumps(request))
             return self._wait_for_decision(execution)
         except (EOFError, OSError):
             error = WorkerLost(f"the child process running {execution.handler.label} died: {self._describe_exit()}")
@@ -123,13 +117,8 @@ class ChildProcess:
                 case Finished() as message:
                     self.is_over_memory = message.is_over_memory
                     return _restore_decision(execution, message)
-                case Progress(done, text):
-                    execution.job.progress(done, text)
-                case Checkpointed(is_committed):
-                    execution.job.record_checkpoint(is_committed)
-                case Settling(outcome, is_committed):
-                    # Until then, the child is like an external transaction, which does not tell whether it commits.
-                    announce_settlement(execution.job, outcome, None if is_committed else self)
+                case JobCall(function, args):
+                    function(execution.job, *args)
             if not has_announced_stop and is_worker_stopping.get()():
                 self._control.send(Stopping())
                 has_announced_stop = True
@@ -187,10 +176,14 @@ class ChildProcess:
         self._control.close()
 
 
-def _incompatible(cause: PayloadError) -> IncompatiblePayload:
-    error = IncompatiblePayload(cause)
-    error.__cause__ = cause
-    return error
+def _request(execution: Execution) -> RunJob:
+    """Describe a job to a child, which has no store and so no codec until the task needs one."""
+    claim, job = execution.claim, execution.job
+    if job.store_codec is not None:
+        if isinstance(job.payload, PayloadError):
+            raise IncompatiblePayload(job.payload) from job.payload
+        claim = claim._replace(payload=json.dumps(job.payload))
+    return RunJob(execution.queue, execution.handler.task_name, claim)
 
 
 def _restore_decision(execution: Execution, message: Finished) -> Decision:
@@ -351,17 +344,17 @@ class ProcessExecutor(Executor):
         return Decision("release")
 
     def _run_in_child(self, execution: Execution) -> Decision:
-        process, is_reusable = self._pool.acquire(), False
+        request, process, is_reusable = _request(execution), self._pool.acquire(), False
         try:
             if not process.jobs_run:
                 process.wait_until_ready(execution)
             if execution.interruption is not None:
                 return Decision("release")
             self._pool.has_run_jobs = True
-            decision = execution.context.run(execute, execution, self._events, lambda _: process.run(execution))
+            decision = execution.context.run(execute, execution, self._events, partial(process.run, request, execution))
             execution.stop_timer()
             # An interrupted task may leave subprocesses or inconsistent state behind.
-            is_reusable = process.jobs_run > 0 and execution.interruption is None
+            is_reusable = execution.interruption is None
             return decision
         finally:
             self._pool.release(process, is_reusable=is_reusable)
