@@ -102,7 +102,7 @@ class Dispatcher:
                 executor.interrupt(execution)
 
     def abandon(self, execution: Execution, reason: Interruption) -> bool:
-        """Reuse a handler's slot, but keep its lease until it ends. Return False if it already has."""
+        """Reuse a handler's slot. After a timeout, keep its lease until it ends. Return False if it already has."""
         with self._lock:
             executor = self.running.pop(execution, None)
             if executor is None:
@@ -112,6 +112,8 @@ class Dispatcher:
             self.abandoned.add(execution)
             self.overdue[execution] = monotonic()
         executor.interrupt(execution)
+        if execution.interruption != "timeout":
+            self.settle_overdue(execution)
         self._fill_slot()
         return True
 
