@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import rota
-from rota.testing import ManualClock
-
 
 def test_transport_and_queue_share_their_jobs(store: Any) -> None:
     transport, queue = store.transport("events"), store.queue("events")
@@ -25,16 +22,3 @@ def test_transport_stays_usable_after_close(store: Any) -> None:
 
     seq = transport.publish("ada", "event")
     assert transport.claim().seq == seq
-
-
-def test_in_memory_transports_are_private_and_use_their_clock() -> None:
-    clock = ManualClock()
-    transport = rota.InMemoryTransport(clock=clock)
-    event = object()
-    transport.publish("ada", event)
-
-    assert rota.InMemoryTransport().claim() is None
-    assert transport.nack(transport.claim(), delay=10)
-    assert transport.claim() is None
-    clock.advance(11)
-    assert transport.claim().event is event

@@ -24,6 +24,9 @@ else:
 
     R = TypeVar("R", covariant=True)
 
+Event = tuple[str, Any] | tuple[str, Any, int]
+"""A group ID, an event and optionally a priority."""
+
 _MAX_ID = 2**63 - 1
 _UNKNOWN_ID = -1
 
@@ -238,6 +241,26 @@ def job_ids(values: Iterable[int]) -> list[int]:
 def cursor(value: int | None, name: str = "after") -> int | None:
     """Validate a pagination cursor and clamp it to the range of IDs."""
     return None if value is None else max(0, min(units.integer(value, name), _MAX_ID))
+
+
+def batch_size(worker_id: object, n: int | None) -> int:
+    """Validate the `n` of `claim_batch`, which is easily passed in place of its first argument."""
+    if n is None:
+        suggested = worker_id if isinstance(worker_id, int) else 10
+        raise TypeError(f"claim_batch() needs the number of jobs: write claim_batch(n={suggested})")
+    return count(n, "n")
+
+
+def events(values: Iterable[Event]) -> list[tuple[str, Any, int]]:
+    """Validate the argument of `publish_many`, and fill in the default priority."""
+    checked = []
+    for index, value in enumerate(values):
+        if not isinstance(value, tuple | list) or len(value) not in (2, 3):
+            shapes = "(group_id, event) or (group_id, event, priority)"
+            raise TypeError(f"events[{index}] must be {shapes}, got {value!r:.80}")
+        group_id, event, priority = (*value, 0)[:3]
+        checked.append((validation.name(group_id, "group_id"), event, units.priority(priority)))
+    return checked
 
 
 def count(value: int, name: str = "limit") -> int:

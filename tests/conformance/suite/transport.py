@@ -55,8 +55,8 @@ def test_only_a_claim_moves_a_group_back(transport: Any, clock: ManualClock) -> 
 
     assert transport.ack(d)
     assert transport.nack(c)
-    assert b.job.fail()
-    assert a.job.release()
+    assert transport.ack(b)
+    assert transport.nack(a)
     clock.advance(1)
 
     assert [transport.claim().group_id for _ in range(4)] == ["a", "b", "c", "d"]
@@ -73,6 +73,32 @@ def test_events_of_a_group_are_delivered_serially(transport: Any) -> None:
 
     assert transport.ack(first)
     assert transport.claim().event == 1
+
+
+def test_batch_has_one_event_per_group_in_round_robin_order(transport: Any) -> None:
+    """Contract: T1, T7."""
+    seqs = transport.publish_many([("a", 0), ("a", 1), ("b", 2, 5), ("c", 3, 5), ("b", 4)])
+    assert consume(transport, 1) == ["a"]
+
+    urgent = transport.claim_batch("worker", 1, min_priority=5)
+    rest = transport.claim_batch(n=9)
+
+    assert [(lease.seq, lease.event) for lease in urgent + rest] == [(seqs[2], 2), (seqs[3], 3), (seqs[1], 1)]
+    assert transport.nack(rest[0])
+    assert transport.ack_batch(urgent + rest + urgent) == 2
+    assert [lease.event for lease in transport.claim_batch(n=9)] == [4, 3]
+
+
+def test_invalid_event_fails_its_whole_batch(transport: Any) -> None:
+    """Contract: T7, C6."""
+    with pytest.raises(TypeError, match=r"events\[1\] must be \(group_id, event\)"):
+        transport.publish_many([("a", 0), "ab"])
+    with pytest.raises(ValueError, match="group_id must not be empty"):
+        transport.publish_many([("a", 0), ("", 1)])
+    with pytest.raises(TypeError, match=r"claim_batch\(n=5\)"):
+        transport.claim_batch(5)
+
+    assert transport.claim_batch(n=5) == transport.publish_many([]) == []
 
 
 # Priority
@@ -105,7 +131,7 @@ def test_first_event_decides_the_priority_of_its_group(transport: Any) -> None:
 
 @pytest.mark.parametrize("end", ["ack", "nack"])
 def test_expired_lease_can_be_settled_until_the_next_claim_in_its_group(
-    transport: Any, store: Any, clock: ManualClock, end: str
+    transport: Any, clock: ManualClock, end: str
 ) -> None:
     """It can never be extended. Contract: T3."""
     publish(transport, *"aab")
@@ -116,10 +142,18 @@ def test_expired_lease_can_be_settled_until_the_next_claim_in_its_group(
     assert transport.claim().group_id == "b"
 
     assert not lease.job.heartbeat()
-    with pytest.raises(LeaseLost), store.transaction() as tx:
-        lease.job.heartbeat(tx=tx)
     assert getattr(transport, end)(lease)
     assert transport.claim().event == (1 if end == "ack" else 0)
+
+
+def test_expired_lease_cannot_be_extended_in_a_transaction(transport: Any, store: Any, clock: ManualClock) -> None:
+    """Contract: T3, X3."""
+    publish(transport, "a")
+    lease = transport.claim("worker", 10)
+    clock.advance(10.000001)
+
+    with pytest.raises(LeaseLost), store.transaction() as tx:
+        lease.job.heartbeat(tx=tx)
 
 
 def test_next_claim_in_its_group_ends_an_expired_lease(transport: Any, clock: ManualClock) -> None:
@@ -146,8 +180,19 @@ def test_expired_lease_ends_when_its_event_dies(transport: Any, store: Any, cloc
     assert not transport.ack(lease)
 
 
-def test_nack_with_a_delay_parks_the_group(transport: Any, store: Any, clock: ManualClock) -> None:
-    """Through the end of the delay, even for a redriven earlier event. Contract: T4."""
+def test_nack_with_a_delay_parks_the_group(transport: Any, clock: ManualClock) -> None:
+    """Through the end of the delay. Contract: T4."""
+    publish(transport, *"aab")
+    assert transport.nack(transport.claim(), delay=10)
+
+    clock.advance(10)
+    assert consume(transport) == ["b"]
+    clock.advance(0.000001)
+    assert transport.claim().event == 0
+
+
+def test_parking_also_holds_back_a_redriven_event(transport: Any, store: Any, clock: ManualClock) -> None:
+    """Contract: T4."""
     publish(transport, *"aaab")
     dead = transport.claim()
     assert dead.job.fail()
@@ -205,8 +250,9 @@ def test_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> Non
     assert len(store.queue("events").dead_letters()) == 2
 
 
-def test_event_is_encoded_like_a_payload(transport: Any) -> None:
+def test_event_is_encoded_like_a_payload(store: Any) -> None:
     """The memory engine encodes only if a codec is set. Contract: T6, P1."""
+    transport = store.transport("events")
     event = {"lines": [1]}
     transport.publish("a", event)
     event["lines"].append(2)

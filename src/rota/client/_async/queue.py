@@ -250,10 +250,8 @@ class AsyncQueue:
         Raises:
             TypeError: If `n` is missing.
         """
-        if n is None:
-            suggested = worker_id if isinstance(worker_id, int) else 10
-            raise TypeError(f"claim_batch() needs the number of jobs: write claim_batch(n={suggested})")
-        claimed = await leases.claim(self.context, worker_id, options.count(n, "n"), visibility, min_priority, wait)
+        n = options.batch_size(worker_id, n)
+        claimed = await leases.claim(self.context, worker_id, n, visibility, min_priority, wait)
         return [AsyncJob(self.context, claim) for claim in claimed]
 
     async def ack(self, job: AsyncJob, result: Any = None, *, tx: Tx = None) -> bool:

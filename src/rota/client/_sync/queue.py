@@ -251,10 +251,8 @@ class Queue:
         Raises:
             TypeError: If `n` is missing.
         """
-        if n is None:
-            suggested = worker_id if isinstance(worker_id, int) else 10
-            raise TypeError(f"claim_batch() needs the number of jobs: write claim_batch(n={suggested})")
-        claimed = leases.claim(self.context, worker_id, options.count(n, "n"), visibility, min_priority, wait)
+        n = options.batch_size(worker_id, n)
+        claimed = leases.claim(self.context, worker_id, n, visibility, min_priority, wait)
         return [Job(self.context, claim) for claim in claimed]
 
     def ack(self, job: Job, result: Any = None, *, tx: Tx = None) -> bool:

@@ -3,11 +3,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
+from rota.client import options
 from rota.client._sync import leases
 from rota.client._sync.job import Job
 from rota.client._sync.queue import Queue
+from rota.client.options import JobSpec
 from rota.client.session import Tx
 from rota.core import units, validation
 from rota.core.units import Duration
@@ -73,6 +76,22 @@ class Transport:
         """
         return self._queue.enqueue(event, group=validation.name(group_id, "group_id"), priority=priority, tx=tx)
 
+    def publish_many(self, events: Iterable[options.Event], *, tx: Tx = None) -> list[int]:
+        """Append several events atomically, in one operation.
+
+        Args:
+            events: Tuples of the arguments of `publish`: `(group_id, event)` or `(group_id, event, priority)`.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            The events' sequence numbers, in order.
+
+        Raises:
+            PayloadError: If any event cannot be encoded or is too large. Nothing is stored.
+        """
+        specs = [JobSpec(event, group=group, priority=priority) for group, event, priority in options.events(events)]
+        return self._queue.enqueue_many(specs, tx=tx)
+
     def claim(
         self,
         worker_id: str | None = None,
@@ -92,9 +111,41 @@ class Transport:
         Returns:
             The lease, or `None` if no event became available in time.
         """
+        claimed = self._claim(worker_id, 1, visibility, min_priority, wait)
+        return claimed[0] if claimed else None
+
+    def claim_batch(
+        self,
+        worker_id: str | None = None,
+        n: int | None = None,
+        visibility: Duration = 30,
+        min_priority: int | None = None,
+        *,
+        wait: Duration = 0,
+    ) -> list[Lease]:
+        """Lease the oldest events of several groups, in one operation.
+
+        Args:
+            worker_id: Identifies the consumer. Defaults to an ID generated for this process.
+            n: Maximum number of events, which is required.
+            visibility: Lease duration in seconds, after which an event is redelivered.
+            min_priority: Ignore groups with a lower priority.
+            wait: Maximum number of seconds to wait for the first event.
+
+        Returns:
+            Up to `n` leases in round-robin order, with at most one for each group.
+
+        Raises:
+            TypeError: If `n` is missing.
+        """
+        return self._claim(worker_id, options.batch_size(worker_id, n), visibility, min_priority, wait)
+
+    def _claim(
+        self, worker_id: str | None, n: int, visibility: Duration, min_priority: int | None, wait: Duration
+    ) -> list[Lease]:
         context = self._queue.context
-        claims = leases.claim(context, worker_id, 1, visibility, min_priority, wait)
-        return Lease(context, claims[0]) if claims else None
+        claimed = leases.claim(context, worker_id, n, visibility, min_priority, wait)
+        return [Lease(context, claim) for claim in claimed]
 
     def ack(self, lease: Lease, *, tx: Tx = None) -> bool:
         """Remove a handled event and unblock its group.
@@ -110,6 +161,21 @@ class Transport:
             LeaseLost: Instead of returning False, if `tx` is given.
         """
         return self._queue.ack(lease, tx=tx)
+
+    def ack_batch(self, leases: Iterable[Lease], *, tx: Tx = None) -> int:
+        """Remove several handled events in one operation, skipping those whose lease is no longer valid.
+
+        Args:
+            leases: The events' leases.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            The number of distinct events acknowledged.
+
+        Raises:
+            LeaseLost: If `tx` is given and any lease is invalid. Nothing changes.
+        """
+        return self._queue.ack_batch(leases, tx=tx)
 
     def nack(self, lease: Lease, delay: Duration = 0, *, tx: Tx = None) -> bool:
         """Return an event to the head of its group for redelivery.

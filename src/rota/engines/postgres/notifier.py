@@ -35,9 +35,9 @@ from rota.engines.postgres.connection import SERVER_TIME, Connection, connect
 from rota.engines.postgres.errors import PostgresErrors
 from rota.errors import EngineUnavailable, RotaError
 
-# The interval between batches doubles while wake-ups keep coming.
+# The interval between batches doubles while wake-ups keep coming. A job may wait that long for an idle worker.
 MIN_SEND_INTERVAL = 0.002
-MAX_SEND_INTERVAL = 0.05
+MAX_SEND_INTERVAL = 0.008
 SEND_INTERVAL_WITHOUT_LISTENERS = 0.2
 SENDER_IDLE_TIMEOUT = 5.0
 PROBE_TIMEOUT = 2.0

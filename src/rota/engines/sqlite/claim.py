@@ -59,6 +59,12 @@ class ClaimRequest(NamedTuple):
     suspects: Suspects = "any"
 
 
+def may_have_work(db: Database, queue: StoredQueue) -> bool:
+    """Return whether a claim could change anything."""
+    has_jobs = any(db.count(jobs, 1, queue_id=queue.id) for jobs in (CLAIMABLE_JOBS, DUE_TIMERS))
+    return has_jobs or limits.has_clock_moved_back(db, queue)
+
+
 def claim(db: Database, queue: StoredQueue, request: ClaimRequest) -> tuple[list[Claim] | None, list[int]]:
     """Return the new claims and the IDs of the jobs that were dead-lettered.
 

@@ -82,7 +82,8 @@ class SqliteQueue:
         suspects: Suspects = "any",
         only_announced: bool = False,
     ) -> ClaimResult:
-        if n + prefetch <= 0:
+        # Most workers lose the race for a new job. By reading first, they leave the write lock to the others.
+        if n + prefetch <= 0 or (only_announced and not self._read(claim.may_have_work)):
             return ClaimResult([])
         request = claim.ClaimRequest(worker_id, n, visibility, min_priority, prefetch, suspects)
         claims, dead_ids = self._write(claim.claim, request)

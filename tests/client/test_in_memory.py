@@ -1,0 +1,157 @@
+"""`InMemoryTransport` passes the transport's conformance tests, and agrees with the memory engine. Contract: T."""
+
+import inspect
+import random
+import threading
+import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+import rota
+from conformance.suite import transport as conformance
+from rota.testing import ManualClock
+from support.wait import WAIT_TIMEOUT, until
+
+# Every conformance test that needs no store.
+globals().update(
+    (name, test)
+    for name, test in vars(conformance).items()
+    if name.startswith("test_") and inspect.signature(test).parameters.keys().isdisjoint({"store", "open_store"})
+)
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock(1000)
+
+
+@pytest.fixture
+def transport(clock: ManualClock) -> rota.Transport:
+    return rota.InMemoryTransport(clock=clock)
+
+
+def run_trace(transport: rota.Transport, clock: ManualClock, seed: int) -> list[Any]:
+    """Make random calls, some of them invalid, and return what each returned or raised."""
+    rng, leases, results = random.Random(seed), list[Any](), list[Any]()
+
+    def pick(*valid: Any, invalid: Any) -> Any:
+        return invalid if rng.random() < 0.01 else rng.choice(valid)
+
+    def event() -> tuple[Any, ...]:
+        return pick(*"abcdef", invalid=""), rng.random(), pick(0, 0, 1, 5, invalid=True)
+
+    def lease() -> Any:
+        return pick(*leases[-6:], invalid="lease")
+
+    def seconds() -> Any:
+        return pick(1, 2, 2.000001, 5, invalid=-1)
+
+    def claim(**size: int) -> list[Any]:
+        options = {"visibility": seconds(), "min_priority": pick(None, None, 1, 5, invalid="1")}
+        options |= {"worker_id": pick("one", "two", invalid="\n"), "wait": pick(0, 0, 0, 1, 3, invalid=-1)}
+        claimed = transport.claim_batch(**size, **options) if size else filter(None, [transport.claim(**options)])
+        leases.extend(claimed := list(claimed))
+        return [(each.seq, each.group_id, each.event, each.attempts, each.worker_id) for each in claimed]
+
+    calls = [
+        lambda: transport.publish(*event()),
+        lambda: transport.publish_many([event() for _ in range(rng.randrange(3))]),
+        claim,
+        claim,
+        lambda: claim(n=rng.randrange(4)),
+        lambda: clock.advance(rng.choice([1, 2, 0.000001])),
+        lambda: transport.ack(lease()),
+        lambda: transport.ack(lease()),
+        lambda: transport.ack_batch([lease(), lease()]),
+        lambda: transport.nack(lease(), rng.choice([0, seconds()])),
+        lambda: rng.choice(leases[-6:]).heartbeat(rng.choice([None, seconds()])),
+    ]
+    for _ in range(300):
+        try:
+            results.append(rng.choice(calls if leases else calls[:6])())
+        except (TypeError, ValueError) as error:
+            results.append(type(error))
+        results.append((clock.now(), [each.claim_expires_at for each in leases[-6:]]))
+    return results
+
+
+@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 300), marks=pytest.mark.long)])
+def test_random_traces_agree_with_the_memory_engine(seeds: range) -> None:
+    for seed in seeds:
+        first, second = ManualClock(autojump=True), ManualClock(autojump=True)
+        with rota.open("memory://", clock=first) as store:
+            expected = run_trace(store.transport(), first, seed)
+        assert run_trace(rota.InMemoryTransport(second), second, seed) == expected, seed
+
+
+def test_the_published_object_is_delivered_by_its_own_transport_only(transport: rota.Transport) -> None:
+    other, event = rota.InMemoryTransport(), object()
+    transport.publish("a", event)
+    other.publish("a", "other")
+    lease, _ = transport.claim(), other.claim()
+
+    assert isinstance(lease, rota.Lease)
+    assert lease.event is event
+    assert not other.ack(lease)
+
+
+def test_features_of_a_store_name_the_alternative(transport: rota.Transport) -> None:
+    transport.publish("a", 1)
+    lease = transport.claim()
+
+    with pytest.raises(AttributeError, match=r'rota.open\("memory://"\).transport\(\)'):
+        lease.fail()
+    with pytest.raises(TypeError, match="cannot join a transaction"):
+        transport.ack(lease, tx=object())
+    assert transport.ack(lease)
+
+
+@pytest.mark.parametrize("cause", ["publish", "nack", "expiry"])
+def test_a_waiting_claim_is_woken(transport: Any, clock: ManualClock, cause: str, monkeypatch: Any) -> None:
+    monkeypatch.setattr("rota.client.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
+    transport.publish("a", "first")
+    lease = transport.claim(visibility=10**6)
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(transport.claim, wait=2 * WAIT_TIMEOUT)
+        until(lambda: transport._waiting)
+        causes = {"publish": lambda: transport.publish("b", "second"), "nack": lambda: transport.nack(lease)}
+        causes.get(cause, lambda: clock.advance(10**7))()
+
+        assert waiting.result(WAIT_TIMEOUT).event == ("second" if cause == "publish" else "first")
+
+
+def test_threads_handle_each_group_in_order() -> None:
+    transport, done = rota.InMemoryTransport(), threading.Event()
+    handled: dict[str, list[int]] = {group: [] for group in "abcde"}
+
+    def consume() -> None:
+        while not done.is_set():
+            for lease in transport.claim_batch(n=2, visibility=3600, wait=0.01):
+                handled[lease.group_id].append(lease.event)
+                assert transport.ack(lease)
+
+    with ThreadPoolExecutor(9) as pool:
+        consumers = [pool.submit(consume) for _ in range(4)]
+        list(pool.map(lambda group: [transport.publish(group, number) for number in range(1000)], handled))
+        try:
+            until(lambda: sum(map(len, handled.values())) >= 5000)
+        finally:
+            done.set()
+
+    assert [consumer.result() for consumer in consumers] == [None] * 4
+    assert all(numbers == list(range(1000)) for numbers in handled.values())
+
+
+def test_memory_does_not_grow_behind_a_long_lease(transport: rota.Transport) -> None:
+    transport.publish("stuck", None)
+    transport.claim(visibility=1)
+    tracemalloc.start()
+    for _ in range(2000):
+        transport.publish("a", None)
+        transport.ack(transport.claim())
+    size, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert size < 100_000
