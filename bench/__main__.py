@@ -11,7 +11,7 @@ from typing import NamedTuple
 import click
 
 from bench import scaling, transport, workflows, workloads
-from bench.libraries import CELERY_WORKERS, LIBRARIES, PRODUCER_LIBRARIES
+from bench.libraries import CELERY_WORKERS, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
 from bench.report import Results, draw_chart, render_markdown
 from bench.servers import SERVERS, Server
 
@@ -56,6 +56,10 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
         yield Benchmark("stream", database, "Rota", workloads.stream)
     for database in SERVERS:
         yield Benchmark("transport", database, "all", partial(transport.cycles_per_second, rounds))
+        yield Benchmark("transport", database, "all", partial(transport.batched_events_per_second, rounds))
+    for fleet in workloads.FLEETS:
+        for library in FLEET_LIBRARIES:
+            yield Benchmark("fleet", library.database, library.name, partial(workloads.fleet, library, fleet))
     for database in SERVERS:
         for shape in scaling.SHAPES:
             yield Benchmark("scaling", database, "Rota", partial(scaling.cost_per_job, shape))

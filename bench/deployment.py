@@ -59,6 +59,15 @@ class Deployment:
         self.worker = self._start(self._worker_command, stdout=self._log_file)
         self.wait_for_jobs()
 
+    def start_fleet(self, workers: int, slots: int) -> None:
+        """Start several workers, and wait until all of them are warm and idle."""
+        self.start_worker(1)
+        others = [self._start(self._worker_command, stdout=self._log_file) for _ in range(workers - 1)]
+        for worker in others:
+            self.wait_for_idle_worker(worker)
+        self.enqueue("bulk", 2 * workers * slots)
+        self.wait_for_jobs()
+
     def drain(self, count: int, payload_bytes: int = SMALL_BYTES) -> float:
         """Build up a backlog while the worker is suspended, and return the jobs per second once it resumes."""
         self.wait_for_idle_worker()
@@ -76,13 +85,14 @@ class Deployment:
 
         wait_until(all_started, timeout=60)
 
-    def wait_for_idle_worker(self) -> None:
+    def wait_for_idle_worker(self, worker: subprocess.Popen | None = None) -> None:
         """Wait for the last acks, and for child processes that are still starting."""
+        pid = (worker or self.worker).pid
 
         def is_idle() -> bool:
-            before = cpu_seconds(self.worker.pid)
+            before = cpu_seconds(pid)
             time.sleep(0.15)
-            return cpu_seconds(self.worker.pid) - before < 0.04
+            return cpu_seconds(pid) - before < 0.04
 
         wait_until(is_idle, timeout=60)
 

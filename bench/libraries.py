@@ -1,6 +1,6 @@
 """The libraries under test, and how to start their workers."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 
 @dataclass(frozen=True)
@@ -46,6 +46,13 @@ PRODUCER_LIBRARIES = [
 CELERY_WORKERS = [
     Library("Celery (prefork)", "Redis", "celery_app", CELERY, 2, 2_000, {"C_FORCE_ROOT": "1"}),
     *(Library("Rota", each, "celery_on_rota_app", ROTA, 2, 2_000) for each in ("Redis", "PostgreSQL", "SQLite")),
+]
+# In a fleet, a worker that prefetches would keep jobs from the idle ones.
+FLEET_ENV = {"BENCH_NO_PREFETCH": "1", "C_FORCE_ROOT": "1"}
+FLEET_LIBRARIES = [
+    replace(library, worker=library.worker.replace("--max-prefetch 100", "--max-prefetch 0"), env=FLEET_ENV)
+    for library in LIBRARIES
+    if library.name in ("Rota", "Celery (prefork)", "Taskiq", "Procrastinate")
 ]
 FEATURES = {
     "plain": Library("Rota", "any database", "rota_features_app", ROTA, 1, 30),

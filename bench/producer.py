@@ -62,6 +62,16 @@ class Producer:
             await resolve(self._enqueue(index, self._text))
         return sent_at
 
+    async def poisson(self, start: int, stop: int, rate: float) -> list[float]:
+        """Like `trickle`, with the same Poisson arrivals for every library."""
+        rng, due_at, sent_at = random.Random(1), time.monotonic(), []
+        for index in range(start, stop):
+            due_at += rng.expovariate(rate)
+            await asyncio.sleep(due_at - time.monotonic())
+            sent_at.append(time.monotonic())
+            await resolve(self._enqueue(index, self._text))
+        return sent_at
+
     async def tasks(self, count: int, seconds: float) -> float:
         """Enqueue from several asyncio tasks, and return the jobs per second."""
         started = time.monotonic()

@@ -14,8 +14,8 @@ from matplotlib.figure import Figure
 
 from bench.scaling import SHAPES
 from bench.servers import SERVERS
-from bench.transport import BACKLOGS
-from bench.workloads import PRODUCERS
+from bench.transport import BACKLOGS, BATCHES
+from bench.workloads import FLEETS, PRODUCERS
 
 PACKAGES = ["rota", "celery", "dramatiq", "taskiq", "pgqueuer", "procrastinate", "huey", "dbos", "harel"]
 THROUGHPUT = {"noop": "No-op jobs", "io": "10 ms jobs", "large": "100 KB payloads"}
@@ -36,6 +36,7 @@ COMPARISONS = {
     "io": "10 ms jobs",
     "large": "100 KB payloads",
     "p50": "Median latency at light load",
+    **{f"{fleet}: p90": f"Fleet latency (p90), {fleet}" for fleet in FLEETS},
     **{mode: f"Enqueues from {mode}" for mode in PRODUCERS},
     **{name: f"1 ms round trip: {title}" for name, title in NETWORK.items()},
     **{name: f"Transport: {name.lower()}" for name in BACKLOGS},
@@ -104,7 +105,7 @@ def _summary(results: Results) -> str:
         peers = {library: value for library, value in medians.items() if not library.startswith("Rota")}
         if "Rota" not in medians or not peers:
             return ""
-        is_time = name.endswith("p50")
+        is_time = name.endswith(("p50", "p90"))
         best = (min if is_time else max)(peers, key=peers.get)
         return f"{_ratio(peers[best] / medians['Rota'] if is_time else medians['Rota'] / peers[best])} ({best})"
 
@@ -120,6 +121,10 @@ def _summary(results: Results) -> str:
             ("Rota", "8 threads"),
             ("Rota (no group commit)", "8 threads"),
         ),
+        **{
+            f"Transport: batches of {name}, against harel": (("Rota (batches)", name), ("harel", name))
+            for name in BATCHES
+        },
         "Micro-batching, against a plain task": (("Rota", "microbatch"), ("Rota", "plain")),
     }
     rows = [[title, *(against_best_peer(each, name) for each in SERVERS)] for name, title in COMPARISONS.items()]
@@ -160,11 +165,21 @@ def render_markdown(results: Results) -> str:
             ranges=True,
         ),
         results.section("Latency and footprint", "Latency is from enqueue to job start at light load.", FOOTPRINT),
+        results.section(
+            "Latency in a fleet",
+            "Milliseconds from enqueue to job start, with Poisson arrivals. Jobs take 0.5 s, or 50 ms at 200 jobs/s.",
+            {name: name for fleet in FLEETS for name in (f"{fleet}: p50", f"{fleet}: p90")},
+        ),
         results.section("Network latency", "With a round trip of 1 ms to the server.", NETWORK),
         results.section(
             "Event transport",
             "Cycles of publish, claim and ack per second, over up to ten groups.",
             {name: name for name in BACKLOGS},
+        ),
+        results.section(
+            "Event transport in batches",
+            "Events per second. Each group gets one event, and then all are claimed and acked. harel has no batches.",
+            {name: name for name in BATCHES},
         ),
         results.section(
             "Micro-batching and streaming",

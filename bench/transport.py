@@ -3,6 +3,7 @@
 import itertools
 import time
 from contextlib import ExitStack, closing
+from functools import partial
 from typing import Any
 
 from harel.engine.transport import InMemoryTransport, PostgresTransport, RedisTransport, SqliteTransport
@@ -12,7 +13,8 @@ import rota
 from bench.servers import Server
 from bench.workloads import Samples
 
-BACKLOGS = {"Backlog of 1": 1, "Backlog of 100": 100, "Backlog of 10,000": 10_000}
+BACKLOGS = {"Backlog of 1": 1, "Backlog of 10": 10, "Backlog of 100": 100, "Backlog of 10,000": 10_000}
+BATCHES = {"10 groups": 10, "100 groups": 100}
 GROUPS = [f"order-{index}" for index in range(10)]
 BLOCK_SECONDS = 0.12
 EVENT = Event(kind="paid", data={"text": "x" * 100})
@@ -58,3 +60,36 @@ def cycles_per_second(rounds: int, server: Server) -> Samples:
                         transport.ack(transport.claim("worker", 30))
                         cycles += 1
                     yield name, {column: cycles / elapsed}
+
+
+def batched_events_per_second(rounds: int, server: Server) -> Samples:
+    """Publish one event to each group, then claim and ack them all: in three batch calls, or one call at a time."""
+    url, payload = server.reset(), EVENT.model_dump(mode="json")
+    with ExitStack() as stack:
+        transport = open_rota(stack, url)
+        contenders = {
+            "Rota": partial(_round_of_calls, transport, payload),
+            "Rota (batches)": partial(_round_of_batches, transport, payload),
+            "harel": partial(_round_of_calls, open_harel(stack, url), EVENT),
+        }
+        for column, count in BATCHES.items():
+            groups = [f"order-{index}" for index in range(count)]
+            for _ in range(rounds + 2):
+                for name, run_round in contenders.items():
+                    events, started = 0, time.monotonic()
+                    while (elapsed := time.monotonic() - started) < BLOCK_SECONDS:
+                        run_round(groups)
+                        events += count
+                    yield name, {column: events / elapsed}
+
+
+def _round_of_calls(transport: Any, event: Any, groups: list[str]) -> None:
+    for group in groups:
+        transport.publish(group, event)
+    for _ in groups:
+        transport.ack(transport.claim("worker", 30))
+
+
+def _round_of_batches(transport: rota.Transport, event: Any, groups: list[str]) -> None:
+    transport.publish_many([(group, event) for group in groups])
+    assert transport.ack_batch(transport.claim_batch("worker", len(groups), 30)) == len(groups)

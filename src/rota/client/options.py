@@ -258,8 +258,8 @@ def events(values: Iterable[Event]) -> list[tuple[str, Any, int]]:
         if not isinstance(value, tuple | list) or len(value) not in (2, 3):
             shapes = "(group_id, event) or (group_id, event, priority)"
             raise TypeError(f"events[{index}] must be {shapes}, got {value!r:.80}")
-        group_id, event, priority = (*value, 0)[:3]
-        checked.append((validation.name(group_id, "group_id"), event, units.priority(priority)))
+        priority = units.priority(value[2]) if len(value) == 3 else 0
+        checked.append((validation.name(value[0], "group_id"), value[1], priority))
     return checked
 
 

@@ -29,6 +29,8 @@ _MICROSECOND = timedelta(microseconds=1)
 
 def duration(value: Duration, name: str) -> int:
     """Convert a duration, which may be negative, to microseconds."""
+    if type(value) is int and -MAX_INT32 <= value <= MAX_INT32:
+        return value * MICROSECONDS
     if isinstance(value, timedelta):
         return _check_range(value // _MICROSECOND, name, value)
     return _check_range(_from_number(value, name, "seconds as int, float or timedelta"), name, value)
@@ -84,6 +86,8 @@ def integer(value: object, name: str, low: int | None = None, high: int | None =
 
 def priority(value: int, name: str = "priority") -> int:
     """Validate a priority."""
+    if type(value) is int and MIN_PRIORITY <= value <= MAX_PRIORITY:
+        return value
     return integer(value, name, MIN_PRIORITY, MAX_PRIORITY)
 
 

@@ -20,6 +20,8 @@ _SURROGATE = re.compile("[\ud800-\udfff]")
 
 def name(value: str, what: str) -> str:
     """Validate a name or key: 1 to 255 characters without control characters. `what` labels it in errors."""
+    if type(value) is str and 0 < len(value) <= MAX_NAME and value.isprintable():
+        return value
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a str, got {value!r}")
     if not value:
