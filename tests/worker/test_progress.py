@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextlib import nullcontext
 
 import pytest
 
@@ -44,3 +45,18 @@ def test_child_process_can_report_progress(store: rota.Store, running: Callable[
     running(app)
     until(lambda: counts(app) == {"acked": 1})
     assert result.record().progress == (0.5, "half")  # type: ignore[union-attr]
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_ack_stores_the_last_report(store: rota.Store, in_transaction: bool) -> None:
+    app = rota.App(store)
+
+    @app.task(keep_done=60)
+    def export() -> None:
+        rota.current_job().progress(1, "exported")
+        with store.transaction() if in_transaction else nullcontext() as tx:
+            rota.current_job().ack(tx=tx)
+
+    result = export.enqueue()
+    app.drain()
+    assert (result.record().state, result.record().progress.text) == ("done", "exported")
