@@ -10,15 +10,18 @@ from rota.worker import handlers, verdict, watchdog
 from rota.worker.executors.child import ChildJob
 from rota.worker.microbatch import MicrobatchHandler
 
+overrun: float | None = 0.2
+"""Seconds for which a thread goes on after its timeout."""
+
 
 def child_acks_after_its_timeout() -> None:
     patch.object(ChildJob, "_can_complete", return_value=True).start()
 
 
 def sentry_counts_retried_items() -> None:
-    def end(handler: Any, job: Any, decision: verdict.Decision) -> verdict.Decision:
+    def end(handler: Any, job: Any, decision: verdict.Decision, *args: Any) -> verdict.Decision:
         job.fatal_error = decision.exception
-        return decision
+        return handlers.Handler._end(handler, job, decision, *args)
 
     patch.object(MicrobatchHandler, "_end", end).start()
 
@@ -37,6 +40,7 @@ def hooks_miss_the_cause_of_a_retry() -> None:
 
 def retry_runs_beside_a_thread() -> None:
     patch.object(watchdog, "MAX_OVERRUN", -1).start()
+    patch(f"{__name__}.overrun", None).start()
 
 
 def sync_middleware_blocks_the_loop() -> None:

@@ -25,6 +25,7 @@ SCENARIO = json.loads(Path("scenario.json").read_text())
 SETUP, TIMEOUT = SCENARIO["setup"], SCENARIO["timeout"]
 NEIGHBOUR = "neighbour"
 logger = logging.getLogger("program")
+running: set[str] = set()
 
 
 def current_key() -> str:
@@ -78,7 +79,7 @@ class Program:
 
     async def run(self) -> Any:
         does = self.does
-        note("overlaps", self.running_mark.exists(), self.key)
+        note("overlaps", self.key in running, self.key)
         if does["step"] == "first":
             await self.step("first", self.prepare)
         else:
@@ -113,18 +114,12 @@ class Program:
             await asyncio.Event().wait()
         if "batch" in self.key:
             threading.Event().wait()
+        running.add(self.key)
         while not self.job.is_lost:
             time.sleep(0.01)  # noqa: ASYNC251
-        self.running_mark.touch()
-        try:
-            time.sleep(0.2)  # noqa: ASYNC251
-        finally:
-            self.running_mark.unlink(missing_ok=True)
+        threading.Event().wait(faults.overrun)
+        running.discard(self.key)
         return "too late"
-
-    @property
-    def running_mark(self) -> Path:
-        return Path("running " + self.key.replace("/", " "))
 
     async def call(self, method: str, *args: Any) -> Any:
         return await getattr(self.job, "a" + method)(*args) if self.is_async else getattr(self.job, method)(*args)

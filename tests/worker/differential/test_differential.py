@@ -66,6 +66,8 @@ def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) ->
         seen["errors"] = [
             re.sub(r"^rota\S+(Retry: |Fail: |StepFailed: .* failed with )", "", error) for error in seen["errors"]
         ]
+        for job in (seen, reference):  # A `StepFailed` names its cause without the module.
+            job["errors"] = [re.sub(r"^rota[\w.]*\.", "", error) for error in job["errors"]]
         if program["ending"] == "return unstorable":
             ignored |= {"errors", "hooks", "middleware", "sentry", "worker log"}
     return tuple(
