@@ -16,6 +16,7 @@ def terminate_at_exit(max_age: float) -> None:
     Any earlier, an abandoned thread would wake up and act on its program's partial output. Older descendants cannot
     belong to the interrupted jobs: they may be a resource's server, or a sidecar from an entrypoint script.
     """
+    cutoff = time.time() - max_age - START_TIME_ERROR  # Before the import, which is slow on a busy machine.
     import psutil
 
     def terminate(process: psutil.Process) -> None:
@@ -25,5 +26,5 @@ def terminate_at_exit(max_age: float) -> None:
     # Exit handlers run in reverse order. Parents must go first, or a shell would start its next command.
     for process in reversed(psutil.Process().children(recursive=True)):
         with suppress(psutil.Error):
-            if time.time() - process.create_time() < max_age + START_TIME_ERROR:
+            if process.create_time() > cutoff:
                 atexit.register(terminate, process)
