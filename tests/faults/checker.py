@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import math
+import re
+from bisect import bisect
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from itertools import accumulate, pairwise
 
-from faults.history import Fault, History, Job
-from faults.workload import LEASE, LEDGER, MAX_RUNNING, QUEUES, RATE
+from faults.history import Event, Fault, History, Job
+from faults.workload import LEASE, LEDGER, MAX_RUNNING, QUEUES, RATE, STORE_USERS, STREAMERS
 from rota.core.rules import MAX_PARTITIONS
 
 MAX_ATTEMPTS = 3
 RECOVERY_SECONDS = 10 * LEASE
 """The time within which every queue finishes new work. It allows for a loaded machine: recovery takes about a lease."""
+THROUGHPUT_SECONDS = 1.5
+STORE_ERROR = re.compile(r"\b(Engine(Busy|Full|Unavailable)|OutcomeUnknown|Transaction(Aborted|Error)|LeaseLost): ")
 
 
 def check(history: History) -> dict[str, list[str]]:
@@ -52,14 +57,17 @@ def no_phantom(history: History) -> Iterator[str]:
         if count > 1:
             yield f"{key} exists {count} times"
     stored = {(job.queue, job.id, job.key) for job in history.jobs}
-    yield from (f"{event} has no job" for event in history.events if event[2:] not in stored)
+    yield from (f"{event} has no job" for event in history.events if event[2:5] not in stored)
 
 
 def atomic_writes(history: History) -> Iterator[str]:
     """A write that commits with an ack or a step exists if its job is done, and not if the ack never committed."""
     booked = {job.key.removesuffix("/booked") for job in history.jobs if job.queue == LEDGER}
+    keys = {job.key for job in history.jobs}
     for job in history.jobs:
-        if job.name in ("book", "flow") and job.state == "done" and job.key not in booked:
+        if job.name in ("chain", "work_in_process") and job.state == "done" and f"{job.key}/next" not in keys:
+            yield f"{job} is done without its follow-up"
+        elif job.name in ("book", "flow") and job.state == "done" and job.key not in booked:
             yield f"{job} is done without its write"
         elif job.name == "book" and job.state != "done" and job.key in booked:
             yield f"{job} wrote without being done"
@@ -109,14 +117,51 @@ def one_outcome(history: History) -> Iterator[str]:
             yield f"{job} had the hooks {hooks[job.key]}"
 
 
+def bounded_deliveries(history: History) -> Iterator[str]:
+    """Between checkpoints, a job is delivered at most `max_attempts` times, apart from waits and listed releases."""
+    events = _events_by_key(history)
+    for job in _consumed(history):
+        saved_steps = {event.step: event for event in events[job.key] if event.kind == "step"}
+        # A stream is completed after the task's end, and an outage at that moment releases the job.
+        may_defer = job.name in STREAMERS and _leases_at_risk(history, job, job.enqueued_at, job.finished_at)
+        count = peak = 0
+        for event in events[job.key]:
+            if event.kind == "start":
+                peak = max(peak, count := count + 1)
+            elif event.kind == "release" or (event.kind == "end" and may_defer):
+                count -= 1
+            elif event.kind == "wait":  # Each of these waits starts with a checkpoint.
+                count = 0
+            elif event in saved_steps.values():
+                count = 1
+        if peak > MAX_ATTEMPTS:
+            yield f"{job} was delivered {peak} times"
+
+
+def no_repeats_without_faults(history: History) -> Iterator[str]:
+    """Until the first fault, no lease is lost, and no attempt or finished step is repeated."""
+    calm_until = min((fault.at for fault in history.faults), default=math.inf)
+    events = _events_by_key(history)
+    for job in _consumed(history):
+        if job.finished_at < calm_until:
+            counts = Counter(event.step or event.kind for event in events[job.key])
+            explained = len(job.errors) + (job.state == "done")
+            if job.attempts > explained:
+                yield f"{job} lost a lease"
+            if counts["start"] - counts["wait"] - counts["release"] > explained:
+                yield f"{job} repeated an attempt"
+            if any(event.step and counts[event.step] > 1 for event in events[job.key]):
+                yield f"{job} repeated a step"
+
+
 # Progress
 
 
 def only_own_errors(history: History) -> Iterator[str]:
-    """No attempt fails because of the store or a deployment."""
+    """No attempt fails because of a deployment, or because of the store unless the task itself met an outage."""
     for job in history.jobs:
         # A dead child needs an explanation of its own.
-        errors = [error for error in job.errors if "PlannedError" not in error and not _is_dead_child(error)]
+        errors = [error for error in job.errors if not _is_own(history, job, error) and not _is_dead_child(error)]
         if errors:
             yield f"{job.key} in {job.queue} failed with {errors[-1][-400:]}"
 
@@ -125,7 +170,7 @@ def dead_letters_explained(history: History) -> Iterator[str]:
     """Each attempt of a dead letter ended in the task's own error, or in a fault that costs a lease."""
     for job in history.jobs:
         if job.state == "dead" and job.name != "poison" and not any(map(_is_dead_child, job.errors)):
-            own = sum("PlannedError" in error for error in job.errors)
+            own = sum(_is_own(history, job, error) for error in job.errors)
             if own + _leases_at_risk(history, job, job.enqueued_at, job.finished_at) < MAX_ATTEMPTS:
                 yield f"{job} died without a reason"
 
@@ -163,6 +208,22 @@ def work_resumes(history: History) -> Iterator[str]:
     yield from (f"a worker exited with {code}" for code in history.exits)
 
 
+def throughput_returns(history: History) -> Iterator[str]:
+    """Within `RECOVERY_SECONDS` after a fault, jobs finish at least half as fast as before the first fault."""
+    for fault in history.faults:
+        if not has_regained_throughput(history, fault):
+            yield f"throughput stayed below half after {_describe(fault)}"
+
+
+def has_regained_throughput(history: History, fault: Fault) -> bool:
+    """Return whether any period of `THROUGHPUT_SECONDS` in the recovery from a fault has had enough successes."""
+    times = sorted(event.at for event in list(history.events) if event.kind == "on_success")
+    calm_from, calm_until = history.enqueues[0].at, history.faults[0].at
+    normal = (bisect(times, calm_until) - bisect(times, calm_from)) / (calm_until - calm_from) * THROUGHPUT_SECONDS
+    after = [at for at in times if fault.until <= at <= fault.until + RECOVERY_SECONDS]
+    return any(bisect(after, at + THROUGHPUT_SECONDS) - index >= normal / 2 for index, at in enumerate(after))
+
+
 def stalled_queues(history: History, start: float, end: float, queues: tuple[str, ...]) -> list[str]:
     """Return the queues in which no job was both enqueued and finished in this period."""
     new = {call.key for call in list(history.enqueues) if call.at >= start}
@@ -192,6 +253,18 @@ def _consumed(history: History) -> list[Job]:
     return [job for job in history.jobs if job.queue != LEDGER and (job.queue != "cron" or job.state != "pending")]
 
 
+def _events_by_key(history: History) -> defaultdict[str, list[Event]]:
+    events = defaultdict(list)
+    for event in sorted(history.events, key=lambda event: event.at):
+        events[event.key].append(event)
+    return events
+
+
+def _is_own(history: History, job: Job, error: str) -> bool:
+    is_exposed = job.name in STORE_USERS and _leases_at_risk(history, job, job.enqueued_at, job.finished_at) > 0
+    return "PlannedError" in error or (is_exposed and STORE_ERROR.search(error) is not None)
+
+
 def _is_dead_child(error: str) -> bool:
     return error.startswith("a child of gather")
 
@@ -211,9 +284,12 @@ CHECKS: list[Callable[[History], Iterator[str]]] = [
     group_order,
     limits,
     one_outcome,
+    bounded_deliveries,
+    no_repeats_without_faults,
     only_own_errors,
     dead_letters_explained,
     unrelated_work_continues,
     shard_faults_stay_local,
     work_resumes,
+    throughput_returns,
 ]

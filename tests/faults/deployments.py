@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import resource
 import shutil
 import sqlite3
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
@@ -44,6 +44,32 @@ class Deployment(NamedTuple):
     outages: dict[str, Outage]
     shares_locks: bool = False
     """Whether a frozen worker can hold a lock that all the others need."""
+    environment: dict[str, str] | None = None
+    """Variables for the workers."""
+    sql_url: str | None = None
+    """Where producers can call `rota.enqueue` in SQL."""
+
+
+class Disk:
+    """A disk that can fill up, for the processes that have `environment`. See full_disk.c."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rota-disk-")))
+        folder.chmod(0o755)  # PostgreSQL may run as another user.
+        library, self._flag = folder / "full_disk.so", folder / "full"
+        source = Path(__file__).with_name("full_disk.c")
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+        library.chmod(0o755)
+        self.environment = {"LD_PRELOAD": str(library), "FULL_DISK": str(self._flag)}
+
+    @contextmanager
+    def full(self, path: Path) -> Iterator[None]:
+        """Keep the files whose names start with a path from growing."""
+        self._flag.symlink_to(path.resolve())
+        try:
+            yield
+        finally:
+            self._flag.unlink()
 
 
 @contextmanager
@@ -101,7 +127,7 @@ def network_outages(*proxies: Proxy) -> dict[str, Outage]:
 
 
 def sqlite_file(stack: ExitStack, folder: Path) -> Deployment:
-    path = folder / "store.db"
+    path, disk = folder / "store.db", Disk(stack)
 
     @contextmanager
     def long_transaction(fleet: Fleet) -> Iterator[None]:
@@ -111,23 +137,23 @@ def sqlite_file(stack: ExitStack, folder: Path) -> Deployment:
 
     @contextmanager
     def full_disk(fleet: Fleet) -> Iterator[None]:
-        def limit_files(size: int) -> None:
-            for process in fleet.processes():
-                with suppress(psutil.NoSuchProcess):
-                    process.rlimit(resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
+        with disk.full(path):
+            # Otherwise the workers could go on reusing the write-ahead log.
+            with closing(sqlite3.connect(path, timeout=1)) as connection:
+                connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+            yield
 
-        limit_files(0)
-        yield
-        limit_files(resource.RLIM_INFINITY)
-
-    outages = {"long transaction": Outage(long_transaction), "full store": Outage(full_disk)}
-    return Deployment(f"sqlite:///{path}", outages, shares_locks=True)
+    outages = {"long transaction": Outage(long_transaction), "full disk": Outage(full_disk, leases=2)}
+    return Deployment(f"sqlite:///{path}", outages, shares_locks=True, environment=disk.environment)
 
 
 def postgres_pair(stack: ExitStack, folder: Path) -> Deployment:
     """A primary and a synchronous standby."""
     settings = ("synchronous_standby_names=*", "wal_keep_size=256MB", "wal_retrieve_retry_interval=200ms")
-    servers = [stack.enter_context(closing(postgres.Server(settings=settings))) for _ in range(2)]
+    disk = Disk(stack)
+    servers = [postgres.Server(settings=settings, environment=disk.environment) for _ in range(2)]
+    for server in servers:
+        stack.callback(server.close)
     proxies = [stack.enter_context(closing(Proxy(server.dsn()))) for server in servers]
 
     def rebuild_standby() -> None:
@@ -168,12 +194,23 @@ def postgres_pair(stack: ExitStack, folder: Path) -> Deployment:
         yield
         configure("RESET default_transaction_read_only")
 
+    @contextmanager
+    def full_disk(fleet: Fleet) -> Iterator[None]:
+        with disk.full(servers[0].data):
+            yield
+        # A server that cannot write its log panics, and exits if its recovery needs space too.
+        if servers[0].process is not None and servers[0].process.poll() is not None:
+            servers[0].start()
+
     rebuild_standby()
     hosts = ",".join(f"127.0.0.1:{proxy.port}" for proxy in proxies)
     url = f"postgresql://postgres@{hosts}/postgres?{TIMEOUTS}"
     rota.open(url, migrate=True).close()
-    outages = {"failover": Outage(failover), "full store": Outage(read_only)}
-    return Deployment(url, server_outages(lambda: servers[0]) | network_outages(*proxies) | outages)
+    outages = {"failover": Outage(failover), "read-only": Outage(read_only), "full disk": Outage(full_disk, leases=2)}
+    # A plain driver has no timeouts, so it bypasses the proxies.
+    direct = ",".join(f"127.0.0.1:{server.port}" for server in servers)
+    sql_url = f"postgresql://postgres@{direct}/postgres?target_session_attrs=read-write&connect_timeout=2"
+    return Deployment(url, server_outages(lambda: servers[0]) | network_outages(*proxies) | outages, sql_url=sql_url)
 
 
 def valkey_server(stack: ExitStack, folder: Path) -> Deployment:
@@ -218,7 +255,7 @@ def valkey_sentinel(stack: ExitStack, folder: Path) -> Deployment:
             yield
         replicate()
 
-    outages = {"failover": Outage(failover), "missing replica": Outage(missing_replica)}
+    outages = {"failover": Outage(failover), "missing replica": Outage(missing_replica, 0, ("threads", "cron"))}
     return Deployment(f"{sentinel.url()}&replicas=1&{TIMEOUTS}", outages)
 
 

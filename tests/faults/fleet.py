@@ -20,13 +20,16 @@ SIZE = 3
 class Fleet:
     """Runs `rota worker` processes. Only `replace` restarts one, so that all other recovery is Rota's own."""
 
-    def __init__(self, url: str, pipe: Path, log: Path) -> None:
+    def __init__(self, url: str, pipe: Path, log: Path, environment: dict[str, str]) -> None:
         self.release = 0
-        self._environment = os.environ | {"ROTA_URL": url, PIPE_VARIABLE: str(pipe)}
+        self._environment = (
+            os.environ | environment | {"ROTA_URL": url, PIPE_VARIABLE: str(pipe), "PYTHONDONTWRITEBYTECODE": ""}
+        )
         # Workers log through a pipe, which keeps working while their disk is full.
         with log.open("wb") as file:
             self._log = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file)
         self.workers = [self._start() for _ in range(SIZE)]
+        self._retired: list[psutil.Popen] = []
 
     def _start(self) -> psutil.Popen:
         return psutil.Popen(
@@ -38,9 +41,14 @@ class Fleet:
             preexec_fn=die_with_parent,
         )
 
-    def processes(self) -> list[psutil.Process]:
-        """Return the workers and their children."""
-        return [process for worker in self.workers for process in (worker, *worker.children(recursive=True))]
+    def grow(self) -> None:
+        """Start another worker."""
+        self.workers.append(self._start())
+
+    def shrink(self) -> None:
+        """Ask the oldest worker to stop."""
+        self._retired.append(self.workers.pop(0))
+        self._retired[-1].terminate()
 
     def exited(self) -> list[psutil.Popen]:
         return [worker for worker in self.workers if worker.poll() is not None]
@@ -51,15 +59,14 @@ class Fleet:
         self.workers[self.workers.index(worker)] = self._start()
         return int(code)
 
-    def stop(self) -> None:
-        """Stop the workers gracefully, which lets them run their remaining hooks."""
+    def stop(self) -> list[int]:
+        """Stop the workers gracefully, which lets them run their remaining hooks. Return the codes of any that fail."""
         for worker in self.workers:
             worker.terminate()
-        for worker in self.workers:
-            worker.wait(WAIT_TIMEOUT)
+        return [code for worker in self.workers + self._retired if (code := worker.wait(WAIT_TIMEOUT))]
 
     def close(self) -> None:
-        for worker in self.workers:
+        for worker in self.workers + self._retired:
             with suppress(psutil.NoSuchProcess):
                 worker.kill()
             worker.wait()

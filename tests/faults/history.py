@@ -27,11 +27,13 @@ class Enqueue(NamedTuple):
 class Event(NamedTuple):
     """Something that a worker saw."""
 
-    kind: Literal["start", "end", "on_success", "on_dead"]
+    kind: Literal["start", "end", "wait", "release", "step", "on_success", "on_dead"]
+    """A delivery that the contract does not count as an attempt ends in `wait` or `release`."""
     at: float
     queue: str
     id: int
     key: str
+    step: str | None = None
 
 
 class Fault(NamedTuple):

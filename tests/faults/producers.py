@@ -8,7 +8,11 @@ import random
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
+
+import psycopg
+from psycopg.types.json import Jsonb
 
 import rota
 from faults import workload
@@ -17,23 +21,27 @@ from faults.workload import KEEP, LEASE, app
 
 THREADS = 4
 ASYNC_TASKS = 3
-ROUND_SECONDS = 0.25
+ROUND_SECONDS = 1 / 3
+SQL_ENQUEUE = "SELECT rota.enqueue('work', %s, queue => 'threads', keep_done => '1 day')"
 
 
 class Producers:
-    """Threads that enqueue at the same instants, each a random job per round, and asyncio tasks that share commits."""
+    """Threads that enqueue at the same instants, asyncio tasks that share commits, and an SQL client."""
 
-    def __init__(self, enqueues: list[Enqueue], seed: int) -> None:
+    def __init__(self, enqueues: list[Enqueue], seed: int, sql_url: str | None) -> None:
         self.release = 0
         """The version of the application that the producers run."""
         self._newer_app = rota.App(app.store)  # It has no tasks, so it does not check arguments.
         self._enqueues = enqueues
         self._numbers = itertools.count()
+        self._turns = itertools.count()
         self._stopping = threading.Event()
         self._threads = [
             threading.Thread(target=self._run, args=(random.Random(f"{seed}-{number}"),)) for number in range(THREADS)
         ]
         self._threads.append(threading.Thread(target=asyncio.run, args=(self._run_tasks(),)))
+        if sql_url is not None:
+            self._threads.append(threading.Thread(target=self._run_sql, args=(sql_url,)))
         for thread in self._threads:
             thread.start()
 
@@ -55,7 +63,22 @@ class Producers:
 
     def _run(self, rng: random.Random) -> None:
         while not self._stopping.wait(ROUND_SECONDS - time.time() % ROUND_SECONDS):
-            rng.choice(self._choices(rng))()
+            choices = self._choices(rng)
+            choices[next(self._turns) % len(choices)]()
+
+    def _run_sql(self, url: str) -> None:
+        while not self._stopping.wait(ROUND_SECONDS):
+            with suppress(psycopg.Error), psycopg.connect(url, autocommit=True) as connection:
+                while not self._stopping.wait(ROUND_SECONDS):
+                    self._enqueue_in_sql(connection)
+
+    def _enqueue_in_sql(self, connection: psycopg.Connection[Any]) -> None:
+        call = Enqueue(f"job-{next(self._numbers)}", time.time(), 0, "threads", "unknown", None)
+        try:
+            ((job_id,),) = connection.execute(SQL_ENQUEUE, [Jsonb({"key": call.key})])
+            call = call._replace(outcome="stored", id=job_id)
+        finally:
+            self._enqueues.append(call._replace(until=time.time()))
 
     async def _run_tasks(self) -> None:
         async def enqueue() -> None:
@@ -89,6 +112,7 @@ class Producers:
             lambda: enqueue("threads", work, seconds=seconds, failures=failures),
             lambda: enqueue("async", workload.work_async, seconds=seconds),
             lambda: enqueue("processes", workload.work_in_process, seconds=short),
+            lambda: enqueue("follow-ups", workload.chain),
             lambda: enqueue("ordered", work, group=rng.choice("abc"), seconds=short, failures=failures),
             lambda: enqueue("concurrency-limit", work, seconds=3 * short),
             lambda: enqueue("rate-limit", work),

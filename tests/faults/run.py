@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import os
 import random
 import sys
 import tempfile
@@ -26,9 +27,9 @@ from faults.deployments import DEPLOYMENTS, Deployment, Outage, frozen
 from faults.fleet import Fleet
 from faults.history import Collector, Fault, History, Job
 from faults.producers import Producers
-from faults.workload import LEASE, LEDGER, QUEUES, app
+from faults.workload import LEASE, LEDGER, QUEUES, STREAMERS, app
 from rota.core.checkpoints import WAKE_TASK
-from support.wait import until
+from support.wait import WAIT_TIMEOUT, until
 
 ALL_QUEUES = tuple(QUEUES)
 
@@ -44,9 +45,11 @@ class Run:
         self._store = app.store
         self._store.limit("tokens", rate="1000/s burst 100")
         stack.enter_context(closing(Collector(folder / "events", self.history.events)))
-        self._fleet = stack.enter_context(closing(Fleet(deployment.url, folder / "events", folder / "workers.log")))
+        fleet = Fleet(deployment.url, folder / "events", folder / "workers.log", deployment.environment or {})
+        self._fleet = stack.enter_context(closing(fleet))
+        self._store_outages = deployment.outages
         until(self._all_workers_started)
-        self._producers = Producers(self.history.enqueues, seed)
+        self._producers = Producers(self.history.enqueues, seed, deployment.sql_url)
         stack.callback(self._producers.stop)
         self.faults = deployment.outages | {
             "worker kill": Outage(self._worker_kill, spares=ALL_QUEUES),
@@ -57,17 +60,26 @@ class Run:
         self._wait_for_work(time.time(), ALL_QUEUES)
 
     def inject(self, name: str) -> None:
-        """Hold a fault for about a lease, and then wait until every queue has recovered."""
+        """Hold a fault for about a lease, and then wait until every queue and the throughput have recovered.
+
+        During an outage of the store, a new worker starts. Afterwards it replaces the oldest one.
+        """
         outage, started_at = self.faults[name], time.time()
         with outage.inject(self._fleet):
+            if name in self._store_outages:
+                self._fleet.grow()
             time.sleep(self._rng.uniform(0.5, 1.5) * LEASE)
             self._wait_for_work(started_at, outage.spares)
         fault = Fault(name, started_at, time.time(), outage.leases, outage.spares, outage.partitions)
         self.history.faults.append(fault)
         self._wait_for_work(fault.until, ALL_QUEUES)
         print(f"{time.strftime('%X')} {name}: all queues recovered {time.time() - fault.until:.1f} s after its end")
+        _wait(lambda: checker.has_regained_throughput(self.history, fault), RECOVERY_SECONDS)
         self.history.exits += map(self._fleet.replace, self._fleet.exited())
-        _wait(self._all_workers_started, RECOVERY_SECONDS)
+        if not _wait(self._all_workers_started, WAIT_TIMEOUT):
+            raise AssertionError(f"a worker has not started after the {name}")
+        if name in self._store_outages:
+            self._fleet.shrink()
 
     def finish(self) -> History:
         """Let the workers drain the queues, and read the store."""
@@ -75,7 +87,7 @@ class Run:
         queues = [self._store.queue(name) for name in QUEUES if name != "cron"]
         # A job that an old release has put back may wait for a minute.
         _wait(lambda: not any((stats := queue.stats()).pending or stats.processing for queue in queues), 120)
-        self._fleet.stop()
+        self.history.exits += self._fleet.stop()
         starts = sorted(event for event in self.history.events if event.kind == "start")
         last_claims = {event.key: event.at for event in starts}
         for name in (*QUEUES, LEDGER):
@@ -120,14 +132,15 @@ class Run:
         return {worker.pid for worker in self._fleet.workers} <= {worker.process for worker in self._store.workers()}
 
 
-def _wait(condition: Callable[[], object], seconds: float) -> None:
-    """Wait for a condition, and leave it to the checker to complain if it stays false."""
+def _wait(condition: Callable[[], object], seconds: float) -> bool:
+    """Wait for a condition, and return whether it became true."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         with suppress(rota.RotaError):
             if condition():
-                return
+                return True
         time.sleep(0.2)
+    return False
 
 
 def _read_jobs(queue: rota.Queue, last_claims: dict[str, float]) -> Iterator[Job]:
@@ -146,7 +159,7 @@ def _read_jobs(queue: rota.Queue, last_claims: dict[str, float]) -> Iterator[Job
                 claimed_at=last_claims.get(workload.key_of(job), job.enqueued_at),
                 finished_at=job.done_at or job.died_at or math.inf,
                 result=job.result,
-                stream=_last_run(queue, job.id) if (job.name, job.state) == ("answer", "done") else None,
+                stream=_last_run(queue, job.id) if job.name in STREAMERS and job.state == "done" else None,
             )
 
 
@@ -156,11 +169,23 @@ def _last_run(queue: rota.Queue, job_id: int) -> str:
     return "".join(entry.value for entry in entries if entry.run == entries[-1].run)
 
 
-def run(deployment: str, folder: Path, *, seed: int = 0, seconds: float = 0, only: Sequence[str] = ()) -> History:
+def run(
+    deployment: str,
+    folder: Path,
+    *,
+    seed: int = 0,
+    seconds: float = 0,
+    only: Sequence[str] | None = None,
+    skip: Sequence[str] = (),
+) -> History:
     """Inject each fault once, in random order, and repeat until `seconds` have passed. `only` selects faults."""
     with ExitStack() as stack:
         current = Run(stack, DEPLOYMENTS[deployment](stack, folder), folder, seed)
-        names, deadline = list(only or current.faults), time.monotonic() + seconds
+        names = [name for name in (current.faults if only is None else only) if name not in skip]
+        deadline = time.monotonic() + seconds
+        if not names:
+            time.sleep(seconds)
+            return current.finish()
         rounds = (random.Random(seed + number).sample(names, len(names)) for number in itertools.count())
         for count, name in enumerate(itertools.chain.from_iterable(rounds)):
             if count >= len(names) and time.monotonic() > deadline:
@@ -174,16 +199,18 @@ def run(deployment: str, folder: Path, *, seed: int = 0, seconds: float = 0, onl
 @click.option("--minutes", default=0.0, help="Keep injecting faults for this long, instead of each fault once.")
 @click.option("--seed", default=0)
 @click.option("--only", multiple=True, metavar="FAULT", help="Inject only this fault.")
-def main(deployment: str, minutes: float, seed: int, only: tuple[str, ...]) -> None:
+@click.option("--no-faults", is_flag=True, help="Only run the workload.")
+def main(deployment: str, minutes: float, seed: int, only: tuple[str, ...], no_faults: bool) -> None:
     folder = Path(tempfile.mkdtemp(prefix="rota-faults-"))
     click.echo(f"Worker log: {folder / 'workers.log'}")
-    history = run(deployment, folder, seed=seed, seconds=60 * minutes, only=only)
+    history = run(deployment, folder, seed=seed, seconds=60 * minutes, only=() if no_faults else only or None)
     violations = checker.check(history)
     for name, messages in violations.items():
         click.echo(f"\n{name}: {len(messages)}\n" + "\n".join(messages[:10]))
     dead = sum(job.state == "dead" for job in history.jobs)
     count = sum(map(len, violations.values()))
     click.echo(f"{len(history.faults)} faults, {len(history.jobs)} jobs, {dead} dead letters, {count} violations")
+    click.echo("Load average over 1, 5 and 15 minutes: {:.1f}, {:.1f}, {:.1f}".format(*os.getloadavg()))
     sys.exit(bool(violations))
 
 

@@ -17,9 +17,12 @@ from faults.run import run
 from faults.workload import LEDGER
 
 
-@pytest.mark.parametrize("deployment", DEPLOYMENTS)
+# Tests run in reverse order, so the longest starts first.
+@pytest.mark.parametrize("deployment", sorted(DEPLOYMENTS, key=lambda name: name == "postgresql"))
 def test_work_is_safe_and_resumes_after_every_fault(deployment: str, tmp_path: Path) -> None:
-    history = run(deployment, tmp_path)
+    # These faults restart every worker, and do not depend on how Valkey is deployed.
+    skip = ("rolling deployment", "poison job") if deployment in ("sentinel", "cluster") else ()
+    history = run(deployment, tmp_path, skip=skip)
 
     assert checker.check(history) == {}, f"see {tmp_path / 'workers.log'}"
 
@@ -44,6 +47,10 @@ def refuse_a_stored_job(history: History) -> None:
 
 def lose_the_writes(history: History) -> None:
     history.jobs = [job for job in history.jobs if job.queue != LEDGER]
+
+
+def lose_the_follow_ups(history: History) -> None:
+    history.jobs = [job for job in history.jobs if not job.key.endswith("/next")]
 
 
 def start_too_early(history: History) -> None:
@@ -78,6 +85,24 @@ def stall_after_a_fault(history: History) -> None:
     drop_events(history, lambda event: event.queue == "cron" and event.at > history.faults[0].until)
 
 
+def first_done(history: History, name: str) -> Job:
+    """Return a job that finished before the first fault."""
+    return min(done(history, name=name), key=lambda job: job.finished_at)
+
+
+def repeat_events(history: History, kind: str, name: str, times: int) -> None:
+    key = first_done(history, name).key
+    history.events += times * [event for event in history.events if (event.kind, event.key) == (kind, key)]
+
+
+def slow_down_after_a_fault(history: History) -> None:
+    """Leave one success a second."""
+    end = history.faults[0].until
+    kept = {int(event.at): event for event in history.events if event.kind == "on_success"}
+    drop_events(history, lambda event: event.at > end and event not in kept.values())
+    history.events += 1000 * [Event("on_success", history.faults[0].at, "threads", 0, "")]
+
+
 PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("nothing_lost", lambda history: history.jobs.remove(done(history, queue="async")[0])),
     ("nothing_lost", lambda history: change(history, done(history)[0], state="pending", queue="async")),
@@ -86,18 +111,24 @@ PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("no_phantom", refuse_a_stored_job),
     ("no_phantom", lambda history: history.jobs.append(done(history, queue="cron")[0]._replace(id=0))),
     ("atomic_writes", lose_the_writes),
+    ("atomic_writes", lose_the_follow_ups),
     ("group_order", start_too_early),
     ("group_order", lambda history: claim_all_at_once(history, "ordered")),
     ("limits", lambda history: claim_all_at_once(history, "concurrency-limit")),
     ("limits", exceed_the_rate),
     ("one_outcome", repeat_a_hook),
     ("one_outcome", lambda history: drop_events(history, lambda event: event.kind == "on_success")),
+    ("bounded_deliveries", lambda history: repeat_events(history, "start", "work_async", checker.MAX_ATTEMPTS)),
+    ("no_repeats_without_faults", lambda history: change(history, first_done(history, "work_async"), attempts=2)),
+    ("no_repeats_without_faults", lambda history: repeat_events(history, "start", "work_async", 1)),
+    ("no_repeats_without_faults", lambda history: repeat_events(history, "step", "flow", 1)),
     ("only_own_errors", lambda history: change(history, done(history)[0], errors=("EngineFull: out of memory",))),
     ("dead_letters_explained", lambda history: change(history, done(history)[0], state="dead")),
     ("unrelated_work_continues", stall_during_a_fault),
     ("shard_faults_stay_local", lose_a_lease_on_a_healthy_shard),
     ("work_resumes", stall_after_a_fault),
     ("work_resumes", lambda history: history.exits.append(1)),
+    ("throughput_returns", slow_down_after_a_fault),
 ]
 
 

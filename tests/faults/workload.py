@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import signal
 import time
@@ -13,6 +14,8 @@ from pydantic import Field
 
 import rota
 from faults.history import Event, report
+from rota.tasks.workflows.definitions import Suspended
+from rota.worker.errors import IncompatiblePayload
 
 LEASE = 4
 MAX_RUNNING = 2
@@ -25,7 +28,8 @@ LEDGER = "ledger"
 QUEUES: dict[str, dict[str, Any]] = {
     "threads": {},
     "async": {},
-    "processes": {"concurrency": 1},
+    "processes": {"concurrency": 1, "limits": ["tokens"]},
+    "follow-ups": {},
     "ordered": {"ordered": True},
     "concurrency-limit": {"max_running": MAX_RUNNING},
     "rate-limit": {"rate": RATE},
@@ -37,6 +41,14 @@ QUEUES: dict[str, dict[str, Any]] = {
     "partitioned": {"partitions": 8},
     "cron": {},
 }
+STORE_USERS = ("book", "flow", "chain", "work_in_process")
+"""The tasks whose own code calls the store, so that an outage can cost them an attempt."""
+STREAMERS = ("answer", "work_in_process")
+
+logger = logging.getLogger(__name__)
+logger.addHandler(rota.JobLogHandler())
+logger.setLevel(logging.INFO)
+logger.propagate = False
 
 app = rota.App(task_defaults={"backoff": 0.5, "keep_done": KEEP})
 for name, options in QUEUES.items():
@@ -44,24 +56,34 @@ for name, options in QUEUES.items():
 
 
 class PlannedError(Exception):
-    """A task's own failure. No other error may ever be recorded against a job."""
+    """A task's own failure."""
 
 
 def key_of(job: rota.CurrentJob | rota.JobRecord) -> str:
     return str(job.headers.get("rota-fire-time") or job.payload.get("key") or job.payload["item"])
 
 
-def record(kind: Any, job: rota.CurrentJob) -> None:
+def record(kind: Any, job: rota.CurrentJob, step: str | None = None) -> None:
     # Limits and order are promises about leases, so an attempt starts when it is claimed.
     at = job._job.claim.claimed_at / 1e6 if kind == "start" else time.time()
-    report(Event(kind, at, str(job.queue), job.id, key_of(job)))
+    report(Event(kind, at, str(job.queue), job.id, key_of(job), step))
 
 
 @app.around
 def record_attempt() -> Iterator[None]:
-    record("start", rota.current_job())
-    yield
-    record("end", rota.current_job())
+    job = rota.current_job()
+    record("start", job)
+    if job.queue in ("processes", "streams", "transactions", "workflows"):
+        logger.info("attempt %d", job.attempts)
+    try:
+        yield
+    except Suspended:
+        record("wait", job)
+        raise
+    except (rota.Snooze, IncompatiblePayload):
+        record("release", job)
+        raise
+    record("end", job)
 
 
 @app.on_success
@@ -90,7 +112,15 @@ async def work_async(key: str, seconds: float) -> str:
 
 @app.task(queue="processes", processes=True)
 def work_in_process(key: str, seconds: float) -> str:
+    rota.current_job().spend("tokens", 10)
+    rota.current_job().emit(key)
     time.sleep(seconds)
+    return chain(key)
+
+
+@app.task(queue="follow-ups")
+def chain(key: str) -> str:
+    work.using(queue="follow-ups", unique_key=key, unique_for=KEEP).enqueue(f"{key}/next")
     return key
 
 
@@ -103,7 +133,13 @@ def book(key: str) -> None:
 
 @rota.atomic(lambda: app.store.transaction())
 def book_step(tx: rota.Transaction, key: str) -> None:
+    record("step", rota.current_job(), "book")
     tx.enqueue(LEDGER, {"key": f"{key}/booked"})
+
+
+def join_step(child_key: str) -> str:
+    record("step", rota.current_job(), "join")
+    return child_key.removesuffix("/0")
 
 
 @app.task(queue="workflows")
@@ -112,7 +148,7 @@ def flow(key: str) -> str:
     job.step("book", book_step, key)
     job.sleep("rest", 0.1)
     children = job.gather("children", [work.using(queue="workflows").item(f"{key}/{n}") for n in range(2)])
-    return job.step("join", lambda: children[0].removesuffix("/0"))
+    return job.step("join", join_step, children[0])
 
 
 @app.microbatch(size=5, wait=0.3, queue="micro-batches", backoff=lambda attempt, error: 0.1 * attempt)

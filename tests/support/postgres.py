@@ -51,7 +51,10 @@ def find_binaries() -> Path:
 class Server:
     """A temporary or external server. `durable` enables fsync, for crash tests."""
 
-    def __init__(self, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self, *, durable: bool = False, settings: tuple[str, ...] = (), environment: dict[str, str] | None = None
+    ) -> None:
+        self._environment = environment or {}
         self.process: subprocess.Popen[bytes] | None = None
         self._external_dsn = None if durable or settings else os.environ.get("ROTA_TEST_POSTGRES_DSN")
         if self._external_dsn:
@@ -98,6 +101,7 @@ class Server:
                 stdout=log,
                 stderr=log,
                 cwd=self.folder,
+                env=os.environ | self._environment,
                 preexec_fn=die_with_parent,
                 **self._identity(),
             )
