@@ -1,4 +1,4 @@
-"""Celery's delivery guarantees when Rota's worker or its children are killed or stopped."""
+"""Celery's delivery guarantees when Rota's worker or its children are killed or stopped. Contract: K16."""
 
 from __future__ import annotations
 
