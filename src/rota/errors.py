@@ -35,16 +35,23 @@ class DuplicateJob(RotaError):
 
 
 class JobDead(RotaError):
-    """The job was dead-lettered, so it has no result."""
+    """The job was dead-lettered, so it has no result.
 
-    def __init__(self, record: Any, command: str | None = None) -> None:
-        error = (record.last_error or "no error was recorded").rstrip().rpartition("\n")[2]
+    Attributes:
+        error_type: The name of the class of the job's last exception, such as `"ConnectionError"`. It is `None` if
+            the job expired, lost its worker, or failed with only a message.
+        message: That exception's message, or else the stored error.
+        record: The dead job, as a `rota.records.JobRecord`.
+    """
+
+    def __init__(self, record: Any, error_type: str | None, message: str, command: str) -> None:
+        error = ": ".join(filter(None, [error_type, message.partition("\n")[0]]))
         super().__init__(
-            f"job {record.id} of queue {record.queue!r} is dead ({record.reason}): {error}"
-            + (f"\nFor details, run: {command}" if command else "")
+            f"job {record.id} of queue {record.queue!r} is dead ({record.reason}): {error}\nFor details, run: {command}"
         )
+        self.error_type = error_type
+        self.message = message
         self.record = record
-        """The dead job, as a `rota.JobRecord`."""
 
 
 class StoreClosed(RotaError):

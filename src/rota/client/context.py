@@ -9,13 +9,13 @@ from rota.client import options, records
 from rota.client.group_commit import GroupCommit
 from rota.client.options import JobSpec
 from rota.client.session import Session, check_codec
-from rota.core import rules, units, validation
+from rota.core import rules, tracebacks, units, validation
 from rota.core.codecs import JSON, Codec, Unencoded, to_text
 from rota.core.forks import ProcessLocal
 from rota.core.models import JobOptions, JobRow, NewBatch, NewJob, OnConflict, When
 from rota.core.notifier import queue_address
 from rota.core.units import Duration
-from rota.errors import PayloadError
+from rota.errors import JobDead, PayloadError
 
 _ON_CONFLICT = get_args(OnConflict)
 
@@ -115,6 +115,10 @@ class QueueContext:
     def record(self, row: JobRow) -> records.JobRecord:
         """Decode a stored job."""
         return records.job_record(row, self.name, self.codec, self.result_codec)
+
+    def job_dead(self, job: records.JobRecord) -> JobDead:
+        """Return the error for a caller that wants the result of a dead letter."""
+        return JobDead(job, *tracebacks.parse_error(job.last_error or ""), self.session.command("show", job.id))
 
     def _encode_payload(self, payload: Any) -> Any:
         if self._keeps_objects:

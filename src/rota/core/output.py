@@ -18,10 +18,11 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, NamedTuple
 
+from rota.core import tags
 from rota.core.codecs import JSON, Codec, to_text
 from rota.core.models import Claim, OutputRow
 from rota.core.rules import OUTPUT_PREFIX
-from rota.errors import PayloadTooLarge
+from rota.errors import PayloadError, PayloadTooLarge
 
 HEAD = f"{OUTPUT_PREFIX}output"
 MAX_BYTES = 1024 * 1024
@@ -102,8 +103,11 @@ class Output:
         return nullcontext() if self.has_unsaved_entries else suppress(Exception)
 
     def emit(self, value: Any) -> None:
-        """Buffer a copy of a plain JSON value, or raise `PayloadError`."""
-        text = JSON.encode(value)
+        """Buffer a copy of a value that needs no annotation, or raise `PayloadError`."""
+        try:
+            text = JSON.encode(tags.tag(value))
+        except RecursionError:
+            raise PayloadError("the value contains itself, or is nested too deeply") from None
         with self._lock:
             size = self._head.entry_bytes + len(text.encode()) + ENTRY_OVERHEAD
             if size > MAX_BYTES:

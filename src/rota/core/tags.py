@@ -12,13 +12,20 @@ from uuid import UUID
 
 from rota.core.validation import is_utf8
 
+
+def _iso_format(kind: Any) -> tuple[type, Callable[[Any], Any], Callable[[Any], Any]]:
+    """If this module is imported under freezegun, `kind` is a subclass that stands in for the real one."""
+    real = next(base for base in kind.__mro__ if base.__module__ == "datetime")
+    return real, real.isoformat, real.fromisoformat
+
+
 # The type, writer and reader of each tag. The first match wins, and a datetime is also a date.
 _TAGS: dict[str, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] = {
     "__uuid__": (UUID, str, UUID),
     "__decimal__": (Decimal, str, Decimal),
-    "__datetime__": (datetime, datetime.isoformat, datetime.fromisoformat),
-    "__date__": (date, date.isoformat, date.fromisoformat),
-    "__time__": (time, time.isoformat, time.fromisoformat),
+    "__datetime__": _iso_format(datetime),
+    "__date__": _iso_format(date),
+    "__time__": _iso_format(time),
     "__bytes__": (bytes, lambda value: b64encode(value).decode(), b64decode),
     "__float__": (float, float.__repr__, float),
     "__str__": (str, lambda text: [ord(character) for character in text], lambda codes: "".join(map(chr, codes))),

@@ -61,6 +61,17 @@ def split_error(error: str) -> tuple[str, str]:
     return traceback[: exception.start()], traceback[exception.start(1) :]
 
 
+def parse_error(error: str) -> tuple[str | None, str]:
+    """Return the name of a stored error's exception class, if it has one, and its message."""
+    frames, exception = split_error(error)
+    first_line, newline, rest = exception.partition("\n")
+    name, separator, message = first_line.partition(": ")
+    # Without a traceback, a single word is more likely a message.
+    if frames or (separator and _EXCEPTION_TYPE.match(first_line)):
+        return name.rpartition(".")[2], message + newline + rest
+    return None, exception
+
+
 def error_message(error: str) -> str:
     """Return the first line of an error's message, without the exception type."""
     _, exception = split_error(error)

@@ -28,6 +28,7 @@ class _DirectCall:
     name: str | None = None
     group: str | None = None
     payload: Any = None
+    arguments: dict[str, Any] = field(default_factory=dict)
     headers: dict[str, str] = field(default_factory=dict)
     attempts: int = 1
     max_attempts: int | None = None
@@ -75,8 +76,17 @@ class CurrentJob(WorkflowMethods):
 
     @property
     def payload(self) -> Any:
-        """The stored payload. For a task, a dict that maps parameter names to plain JSON values."""
+        """The payload as it is stored, in plain JSON data. For a task, `arguments` is usually what you want."""
         return self._job.payload
+
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """A copy of the task's arguments by name, with the types that it received.
+
+        Defaults are left out, `**kwargs` is unpacked, and `*args` is a tuple. The dict is empty if the job is not a
+        call of an `App.task` or `App.microbatch` function, or if its payload does not fit that function.
+        """
+        return self._job.arguments
 
     @property
     def headers(self) -> dict[str, str]:
@@ -126,10 +136,11 @@ class CurrentJob(WorkflowMethods):
         task that is called directly, it does nothing.
 
         Args:
-            value: Plain JSON data.
+            value: Anything that an unannotated argument can be: plain JSON data, dates, times, UUIDs, decimals, bytes
+                and tuples.
 
         Raises:
-            PayloadError: If the value is not plain JSON, or the job's stream would exceed 1 MiB.
+            PayloadError: If the value is of another type, or the job's stream would exceed 1 MiB.
             Fail: If the job is not kept when it is done. Annotate the task's return type, or set `keep_done`.
         """
         if self._job.owner is not None:

@@ -30,6 +30,7 @@ class TaskReference:
     def __init__(self, name: str, options: TaskOptions) -> None:
         self.name = validation.name(name, "name")
         self.options = options
+        self.aliases: tuple[str, ...] = ()
 
     @cached_property
     def signature(self) -> Signature:

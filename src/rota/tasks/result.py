@@ -35,7 +35,7 @@ class Result(AwaitGuard, Generic[R]):
         ```
     """
 
-    __slots__ = ("_enqueued", "_index", "_queue_name", "_registry", "_task")
+    __slots__ = ("_enqueued", "_index", "_is_trusted", "_queue_name", "_registry", "_task")
     _advice = "the job is already stored: in async code, use task.aenqueue(), and result.aget() for its result"
 
     def __init__(
@@ -45,6 +45,8 @@ class Result(AwaitGuard, Generic[R]):
         task: TaskReference | None,
         enqueued: Sequence[EnqueueResult],
         index: int = 0,
+        *,
+        is_trusted: bool = True,
     ) -> None:
         self._registry = registry
         self._queue_name = queue
@@ -52,6 +54,8 @@ class Result(AwaitGuard, Generic[R]):
         # Indexed on demand, because an enqueue may be waiting for a commit.
         self._enqueued = enqueued
         self._index = index
+        # An ID from `Task.get_result` may be that of another task's job, so it is checked before its first use.
+        self._is_trusted = is_trusted
 
     @property
     def id(self) -> int:
@@ -80,8 +84,8 @@ class Result(AwaitGuard, Generic[R]):
             Fail: If a task would wait for an unfinished job in its own queue, which can deadlock the workers.
         """
         queue = self._queue()
-        if self._could_deadlock(wait):
-            self._check_finished(queue.get_job(self.id))
+        if not self._is_trusted or self._could_deadlock(wait):
+            self._check_can_wait(queue.get_job(self.id), wait)
         try:
             stored = queue.result(self.id, wait=wait)
         except ValueError as error:
@@ -91,8 +95,8 @@ class Result(AwaitGuard, Generic[R]):
     async def aget(self, wait: Duration) -> R:
         """Async version of `get`."""
         queue = await self._async_queue()
-        if self._could_deadlock(wait):
-            self._check_finished(await queue.get_job(self.id))
+        if not self._is_trusted or self._could_deadlock(wait):
+            self._check_can_wait(await queue.get_job(self.id), wait)
         try:
             stored = await queue.result(self.id, wait=wait)
         except ValueError as error:
@@ -105,12 +109,12 @@ class Result(AwaitGuard, Generic[R]):
         Returns:
             A snapshot of the job, or None if it is no longer stored.
         """
-        return self._queue().get_job(self.id)
+        return self._own(self._queue().get_job(self.id))
 
     async def arecord(self) -> JobRecord | None:
         """Async version of `record`."""
         queue = await self._async_queue()
-        return await queue.get_job(self.id)
+        return self._own(await queue.get_job(self.id))
 
     def watch(self) -> Iterator[JobRecord]:
         """Follow the job until it finishes.
@@ -118,13 +122,14 @@ class Result(AwaitGuard, Generic[R]):
         Returns:
             An iterator that yields a snapshot now and after each change.
         """
-        return self._queue().watch(self.id)
+        return self._queue().watch(self.id) if self._is_trusted or self.record() else iter(())
 
     async def awatch(self) -> AsyncIterator[JobRecord]:
         """Async version of `watch`."""
         queue = await self._async_queue()
-        async for record in queue.watch(self.id):
-            yield record
+        if self._is_trusted or await self.arecord():
+            async for record in queue.watch(self.id):
+                yield record
 
     def stream(self, *, after: int | None = None) -> Iterator[StreamEntry]:
         """Follow the values that the task passes to `CurrentJob.emit`, until the job finishes.
@@ -141,15 +146,15 @@ class Result(AwaitGuard, Generic[R]):
             Fail: If a task would wait for an unfinished job in its own queue, which can deadlock the workers.
         """
         queue = self._queue()
-        if self._could_deadlock():
-            self._check_finished(queue.get_job(self.id))
+        if not self._is_trusted or self._could_deadlock():
+            self._check_can_wait(queue.get_job(self.id))
         return queue.stream(self.id, after=after)
 
     async def astream(self, *, after: int | None = None) -> AsyncIterator[StreamEntry]:
         """Async version of `stream`."""
         queue = await self._async_queue()
-        if self._could_deadlock():
-            self._check_finished(await queue.get_job(self.id))
+        if not self._is_trusted or self._could_deadlock():
+            self._check_can_wait(await queue.get_job(self.id))
         async for entry in queue.stream(self.id, after=after):
             yield entry
 
@@ -165,11 +170,15 @@ class Result(AwaitGuard, Generic[R]):
         Returns:
             False if the job has finished or does not exist.
         """
+        if not self._is_trusted and self.record() is None:
+            return False
         queue = self._queue()
         return queue.cancel(self.id) if force else queue.request_cancel(self.id)
 
     async def acancel(self, *, force: bool = False) -> bool:
         """Async version of `cancel`."""
+        if not self._is_trusted and await self.arecord() is None:
+            return False
         queue = await self._async_queue()
         return await (queue.cancel(self.id) if force else queue.request_cancel(self.id))
 
@@ -201,10 +210,21 @@ class Result(AwaitGuard, Generic[R]):
         data, queue = _dump_signal(signal, value), await self._async_queue()
         if tx is None and (ambient := self._registry.transactions):
             return await ambient.asubmit(self._registry.binding.store, partial(self._signal, signal.name, data))
+        if not self._is_trusted and self._is_foreign(await queue.get_job(self.id, tx=tx)):
+            return False
         return await queue.signal(self.id, signal.name, data, tx=tx)
 
     def _signal(self, name: str, data: Any, tx: object) -> bool:
+        if not self._is_trusted and self._is_foreign(self._queue().get_job(self.id, tx=tx)):
+            return False
         return self._queue().signal(self.id, name, data, tx=tx)
+
+    def _is_foreign(self, record: JobRecord | None) -> bool:
+        task = self._task
+        return record is not None and task is not None and record.name not in (task.name, *task.aliases)
+
+    def _own(self, record: JobRecord | None) -> JobRecord | None:
+        return record if self._is_trusted or not self._is_foreign(record) else None
 
     def _queue(self) -> Queue:
         return self._registry.binding.queue(self._queue_name)
@@ -220,8 +240,10 @@ class Result(AwaitGuard, Generic[R]):
             return False
         return bool(job.context.is_same_queue(self._queue().context))
 
-    def _check_finished(self, record: JobRecord | None) -> None:
-        if record is not None and record.state in ("pending", "processing"):
+    def _check_can_wait(self, record: JobRecord | None, wait: Duration = 1) -> None:
+        if record is None or self._own(record) is None:
+            raise self._explain(ValueError(f"this task has no job {self.id}: it was cancelled, or is no longer kept"))
+        if record.state in ("pending", "processing") and self._could_deadlock(wait):
             raise UsageError(
                 f"a task cannot wait for job {record.id} in its own queue {record.queue!r}, because waiting tasks "
                 "could take every slot: use rota.current_job().gather(name, [task.item(...)]), or another queue"

@@ -12,6 +12,7 @@ from typing import (
     Never,
     NoReturn,
     NotRequired,
+    Optional,
     ParamSpecArgs,
     ParamSpecKwargs,
     Unpack,
@@ -109,19 +110,28 @@ class TaskSignature:
             PayloadError: If the text cannot be decoded at all.
             PayloadMismatch: If the payload does not match this version of the function.
         """
-        try:
-            if codec is None and self._kwargs_name is None:
-                arguments = self._arguments.decode(text)
-            else:
-                arguments = self._arguments.load(self._collect_kwargs(_decode(codec or JSON, text)))
-        except ValidationError as error:
-            raise PayloadMismatch(f"the payload does not match {self._task}{self._signature}: {error}") from None
+        arguments = self._read(text, codec)
         keywords = arguments.pop(_KEYWORDS, ())
         if self._is_called_by_keyword:
             return (), arguments
         by_keyword = {name: arguments.pop(name) for name in keywords if name in arguments}
         bound = inspect.BoundArguments(self._signature, arguments)
         return bound.args, by_keyword | bound.kwargs
+
+    def decode_by_name(self, text: str, codec: Codec | None = None) -> Kwargs:
+        """Like `decode`, but name every argument. The members of `**kwargs` are included, and `*args` is a tuple."""
+        arguments: Kwargs = self._read(text, codec)
+        arguments.pop(_KEYWORDS, None)
+        extra: Kwargs = {} if self._kwargs_name is None else arguments.pop(self._kwargs_name, {})
+        return arguments | extra
+
+    def _read(self, text: str, codec: Codec | None) -> Any:
+        try:
+            if codec is None and self._kwargs_name is None:
+                return self._arguments.decode(text)
+            return self._arguments.load(self._collect_kwargs(_decode(codec or JSON, text)))
+        except ValidationError as error:
+            raise PayloadMismatch(f"the payload does not match {self._task}{self._signature}: {error}") from None
 
     def dump_result(self, value: Any) -> Any:
         """Convert a return value to plain JSON data. Raise TypeError if it does not match the annotation."""
@@ -185,6 +195,8 @@ class TaskSignature:
             self._unstorable[parameter.name] = f"{parameter.name}: {error}"
             return NotRequired[None]
         self._annotations[parameter.name] = annotation
+        if parameter.default is None and annotation is not Any:  # As in `customer: int = None`.
+            annotation = Optional[annotation]  # noqa: UP045
         return annotation if _is_required(parameter) else NotRequired[annotation]
 
 

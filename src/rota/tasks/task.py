@@ -160,10 +160,11 @@ class Enqueuer(Generic[P, R]):
             id: The job ID. For a job that was routed to another queue, call this on `task.using(queue=...)`.
 
         Returns:
-            A handle for the job.
+            A handle for the job. If the job belongs to another task, the handle behaves as if it did not exist. IDs
+            are easy to guess, so sign one that you give to a browser, or check that the user owns the job.
         """
         enqueued = EnqueueResult(units.integer(id, "id"), is_duplicate=False)
-        return Result(self._registry.root, self._job_options["queue"], self._task, [enqueued])
+        return Result(self._registry.root, self._job_options["queue"], self._task, [enqueued], is_trusted=False)
 
     def _spec(self, args: Args, kwargs: Kwargs) -> JobSpec[R]:
         task = self._task

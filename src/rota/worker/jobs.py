@@ -6,6 +6,7 @@ import asyncio
 import math
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, cast
 
 from rota.client._async import leases as async_leases
@@ -24,7 +25,8 @@ from rota.core.codecs import Codec
 from rota.core.models import Claim, Outcome
 from rota.core.output import Output
 from rota.core.units import seconds
-from rota.errors import LeaseLost
+from rota.errors import LeaseLost, PayloadError
+from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.definitions import TaskDefinition
 from rota.tasks.workflows.run import Run
 
@@ -75,6 +77,14 @@ class TrackedJob(ClaimedJob):
     def store_codec(self) -> Codec | None:
         """The store's custom codec, if it has one."""
         return self.context.session.codec
+
+    @property
+    def arguments(self) -> dict[str, Any]:
+        """See `CurrentJob.arguments`."""
+        with suppress(PayloadError, PayloadMismatch):
+            if self.task is not None:
+                return self.task.signature.decode_by_name(self.claim.payload, self.store_codec)
+        return {}
 
     @property
     def is_settled(self) -> bool | None:

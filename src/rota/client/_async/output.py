@@ -10,9 +10,10 @@ from rota.client._async import runtime
 from rota.client.context import QueueContext
 from rota.client.records import StreamEntry
 from rota.client.session import POLL_INTERVAL, Tx
+from rota.core import tags
 from rota.core.codecs import from_text
 from rota.core.output import HEAD, IDS_PER_CHUNK, Head, Output, chunk_name
-from rota.errors import JobDead, PayloadError
+from rota.errors import PayloadError
 
 _MIN_PAGE_SIZE, _MAX_PAGE_SIZE = 2, 256
 _MIN_POLL_INTERVAL = 0.02
@@ -56,10 +57,10 @@ async def stream(context: QueueContext, job_id: int, after: int) -> AsyncIterato
             async for run, values, _ in _read_chunks(context, job_id, next_chunk):
                 for entry_id, value in enumerate(values, next_chunk * IDS_PER_CHUNK + 1):
                     if entry_id > after:
-                        yield StreamEntry(entry_id, run, value)
+                        yield StreamEntry(entry_id, run, tags.untag(value))
                 next_chunk += 1
             if job.state == "dead":
-                raise JobDead(context.record(job), session.command("show", job_id))
+                raise context.job_dead(context.record(job))
             if job.state == "done":
                 return
             await waiter.wait(interval)

@@ -47,7 +47,7 @@ from rota.core.models import (
 from rota.core.rates import Rate
 from rota.core.tracebacks import clean_error
 from rota.core.units import Duration, Instant
-from rota.errors import JobDead, PayloadError
+from rota.errors import PayloadError
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -740,7 +740,7 @@ class Queue:
         if record is None:
             raise ValueError(f"there is no job {id}, or its result is no longer kept: see keep_done=")
         if record.state == "dead":
-            raise JobDead(record, self._session.command("show", id))
+            raise self.context.job_dead(record)
         if record.state == "done":
             if isinstance(record.result, PayloadError):
                 raise record.result
