@@ -1,9 +1,12 @@
 """Takes questions, and streams each answer as server-sent events."""
 
 import json
+import os
+import secrets
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from itsdangerous import BadSignature, URLSafeSerializer
 from rag import answer
 from starlette.applications import Starlette
 from starlette.requests import Request
@@ -12,6 +15,9 @@ from starlette.routing import Route
 
 import rota
 
+# Job IDs are easy to guess, so the browser gets signed ones.
+signer = URLSafeSerializer(os.environ.get("SECRET_KEY") or secrets.token_hex(), salt="answers")
+
 
 async def page(request: Request) -> Response:
     return FileResponse(Path(__file__).with_name("index.html"))
@@ -19,12 +25,14 @@ async def page(request: Request) -> Response:
 
 async def ask(request: Request) -> Response:
     result = await answer.aenqueue((await request.body()).decode())
-    return JSONResponse({"events": f"/answers/{result.id}"})
+    return JSONResponse({"events": f"/answers/{signer.dumps(result.id)}"})
 
 
 async def follow(request: Request) -> Response:
-    # Job IDs are guessable, so a real application checks here that the answer belongs to the user.
-    result = answer.get_result(request.path_params["id"])
+    try:
+        result = answer.get_result(signer.loads(request.path_params["id"]))
+    except BadSignature:
+        return Response(status_code=404)
     # A browser sends this header when it reconnects.
     after = int(request.headers.get("last-event-id", 0))
     return StreamingResponse(events(result, after), media_type="text/event-stream")
@@ -40,4 +48,4 @@ async def events(result: rota.Result[str], after: int) -> AsyncIterator[str]:
         yield "event: end\ndata: done\n\n"
 
 
-app = Starlette(routes=[Route("/", page), Route("/answers", ask, methods=["POST"]), Route("/answers/{id:int}", follow)])
+app = Starlette(routes=[Route("/", page), Route("/answers", ask, methods=["POST"]), Route("/answers/{id}", follow)])

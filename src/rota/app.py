@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 from rota.client._sync.batch import Batch
 from rota.client._sync.store import Store
 from rota.client.options import JobSpec, check_scheduled_job, queue_options
-from rota.client.records import JobRecord
 from rota.client.session import Target, check_codec
 from rota.core import rules, units, validation
 from rota.core.codecs import Codec
+from rota.core.exports import public
 from rota.core.models import EnqueueResult, NewJob
 from rota.core.rates import Rate
 from rota.core.units import Duration
+from rota.records import JobRecord, WorkerHealth
 from rota.tasks import hints, producer
 from rota.tasks.binding import Binding
 from rota.tasks.definitions import JobHandler, ScheduleDefinition, TaskDefinition, TaskReference, qualified_name
@@ -33,8 +34,8 @@ if TYPE_CHECKING:
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.store import AsyncStore
     from rota.testing.apps import Testing
-    from rota.worker.observability.health import StopReason, WorkerHealth
     from rota.worker.runner import Runner
+    from rota.worker.worker import StopReason
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -45,6 +46,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 __tracebackhide__ = True
 
 
+@public()
 class App:
     """A collection of tasks, the store that holds their jobs, and the worker that runs them.
 
@@ -120,7 +122,7 @@ class App:
         name: str | None = None,
         aliases: Iterable[str] = (),
         queue: str | None = ...,
-        max_attempts: int | None = ...,
+        max_attempts: float = ...,
         backoff: Duration | RetryPolicy = ...,
         timeout: Duration | None = ...,
         priority: int = ...,
@@ -147,7 +149,7 @@ class App:
 
         Keyword Args:
             queue (str | None): The queue for the task's jobs. None selects the app's default, normally `"default"`.
-            max_attempts (int | None): Maximum number of attempts, including crashes. Defaults to 3. None retries
+            max_attempts (int): Maximum number of attempts, including crashes. Defaults to 3. `math.inf` retries
                 forever.
             backoff (Duration | Callable): Maximum delay before the first retry, in seconds. It doubles with each
                 attempt, up to an hour. Defaults to 5. Alternatively, a function `(attempt, error)` that returns the
@@ -631,8 +633,8 @@ class App:
     def enqueue_batch(
         self,
         items: Iterable[JobSpec[Any]],
-        *,
         then: JobSpec[Any],
+        *,
         when: Literal["done", "settled"] = "done",
         name: str | None = None,
         tx: object = None,
@@ -666,8 +668,8 @@ class App:
     async def aenqueue_batch(
         self,
         items: Iterable[JobSpec[Any]],
-        *,
         then: JobSpec[Any],
+        *,
         when: Literal["done", "settled"] = "done",
         name: str | None = None,
         tx: object = None,
@@ -859,7 +861,7 @@ class App:
 
     # Testing
 
-    def step(self, *, raises: bool = True) -> bool:
+    def drain_one(self, *, raises: bool = True) -> bool:
         """Run one ready job in this thread, as `drain` would.
 
         Args:

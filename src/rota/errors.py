@@ -14,7 +14,12 @@ def reduce_error(error: BaseException) -> tuple[Any, ...]:
 class RotaError(Exception):
     """The base class of Rota's exceptions. Invalid arguments raise `TypeError` or `ValueError` instead."""
 
+    __module__ = "rota"
     __reduce__ = reduce_error
+
+    def __init_subclass__(cls) -> None:
+        if cls.__module__ == __name__:
+            cls.__module__ = "rota"  # Tracebacks show the name that users catch.
 
 
 class PayloadError(RotaError):
@@ -44,14 +49,19 @@ class JobDead(RotaError):
         record: The dead job, as a `rota.records.JobRecord`.
     """
 
-    def __init__(self, record: Any, error_type: str | None, message: str, command: str) -> None:
+    def __init__(self, record: Any, error_type: str | None, message: str, command: str | None) -> None:
         error = ": ".join(filter(None, [error_type, message.partition("\n")[0]]))
         super().__init__(
-            f"job {record.id} of queue {record.queue!r} is dead ({record.reason}): {error}\nFor details, run: {command}"
+            f"job {record.id} of queue {record.queue!r} is dead ({record.reason}): {error}"
+            + (f"\nFor details, run: {command}" if command else "")
         )
         self.error_type = error_type
         self.message = message
         self.record = record
+
+
+class WorkerLost(RotaError):
+    """The worker or child process that ran a job crashed or froze. Passed to `on_retry` and `on_dead` hooks."""
 
 
 class StoreClosed(RotaError):

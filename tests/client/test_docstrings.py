@@ -11,7 +11,7 @@ import rota
 
 
 @pytest.mark.parametrize(
-    "subject", [rota.open, rota.Queue, rota.Transport, rota.InMemoryTransport, rota.Transaction, rota.Schedules]
+    "subject", [rota.open, rota.Queue, rota.Transport, rota.InMemoryTransport, rota.Transaction, rota.types.Schedules]
 )
 def test_example(subject: Any) -> None:
     with rota.open("memory://") as store:

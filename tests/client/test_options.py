@@ -31,7 +31,6 @@ import rota
             lambda queue: queue.purge("dead", where=rota.DeadLetterFilter(cause="")),
         ),
         (ValueError, "state must be one of", lambda queue: queue.purge("retrying")),
-        (TypeError, "search must be a str", lambda queue: queue.page(search=5)),
         (TypeError, "use enqueue", lambda queue: queue.enqueue_many("text")),
         (ValueError, "worker_id must not be empty", lambda queue: queue.claim_one("")),
         (ValueError, "wait must be 0 seconds or more, got -1", lambda queue: queue.claim_one(wait=-1)),

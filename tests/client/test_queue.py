@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
 
 import rota
+from rota.client._sync import paging
+from rota.core.models import JobFilter
 from rota.testing import ManualClock
 
 
@@ -64,13 +67,15 @@ def test_payload_search_is_bounded_and_resumable(queue: Any) -> None:
     """Contract: Q14."""
     ids = queue.enqueue_many([*range(2_100), {"to": "Zoë"}, "other", {"cc": "ZOË"}])
 
-    page = queue.page(search="zoë")
+    search = partial(paging.page, queue.context, JobFilter(), search="zoë")
+
+    page = search(50)
     assert page.jobs == []
-    page = queue.page(search="zoë", after=page.next, limit=1)
+    page = search(1, page.next)
     assert [job.id for job in page.jobs] == [ids[-3]]
-    page = queue.page(search="zoë", after=page.next, limit=1)
+    page = search(1, page.next)
     assert ([job.id for job in page.jobs], page.next) == ([ids[-1]], None)
-    assert [job.id for job in queue.page(search="zoë", newest_first=True).jobs] == [ids[-1], ids[-3]]
+    assert [job.id for job in search(50, newest_first=True).jobs] == [ids[-1], ids[-3]]
 
 
 def test_scheduled_and_retrying_jobs_are_listed_separately(queue: Any) -> None:
@@ -80,7 +85,7 @@ def test_scheduled_and_retrying_jobs_are_listed_separately(queue: Any) -> None:
     ready = queue.enqueue("ready")
 
     assert [job.id for job in queue.jobs("retrying")] == [retrying]
-    assert [job.id for job in queue.page("scheduled").jobs] == [scheduled]
+    assert [job.id for job in queue.jobs("scheduled")] == [scheduled]
     assert [job.id for job in queue.jobs("pending", newest_first=True)] == [ready, scheduled, retrying]
 
 

@@ -103,7 +103,7 @@ def test_a_failure_is_a_readable_dead_letter_that_can_be_redriven(
         shown = cli.ok("show", str(job.id)).out
         assert all(text in shown for text in ("note", result.id, "('fail',)", "ValueError: the real error"))
         assert "__message__" not in shown
-        assert app.store.workflows().jobs == []
+        assert app.store.workflows() == []
         cli.ok("redrive", "celery", str(job.id))
     app.close()
 
@@ -148,7 +148,7 @@ def test_a_crash_is_reported_even_if_the_task_has_expired(
     app: rota.App, jobs: Testing, note: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     result = note.apply_async(["crash"], expires=3600)
-    app.step(raises=False)
+    app.drain_one(raises=False)
     monkeypatch.setattr(Request, "maybe_expire", lambda self: True)
     settle(app, jobs)
     assert isinstance(result.result, WorkerLostError)

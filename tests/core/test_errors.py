@@ -27,7 +27,7 @@ def test_errors_survive_pickling_and_copying() -> None:
             raised(queue.enqueue, 1, unique_key="k", on_conflict="raise"),
             raised(queue.enqueue, {1}),
             rota.EngineUnavailable("gone", permanent=True),
-            rota.Retry(3, "busy", pause="queue"),
+            rota.Retry(delay=3, reason="busy", pause="queue"),
             rota.Retry(),
             rota.Fail(),
             rota.Snooze(3, pause="group"),

@@ -32,7 +32,7 @@ def test_the_worker_builds_requested_reports(
         body = json.dumps({"title": title, "numbers": numbers}).encode()
         return http(site, body=body, headers={"Content-Type": "application/json"} | headers)
 
-    def show(id: int) -> Any:
+    def show(id: str) -> Any:
         return json.loads(http(f"{site}/{id}").text)
 
     headers = {"Idempotency-Key": "june"}
@@ -48,7 +48,7 @@ def test_the_worker_builds_requested_reports(
     assert [show(id)["result"]["mean"] for id in others] == list(range(30))
     assert order("June", 1, 2, 6, **headers) == response
     assert order("empty").status == 422
-    assert http(f"{site}/{10**9}").status == 404
+    assert http(f"{site}/1").status == http(f"{site}/{june}x").status == 404
 
     assert worker.stop() == 0
     assert "Traceback" not in worker.output

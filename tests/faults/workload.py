@@ -59,7 +59,7 @@ class PlannedError(Exception):
     """A task's own failure."""
 
 
-def key_of(job: rota.CurrentJob | rota.JobRecord) -> str:
+def key_of(job: rota.CurrentJob | rota.records.JobRecord) -> str:
     return str(job.headers.get("rota-fire-time") or job.payload.get("key") or job.payload["item"])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dis
 import inspect
+import itertools
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
@@ -16,7 +17,8 @@ from rota.cli.main import cli
 from rota.testing import plugin
 
 SNAPSHOT = Path(__file__).with_name("public_api.txt")
-MODULES = ("rota", "rota.testing", "rota.web", "rota.contrib.celery", "rota.contrib.django", "rota.contrib.sentry")
+MODULES = ("rota", "rota.records", "rota.types", "rota.testing", "rota.web")
+INTEGRATIONS = ("rota.contrib.celery", "rota.contrib.django", "rota.contrib.sentry")
 SHARED_OPTIONS = ("help", "url", "app", "json")
 
 # Only Rota instantiates the other classes, so their constructors are not public.
@@ -36,6 +38,9 @@ PUBLIC_CONSTRUCTORS = {
     "TypedCodec",
 }
 
+# Their own members are not public.
+SUBCLASSES = {"AsyncTask": "rota.Task", "DjangoApp": "rota.App", "InMemoryLease": "rota.Lease", "Results": "list"}
+
 # These have no underscore because Rota's packages share them. Keep them out of docs/reference too.
 JOB_INTERNALS = {"context", "claim", "deadline"}
 INTERNAL_MEMBERS = {
@@ -43,20 +48,30 @@ INTERNAL_MEMBERS = {
     "Lease": JOB_INTERNALS,
     "ManualClock": {"jump_to", "now_microseconds", "subscribe"},
     "Queue": {"context"},
+    "Rate": {"interval", "unit"},
+    "Resource": {"is_open", "is_per_job"},
     "RotaBackend": {"rota_config"},
     "Store": {"session"},
     "Testing": {"binding"},
     "Transaction": {"session"},
+    "TypedCodec": {"for_results"},
 }
 
 
 def render() -> str:
     """Return the snapshot's text, with one entry per line."""
-    blocks = [describe_export(module, name) for module in MODULES for name in sorted(import_module(module).__all__)]
+    blocks = [describe_export(module, name) for module in MODULES + INTEGRATIONS for name in exports(module)]
     blocks.append(f"fixture {name}" for name in vars(plugin) if name.startswith("rota_"))
     blocks.extend(describe_command(f"rota {name}", command) for name, command in cli.commands.items())
     blocks.append(f"exit code {code}: {code.name}" for code in ExitCode)
     return "\n\n".join("\n".join(block) for block in blocks) + "\n"
+
+
+def exports(module: str) -> list[str]:
+    """Return a module's `__all__`, or else the classes that it defines."""
+    members = vars(import_module(module))
+    defined = [name for name, value in members.items() if getattr(value, "__module__", None) == module]
+    return sorted(members.get("__all__", defined))
 
 
 def describe_export(module: str, name: str) -> Iterator[str]:
@@ -66,12 +81,16 @@ def describe_export(module: str, name: str) -> Iterator[str]:
         yield path  # Reading this attribute needs a Django project.
         return
     value = getattr(import_module(module), name)
-    if not inspect.isclass(value):
+    if inspect.isfunction(value):
         yield path + format_signature(value)
+    elif not inspect.isclass(value):
+        yield f"{path} = {value}"
+    elif name in SUBCLASSES:
+        yield f"{path}: a {SUBCLASSES[name]}"
     elif name != value.__name__:
         yield f"{path}: alias of rota.{value.__name__}"
     elif name.startswith("Async"):
-        yield f"{path}: async version of rota.{name.removeprefix('Async')}"  # See test_signatures.py.
+        yield f"{path}: async version of {module}.{name.removeprefix('Async')}"  # See test_signatures.py.
     else:
         yield from describe_class(path, value)
 
@@ -101,11 +120,17 @@ def public_members(cls: type) -> set[str]:
 
 
 def instance_attributes(cls: type) -> set[str]:
-    """Return the attributes that a class's own `__init__` assigns."""
+    """Return the attributes that a class's own `__init__` assigns to `self`."""
     if "__init__" not in vars(cls):
         return set()
-    instructions = dis.get_instructions(cls.__init__)
-    return {instruction.argval for instruction in instructions if instruction.opname == "STORE_ATTR"}
+    pairs = itertools.pairwise(dis.get_instructions(cls.__init__))
+    # Python 3.13 can load the value and its owner in one instruction.
+    return {
+        store.argval
+        for load, store in pairs
+        if store.opname == "STORE_ATTR"
+        and (load.argval[-1] if isinstance(load.argval, tuple) else load.argval) == "self"
+    }
 
 
 def format_signature(function: Any) -> str:

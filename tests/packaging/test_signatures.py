@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import inspect
+import math
+import re
 import subprocess
 import sys
 from difflib import ndiff
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +19,12 @@ import rota
 
 ROOT = Path(__file__).resolve().parents[2]
 LEASE_METHODS = ["ack", "retry", "fail", "release", "heartbeat"]
+CLASSES = {
+    name: (module, value)
+    for module in public_api.MODULES
+    for name in public_api.exports(module)
+    if inspect.isclass(value := getattr(import_module(module), name))
+}
 ADVICE = """\
 The public API differs from tests/packaging/public_api.txt (- the file, + the code):
 
@@ -45,9 +54,61 @@ def test_job_spec_has_the_options_of_enqueue() -> None:
     assert {name for name, *_ in parameters(rota.JobSpec)} - {"queue"} == options
 
 
-@pytest.mark.parametrize("name", [name.removeprefix("Async") for name in rota.__all__ if name.startswith("Async")])
+@pytest.mark.parametrize("name", [name for name in CLASSES if name.startswith("Async") and name != "AsyncTask"])
 def test_sync_and_async_classes_have_the_same_signatures(name: str) -> None:
-    assert signatures(getattr(rota, name)) == signatures(getattr(rota, f"Async{name}"))
+    assert signatures(CLASSES[name][1]) == signatures(CLASSES[name.removeprefix("Async")][1])
+
+
+def test_the_top_level_stays_small() -> None:
+    assert len(rota.__all__) <= 55
+
+
+def test_classes_print_under_the_module_that_exports_them() -> None:
+    assert {name: cls.__module__ for name, (_, cls) in CLASSES.items()} == {
+        name: module for name, (module, _) in CLASSES.items()
+    }
+
+
+def test_every_class_that_a_call_returns_is_public() -> None:
+    defined = {
+        name for file in (ROOT / "src").rglob("*.py") for name in re.findall(r"^class (\w+)", file.read_text(), re.M)
+    }
+    decorators = {"TaskDecorator", "MicrobatchDecorator"}  # Protocols for plain functions.
+    returned = set()
+    for _, cls in CLASSES.values():
+        for name in public_api.public_members(cls):
+            member = getattr(cls, name, None)
+            function = member.fget if isinstance(member, property) else member
+            annotation = function.__annotations__.get("return") if inspect.isfunction(function) else None
+            returned.update(re.findall(r"\w+", f"{annotation} {inspect.get_annotations(cls).get(name)}"))
+
+    assert {"JobRecord", "Progress", "Enqueuer"} <= returned
+    assert returned & defined - decorators <= CLASSES.keys()
+
+
+def test_the_members_of_an_app_in_the_snapshot_exist() -> None:
+    app = rota.App("memory://")
+
+    assert [name for name in public_api.public_members(rota.App) if not hasattr(app, name)] == []
+
+
+def test_listings_share_their_paging_parameters() -> None:
+    methods = [method for _, cls in CLASSES.values() for method in signatures(cls).values()]
+    listings = [{name: default for name, _, default in method} for method in methods]
+
+    assert not [listing for listing in listings if "before" in listing]
+    assert {listing["limit"] for listing in listings if "after" in listing and "limit" in listing} == {100}
+
+
+def test_unlimited_attempts_have_one_spelling() -> None:
+    with rota.open("memory://") as store:
+        for refused in (store.queue, rota.App(store).task):
+            with pytest.raises(TypeError, match=r"pass math\.inf to retry forever"):
+                refused(max_attempts=None)
+        queue = store.queue(max_attempts=7)
+        ids = [queue.enqueue("x", max_attempts=None), queue.enqueue("x", max_attempts=math.inf)]
+
+        assert [queue.get_job(job_id).max_attempts for job_id in ids] == [7, None]
 
 
 def test_generated_modules_are_up_to_date() -> None:

@@ -59,8 +59,5 @@ def test_workflow_pages_hold_few_payloads_at_once(url: str) -> None:
             finally:
                 tracemalloc.stop()
 
-        pages = [store.workflows()]
-        while pages[-1].next is not None:
-            pages.append(store.workflows(after=pages[-1].next))
-        ids = [job.id for page in pages for job in page.jobs]
+        ids = [job.id for job in store.workflows()]
         assert ids == [job.id for job in reversed(store.queue().jobs())]

@@ -128,7 +128,7 @@ def _is_async(value: Any) -> bool:
     if inspect.isasyncgen(value):
         return True
     # `tx.savepoint()` returns an AsyncContextDecorator.
-    return (kind.__name__.startswith("Async") and kind.__module__.startswith("rota.")) or isinstance(
+    return (kind.__name__.startswith("Async") and kind.__module__.startswith("rota")) or isinstance(
         value, AsyncContextDecorator
     )
 

@@ -68,8 +68,8 @@ class HandlerApp(rota.App):
     async def arun(self, **options: Any) -> None:
         await super().arun(**options | self._run_options)
 
-    def step(self) -> bool:  # type: ignore[override]
-        return super().step(raises=False)
+    def drain_one(self) -> bool:  # type: ignore[override]
+        return super().drain_one(raises=False)
 
     def drain(self, *, advance: ManualClock | None = None, raises: bool = False) -> int:  # type: ignore[override]
         return super().drain(raises=raises) if advance is None else drain(self, advance)
@@ -173,7 +173,7 @@ def is_empty(*queues: rota.Queue) -> bool:
     return not any(stats.pending or stats.processing for stats in (queue.stats() for queue in queues))
 
 
-def record(queue: rota.Queue, job_id: int) -> rota.JobRecord:
+def record(queue: rota.Queue, job_id: int) -> rota.records.JobRecord:
     """Return a job that must exist."""
     job = queue.get_job(job_id)
     assert job is not None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import math
 import sys
 from collections.abc import Callable, Iterator
 from datetime import date
@@ -22,7 +23,7 @@ def test_a_tasks_own_options_override_the_defaults() -> None:
     def plain() -> None:
         raise KeyError
 
-    @app.task(max_attempts=None, queue="default", fail_on=())
+    @app.task(max_attempts=math.inf, queue="default", fail_on=())
     def custom() -> None:
         raise KeyError
 

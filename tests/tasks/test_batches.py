@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Any
 
 import pytest
@@ -15,11 +16,11 @@ def ran(app: rota.App) -> list[Any]:
     """The arguments that the tasks received."""
     ran: list[Any] = []
 
-    @app.task(queue="imports", max_attempts=None)
+    @app.task(queue="imports", max_attempts=math.inf)
     def import_row(row: int) -> None:
         ran.append(row)
 
-    @app.task(queue="reports", max_attempts=None)
+    @app.task(queue="reports", max_attempts=math.inf)
     def summarize(name: str) -> None:
         ran.append(name)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import math
 import sqlite3
 import subprocess
 import sys
@@ -20,7 +21,7 @@ import rota
 
 @pytest.fixture
 def send(app: rota.App) -> Any:
-    @app.task(queue="mails", max_attempts=None, backoff=7, priority=3)
+    @app.task(queue="mails", max_attempts=math.inf, backoff=7, priority=3)
     def send(order: int) -> None: ...
 
     return send

@@ -126,7 +126,7 @@ def test_waiting_for_an_unfinished_job_times_out(app: rota.App, jobs: Any) -> No
 def test_drain_raises_the_retry_that_used_the_last_attempt(app: rota.App) -> None:
     @app.task(max_attempts=2)
     def again() -> None:
-        raise rota.Retry(0)
+        raise rota.Retry(delay=0)
 
     again.enqueue()
     with pytest.raises(rota.Retry) as caught:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterator
 from datetime import datetime
 from zoneinfo import ZoneInfo
@@ -35,7 +36,7 @@ def test_drain_fires_due_schedules(app: rota.App, url: str) -> None:
         jobs.clock.set(datetime(2026, 12, 24, 6, 59, tzinfo=ZoneInfo("Europe/Prague")))
         assert app.drain() == 0
         jobs.clock.advance(60)
-        assert (app.step(), app.step()) == (True, False)
+        assert (app.drain_one(), app.drain_one()) == (True, False)
         jobs.clock.advance(DAY)
         assert asyncio.run(app.adrain()) == 2
     assert RUNS == ["everybody", "everybody", "managers"] or RUNS == ["everybody", "managers", "everybody"]
@@ -45,7 +46,7 @@ def test_a_schedule_has_the_options_of_its_task(url: str) -> None:
     """For both declared and dynamic schedules."""
     app = rota.App(url)
 
-    @app.task(max_attempts=None, backoff=7)
+    @app.task(max_attempts=math.inf, backoff=7)
     def digest(team: str = "everybody") -> None: ...
 
     app.schedule("@daily", digest.item())

@@ -42,7 +42,7 @@ def test_reconnecting_reader_gets_each_entry_once(url: str, executor: str) -> No
     with rota.open(url) as store, closing(app := streaming_app.app):
         app.bind(store)
         result, worker = app.by_name(executor).enqueue(10_000), WorkerThread(app)
-        received: list[rota.StreamEntry] = []
+        received: list[rota.records.StreamEntry] = []
         while page := list(itertools.islice(result.stream(after=received[-1].id if received else None), 777)):
             received += page
         worker.stop()
@@ -226,7 +226,7 @@ def test_output_uses_the_codec_and_survives_a_copy(url: str) -> None:
 
         assert [entry.value for entry in target.queue().stream(job_id)] == ["secret"]
         assert "terces" in target.queue().context.engine.read_output(job_id, ["~output:0"])[0]
-        assert target.workflows().jobs == []
+        assert target.workflows() == []
         transfer.copy(target.session.engine, (back := rota.open("memory://", codec=Reversed())).session.engine)
         assert [entry.value for entry in back.queue().stream(job_id)] == ["secret"]
 

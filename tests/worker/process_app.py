@@ -38,7 +38,7 @@ def act(mode: str, value: Any = None) -> object:
         case "raise":
             raise LookupError(value)
         case "retry":
-            raise rota.Retry(600, value, pause="group")
+            raise rota.Retry(delay=600, reason=value, pause="group")
         case "fail":
             raise rota.Fail(value)
         case "snooze":

@@ -34,7 +34,7 @@ def worker_for(store: rota.Store, outcome: str, seen: list[Any], visibility: flo
     async def handle(job: rota.AsyncJob) -> Any:
         seen.append((job.payload, job.attempts))
         if job.payload == "bad" and outcome != "result":
-            raise rota.Retry(600) if outcome == "retry" else rota.Fail("no")
+            raise rota.Retry(delay=600) if outcome == "retry" else rota.Fail("no")
         return job.payload
 
     return worker

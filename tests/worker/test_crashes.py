@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import signal
 import time
 from collections.abc import Callable
@@ -45,7 +46,7 @@ def kill_while_it_has_jobs(
     """Kill a worker. Map the ID of each job that it held to its attempts and the time of the kill."""
     tries = itertools.count(1)
 
-    def stop_with_jobs() -> list[rota.JobRecord]:
+    def stop_with_jobs() -> list[rota.records.JobRecord]:
         program.send(signal.SIGSTOP)
         processing = queue.jobs("processing", limit=100_000)
         claimed = [job for job in processing if f"-{program.process.pid}-" in (job.worker_id or "")]
@@ -74,7 +75,7 @@ def kill_while_it_has_jobs(
 def test_ordered_groups_stay_in_order_while_workers_are_killed(
     store: rota.Store, start: Callable[..., WorkerProcess], jobs: int, groups: int, visibility: int
 ) -> None:
-    queue = store.queue("q", ordered=True, max_attempts=None, keep_done=FOREVER)
+    queue = store.queue("q", ordered=True, max_attempts=math.inf, keep_done=FOREVER)
     numbers = itertools.count()
 
     def enqueue(n: int) -> None:

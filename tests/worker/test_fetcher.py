@@ -239,5 +239,5 @@ def test_requeued_job_wakes_idle_consumers(store: rota.Store, outcome: str, sett
         if outcome != "ack":
             raise rota.Retry() if outcome == "retry" else rota.Snooze(5)
 
-    assert app.step() if settled_by == "worker" else getattr(queue.claim_one(), outcome)()
+    assert app.drain_one() if settled_by == "worker" else getattr(queue.claim_one(), outcome)()
     assert len(wakeups) == (outcome != "ack")

@@ -29,7 +29,7 @@ def test_ordered_groups_stay_in_order_across_retries_and_workers(
         with lock:
             active[job.group] -= 1
         if job.payload % 5 == 0 and job.attempts == 1:
-            raise rota.Retry(0)
+            raise rota.Retry(delay=0)
         order[job.group].append(job.payload)
 
     async def act_async(job: rota.AsyncJob) -> None:

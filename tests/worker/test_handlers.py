@@ -116,9 +116,9 @@ def test_drain_visits_queues_round_robin(manual_store: rota.Store) -> None:
     for name in ("a", "b"):
         app.handler(name)(lambda job: seen.append(job.queue))
         manual_store.queue(name).enqueue_many([1, 2])
-    assert app.step()
+    assert app.drain_one()
     assert app.drain() == 3
-    assert not app.step()
+    assert not app.drain_one()
     assert seen == ["a", "b", "a", "b"]
     assert [(queue.name, queue.acked) for queue in app.health().queues] == [("a", 2), ("b", 2)]
 
@@ -129,7 +129,7 @@ def test_running_event_loop_requires_adrain(manual_store: rota.Store) -> None:
     manual_store.queue("q").enqueue(1)
 
     async def main() -> None:
-        for call in (app.step, app.drain, app.run):
+        for call in (app.drain_one, app.drain, app.run):
             with pytest.raises(RuntimeError, match=r"use await app\.a"):
                 call()
         assert await app.adrain() == 1

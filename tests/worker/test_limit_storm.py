@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import random
 import time
 from collections import defaultdict
@@ -61,7 +62,7 @@ def test_racing_threads_saturate_a_rate_without_exceeding_it(
 def test_racing_threads_respect_group_rates(store: rota.Store, seed: str) -> None:
     """Contract: R2, L10."""
     queues = [
-        store.queue(f"{limit}", rate_per_group="20/s burst 2", max_running_per_group=limit, max_attempts=None)
+        store.queue(f"{limit}", rate_per_group="20/s burst 2", max_running_per_group=limit, max_attempts=math.inf)
         for limit in (1, 3, None)
     ]
     for queue in queues:

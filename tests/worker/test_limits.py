@@ -50,7 +50,7 @@ def test_retry_can_pause_its_group(manual_store: rota.Store, clock: ManualClock)
     @worker.task
     def call(number: int) -> None:
         if rota.current_job().attempts == 1 and number == 1:
-            raise rota.Retry(20, "429", pause="group")
+            raise rota.Retry(delay=20, reason="429", pause="group")
         done.append(number)
 
     for number in (1, 2):

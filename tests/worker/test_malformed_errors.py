@@ -43,7 +43,7 @@ def _with(error: Any, **values: Any) -> Any:
         (_with(rota.Snooze(1), pause="all"), "pending", "pause must be"),
         (_with(rota.Fail(), reason=403), "pending", "got 403"),
         # A timestamp in milliseconds, mistaken for a delay.
-        (rota.Retry(1_800_000_000_000), "pending", ""),
+        (rota.Retry(delay=1_800_000_000_000), "pending", ""),
     ],
     ids=str,
 )

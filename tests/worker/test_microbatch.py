@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import signal
 import threading
@@ -167,7 +168,7 @@ def test_crashing_item_is_the_only_dead_letter(store: rota.Store, url: str) -> N
 @MEMORY
 def test_too_many_hung_calls_stop_the_worker(store: rota.Store, running: Any) -> None:
     app, release = rota.App(store), threading.Event()
-    task = batched(app, "sync", lambda numbers: release.wait(FOREVER), size=1, timeout=0.01, max_attempts=None)
+    task = batched(app, "sync", lambda numbers: release.wait(FOREVER), size=1, timeout=0.01, max_attempts=math.inf)
     task.enqueue(1)
     worker = running(app)
     worker.join()

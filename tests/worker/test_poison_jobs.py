@@ -163,7 +163,7 @@ def test_last_attempts_after_ordinary_failures_run_concurrently(store: rota.Stor
     @app.handles("q")
     def handle(job: rota.Job) -> None:
         if job.attempts < attempts:
-            raise rota.Retry(0)
+            raise rota.Retry(delay=0)
         if job.payload < 3:
             queue.enqueue(job.payload + 1)
         barrier.wait(WAIT_TIMEOUT)

@@ -83,8 +83,8 @@ class Odd(Exception):
     [
         (Odd("why"), f"{Odd.__module__}.Odd"),
         (ValueError("why"), "ValueError"),
-        (rota.Retry(delay=1000, reason="why"), "rota.tasks.outcomes.Retry"),
-        (rota.Fail("why"), "rota.tasks.outcomes.Fail"),
+        (rota.Retry(delay=1000, reason="why"), "rota.Retry"),
+        (rota.Fail("why"), "rota.Fail"),
         (rota.Snooze(1000), None),
     ],
     ids=lambda value: type(value).__name__ if isinstance(value, Exception) else "",

@@ -59,4 +59,4 @@ def restore_language() -> Iterator[None]:
 @app.on_dead
 def flag_for_review(job: rota.CurrentJob, error: BaseException) -> None:
     if job.name == look_up_company.name:
-        Signup.objects.filter(pk=job.payload["pk"]).update(needs_review=True)
+        Signup.objects.filter(pk=job.arguments["pk"]).update(needs_review=True)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import rota
 from rota.cli.errors import CommandError, ExitCode, signal_exit_code
 from rota.client.session import Target
+from rota.records import JobRecord
 
 if TYPE_CHECKING:
     from rota.tasks.registry import Registry
@@ -57,7 +58,7 @@ def store_address(app: rota.App) -> tuple[Target, dict[str, Any]]:
     return _registry(app).binding.address
 
 
-def redaction(app: rota.App) -> Callable[[rota.JobRecord], Any] | None:
+def redaction(app: rota.App) -> Callable[[JobRecord], Any] | None:
     """Return the app's `redact` function."""
     return _registry(app).redact
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 
 from rota.cli.output import Colored, json_default
-from rota.client.records import Group, JobRecord, QueueStats, count_old_failures
+from rota.client.conversions import count_old_failures
 from rota.core import tracebacks
 from rota.core.formatting import format_relative, format_time, without_internals
+from rota.records import Group, JobRecord, QueueStats
 
 WORKER_LOST = "its worker was lost (it crashed, was killed or stalled)"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, get_args
 
-from rota.client import options, records
+from rota.client import conversions, options
 from rota.client.group_commit import GroupCommit
 from rota.client.options import JobSpec
 from rota.client.session import Session, check_codec
@@ -16,6 +16,7 @@ from rota.core.models import JobOptions, JobRow, NewBatch, NewJob, OnConflict, W
 from rota.core.notifier import queue_address
 from rota.core.units import Duration
 from rota.errors import JobDead, PayloadError
+from rota.records import JobRecord
 
 _ON_CONFLICT = get_args(OnConflict)
 
@@ -112,13 +113,14 @@ class QueueContext:
         """Encode a job's result. `None` is not stored."""
         return None if result is None else to_text(self.result_codec, result, self.session.max_payload_bytes)
 
-    def record(self, row: JobRow) -> records.JobRecord:
+    def record(self, row: JobRow) -> JobRecord:
         """Decode a stored job."""
-        return records.job_record(row, self.name, self.codec, self.result_codec)
+        return conversions.job_record(row, self.name, self.codec, self.result_codec)
 
-    def job_dead(self, job: records.JobRecord) -> JobDead:
+    def job_dead(self, job: JobRecord) -> JobDead:
         """Return the error for a caller that wants the result of a dead letter."""
-        return JobDead(job, *tracebacks.parse_error(job.last_error or ""), self.session.command("show", job.id))
+        error_type, message = tracebacks.parse_error(job.last_error or "")
+        return JobDead(job, error_type, message, self.session.command("show", job.id))
 
     def _encode_payload(self, payload: Any) -> Any:
         if self._keeps_objects:

@@ -24,6 +24,7 @@ from rota.client.claims import check_job
 from rota.client.session import POLL_INTERVAL, Tx
 from rota.core import units, validation
 from rota.core.clock import Clock, ControllableClock, clock_reader, monotonic
+from rota.core.exports import public
 from rota.core.units import Duration
 
 _CLAIMED = 1 << 62
@@ -48,6 +49,7 @@ class _Group:
         """The group's place in a heap. Its earlier entries are stale, and are skipped rather than removed."""
 
 
+@public("rota.types")
 class InMemoryLease(Lease):
     """A lease on an event of an `InMemoryTransport`."""
 
@@ -82,6 +84,7 @@ class InMemoryLease(Lease):
         return f"<Lease {self.seq} of group {self.group_id!r}, attempt {self.attempts}>"
 
 
+@public()
 class InMemoryTransport(Transport):
     """An event transport within one process, with nothing to open or close.
 

@@ -1,7 +1,5 @@
 """Job specs, filters and options, and their conversion to what engines take."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
@@ -10,6 +8,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Generic, cast, get_args
 
 from rota.core import rates, rules, units, validation
+from rota.core.exports import public
 from rota.core.models import JobFilter, JobOptions, OnDead, PauseScope, QueueOptions, Reason, State, Waiting
 from rota.core.rates import Rate
 from rota.core.tracebacks import clean_error
@@ -31,6 +30,7 @@ _MAX_ID = 2**63 - 1
 _UNKNOWN_ID = -1
 
 
+@public()
 @dataclass(slots=True, repr=False, eq=False)
 class JobSpec(Generic[R]):
     """A job that has not been enqueued yet, for bulk enqueues, batches and schedules.
@@ -58,15 +58,11 @@ class JobSpec(Generic[R]):
     unique_for: Duration | None = None
     headers: dict[str, str] = field(default_factory=dict)
 
-    def options(self) -> dict[str, Any]:
-        """Return the options that are set, as keyword arguments for `Queue.enqueue`."""
-        values = {field.name: getattr(self, field.name) for field in fields(self)}
-        del values["payload"], values["queue"]
-        return {name: value for name, value in values.items() if value not in (None, {})}
-
     def _normalized(self) -> dict[str, Any]:
         """Return the queue and options with times in seconds, so that 60 equals `timedelta(minutes=1)`."""
-        return {"queue": self.queue} | {name: _in_seconds(value) for name, value in self.options().items()}
+        options = {field.name: getattr(self, field.name) for field in fields(self) if field.name != "payload"}
+        given = {name: _in_seconds(value) for name, value in options.items() if value not in (None, {})}
+        return {"queue": self.queue} | given
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, JobSpec):
@@ -86,6 +82,7 @@ def _in_seconds(value: object) -> object:
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
+@public()
 @dataclass(frozen=True, slots=True)
 class DeadLetterFilter:
     """Selects the dead letters that match every field given. An empty filter selects them all."""
@@ -144,6 +141,13 @@ def _job_options(
     if keep_dead is not None:
         changes["keep_dead"] = units.not_negative(keep_dead, "keep_dead")
     return default._replace(**changes) if changes else default
+
+
+def default_attempts(max_attempts: float | None) -> float:
+    """Refuse `None` as the `max_attempts` of a queue or task. For a single job, it means "use that default"."""
+    if max_attempts is None:
+        raise TypeError("max_attempts must be a number, got None: leave it out, or pass math.inf to retry forever")
+    return max_attempts
 
 
 def queue_options(**options: Any) -> dict[str, Any]:
@@ -238,9 +242,9 @@ def job_ids(values: Iterable[int]) -> list[int]:
     return sorted({job_id(value) for value in values} - {_UNKNOWN_ID})
 
 
-def cursor(value: int | None, name: str = "after") -> int | None:
+def cursor(value: int | None) -> int | None:
     """Validate a pagination cursor and clamp it to the range of IDs."""
-    return None if value is None else max(0, min(units.integer(value, name), _MAX_ID))
+    return None if value is None else max(0, min(units.integer(value, "after"), _MAX_ID))
 
 
 def batch_size(worker_id: object, n: int | None) -> int:

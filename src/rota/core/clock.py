@@ -9,9 +9,11 @@ from functools import partial
 from types import FunctionType
 from typing import Protocol, runtime_checkable
 
+from rota.core.exports import public
 from rota.core.units import MICROSECONDS
 
 
+@public("rota.types")
 @runtime_checkable
 class Clock(Protocol):
     """A source of time for `rota.open(clock=…)`."""

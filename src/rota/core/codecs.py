@@ -6,6 +6,7 @@ import json
 import math
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
+from rota.core.exports import public
 from rota.core.validation import is_utf8
 from rota.errors import PayloadError, PayloadTooLarge
 
@@ -16,6 +17,7 @@ to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=F
 """Serializes trusted data compactly, without the checks of `JsonCodec`."""
 
 
+@public("rota.types")
 @runtime_checkable
 class Codec(Protocol):
     """The interface for custom payload serialization."""
@@ -44,6 +46,7 @@ class Codec(Protocol):
         """
 
 
+@public()
 class JsonCodec:
     """The default codec: strict JSON, which rejects any value that would come back different."""
 

@@ -451,7 +451,7 @@ class WorkerReport(NamedTuple):
 
     worker_id: str
     about: str | None
-    """JSON object with fields of `rota.WorkerRecord`, or `None` to deregister the worker."""
+    """JSON object with fields of `rota.records.WorkerRecord`, or `None` to deregister the worker."""
     queues: Sequence[str]
     """Queues whose ready count is to be sampled, at most once a minute."""
     metrics: Sequence[NewMetric]

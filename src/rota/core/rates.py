@@ -6,6 +6,7 @@ import re
 from functools import lru_cache
 
 from rota.core import units
+from rota.core.exports import public
 from rota.core.units import MICROSECONDS, Duration
 
 _PERIODS = {"s": MICROSECONDS, "m": units.MINUTE, "h": units.HOUR, "d": units.DAY}
@@ -13,6 +14,7 @@ _PATTERN = re.compile(r"(\d{1,10})/(\d{0,9}\.?\d{0,6})([smhd])(?: burst (\d{1,10
 _HINT = "write it like '60/m', with s, m, h or d, or as rota.Rate(60, per=60, burst=5)"
 
 
+@public()
 class Rate:
     """A rate limit, enforced as a token bucket. The string `"60/m"` is shorthand for `Rate(60, per=60)`.
 

@@ -9,6 +9,7 @@ from typing import Any, cast
 
 from rota.client._sync.batch import Batch
 from rota.core import rules, units, validation
+from rota.core.exports import public
 from rota.tasks import output, spending
 from rota.tasks.outcomes import Fail
 from rota.tasks.workflows.api import WorkflowMethods
@@ -46,6 +47,7 @@ class _DirectCall:
         return True
 
 
+@public()
 class CurrentJob(WorkflowMethods):
     """A job as its task, middleware and hooks see it. Get one from `current_job`."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import math
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -49,7 +48,7 @@ class TaskReference:
         """The fields of `JobSpec` that are the same for all of the task's jobs."""
         return {
             "name": self.name,
-            "max_attempts": self.options.max_attempts or math.inf,
+            "max_attempts": self.options.max_attempts,
             "backoff": self.options.stored_backoff,
             "keep_done": self.keep_done,
             "keep_dead": self.options.keep_dead,

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import logging
 
+from rota.core.exports import public
 from rota.core.tracebacks import clean_error
 from rota.tasks import output
 from rota.tasks.context import running_job
 
 
+@public()
 class JobLogHandler(logging.Handler):
     """A logging handler that stores each record with the job that logged it, for its dashboard page and `rota show`.
 

@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from rota.client.options import job_options
+from rota.client.options import default_attempts, job_options
 from rota.core import units, validation
 from rota.core.rules import DEFAULT_JOB_OPTIONS, MAX_BACKOFF
 from rota.core.units import Duration
@@ -21,7 +21,7 @@ class TaskOptions(NamedTuple):
     """How a task's jobs are stored and run. `App.task` documents the fields."""
 
     queue: str = "default"
-    max_attempts: int | None = 3
+    max_attempts: float = 3
     backoff: Duration | RetryPolicy = 5
     timeout: float | None = None
     priority: int = 0
@@ -42,7 +42,7 @@ class TaskOptions(NamedTuple):
         _check_backoff(options.backoff)
         job_options(
             DEFAULT_JOB_OPTIONS,
-            max_attempts=options.max_attempts,
+            max_attempts=default_attempts(options.max_attempts),
             keep_done=options.keep_done,
             keep_dead=options.keep_dead,
         )

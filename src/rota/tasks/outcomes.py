@@ -6,6 +6,7 @@ import random
 
 from rota.client.options import pause_scope
 from rota.core import tracebacks, units
+from rota.core.exports import public
 from rota.core.models import PauseScope
 from rota.core.units import Duration
 from rota.errors import EngineBusy, is_store_fault, reduce_error
@@ -13,6 +14,7 @@ from rota.errors import EngineBusy, is_store_fault, reduce_error
 MAX_OUTAGE_DELAY = 5.0
 
 
+@public()
 class Retry(Exception):
     """Raise this in a task to retry its job. The attempt counts, so on the last one the job is dead-lettered.
 
@@ -30,9 +32,9 @@ class Retry(Exception):
 
     def __init__(
         self,
+        *,
         delay: Duration | None = None,
         reason: str | BaseException | None = None,
-        *,
         pause: PauseScope | None = None,
     ) -> None:
         self.delay = None if delay is None else units.seconds(units.duration(delay, "delay"))
@@ -43,6 +45,7 @@ class Retry(Exception):
     __reduce__ = reduce_error
 
 
+@public()
 class Fail(Exception):
     """Raise this in a task to dead-letter its job immediately, even if it has attempts left.
 
@@ -59,6 +62,7 @@ class Fail(Exception):
     __reduce__ = reduce_error
 
 
+@public()
 class Snooze(Exception):
     """Raise this in a task to postpone its job without consuming an attempt.
 

@@ -8,6 +8,8 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, a
 from contextvars import ContextVar, copy_context
 from typing import Any, Generic, TypeVar
 
+from rota.core.exports import public
+
 T = TypeVar("T")
 _CLOSED: Any = object()
 
@@ -15,6 +17,7 @@ run_on_loop: ContextVar[Callable[[Coroutine[Any, Any, Any]], Any]] = ContextVar(
 """Lets sync code run a coroutine on the worker's event loop and wait for its result."""
 
 
+@public("rota.types")
 class Resource(Generic[T]):
     """A connection, pool or session that the worker opens for its tasks.
 

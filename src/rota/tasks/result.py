@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from rota.client._sync.queue import Queue
 from rota.client.await_guard import AwaitGuard
-from rota.client.records import JobRecord, StreamEntry
 from rota.core import units
+from rota.core.exports import public
 from rota.core.models import EnqueueResult
 from rota.core.units import Duration
+from rota.records import JobRecord, StreamEntry
 from rota.tasks import hints
 from rota.tasks.context import running_job
 from rota.tasks.definitions import TaskReference
@@ -25,6 +26,7 @@ R = TypeVar("R", covariant=True)
 T = TypeVar("T")
 
 
+@public()
 class Result(AwaitGuard, Generic[R]):
     """A handle for an enqueued job, returned by `Task.enqueue`.
 
@@ -273,6 +275,7 @@ class Result(AwaitGuard, Generic[R]):
         return f"<Result of job {self.id}{task}>" if self._enqueued else f"<Result of an uncommitted job{task}>"
 
 
+@public("rota.types")
 class Results(list[Result[R]], AwaitGuard):
     """The list that `App.enqueue_many` returns."""
 

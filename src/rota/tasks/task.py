@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Never, ParamSpec, Proto
 
 from rota.client.options import JobSpec
 from rota.core import units, validation
+from rota.core.exports import public
 from rota.core.models import EnqueueResult
 from rota.core.units import Duration, Instant
 from rota.tasks import hints, producer
@@ -29,6 +30,7 @@ C = TypeVar("C", covariant=True)
 _CALL_OPTIONS = ("tx", "on_conflict")
 
 
+@public("rota.types")
 class Enqueuer(Generic[P, R]):
     """A task with job options applied, returned by `Task.using` and `App.by_name`.
 
@@ -179,6 +181,7 @@ class Enqueuer(Generic[P, R]):
         return f"<{type(self).__name__} {self.name} of queue {self._job_options['queue']!r}>"
 
 
+@public()
 class Task(Enqueuer[P, R], Generic[P, R, C]):
     """A function that can be enqueued, created by `App.task`. Calling it runs the function immediately."""
 
@@ -218,6 +221,7 @@ class Task(Enqueuer[P, R], Generic[P, R, C]):
         return self.__qualname__
 
 
+@public("rota.types")
 class AsyncTask(Task[P, R, Coroutine[Any, Any, R]]):
     """A task for an async function.
 

@@ -9,14 +9,16 @@ from typing import Any, Literal
 
 from rota.client._sync.store import Store
 from rota.client.options import JobSpec
-from rota.client.records import JobRecord
 from rota.core import units
+from rota.core.exports import public
+from rota.records import JobRecord
 from rota.tasks.binding import Binding
 from rota.testing.clock import ManualClock
 
 _PAGE_SIZE = 1_000
 
 
+@public("rota.testing")
 class Testing:
     """The object that `with app.testing() as jobs:` provides.
 

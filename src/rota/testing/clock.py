@@ -7,10 +7,12 @@ import weakref
 from collections.abc import Callable
 
 from rota.core import units
+from rota.core.exports import public
 
 _START = 1_700_000_000
 
 
+@public("rota.testing")
 class ManualClock:
     """A clock that only moves when the test moves it, so that delays, retries and lease expiry need no sleeping.
 

@@ -12,11 +12,12 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, cast, get_args
 
-from rota import AsyncStore, DeadLetterFilter, RedriveResult
+from rota import AsyncStore, DeadLetterFilter
 from rota.client._async.waiting import run_matching
 from rota.core.formatting import format_count, pluralize
 from rota.core.models import State, Waiting
 from rota.errors import PayloadError
+from rota.records import RedriveResult
 from rota.web.forms import Form
 from rota.web.series import TIME_RANGES
 

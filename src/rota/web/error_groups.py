@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from rota import AsyncStore, DeadLetterFilter, ErrorGroup
+from rota import AsyncStore, DeadLetterFilter
+from rota.records import ErrorGroup
 
 _MAX_GROUPS_PER_QUEUE = 100
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from rota import JobRecord
 from rota.core.formatting import without_internals
+from rota.records import JobRecord
 
 Redact = Callable[[JobRecord], Any]
 

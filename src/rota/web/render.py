@@ -7,7 +7,7 @@ from functools import partial
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from starlette.responses import HTMLResponse, Response
 
-from rota.client.records import is_late
+from rota.client.conversions import is_late
 from rota.client.session import DEFAULT_URL
 from rota.core import formatting, rules
 from rota.core.redaction import store_location

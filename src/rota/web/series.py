@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from rota import MetricPoint
+from rota.records import MetricPoint
 
 
 class TimeRange(NamedTuple):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from rota import Explanation, JobRecord
 from rota.core import rules, tracebacks
+from rota.records import Explanation, JobRecord
 
 Tone = Literal["neutral", "info", "success", "warning", "danger"]
 

@@ -18,10 +18,9 @@ from rota.core.notifier import Address, queue_address
 from rota.core.output import HEAD, Head, Output
 from rota.engines.base.pipeline import gather, raise_first
 from rota.engines.protocol import Calls
-from rota.errors import RotaError
+from rota.errors import RotaError, WorkerLost
 from rota.tasks.registry import Registry
 from rota.worker.config import QueueConfig
-from rota.worker.errors import WorkerLost
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler

@@ -9,16 +9,11 @@ import os
 from types import TracebackType
 
 from rota.core import tracebacks
-from rota.errors import RotaError
 from rota.tasks import outcomes
 
 _CALLER_PACKAGES = (__file__, outcomes.__file__, asyncio.__file__, concurrent.futures.__file__)
 _CONTRIB = os.path.join(os.path.dirname(os.path.dirname(__file__)), "contrib", "")
 _CALLER_PATHS = (*(os.path.dirname(file) + os.sep for file in _CALLER_PACKAGES), _CONTRIB, contextlib.__file__)
-
-
-class WorkerLost(RotaError):
-    """The worker or child process that ran a job crashed or froze. Passed to `on_retry` and `on_dead` hooks."""
 
 
 class UnreadablePayload(outcomes.Fail):

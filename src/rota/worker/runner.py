@@ -14,18 +14,18 @@ from rota.client._sync.store import Store
 from rota.core import validation
 from rota.core.clock import monotonic
 from rota.errors import EngineBusy, EngineUnavailable
+from rota.records import WorkerHealth
 from rota.tasks.binding import Binding
 from rota.tasks.registry import Registry
 from rota.tasks.resources import aopen_resources
 from rota.worker import policy
 from rota.worker.config import QueueConfig, WorkerOptions, configure_queues
 from rota.worker.executors.inline import InlineExecutor
-from rota.worker.observability.health import StopReason, WorkerHealth
 from rota.worker.observability.logs import ERROR, INFO, WARNING, log
 from rota.worker.observability.metrics import TaskKey, TaskMetrics
 from rota.worker.runtime import event_loop, signals, subprocesses
 from rota.worker.runtime.threads import call_in_daemon_thread
-from rota.worker.worker import Worker
+from rota.worker.worker import StopReason, Worker
 
 
 class Runner:

@@ -74,7 +74,7 @@ def _interpret(error: BaseException, claim: Claim, options: TaskOptions) -> Deci
         case Fail():
             return Decision("fail", Fail(error.reason).reason)
         case Retry():
-            retry = Retry(error.delay, error.reason, pause=error.pause)
+            retry = Retry(delay=error.delay, reason=error.reason, pause=error.pause)
             return Decision("retry", retry.reason, retry.delay, retry.pause)
         case _:
             is_excluded = isinstance(error, Exception) and not isinstance(error, options.retry_on)

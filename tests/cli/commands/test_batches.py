@@ -29,7 +29,7 @@ def test_list_shows_progress(cli: Cli, store: rota.Store, batch: rota.Batch) -> 
     assert oldest.split()[:3] == [str(batch.id), "import-42", "imports"]
     assert " ".join(oldest.split()).endswith("4 2 1 blocked by dead jobs")
     assert [item["id"] for item in cli.ok("batches", "--name", "import-42", "--json").json] == [batch.id]
-    assert [item["id"] for item in cli.ok("batches", "--before", str(other.id), "--json").json] == [batch.id]
+    assert [item["id"] for item in cli.ok("batches", "--after", str(other.id), "--json").json] == [batch.id]
     assert cli.ok("batches", "--name", "none").out == "No batches.\n"
     job = store.queue("imports").jobs("pending")[0]
     assert f"batch     {batch.id}\n" in cli.ok("show", str(job.id)).out

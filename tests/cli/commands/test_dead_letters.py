@@ -156,7 +156,7 @@ def test_interrupted_redrive_is_audited(cli: Cli, store: rota.Store, monkeypatch
     make_dead_letters(store, 3)
     redrive = rota.Queue.redrive
 
-    def redrive_then_interrupt(*args: Any, **options: Any) -> rota.RedriveResult:
+    def redrive_then_interrupt(*args: Any, **options: Any) -> rota.records.RedriveResult:
         result = redrive(*args, **options)
         if not options.get("dry_run"):
             raise KeyboardInterrupt

@@ -94,7 +94,7 @@ def test_concurrency_limit(cli: Cli, store: rota.Store, tmp_path: Path) -> None:
     store.queue("q").enqueue_many(range(6))
     script = f"cd {tmp_path}; mkdir -p running; touch running/$$; sleep 0.3; ls running | wc -l >> seen; rm running/$$"
 
-    cli.ok("exec", "q", "--drain", "-j", "2", "--", "sh", "-c", script)
+    cli.ok("exec", "q", "--drain", "-c", "2", "--", "sh", "-c", script)
 
     assert max(map(int, (tmp_path / "seen").read_text().split())) == 2
 
@@ -202,7 +202,7 @@ def test_unusable_script_gets_advice(cli: Cli, tmp_path: Path, monkeypatch: pyte
         ("q", "--"),
         ("--", "true"),
         ("", "--drain", "--", "true"),
-        ("q", "-j", "0", "--", "true"),
+        ("q", "-c", "0", "--", "true"),
         ("q", "--timeout", "0", "--", "true"),
     ],
 )

@@ -195,7 +195,7 @@ def test_audit_log_records_changes_only(cli: Cli, store: rota.Store) -> None:
     assert head.split() == ["ID", "WHEN", "USER", "COMMAND", "OUTCOME"]
     assert "  rota purge mail --yes  " in newest
     assert newest.endswith("  Deleted 2 jobs from queue 'mail'.")
-    older = cli.ok("audit", "--limit", "1", "--before", str(actions[0].id), "--json").json
+    older = cli.ok("audit", "--limit", "1", "--after", str(actions[0].id), "--json").json
     assert [item["command"] for item in older] == ["rota limit api --rate 60/m"]
 
 

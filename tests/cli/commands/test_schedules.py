@@ -10,13 +10,13 @@ from support.cli import Cli
 
 
 @pytest.fixture
-def schedules(store: rota.Store) -> rota.Schedules:
+def schedules(store: rota.Store) -> rota.types.Schedules:
     store.schedules.put("digest", "0 7 * * *", rota.JobSpec("x", queue="mail"), tz="Asia/Tokyo")
     store.schedules.put("poll", 3600, rota.JobSpec("y", max_attempts=1))
     return store.schedules
 
 
-def test_list_shows_upcoming_runs_in_the_schedules_time_zone(cli: Cli, schedules: rota.Schedules) -> None:
+def test_list_shows_upcoming_runs_in_the_schedules_time_zone(cli: Cli, schedules: rota.types.Schedules) -> None:
     head, digest, *others = cli.ok("schedules", "list", "--next", "3").out.splitlines()
     assert head.split("  ")[0] == "NAME"
     assert "07:00 JST" in digest
@@ -28,7 +28,7 @@ def test_list_shows_upcoming_runs_in_the_schedules_time_zone(cli: Cli, schedules
     assert listed[0]["next"] == schedules.next("digest", 2)
 
 
-def test_list_shows_the_last_job_and_pause_reason(cli: Cli, store: rota.Store, schedules: rota.Schedules) -> None:
+def test_list_shows_the_last_job_and_pause_reason(cli: Cli, store: rota.Store, schedules: rota.types.Schedules) -> None:
     job = schedules.run_now("poll")
     assert f"{job}: pending" in cli.ok("schedules", "list").out
     running = store.queue("default").claim_one()
@@ -41,7 +41,7 @@ def test_list_shows_the_last_job_and_pause_reason(cli: Cli, store: rota.Store, s
     assert "paused: holidays" in out
 
 
-def test_run_pause_resume_and_delete(cli: Cli, store: rota.Store, schedules: rota.Schedules) -> None:
+def test_run_pause_resume_and_delete(cli: Cli, store: rota.Store, schedules: rota.types.Schedules) -> None:
     job = cli.ok("schedules", "run", "digest", "--json").json
     assert store.queue("mail").get_job(job) is not None
     assert cli.ok("schedules", "pause", "digest").out == "Paused schedule 'digest'.\n"
@@ -51,7 +51,7 @@ def test_run_pause_resume_and_delete(cli: Cli, store: rota.Store, schedules: rot
     assert schedules.get("digest") is None
 
 
-def test_invalid_arguments(cli: Cli, schedules: rota.Schedules) -> None:
+def test_invalid_arguments(cli: Cli, schedules: rota.types.Schedules) -> None:
     for args in (("schedules", "pause", "digets"), ("schedules", "list", "digets")):
         result = cli(*args)
         assert result.code == ExitCode.NOT_FOUND
@@ -59,7 +59,7 @@ def test_invalid_arguments(cli: Cli, schedules: rota.Schedules) -> None:
     assert cli("schedules", "resume", "digest", "--reason", "x").code == ExitCode.USAGE
 
 
-def test_pagination(cli: Cli, schedules: rota.Schedules) -> None:
+def test_pagination(cli: Cli, schedules: rota.types.Schedules) -> None:
     assert "--after digest" in cli.ok("schedules", "list", "--limit", "1").err
     assert "digest" not in cli.ok("schedules", "list", "--after", "digest").out
     schedules.delete("poll")

@@ -417,7 +417,7 @@ def test_batches_can_be_looked_up_by_id_and_name(store: Any, open_store: Any, qu
     assert other.batch(third.id + 1000) is None
     assert [batch.id for batch in other.batches()] == [third.id, second.id, first.id]
     assert [batch.id for batch in other.batches("import")] == [third.id, first.id]
-    assert [batch.id for batch in other.batches(limit=1, before=third.id)] == [second.id]
+    assert [batch.id for batch in other.batches(limit=1, after=third.id)] == [second.id]
     assert other.batches("unknown") == []
 
 

@@ -273,9 +273,9 @@ def test_workflows_are_listed_by_state_across_queues(rota_url: str, clock: Manua
 
         for state in ("running", "waiting", "dead", None):
             pages = [store.workflows(state, limit=2)]
-            while pages[-1].next is not None:
-                pages.append(store.workflows(state, limit=2, after=pages[-1].next))
+            while pages[-1]:
+                pages.append(store.workflows(state, limit=2, after=pages[-1][-1].id))
             expected = ids[state] if state else ids["running"] + ids["waiting"] + ids["dead"]
-            assert [job.id for page in pages for job in page.jobs] == sorted(expected, reverse=True)
+            assert [job.id for page in pages for job in page] == sorted(expected, reverse=True)
         with pytest.raises(ValueError, match="state"):
             store.workflows("done")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from typing import Any
@@ -97,7 +98,7 @@ def test_job_is_delivered_exactly_max_attempts_times(queue: Any, clock: ManualCl
 
 def test_job_can_have_unlimited_attempts(store: Any) -> None:
     """Contract: Q5."""
-    queue = store.queue("mail", max_attempts=None)
+    queue = store.queue("mail", max_attempts=math.inf)
     queue.enqueue("x")
 
     for attempt in range(1, 20):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import pytest
@@ -17,7 +18,7 @@ def options_of(job: Any) -> tuple[Any, ...]:
 
 def test_job_options_override_queue_defaults(store: Any) -> None:
     """Contract: Q1."""
-    queue = store.queue("mail", visibility=1, max_attempts=None, backoff=2, keep_done=3, keep_dead=4)
+    queue = store.queue("mail", visibility=1, max_attempts=math.inf, backoff=2, keep_done=3, keep_dead=4)
 
     plain, own = queue.enqueue_many([1, JobSpec(2, visibility=5, max_attempts=6, backoff=7, keep_done=8, keep_dead=9)])
 

@@ -71,7 +71,7 @@ def test_worker_reports_its_running_jobs(store: Any, report: Report) -> None:
 
     (worker,) = store.workers()
 
-    assert (worker.busy, worker.running) == (1, [rota.RunningJob(17, "mail", None, 999.0)])
+    assert (worker.busy, worker.running) == (1, [rota.records.RunningJob(17, "mail", None, 999.0)])
 
 
 def test_silent_worker_is_marked_lost(store: Any, clock: ManualClock, report: Report) -> None:
@@ -243,15 +243,18 @@ def test_search_finds_jobs_and_groups_in_all_queues(store: Any, clock: ManualClo
     orders.cancel(gone)
     orders.pause("eve")
 
-    assert store.search("cover") == [rota.SearchResult("mails", job)]
-    assert store.search(str(job)) == [rota.SearchResult("mails", job), rota.SearchResult("orders", other)]
-    assert store.search("ada") == [rota.SearchResult("mails", None), rota.SearchResult("orders", None)]
-    assert store.search("eve") == [rota.SearchResult("orders", None)]
+    assert store.search("cover") == [rota.records.SearchResult("mails", job)]
+    assert store.search(str(job)) == [
+        rota.records.SearchResult("mails", job),
+        rota.records.SearchResult("orders", other),
+    ]
+    assert store.search("ada") == [rota.records.SearchResult("mails", None), rota.records.SearchResult("orders", None)]
+    assert store.search("eve") == [rota.records.SearchResult("orders", None)]
     assert store.search("gone") == store.search("ad") == store.search("9" * 30) == []
     mails.claim_one().fail("broken")
     orders.claim_one().ack()
-    assert store.search("ada") == [rota.SearchResult("mails", None)]
-    assert store.search(str(job)) == [rota.SearchResult("mails", job)]
+    assert store.search("ada") == [rota.records.SearchResult("mails", None)]
+    assert store.search(str(job)) == [rota.records.SearchResult("mails", job)]
 
 
 # Audit log
@@ -270,7 +273,7 @@ def test_audit_log_lists_newest_first(store: Any, clock: ManualClock) -> None:
     assert (first.queue, first.outcome, first.ids) == ("mails", "1 job", [17])
     assert (newest.at, newest.who[:3], newest.queue, newest.outcome, newest.ids) == (1001, "eve", None, None, [])
     assert store.audit_log(limit=1) == [newest]
-    assert store.audit_log(before=newest.id) == [first]
+    assert store.audit_log(after=newest.id) == [first]
 
 
 def test_audit_log_redacts_passwords(store: Any) -> None:

@@ -40,7 +40,7 @@ def test_output_is_not_a_checkpoint(store: Any, queue: Any) -> None:
     save(queue, job, chunk="1")
 
     assert queue.context.engine.checkpoints([job.id]) == []
-    assert store.workflows().jobs == []
+    assert store.workflows() == []
     job.retry()
     assert queue.get_job(job.id).state == "dead"
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from rota import DeadLetterFilter, JobSpec
+from rota.client._sync import paging
 from rota.core.models import JobFilter
 from rota.engines.protocol import Engine
 from rota.testing.clock import ManualClock
@@ -208,18 +209,11 @@ def test_jobs_are_paginated(queue: Any) -> None:
 def test_pagination_reaches_a_rare_job(large_queue: Any) -> None:
     """Task names are not indexed, so a page may be empty. Contract: Q14."""
     ids = large_queue.enqueue_many([1] * 20_000 + [JobSpec(2, name="rare")])
-    assert [job.id for job in large_queue.page(limit=2).jobs] == ids[:2]
-    assert large_queue.page(limit=2).next == ids[1]
+    first = paging.page(large_queue.context, JobFilter(), 2)
+    assert ([job.id for job in first.jobs], first.next) == (ids[:2], ids[1])
 
-    matches, after = [], 0
-    while after is not None:
-        page = large_queue.page(name="rare", after=after)
-        matches += [job.id for job in page.jobs]
-        after = page.next
-    assert matches == ids[-1:]
-    assert large_queue.page(where=DeadLetterFilter(error="broken")).jobs == []
-    with pytest.raises(TypeError, match="either where="):
-        large_queue.page(where=DeadLetterFilter(), name="rare")
+    assert [job.id for job in large_queue.jobs(name="rare")] == ids[-1:]
+    assert large_queue.dead_letters(DeadLetterFilter(error="broken")) == []
 
 
 def test_groups_are_paginated(queue: Any, clock: ManualClock) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable
 from typing import Any
@@ -136,7 +137,7 @@ def test_backoff_doubles_with_each_attempt_up_to_an_hour(
             return self.value
 
     rng = Chosen()
-    queue = open_store(rng=rng).queue("mail", max_attempts=None, backoff=2)
+    queue = open_store(rng=rng).queue("mail", max_attempts=math.inf, backoff=2)
     for rng.value, delay in ((0.0, shortest), (0.5, (shortest + longest) / 2), (1 - 2**-53, longest)):
         queue.enqueue("x")
         for _ in range(attempt - 1):
@@ -162,7 +163,7 @@ def test_backoff_jitter_can_be_seeded(open_store: Callable[..., Any]) -> None:
 
 def test_backoff_of_zero_means_no_delay(store: Any) -> None:
     """For any number of attempts. Contract: Q8."""
-    queue = store.queue("mail", backoff=0, max_attempts=None)
+    queue = store.queue("mail", backoff=0, max_attempts=math.inf)
     queue.enqueue("x")
 
     for _ in range(40):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import math
 import os
 import threading
 import time
@@ -117,7 +118,7 @@ def test_worker_recovers_without_a_restart(url: str, network: Proxy, fault: str)
         seen.add(job.payload)
 
     with rota.open(url) as producer, ThreadPoolExecutor() as threads:
-        queue = producer.queue("mail", max_attempts=None)
+        queue = producer.queue("mail", max_attempts=math.inf)
         worker = threads.submit(app.run)
         try:
             for start in (0, 200):

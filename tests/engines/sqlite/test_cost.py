@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 
 import rota
+from rota.client._sync.paging import page
 from rota.core import rules
+from rota.core.models import JobFilter
 from rota.engines.sqlite import wal
 from rota.testing import ManualClock
 from support.sqlite import count_steps, traced_writes
@@ -122,7 +124,11 @@ def test_counts_and_fruitless_searches_are_bounded(store: rota.Store, queue: Any
     costs = []
     for _ in range(2):
         queue.enqueue_many(range(rules.SEARCH_LIMIT + 1))
-        costs.append(count_steps(store, lambda: (queue.page(name="missing"), queue.stats(), store.overview())))
+        costs.append(
+            count_steps(
+                store, lambda: (page(queue.context, JobFilter(name="missing"), 50), queue.stats(), store.overview())
+            )
+        )
 
     assert_constant(costs)
 

@@ -1,6 +1,7 @@
 """Processes enqueue, claim and settle concurrently while workers are killed with SIGKILL."""
 
 import json
+import math
 import os
 import random
 import select
@@ -59,7 +60,7 @@ def participate(role: Any, path: Path, options: dict[str, Any], seed: float) -> 
         rota.open(f"sqlite:///{path}?durability=normal&busy_timeout=60") as store,
         path.with_name(f"{os.getpid()}.log").open("a") as log,
     ):
-        for entry in role(store.queue("storm", max_attempts=None, backoff=0, **options), random.Random(seed)):
+        for entry in role(store.queue("storm", max_attempts=math.inf, backoff=0, **options), random.Random(seed)):
             print(json.dumps(entry), file=log, flush=True)
 
 

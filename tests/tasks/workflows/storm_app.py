@@ -4,6 +4,7 @@ Each step appends a line to the log if it finds its own checkpoint already store
 reaches, at least 15 for each workflow, so that the test can kill it at any of them.
 """
 
+import math
 import os
 import sys
 import time
@@ -13,7 +14,7 @@ from pathlib import Path
 import rota
 
 ROUNDS = 5
-app = rota.App("memory://", task_defaults={"max_attempts": None, "backoff": 0.1})
+app = rota.App("memory://", task_defaults={"max_attempts": math.inf, "backoff": 0.1})
 app.queue("default", concurrency=4, visibility=2)
 bonus = rota.Signal("bonus", int)
 

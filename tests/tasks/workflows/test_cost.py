@@ -62,7 +62,7 @@ def test_other_jobs_do_not_slow_the_list_of_workflows(store: rota.Store, measure
             job.fail()
         costs.append(min(measure(store.workflows) for _ in range(3)))
 
-    assert len(store.workflows().jobs) == 5
+    assert len(store.workflows()) == 5
     assert costs[1] <= 2 * costs[0]
 
 
@@ -74,7 +74,7 @@ def test_the_list_of_workflows_reaches_past_successful_ones(store: rota.Store) -
     queue.context.engine.settle([Settlement(job.claim, "release", 0, wake_on="sleep:a") for job in jobs])
     assert queue.ack_batch(queue.claim_batch("worker", 1100), "worker") == 1100
 
-    assert [job.id for job in store.workflows().jobs] == [oldest]
+    assert [job.id for job in store.workflows()] == [oldest]
 
 
 def test_sleeping_workflows_do_not_slow_claims_or_sweeps(store: rota.Store, measure: Any) -> None:

@@ -1,6 +1,7 @@
 """What a workflow, its middleware and its operators see of a step's error. `test_programs` covers the control flow."""
 
 import asyncio
+import math
 import os
 import signal
 import subprocess
@@ -93,7 +94,7 @@ def test_dead_letters_are_grouped_by_the_original_error(
 @pytest.mark.parametrize("options", [{"fail_on": Declined}, {"retry_on": OSError}], ids=["fail_on", "retry_on"])
 def test_an_error_that_is_not_retried_fails_its_step_at_once(app: rota.App, jobs: Any, options: Any) -> None:
     """Contract: F5."""
-    app.task(name="flow", max_attempts=None, **options)(lambda: current_job().step("charge", charge)).enqueue()
+    app.task(name="flow", max_attempts=math.inf, **options)(lambda: current_job().step("charge", charge)).enqueue()
 
     with pytest.raises(rota.StepFailed) as raised:
         app.drain()

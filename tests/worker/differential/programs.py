@@ -54,7 +54,7 @@ def end(key: str, ending: str) -> Any:
         "raise store error": rota.EngineFull("full"),
         "exit": SystemExit("bye"),
         "fail_on": PermissionError("denied"),
-        "Retry": rota.Retry(0, "later"),
+        "Retry": rota.Retry(delay=0, reason="later"),
         "Fail": rota.Fail("never"),
     }
     vars(errors["raise unpicklable"])["lock"] = threading.Lock()

@@ -12,6 +12,7 @@ from rota.cli.context import CliContext
 from rota.cli.errors import NotFound
 from rota.cli.formatting import format_timestamp
 from rota.core.formatting import format_count, format_duration, format_percent, format_relative, pluralize
+from rota.records import BatchStats
 
 _batch_id = click.argument("batch_id", metavar="ID", type=options.count)
 
@@ -25,11 +26,11 @@ def batches() -> None:
 @batches.command("list")
 @click.option("--name", help="Only batches with this name.")
 @options.limit
-@click.option("--before", type=options.count, metavar="ID", help="Continue before this batch.")
+@click.option("--after", type=options.count, metavar="ID", help="Continue after this batch.")
 @options.common
-def list_batches(ctx: CliContext, name: str | None, limit: int, before: int | None) -> None:
+def list_batches(ctx: CliContext, name: str | None, limit: int, after: int | None) -> None:
     """List batches, newest first."""
-    records = ctx.store.batches(name, limit=limit + 1, before=before)
+    records = ctx.store.batches(name, limit=limit + 1, after=after)
 
     def to_row(batch: rota.Batch) -> output.Row:
         stats = batch.stats()
@@ -49,7 +50,7 @@ def list_batches(ctx: CliContext, name: str | None, limit: int, before: int | No
     else:
         ctx.print_list(records[:limit], to_row, empty="No batches.")
     if len(records) > limit:
-        ctx.print_next_page("--before", records[limit - 1].id)
+        ctx.print_next_page("--after", records[limit - 1].id)
 
 
 @batches.command()
@@ -107,18 +108,18 @@ def _document(batch: rota.Batch) -> dict[str, Any]:
     return {"id": batch.id, "name": batch.name, "queue": batch.queue, **output.record_fields(batch.stats())}
 
 
-def _is_blocked(stats: rota.BatchStats) -> bool:
+def _is_blocked(stats: BatchStats) -> bool:
     return stats.when == "done" and stats.dead > 0 and stats.finished_at is None
 
 
-def _is_cancellable(store: rota.Store, stats: rota.BatchStats) -> bool:
+def _is_cancellable(store: rota.Store, stats: BatchStats) -> bool:
     if stats.open or stats.finished_at is None:
         return True
     callback = None if stats.callback is None else store.queue(stats.callback_queue).get_job(stats.callback)
     return callback is not None and callback.state == "pending"
 
 
-def _describe_progress(stats: rota.BatchStats, queue: rota.Queue, now: float) -> str:
+def _describe_progress(stats: BatchStats, queue: rota.Queue, now: float) -> str:
     finished = stats.total - stats.open
     text = f"{finished:,} of {pluralize(stats.total, 'job')} finished"
     if stats.open:
@@ -130,7 +131,7 @@ def _describe_progress(stats: rota.BatchStats, queue: rota.Queue, now: float) ->
     return text
 
 
-def _describe_callback(stats: rota.BatchStats) -> str:
+def _describe_callback(stats: BatchStats) -> str:
     if stats.callback is not None:
         return f"job {stats.callback} in {stats.callback_queue}"
     if stats.finished_at is not None:

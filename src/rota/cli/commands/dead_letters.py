@@ -14,13 +14,14 @@ from rota.cli.errors import NotFound
 from rota.cli.formatting import WORKER_LOST, format_error, format_payload
 from rota.cli.output import Row, inline_command, join_ids, style
 from rota.core.formatting import format_count, format_relative, pluralize
+from rota.records import ErrorGroup, JobRecord, RedriveResult
 
 _MAX_MESSAGE_LENGTH = 300
 
 
 class _Failure(NamedTuple):
     queue: str
-    group: rota.ErrorGroup
+    group: ErrorGroup
     worker_lost: bool
     """Whether the group's latest job died because its worker was lost."""
     task: str | None
@@ -59,7 +60,7 @@ def failures(ctx: CliContext, queues: tuple[str, ...], limit: int, **filters: An
         ctx.print_next_page("--limit", 2 * limit)
 
 
-def _load_failure(queue: rota.Queue, group: rota.ErrorGroup) -> _Failure:
+def _load_failure(queue: rota.Queue, group: ErrorGroup) -> _Failure:
     job = queue.get_job(group.example)
     return _Failure(queue.name, group, job is not None and job.worker_lost, job.name if job else None)
 
@@ -103,10 +104,13 @@ def dead(
 ) -> None:
     """List the dead-letter queue."""
     where = rota.DeadLetterFilter(**filters)
-    pages = [_read_dead_letters(queue, where, limit + 1, after, newest_first) for queue in ctx.queues(queues)]
+    pages = [
+        queue.dead_letters(where, newest_first=newest_first, limit=limit + 1, after=after)
+        for queue in ctx.queues(queues)
+    ]
     jobs = list(heapq.merge(*pages, key=lambda job: job.id, reverse=newest_first))
 
-    def to_row(job: rota.JobRecord) -> Row:
+    def to_row(job: JobRecord) -> Row:
         return {
             "id": job.id,
             "queue": None if len(queues) == 1 else job.queue,
@@ -123,19 +127,6 @@ def dead(
     if jobs:
         job_id = jobs[0].id
         ctx.suggest({"Details": ["show", job_id], "Retry": ["redrive", job_id], "Delete": ["purge", job_id]})
-
-
-def _read_dead_letters(
-    queue: rota.Queue, where: rota.DeadLetterFilter, limit: int, after: int | None, newest_first: bool
-) -> list[rota.JobRecord]:
-    jobs: list[rota.JobRecord] = []
-    while len(jobs) < limit:
-        page = queue.page(where=where, newest_first=newest_first, limit=limit - len(jobs), after=after)
-        jobs += page.jobs
-        if page.next is None:
-            break
-        after = page.next
-    return jobs
 
 
 @options.command()
@@ -196,7 +187,7 @@ def redrive(
         raise NotFound(f"not in the dead-letter queue: {join_ids(skipped)}")
 
 
-def _redrive(ctx: CliContext, queue: rota.Queue, ids: list[int], rate: str | None, resume: bool) -> rota.RedriveResult:
+def _redrive(ctx: CliContext, queue: rota.Queue, ids: list[int], rate: str | None, resume: bool) -> RedriveResult:
     try:
         with output.progress_bar() as progress:
             progress.add_task(f"Requeueing {pluralize(len(ids), 'job')}", total=None)
@@ -211,8 +202,8 @@ def _redrive(ctx: CliContext, queue: rota.Queue, ids: list[int], rate: str | Non
     return result
 
 
-def _sum_results(results: list[rota.RedriveResult]) -> rota.RedriveResult:
-    return rota.RedriveResult(
+def _sum_results(results: list[RedriveResult]) -> RedriveResult:
+    return RedriveResult(
         ids=[job_id for result in results for job_id in result.ids],
         count=sum(result.count for result in results),
         paused_groups=[group for result in results for group in result.paused_groups],
@@ -220,7 +211,7 @@ def _sum_results(results: list[rota.RedriveResult]) -> rota.RedriveResult:
     )
 
 
-def _warn_about_side_effects(queue: str, result: rota.RedriveResult, resume: bool) -> None:
+def _warn_about_side_effects(queue: str, result: RedriveResult, resume: bool) -> None:
     if result.keys_taken:
         output.warn(f"{pluralize(result.keys_taken, 'job')} will run without a unique key, because it is taken.")
     if result.paused_groups and not resume:

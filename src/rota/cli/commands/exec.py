@@ -34,7 +34,7 @@ class _ExecCommand(options.Command):
 
 @click.command("exec", cls=_ExecCommand)
 @click.argument("queues", metavar="QUEUE...", nargs=-1, required=True)
-@click.option("-j", "--concurrency", type=options.count, default="1", metavar="N", help="Concurrent jobs per queue.")
+@click.option("-c", "--concurrency", type=options.count, default="1", metavar="N", help="Concurrent jobs per queue.")
 @click.option("--drain", is_flag=True, help="Exit when the queues are empty, after delays and retries.")
 @click.option("--max-jobs", type=options.count, metavar="N", help="Exit after this many jobs.")
 @click.option("--timeout", type=options.positive_duration, metavar="DURATION", help="Time limit per job, such as 5m.")
@@ -64,7 +64,7 @@ def exec_(
     stored as the job's error.
 
     \b
-      rota exec thumbnails -j 4 --drain -- ./thumbnail.sh
+      rota exec thumbnails -c 4 --drain -- ./thumbnail.sh
     """
     from rota.cli.programs import ProgramHandler
 

@@ -23,11 +23,14 @@ from rota.cli.formatting import (
     format_timestamp,
 )
 from rota.cli.output import Colored, Row, inline_command, join_ids
+from rota.client._sync import paging
 from rota.client._sync.waiting import run_matching
-from rota.client.records import count_old_failures
+from rota.client.conversions import count_old_failures
+from rota.client.options import cursor, job_filter
 from rota.core import rules
 from rota.core.formatting import format_duration, format_relative, pluralize
 from rota.core.models import State, Waiting
+from rota.records import Explanation, JobRecord, Step
 
 # A group name may contain parentheses, but `resume` is always the last call in a piece of advice.
 _API_CALL = re.compile(r"\b(?P<method>redrive|run_now)\(\[?(?P<id>\d+)\]?\)|\bresume\((?P<group>.*)\)")
@@ -60,12 +63,13 @@ def jobs(ctx: CliContext, queue: str, upcoming: bool, search: str | None, limit:
         raise click.UsageError("--next cannot be combined with filters or sorting")
     handle = ctx.queue(queue)
     if upcoming:
-        page = rota.JobPage(handle.peek(limit), None)
+        page = paging.Page(handle.peek(limit), None)
     elif search:
-        page = handle.page(search=search, limit=limit, **filters)
+        after, newest_first = cursor(filters.pop("after")), filters.pop("newest_first")
+        page = paging.page(handle.context, job_filter(**filters), limit, after, newest_first, search=search)
     else:
         records = handle.jobs(limit=limit + 1, **filters)
-        page = rota.JobPage(records[:limit], records[limit - 1].id if len(records) > limit else None)
+        page = paging.Page(records[:limit], records[limit - 1].id if len(records) > limit else None)
 
     if upcoming:
         empty = "No jobs are ready."
@@ -78,7 +82,7 @@ def jobs(ctx: CliContext, queue: str, upcoming: bool, search: str | None, limit:
         ctx.print_next_page("--after", page.next)
 
 
-def _job_row(job: rota.JobRecord, now: float) -> Row:
+def _job_row(job: JobRecord, now: float) -> Row:
     is_running = job.state == "processing"
     return {
         "id": job.id,
@@ -148,7 +152,7 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
             output.echo(f"  {line}")
 
 
-def _step_row(step: rota.Step, now: float) -> Row:
+def _step_row(step: Step, now: float) -> Row:
     children = step.children
     return {
         "step": step.name,
@@ -197,14 +201,14 @@ def explain(ctx: CliContext, targets: tuple[str, ...], queue: str | None, group:
         output.print_fields(_explanation_fields(explanation, queue, group, ctx.store.now()))
 
 
-def _next_job(queue: rota.Queue) -> rota.JobRecord:
+def _next_job(queue: rota.Queue) -> JobRecord:
     """Return the job that workers would claim next, or else the oldest waiting one."""
     for job in queue.peek(1) or queue.jobs("pending", limit=1):
         return job
     raise NotFound(f"queue {queue.name!r} has no waiting jobs: see {inline_command('stats', queue.name)}")
 
 
-def _get_job(ctx: CliContext, queue: str | None, ids: list[int]) -> rota.JobRecord:
+def _get_job(ctx: CliContext, queue: str | None, ids: list[int]) -> JobRecord:
     if len(ids) != 1:
         raise click.UsageError("expected exactly one job ID")
     job_id = ids[0]
@@ -218,7 +222,7 @@ def _get_job(ctx: CliContext, queue: str | None, ids: list[int]) -> rota.JobReco
     return job
 
 
-def _explain_job(store: rota.Store, job: rota.JobRecord) -> Row:
+def _explain_job(store: rota.Store, job: JobRecord) -> Row:
     explanation = store.queue(job.queue).explain(job.id)
     fields = _explanation_fields(explanation, job.queue, job.group, store.now())
     if job.worker_lost:
@@ -226,7 +230,7 @@ def _explain_job(store: rota.Store, job: rota.JobRecord) -> Row:
     return fields
 
 
-def _explanation_fields(explanation: rota.Explanation, queue: str, group: str | None, now: float) -> dict[str, object]:
+def _explanation_fields(explanation: Explanation, queue: str, group: str | None, now: float) -> dict[str, object]:
     def to_command(call: re.Match[str]) -> str:
         """Translate a Python call in the advice into its CLI equivalent."""
         if call["method"]:

@@ -7,12 +7,12 @@ from typing import Any, get_args
 
 import click
 
-import rota
 from rota.cli import options, output
 from rota.cli.context import CliContext
 from rota.cli.errors import NotFound
 from rota.core.formatting import format_relative
 from rota.core.models import OnDead
+from rota.records import Limit
 
 # Click uses `None` for options that were not given.
 _RESET = object()
@@ -113,7 +113,7 @@ def limit(ctx: CliContext, name: str | None, **values: Any) -> None:
     if name is not None and not limits:
         raise NotFound(f"limit {name!r} not found: add --max-running or --rate to define it")
 
-    def to_row(limit: rota.Limit) -> output.Row:
+    def to_row(limit: Limit) -> output.Row:
         return {
             "limit": limit.name,
             "max running": limit.max_running,

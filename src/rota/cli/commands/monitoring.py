@@ -19,6 +19,7 @@ from rota.cli.formatting import format_attempts, format_blocker
 from rota.cli.output import Colored, Row
 from rota.core import rules
 from rota.core.formatting import format_count, format_duration, format_relative, format_time, pluralize
+from rota.records import AuditEntry, JobRecord, QueueStats, WorkerRecord
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -64,7 +65,7 @@ def stats(ctx: CliContext, queues: tuple[str, ...], window: float) -> None:
         ctx.suggest({"See what is failing": ["failures", *queues]})
 
 
-def _warn_about_lost_workers(store: rota.Store, by_queue: dict[str, rota.QueueStats]) -> None:
+def _warn_about_lost_workers(store: rota.Store, by_queue: dict[str, QueueStats]) -> None:
     """A crashed worker's jobs count as running until another worker claims them."""
     workers = store.workers()
     served = {name for worker in workers if not worker.lost for name in worker.queues}
@@ -77,12 +78,12 @@ def _count_done(store: rota.Store, window: float) -> dict[str, int]:
     return {total.queue: total.done for total in store.metric_totals(minutes=math.ceil(window / 60))}
 
 
-def _stats_document(queue: str, counts: rota.QueueStats, done: int) -> dict[str, Any]:
+def _stats_document(queue: str, counts: QueueStats, done: int) -> dict[str, Any]:
     capped = ["retained" if state == "done" else state for state in counts.capped]
     return {"queue": queue, **output.record_fields(counts), "done": done, "retained": counts.done, "capped": capped}
 
 
-def _queue_rows(by_queue: dict[str, rota.QueueStats], done: dict[str, int], window: float, now: float) -> list[Row]:
+def _queue_rows(by_queue: dict[str, QueueStats], done: dict[str, int], window: float, now: float) -> list[Row]:
     return [
         {
             "queue": name,
@@ -98,7 +99,7 @@ def _queue_rows(by_queue: dict[str, rota.QueueStats], done: dict[str, int], wind
     ]
 
 
-def _queue_status(counts: rota.QueueStats, now: float) -> Colored:
+def _queue_status(counts: QueueStats, now: float) -> Colored:
     # The column is often truncated, so its first word has to say enough.
     prefix = "throttled: " if counts.reason and not counts.paused else ""
     return Colored(prefix + format_blocker(counts, now), "yellow")
@@ -186,7 +187,7 @@ def _describe_memory(store: rota.Store) -> str:
     return text
 
 
-def _running_job_row(job: rota.JobRecord, now: float) -> Row:
+def _running_job_row(job: JobRecord, now: float) -> Row:
     is_expired = (job.claim_expires_at or now) < now
     return {
         "job": job.id,
@@ -210,7 +211,7 @@ def workers(ctx: CliContext) -> None:
     records = sorted(ctx.store.workers(), key=lambda worker: (worker.lost, worker.host, worker.started_at))
     now = ctx.store.now()
 
-    def to_row(worker: rota.WorkerRecord) -> Row:
+    def to_row(worker: WorkerRecord) -> Row:
         seen = format_relative(worker.seen_at, now)
         oldest = worker.running[0] if worker.running else None
         return {
@@ -229,13 +230,13 @@ def workers(ctx: CliContext) -> None:
 
 @options.command()
 @options.limit
-@click.option("--before", type=options.count, metavar="ID", help="Continue before this entry.")
+@click.option("--after", type=options.count, metavar="ID", help="Continue after this entry.")
 @options.common
-def audit(ctx: CliContext, limit: int, before: int | None) -> None:
+def audit(ctx: CliContext, limit: int, after: int | None) -> None:
     """Show the audit log of CLI and dashboard changes."""
-    entries = ctx.store.audit_log(limit=limit + 1, before=before)
+    entries = ctx.store.audit_log(limit=limit + 1, after=after)
 
-    def to_row(entry: rota.AuditEntry) -> Row:
+    def to_row(entry: AuditEntry) -> Row:
         return {
             "id": entry.id,
             "when": format_relative(entry.at, ctx.store.now()),
@@ -246,4 +247,4 @@ def audit(ctx: CliContext, limit: int, before: int | None) -> None:
 
     ctx.print_list(entries[:limit], to_row, empty="The audit log is empty.")
     if len(entries) > limit:
-        ctx.print_next_page("--before", entries[limit - 1].id)
+        ctx.print_next_page("--after", entries[limit - 1].id)

@@ -16,6 +16,7 @@ from rota.cli.output import Colored, Row, join_ids
 from rota.core import rules
 from rota.core.formatting import format_count, format_relative, pluralize
 from rota.core.models import State
+from rota.records import Group, QueueStats
 
 
 @options.command()
@@ -30,7 +31,7 @@ def groups(ctx: CliContext, queue: str, paused: bool, limit: int, after: str | N
     records = handle.groups(paused=paused, limit=limit + 1, after=after)
     now = ctx.store.now()
 
-    def to_row(group: rota.Group) -> Row:
+    def to_row(group: Group) -> Row:
         return {
             "group": group.name,
             "jobs": format_count(group.jobs, group.jobs >= rules.GROUP_COUNT_LIMIT),
@@ -47,7 +48,7 @@ def groups(ctx: CliContext, queue: str, paused: bool, limit: int, after: str | N
         ctx.suggest({"Details": ["explain", queue, "--group", name]})
 
 
-def _group_status(queue: rota.Queue, group: rota.Group, now: float) -> str:
+def _group_status(queue: rota.Queue, group: Group, now: float) -> str:
     if group.paused or (group.running and group.reason is None):
         return format_blocker(group, now)
     explanation = queue.explain(group=group.name)
@@ -189,7 +190,7 @@ def _job_noun(state: State | None) -> str:
     return f"{state} job" if state else "job"
 
 
-def _describe_counts(stats: rota.QueueStats, only: State | None) -> str:
+def _describe_counts(stats: QueueStats, only: State | None) -> str:
     counts = {state: getattr(stats, state) for state in get_args(State) if only in (None, state)}
     parts = [f"{format_count(count, state in stats.capped)} {state}" for state, count in counts.items() if count]
     return ", ".join(parts) or "currently none"

@@ -13,9 +13,10 @@ from rota.cli.context import CliContext
 from rota.cli.errors import NotFound
 from rota.cli.formatting import format_error, format_state
 from rota.cli.output import Colored, Row
-from rota.client.records import is_late
+from rota.client.conversions import is_late
 from rota.core import cron
 from rota.core.formatting import format_duration, format_relative
+from rota.records import Schedule
 
 
 @click.group(cls=options.ListGroup)
@@ -45,12 +46,12 @@ def list_schedules(ctx: CliContext, names: tuple[str, ...], runs: int, limit: in
         ctx.print_next_page("--after", shown[-1].name)
 
 
-def _document(store: rota.Store, schedule: rota.Schedule, runs: int) -> dict[str, Any]:
+def _document(store: rota.Store, schedule: Schedule, runs: int) -> dict[str, Any]:
     upcoming = [] if schedule.paused else store.schedules.next(schedule.name, runs)
     return output.record_fields(schedule) | {"next": upcoming, "last": _describe_last_job(store, schedule)}
 
 
-def _rows(store: rota.Store, schedule: rota.Schedule, runs: int) -> list[Row]:
+def _rows(store: rota.Store, schedule: Schedule, runs: int) -> list[Row]:
     """Return the schedule's row, followed by one for each further upcoming run."""
     now = store.now()
     upcoming: list[object] = []
@@ -70,14 +71,14 @@ def _rows(store: rota.Store, schedule: rota.Schedule, runs: int) -> list[Row]:
     return [row, *(dict.fromkeys(row) | {"next run": run} for run in upcoming[1:])]
 
 
-def _format_run(schedule: rota.Schedule, instant: float, now: float) -> str:
+def _format_run(schedule: Schedule, instant: float, now: float) -> str:
     relative = format_relative(instant, now)
     if not isinstance(schedule.when, str):
         return relative
     return f"{relative} ({datetime.fromtimestamp(instant, cron.find_zone(schedule.tz)):%b %d %H:%M %Z})"
 
 
-def _describe_last_job(store: rota.Store, schedule: rota.Schedule) -> str:
+def _describe_last_job(store: rota.Store, schedule: Schedule) -> str:
     if schedule.last_job is None:
         return ""
     job = store.queue(schedule.item.queue or "default").get_job(schedule.last_job)
@@ -129,7 +130,7 @@ def delete(ctx: CliContext, name: str) -> None:
         output.warn("the next worker will recreate it, unless you also remove its app.schedule() call.")
 
 
-def _get_schedule(store: rota.Store, name: str) -> rota.Schedule:
+def _get_schedule(store: rota.Store, name: str) -> Schedule:
     schedule = store.schedules.get(name)
     if schedule is None:
         raise NotFound(f"schedule {name!r} not found: see `rota schedules list`")

@@ -6,12 +6,14 @@ from typing import get_args
 
 import click
 
-import rota
 from rota.cli import options, output
 from rota.cli.context import CliContext
 from rota.cli.formatting import format_error
+from rota.client._sync.workflows import page as read_page
+from rota.client.options import cursor
 from rota.core.formatting import format_relative
 from rota.core.models import WORKFLOW_STATES, WorkflowState
+from rota.records import JobRecord
 
 _STATE_NAMES = {state: name for name, state in WORKFLOW_STATES.items()}
 _STATE_COLORS = {"processing": "cyan", "dead": "red"}
@@ -25,14 +27,14 @@ _STATE_COLORS = {"processing": "cyan", "dead": "red"}
 def workflows(ctx: CliContext, state: WorkflowState | None, limit: int, after: int | None) -> None:
     """List the running, waiting and dead workflows of all queues, newest first.
 
-    A job is listed from its first checkpoint until it succeeds. `rota show ID` lists its steps.
+    A job is listed from its first step or wait until it succeeds. `rota show ID` lists its steps.
     """
-    page = ctx.store.workflows(state, limit=limit, after=after)
+    page = read_page(ctx.store.session, state, limit, cursor(after))
     while not page.jobs and page.next is not None:
-        page = ctx.store.workflows(state, limit=limit, after=page.next)
+        page = read_page(ctx.store.session, state, limit, page.next)
     waits = {job.id: ctx.store.queue(job.queue).explain(job.id) for job in page.jobs if job.state == "pending"}
 
-    def to_row(job: rota.JobRecord) -> output.Row:
+    def to_row(job: JobRecord) -> output.Row:
         wait, now = waits.get(job.id), ctx.store.now()
         return {
             "id": job.id,

@@ -13,6 +13,7 @@ import rota
 from rota.cli import output
 from rota.cli.errors import ExitCode, signal_exit_code
 from rota.cli.supervisor import Supervisor
+from rota.records import JobRecord
 
 _JOBS = 1_000
 _CUSTOMERS = 40
@@ -69,7 +70,7 @@ def _find_busy_worker(queue: rota.Queue, supervisor: Supervisor) -> str:
     return max(supervisor.children, key=lambda name: latest_claims.get(name, 0))
 
 
-def _report(jobs: list[rota.JobRecord]) -> bool:
+def _report(jobs: list[JobRecord]) -> bool:
     lost, out_of_order = _JOBS - len(jobs), _count_out_of_order(jobs)
     output.echo()
     output.echo(f"{len(jobs):8,} jobs succeeded")
@@ -79,7 +80,7 @@ def _report(jobs: list[rota.JobRecord]) -> bool:
     return not lost and not out_of_order
 
 
-def _count_out_of_order(jobs: list[rota.JobRecord]) -> int:
+def _count_out_of_order(jobs: list[JobRecord]) -> int:
     """Count the jobs that started before the previous job of their group had finished."""
     runs_by_group = defaultdict(list)
     for job in jobs:

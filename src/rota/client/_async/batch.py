@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from rota.client import records
+from rota.client import conversions
 from rota.client._async import runtime, workflows
 from rota.client.await_guard import AwaitGuard
 from rota.client.context import QueueContext
-from rota.client.records import BatchStats
 from rota.client.session import Session
+from rota.core.exports import public
 from rota.core.notifier import queue_address
+from rota.records import BatchStats
 
 
+@public()
 class AsyncBatch(AwaitGuard):
     """A handle on a batch, returned by `enqueue_batch` and `store.batch()`.
 
@@ -41,7 +43,7 @@ class AsyncBatch(AwaitGuard):
         row = await runtime.call(engine, engine.batches.get, self.id)
         if row is None:
             raise LookupError(f"there is no batch {self.id}: batches are deleted a week after they finish")
-        return records.batch_stats(row)
+        return conversions.batch_stats(row)
 
     async def cancel(self) -> int:
         """Delete the pending jobs and the callback, even if it is already enqueued. Running jobs finish.

@@ -7,11 +7,13 @@ from typing import Any
 from rota.client import claims
 from rota.client._async import leases
 from rota.client.session import Tx
+from rota.core.exports import public
 from rota.core.models import PauseScope, Settlement
 from rota.core.tracebacks import clean_error
 from rota.core.units import Duration
 
 
+@public()
 class AsyncJob(claims.ClaimedJob):
     """A claimed job, leased to you until `claim_expires_at`.
 

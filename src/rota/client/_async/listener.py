@@ -9,10 +9,12 @@ from collections.abc import AsyncIterator
 from rota.client._async import runtime
 from rota.client.session import POLL_INTERVAL, Session
 from rota.core.clock import monotonic
+from rota.core.exports import public
 from rota.core.notifier import Notifier, Waiter, channel_address
 from rota.engines.protocol import Subscription
 
 
+@public("rota.types")
 class AsyncListener(AsyncIterator[str | None]):
     """An iterator over a channel's notifications, created with `store.listen()`."""
 

@@ -11,10 +11,12 @@ from rota.client._async.queue import AsyncQueue
 from rota.client.context import QueueContext
 from rota.client.session import TransactionState
 from rota.core import validation
+from rota.core.exports import public
 from rota.core.notifier import channel_address
 from rota.errors import OutcomeUnknown, RotaError
 
 
+@public()
 class AsyncTransaction(TransactionState):
     """A transaction, created with `store.transaction()`.
 

@@ -12,9 +12,11 @@ from rota.client._async.queue import AsyncQueue
 from rota.client.options import JobSpec
 from rota.client.session import Tx
 from rota.core import units, validation
+from rota.core.exports import public
 from rota.core.units import Duration
 
 
+@public()
 class AsyncLease(AsyncJob):
     """A claimed event. While the lease is valid, no other consumer gets an event from its group."""
 
@@ -39,6 +41,7 @@ class AsyncLease(AsyncJob):
         return self
 
 
+@public()
 class AsyncTransport:
     """An event transport with FIFO order per group, created with `store.transport()`.
 

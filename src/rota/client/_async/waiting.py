@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from rota.client._async import paging
 from rota.client._async.queue import AsyncQueue
+from rota.client.options import job_filter
 from rota.core.models import Waiting
 from rota.core.rules import FAILED
 from rota.core.tracebacks import error_cause
+
+_PAGE_SIZE = 50
 
 
 async def run_matching(
@@ -22,7 +26,7 @@ async def run_matching(
     after = None
     while True:
         # Newest first, so that jobs which arrive in the meantime cannot keep this going.
-        page = await queue.page(state, name=name, group=group, newest_first=True, after=after)
+        page = await paging.page(queue.context, job_filter(state, group, name), _PAGE_SIZE, after, newest_first=True)
         for job in page.jobs:
             text = job.last_error or FAILED
             fingerprint = error_cause(text)

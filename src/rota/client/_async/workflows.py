@@ -5,20 +5,20 @@ from __future__ import annotations
 import itertools
 import json
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from rota.client._async import paging, runtime
 from rota.client.context import QueueContext
-from rota.client.records import ChildCounts, JobPage, Step
 from rota.client.session import Session, Tx
 from rota.core import checkpoints, rules
 from rota.core.bulk import bulk_step
 from rota.core.checkpoints import CANCELLED, NO_VALUE, ChildBatch, Children, LoopState, StepError
 from rota.core.codecs import from_text
-from rota.core.models import CheckpointRow, JobFilter, JobRow, State
+from rota.core.models import WORKFLOW_STATES, CheckpointRow, JobFilter, JobRow, WorkflowState
 from rota.core.notifier import queue_address
 from rota.core.units import optional_seconds, seconds
+from rota.records import ChildCounts, Step
 
 _MAX_SCANNED_CHUNKS = 10
 _CROWDED_PAGE = 250  # Orphans. This must be less than a full page on any engine.
@@ -105,18 +105,19 @@ async def _delete_children(session: Session, batch: ChildBatch) -> bool:
     return sum(child.state == "done" and not child.releases for child in children) < batch.size
 
 
-async def find(session: Session, states: Sequence[State], limit: int, before: int | None) -> JobPage:
-    """Return a page of the workflows in these states, newest first. Jobs without checkpoints are never read."""
-    engine = session.engine
+async def page(session: Session, state: WorkflowState | None, limit: int, before: int | None) -> paging.Page:
+    """Return a page of workflows, newest first. This examines 10,000 at most, and no jobs without checkpoints."""
+    session.check_open()
+    engine, states = session.engine, [stored for name, stored in WORKFLOW_STATES.items() if state in (None, name)]
     found: dict[int, tuple[QueueContext, JobRow]] = {}  # A job is found twice if its state changes between two calls.
     for _ in range(_MAX_SCANNED_CHUNKS):
         candidates = await runtime.call(engine, engine.monitoring.checkpointed, rules.CHUNK_SIZE, before)
         by_queue = defaultdict(list)
         for name, job_id in candidates:
             by_queue[name].append(job_id)
-        for (name, ids), state in itertools.product(by_queue.items(), states):
+        for (name, ids), stored in itertools.product(by_queue.items(), states):
             queue = QueueContext(session, name)
-            async for row in paging.scan(queue, JobFilter(state, ids=sorted(ids)), limit + 1, newest_first=True):
+            async for row in paging.scan(queue, JobFilter(stored, ids=sorted(ids)), limit + 1, newest_first=True):
                 found[row.id], limit = (queue, row), paging.page_size([row], limit)
                 while len(found) > limit + 1:
                     del found[min(found)]
@@ -126,7 +127,7 @@ async def find(session: Session, states: Sequence[State], limit: int, before: in
         if len(found) > limit or before is None:
             break
     jobs = [queue.record(row) for _, (queue, row) in sorted(found.items(), reverse=True)[:limit]]
-    return JobPage(jobs, jobs[-1].id if len(found) > limit else before)
+    return paging.Page(jobs, jobs[-1].id if len(found) > limit else before)
 
 
 async def timeline(context: QueueContext, job_id: int) -> list[Step]:

@@ -3,15 +3,17 @@
 
 from __future__ import annotations
 
-from rota.client import records
+from rota.client import conversions
 from rota.client._sync import runtime, workflows
 from rota.client.await_guard import AwaitGuard
 from rota.client.context import QueueContext
-from rota.client.records import BatchStats
 from rota.client.session import Session
+from rota.core.exports import public
 from rota.core.notifier import queue_address
+from rota.records import BatchStats
 
 
+@public()
 class Batch(AwaitGuard):
     """A handle on a batch, returned by `enqueue_batch` and `store.batch()`.
 
@@ -42,7 +44,7 @@ class Batch(AwaitGuard):
         row = runtime.call(engine, engine.batches.get, self.id)
         if row is None:
             raise LookupError(f"there is no batch {self.id}: batches are deleted a week after they finish")
-        return records.batch_stats(row)
+        return conversions.batch_stats(row)
 
     def cancel(self) -> int:
         """Delete the pending jobs and the callback, even if it is already enqueued. Running jobs finish.

@@ -10,10 +10,12 @@ from collections.abc import Iterator
 from rota.client._sync import runtime
 from rota.client.session import POLL_INTERVAL, Session
 from rota.core.clock import monotonic
+from rota.core.exports import public
 from rota.core.notifier import Notifier, Waiter, channel_address
 from rota.engines.protocol import Subscription
 
 
+@public("rota.types")
 class Listener(Iterator[str | None]):
     """An iterator over a channel's notifications, created with `store.listen()`."""
 

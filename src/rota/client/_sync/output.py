@@ -9,12 +9,12 @@ from typing import Any
 
 from rota.client._sync import runtime
 from rota.client.context import QueueContext
-from rota.client.records import StreamEntry
 from rota.client.session import POLL_INTERVAL, Tx
 from rota.core import tags
 from rota.core.codecs import from_text
 from rota.core.output import HEAD, IDS_PER_CHUNK, Head, Output, chunk_name
 from rota.errors import PayloadError
+from rota.records import StreamEntry
 
 _MIN_PAGE_SIZE, _MAX_PAGE_SIZE = 2, 256
 _MIN_POLL_INTERVAL = 0.02

@@ -8,30 +8,20 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, ParamSpec, TypeVar, get_args
 
-from rota.client import claims, options, records
+from rota.client import claims, conversions, options
 from rota.client._sync import cancellation, leases, output, paging, runtime, workflows
 from rota.client._sync.batch import Batch
 from rota.client._sync.enqueue import store_batch, store_jobs
 from rota.client._sync.job import Job
 from rota.client.context import QueueContext
 from rota.client.options import DeadLetterFilter, JobSpec
-from rota.client.records import (
-    ErrorGroup,
-    Explanation,
-    Group,
-    JobPage,
-    JobRecord,
-    QueueStats,
-    RedriveResult,
-    Step,
-    StreamEntry,
-)
 from rota.client.session import Tx
 from rota.core import rules, units, validation
 from rota.core.bulk import bulk_step
 from rota.core.checkpoints import NO_VALUE
 from rota.core.clock import monotonic
 from rota.core.codecs import to_text
+from rota.core.exports import public
 from rota.core.models import (
     JobFilter,
     JobRow,
@@ -48,19 +38,19 @@ from rota.core.rates import Rate
 from rota.core.tracebacks import clean_error
 from rota.core.units import Duration, Instant
 from rota.errors import PayloadError
+from rota.records import ErrorGroup, Explanation, Group, JobRecord, QueueStats, RedriveResult, Step, StreamEntry
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 _UNFINISHED: tuple[State, ...] = ("pending", "processing")
 _SAMPLE_PAGE_SIZE = 100
-_MAX_SEARCHED_JOBS = 2_000
 _MAX_RETRYING_SAMPLE = 1_000
-_MAX_SAMPLE_CHARACTERS = 16_000_000
 _MIN_WATCH_INTERVAL = 0.02
 _MAX_WATCH_INTERVAL = 1.0
 
 
+@public()
 class Queue:
     """A handle on a named job queue, created with `store.queue()`.
 
@@ -99,7 +89,7 @@ class Queue:
         run_at: Instant | None = None,
         priority: int = 0,
         expires: Duration | None = None,
-        max_attempts: int | None = None,
+        max_attempts: float | None = None,
         visibility: Duration | None = None,
         backoff: Duration | None = None,
         keep_done: Duration | None = None,
@@ -120,7 +110,7 @@ class Queue:
             run_at: When the job becomes ready. Defaults to now.
             priority: Higher values are claimed first.
             expires: Seconds from now after which the job is dead-lettered instead of run.
-            max_attempts: Maximum number of attempts, including crashes.
+            max_attempts: Maximum number of attempts, including crashes. `math.inf` retries forever.
             visibility: Default lease duration in seconds.
             backoff: Maximum delay before the first retry, in seconds. It doubles with each attempt.
             keep_done: Seconds to keep the job and its result after it succeeds.
@@ -515,19 +505,26 @@ class Queue:
     # Dead letters
 
     def dead_letters(
-        self, where: DeadLetterFilter | None = None, *, limit: int = 100, after: int | None = None
+        self,
+        where: DeadLetterFilter | None = None,
+        *,
+        newest_first: bool = False,
+        limit: int = 100,
+        after: int | None = None,
     ) -> list[JobRecord]:
-        """List the dead-letter queue.
+        """List the dead-letter queue. This is `jobs("dead")` with the filter that `redrive` and `purge` take.
 
         Args:
             where: Only matching jobs.
+            newest_first: Sort by descending instead of ascending ID.
             limit: Maximum number of jobs.
             after: The last ID of the previous page.
 
         Returns:
-            Dead jobs in ID order.
+            Snapshots of the matching dead jobs.
         """
-        rows = paging.scan(self.context, options.dead_filter(where), options.count(limit), options.cursor(after))
+        selection = options.dead_filter(where)
+        rows = paging.scan(self.context, selection, options.count(limit), options.cursor(after), newest_first)
         return [self.context.record(row) for row in rows]
 
     def failures(
@@ -546,15 +543,15 @@ class Queue:
         """
         selection, limit = options.dead_filter(where), options.count(limit)
         if not retrying:
-            return [records.error_group(row) for row in self._read(self._engine.failures, selection, limit)]
+            return [conversions.error_group(row) for row in self._read(self._engine.failures, selection, limit)]
         waiting = options.job_filter("retrying", selection.group, selection.name)
-        rows, cursor = self._sample(waiting, _MAX_RETRYING_SAMPLE, after=None, newest_first=True)
+        rows, cursor = paging.sample(self.context, waiting, _MAX_RETRYING_SAMPLE, after=None, newest_first=True)
         # Without a backoff, failing jobs spend nearly all of their time running.
         running = options.job_filter("processing", selection.group, selection.name)
-        running_rows, _ = self._sample(running, _MAX_RETRYING_SAMPLE, after=None, newest_first=True)
+        running_rows, _ = paging.sample(self.context, running, _MAX_RETRYING_SAMPLE, after=None, newest_first=True)
         jobs = {row.id: row for row in rows} | {row.id: row for row in running_rows if row.attempts > 1}
         groups = rules.group_retrying(jobs.values(), selection, self._session.engine.now(), capped=cursor is not None)
-        return [records.error_group(row, retrying=True) for row in groups[:limit]]
+        return [conversions.error_group(row, retrying=True) for row in groups[:limit]]
 
     def redrive(
         self,
@@ -613,7 +610,7 @@ class Queue:
                 times = rules.redrive_times(start, redrive_rate, index * rules.CHUNK_SIZE, len(chunk))
                 with bulk_step("redrive", has_changes=bool(rows)):
                     rows += self._write(self._engine.redrive, chunk, position, times)
-        return records.redrive_result(rows)
+        return conversions.redrive_result(rows)
 
     def _check_no_checkpoints(self, chunks: list[list[int]]) -> None:
         for chunk in chunks:
@@ -850,7 +847,7 @@ class Queue:
         limit: int = 100,
         after: int | None = None,
     ) -> list[JobRecord]:
-        """List jobs, scanning as far as necessary to find `limit` matches. Use `page` to bound the cost.
+        """List jobs, scanning until there are `limit` matches. To filter by error, use `dead_letters`.
 
         Args:
             state: `"pending"`, `"processing"`, `"done"` or `"dead"`. Two subsets of the pending jobs are also accepted:
@@ -869,60 +866,6 @@ class Queue:
         rows = paging.scan(self.context, selection, options.count(limit), options.cursor(after), newest_first)
         return [self.context.record(row) for row in rows]
 
-    def page(
-        self,
-        state: State | Waiting | None = None,
-        *,
-        group: str | None = None,
-        name: str | None = None,
-        batch: int | None = None,
-        where: DeadLetterFilter | None = None,
-        search: str | None = None,
-        newest_first: bool = False,
-        limit: int = 50,
-        after: int | None = None,
-    ) -> JobPage:
-        """List jobs at a cost that does not grow with the queue.
-
-        A call examines about 20,000 jobs at most, and searches up to 2,000 payloads. A page can therefore be short or
-        empty although more matches follow: continue until `next` is `None`.
-
-        Args:
-            state: `"pending"`, `"processing"`, `"done"` or `"dead"`. Two subsets of the pending jobs are also accepted:
-                `"scheduled"` (delayed, not yet attempted) and `"retrying"` (backing off after a failure).
-            group: Only jobs in this group.
-            name: Only jobs with this task name.
-            batch: Only members of the batch with this ID.
-            where: Only matching dead letters. Cannot be combined with the filters above.
-            search: Only jobs whose encoded payload contains this text, ignoring case.
-            newest_first: Sort by descending instead of ascending ID.
-            limit: Maximum number of jobs, capped at 10,000.
-            after: The `next` cursor of the previous page.
-
-        Returns:
-            The matching jobs and the next page's cursor.
-
-        Raises:
-            TypeError: If `where` is combined with `state`, `group`, `name` or `batch`.
-        """
-        if where is not None and (state, group, name, batch) != (None, None, None, None):
-            raise TypeError("page takes either where= or state, group, name and batch, but not both")
-        if not isinstance(search, str | None):
-            raise TypeError(f"search must be a str, got {search!r}")
-        selection = options.job_filter(state, group, name, batch) if where is None else options.dead_filter(where)
-        limit, after = min(options.count(limit), rules.COUNT_LIMIT), options.cursor(after)
-        if limit == 0:
-            return JobPage([], None)
-        if search:
-            rows, cursor = self._sample(selection, _MAX_SEARCHED_JOBS, after, newest_first)
-            rows = [row for row in rows if search.casefold() in str(row.payload).casefold()]
-        else:
-            # The extra row shows whether there is another page.
-            rows, cursor = self._read(self._engine.list_jobs, selection, limit + 1, after, newest_first)
-        if len(rows) > limit:
-            cursor = rows[limit - 1].id
-        return JobPage([self.context.record(row) for row in rows[:limit]], cursor)
-
     def groups(self, *, paused: bool = False, limit: int = 100, after: str | None = None) -> list[Group]:
         """List the groups that have jobs or are paused.
 
@@ -935,7 +878,7 @@ class Queue:
             Groups sorted by name.
         """
         after = validation.optional_name(after, "after")
-        return [records.group(row) for row in self._read(self._engine.groups, options.count(limit), after, paused)]
+        return [conversions.group(row) for row in self._read(self._engine.groups, options.count(limit), after, paused)]
 
     def explain(self, id: int | None = None, *, group: str | None = None) -> Explanation:
         """Explain why a job is not running.
@@ -960,7 +903,7 @@ class Queue:
             state = state._replace(culprit=self._read(self._engine.get, culprit))
         if state.job is not None:
             state = state._replace(wait=workflows.current_wait(self.context, state.job))
-        return records.explanation(state)
+        return conversions.explanation(state)
 
     def _earliest_job(self, group: str, now: int) -> JobRow | None:
         """Pick a job to represent a group that has none ready: the next one due, or else a running one."""
@@ -976,7 +919,7 @@ class Queue:
         Returns:
             Counts by state, each exact up to 10,000.
         """
-        return records.queue_stats(self._read(self._engine.stats))
+        return conversions.queue_stats(self._read(self._engine.stats))
 
     def options(self) -> dict[str, Any]:
         """Read the options stored with the queue.
@@ -1000,21 +943,6 @@ class Queue:
         if result:
             scope.wake(self.context.address)
         return result
-
-    def _sample(
-        self, selection: JobFilter, limit: int, after: int | None, newest_first: bool
-    ) -> tuple[list[JobRow], int | None]:
-        """Like the engine's `list_jobs`, but also stop early if the payloads are large."""
-        sample: list[JobRow] = []
-        characters, size = 0, paging.FIRST_PAGE_SIZE
-        while len(sample) < limit and characters < _MAX_SAMPLE_CHARACTERS:
-            rows, after = self._read(self._engine.list_jobs, selection, size, after, newest_first)
-            sample += rows
-            characters += sum(len(str(row.payload)) for row in rows)
-            if after is None or len(rows) < size:
-                break
-            size = min(paging.page_size(rows, _SAMPLE_PAGE_SIZE), limit - len(sample))
-        return sample, after
 
     def _lookup(self, state: State, ids: list[int]) -> Iterator[JobRow]:
         """Yield those of the jobs that are in a state."""

@@ -8,21 +8,23 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from rota.client import options, records
+from rota.client import conversions, options
 from rota.client._sync import runtime
 from rota.client.context import QueueContext
 from rota.client.options import JobSpec
-from rota.client.records import Schedule
 from rota.client.session import Session, Tx
 from rota.core import rules, schedules, validation
 from rota.core.codecs import JSON
+from rota.core.exports import public
 from rota.core.models import EnqueueResult, ScheduleRow
 from rota.core.notifier import WORKERS, queue_address
 from rota.core.schedules import Change, Missed, Overlap
 from rota.core.tracebacks import clean_error
 from rota.core.units import Duration, seconds
+from rota.records import Schedule
 
 
+@public("rota.types")
 class Schedules:
     """The store's periodic jobs, available as `store.schedules`.
 
@@ -142,7 +144,7 @@ class Schedules:
             A snapshot, or `None` if the schedule does not exist.
         """
         _, row = runtime.call(self._engine, self._engine.schedules.read, validation.name(name, "name"))
-        return None if row is None else records.schedule(row, self._codec)
+        return None if row is None else conversions.schedule(row, self._codec)
 
     def next(self, name: str, n: int = 1) -> builtins.list[float]:
         """Compute a schedule's upcoming fire times, ignoring any pause.
@@ -177,7 +179,7 @@ class Schedules:
         """
         after = validation.optional_name(after, "after")
         rows = runtime.call(self._engine, self._engine.schedules.page, options.count(limit), after)
-        return [records.schedule(row, self._codec) for row in rows]
+        return [conversions.schedule(row, self._codec) for row in rows]
 
     def _update(
         self, name: str, decide: Callable[[int, ScheduleRow | None], Change | None], tx: Tx

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any, ParamSpec, Self, TypeVar, get_args
 
-from rota.client import options, records
+from rota.client import conversions, options
 from rota.client._sync import runtime, workflows
 from rota.client._sync.batch import Batch
 from rota.client._sync.listener import Listener
@@ -18,25 +18,17 @@ from rota.client._sync.schedules import Schedules
 from rota.client._sync.transaction import Transaction
 from rota.client._sync.transport import Transport
 from rota.client.context import QueueContext
-from rota.client.records import (
-    AuditEntry,
-    JobPage,
-    JobRecord,
-    Limit,
-    MetricPoint,
-    QueueOverview,
-    SearchResult,
-    WorkerRecord,
-)
 from rota.client.views import StoreView
 from rota.core import metrics, rules, units, validation
 from rota.core.codecs import Codec
-from rota.core.models import WORKFLOW_STATES, OnDead, OverviewRow, Resolution, WorkflowState
+from rota.core.exports import public
+from rota.core.models import OnDead, OverviewRow, Resolution, WorkflowState
 from rota.core.notifier import channel_address
 from rota.core.rates import Rate
 from rota.core.redaction import redact_text
 from rota.core.tracebacks import clean_error
 from rota.core.units import MINUTE, Duration
+from rota.records import AuditEntry, JobRecord, Limit, MetricPoint, QueueOverview, SearchResult, WorkerRecord
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -48,6 +40,7 @@ _MAX_AUDIT_IDS = 1_000
 _MAX_AUDIT_COMMAND_LENGTH = 4_000
 
 
+@public()
 class Store(StoreView):
     """An open connection to a job store, from `rota.open()` or `rota.aopen()`.
 
@@ -82,7 +75,7 @@ class Store(StoreView):
         on_dead: OnDead | None = None,
         partitions: int | None = None,
         visibility: Duration = 300,
-        max_attempts: int | None = 3,
+        max_attempts: float = 3,
         backoff: Duration = 5,
         keep_done: Duration = 0,
         keep_dead: Duration | None = None,
@@ -106,7 +99,7 @@ class Store(StoreView):
             on_dead: Whether a group should `"continue"` (the default) or `"pause"` when one of its jobs dies.
             partitions: Number of shards, up to 16, for spreading the queue over a Redis cluster.
             visibility: Lease duration in seconds.
-            max_attempts: Maximum number of attempts, including crashes. `None` retries forever.
+            max_attempts: Maximum number of attempts, including crashes. `math.inf` retries forever.
             backoff: Maximum delay before the first retry, in seconds. It doubles with each attempt.
             keep_done: Seconds to keep successful jobs and their results.
             keep_dead: Seconds to keep dead letters. `None` keeps them forever.
@@ -133,7 +126,7 @@ class Store(StoreView):
         defaults = options.job_options(
             rules.DEFAULT_JOB_OPTIONS,
             visibility=visibility,
-            max_attempts=math.inf if max_attempts is None else max_attempts,
+            max_attempts=options.default_attempts(max_attempts),
             backoff=backoff,
             keep_done=keep_done,
             keep_dead=keep_dead,
@@ -146,7 +139,7 @@ class Store(StoreView):
         self,
         name: str = "default",
         *,
-        max_attempts: int | None = None,
+        max_attempts: float | None = None,
         on_dead: OnDead | None = None,
         keep_dead: Duration | None = None,
         codec: Codec | None = None,
@@ -207,19 +200,19 @@ class Store(StoreView):
         row = self._read(self.session.engine.batches.get, options.job_id(id))
         return None if row is None else Batch(self.session, row.id, row.queue, row.name)
 
-    def batches(self, name: str | None = None, *, limit: int = 100, before: int | None = None) -> list[Batch]:
+    def batches(self, name: str | None = None, *, limit: int = 100, after: int | None = None) -> list[Batch]:
         """List batches.
 
         Args:
             name: Only batches with this name.
             limit: Maximum number of batches.
-            before: The last ID of the previous page.
+            after: The last ID of the previous page.
 
         Returns:
             The batches, newest first.
         """
-        name, before = validation.optional_name(name, "name"), options.cursor(before, "before")
-        rows = self._read(self.session.engine.batches.find, name, options.count(limit), before)
+        name, after = validation.optional_name(name, "name"), options.cursor(after)
+        rows = self._read(self.session.engine.batches.find, name, options.count(limit), after)
         return [Batch(self.session, row.id, row.queue, row.name) for row in rows]
 
     # Configuration
@@ -257,7 +250,7 @@ class Store(StoreView):
         Returns:
             Each limit and its current usage, sorted by name.
         """
-        return [records.limit(row) for row in self._read(self.session.engine.limits)]
+        return [conversions.limit(row) for row in self._read(self.session.engine.limits)]
 
     # Monitoring
 
@@ -286,7 +279,7 @@ class Store(StoreView):
             by_name[name] = OverviewRow(
                 name, ready=0, running=0, oldest_ready_at=None, has_dead=False, has_paused_groups=False, pause=None
             )
-        return [records.overview(by_name[name], now, limit) for name in sorted(by_name)]
+        return [conversions.overview(by_name[name], now, limit) for name in sorted(by_name)]
 
     def _active_queues(self) -> set[str]:
         """Return the queues that have a live worker, or ran a job in this clock hour or the previous one."""
@@ -301,7 +294,7 @@ class Store(StoreView):
             Running workers and those lost in the last two hours, sorted by ID.
         """
         now, rows = self._read(self.session.engine.monitoring.workers)
-        return [records.worker(row, now) for row in rows]
+        return [conversions.worker(row, now) for row in rows]
 
     def metrics(
         self,
@@ -329,7 +322,7 @@ class Store(StoreView):
         queue = validation.optional_name(queue, "queue")
         since, until, resolution = self._metric_range(minutes, resolution)
         rows = self._read(self.session.engine.monitoring.metrics, queue, since, until, resolution, by_task)
-        return [records.metric_point(row) for row in rows]
+        return [conversions.metric_point(row) for row in rows]
 
     def metric_totals(self, queue: str | None = None, *, minutes: int = 60, by_task: bool = False) -> list[MetricPoint]:
         """Sum up `metrics` over a time range.
@@ -350,7 +343,7 @@ class Store(StoreView):
         rows = []
         for resolution, start, end in metrics.cover(since, now=until - 1):
             rows += self._read(self.session.engine.monitoring.metrics, queue, start, end, resolution, True)
-        return [records.metric_point(row) for row in metrics.totals(rows, since, by_task=by_task)]
+        return [conversions.metric_point(row) for row in metrics.totals(rows, since, by_task=by_task)]
 
     def _metric_range(self, minutes: int, resolution: Resolution | None) -> tuple[int, int, Resolution]:
         length = units.integer(minutes, "minutes") * MINUTE
@@ -380,27 +373,29 @@ class Store(StoreView):
             raise ValueError(f"job {id} exists in the queues {[job.queue for job in jobs]}: specify the queue")
         return jobs[0] if jobs else None
 
-    def workflows(self, state: WorkflowState | None = None, *, limit: int = 50, after: int | None = None) -> JobPage:
-        """List the workflows of all queues, from their first checkpoint until they succeed.
-
-        Other jobs add nothing to the cost. A call examines 10,000 workflows at most, including successful ones that are
-        kept, and returns few jobs if their payloads are large. A page can therefore be short or empty although more
-        follow: continue until `next` is `None`.
+    def workflows(
+        self, state: WorkflowState | None = None, *, limit: int = 100, after: int | None = None
+    ) -> list[JobRecord]:
+        """List the workflows of all queues, from their first step or wait until they succeed.
 
         Args:
             state: Only `"running"`, `"waiting"` or `"dead"` workflows. `Queue.explain` tells what one waits for.
             limit: Maximum number of workflows.
-            after: The `next` cursor of the previous page.
+            after: The last ID of the previous page.
 
         Returns:
-            The workflows' jobs, newest first, and the next page's cursor.
+            The workflows' jobs, newest first.
         """
         if state is not None:
             validation.one_of(state, "state", get_args(WorkflowState))
-        states = [stored for name, stored in WORKFLOW_STATES.items() if state in (None, name)]
-        limit, after = min(options.count(limit), rules.COUNT_LIMIT), options.cursor(after)
-        self.session.check_open()
-        return workflows.find(self.session, states, limit, after) if limit else JobPage([], None)
+        limit, after = options.count(limit), options.cursor(after)
+        jobs: list[JobRecord] = []
+        while len(jobs) < limit:
+            found, after = workflows.page(self.session, state, min(limit - len(jobs), rules.COUNT_LIMIT), after)
+            jobs += found
+            if after is None:
+                break
+        return jobs
 
     def search(self, text: str) -> list[SearchResult]:
         """Find jobs and groups in all queues.
@@ -447,19 +442,18 @@ class Store(StoreView):
             json.dumps(list(islice(ids, _MAX_AUDIT_IDS))),
         )
 
-    def audit_log(self, *, limit: int = 50, before: int | None = None) -> list[AuditEntry]:
+    def audit_log(self, *, limit: int = 100, after: int | None = None) -> list[AuditEntry]:
         """Read the audit log, which keeps the latest 10,000 entries.
 
         Args:
             limit: Maximum number of entries.
-            before: The last ID of the previous page.
+            after: The last ID of the previous page.
 
         Returns:
             The entries, newest first.
         """
-        before = options.cursor(before, "before")
-        rows = self._read(self.session.engine.monitoring.audit_log, options.count(limit), before)
-        return [records.audit_entry(row) for row in rows]
+        rows = self._read(self.session.engine.monitoring.audit_log, options.count(limit), options.cursor(after))
+        return [conversions.audit_entry(row) for row in rows]
 
     # Notifications
 

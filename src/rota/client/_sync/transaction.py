@@ -12,10 +12,12 @@ from rota.client._sync.queue import Queue
 from rota.client.context import QueueContext
 from rota.client.session import TransactionState
 from rota.core import validation
+from rota.core.exports import public
 from rota.core.notifier import channel_address
 from rota.errors import OutcomeUnknown, RotaError
 
 
+@public()
 class Transaction(TransactionState):
     """A transaction, created with `store.transaction()`.
 

@@ -13,9 +13,11 @@ from rota.client._sync.queue import Queue
 from rota.client.options import JobSpec
 from rota.client.session import Tx
 from rota.core import units, validation
+from rota.core.exports import public
 from rota.core.units import Duration
 
 
+@public()
 class Lease(Job):
     """A claimed event. While the lease is valid, no other consumer gets an event from its group."""
 
@@ -40,6 +42,7 @@ class Lease(Job):
         return self
 
 
+@public()
 class Transport:
     """An event transport with FIFO order per group, created with `store.transport()`.
 

@@ -21,23 +21,23 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from rota.app import App
-    from rota.contrib.django.application import get_app
+    from rota.contrib.django.application import DjangoApp, get_app
     from rota.contrib.django.backend import RotaBackend
     from rota.contrib.django.results import TaskAborted
 
     app: App
     """The project's app, configured from the settings."""
 
-__all__ = ["RotaBackend", "TaskAborted", "app", "get_app"]
+__all__ = ["DjangoApp", "RotaBackend", "TaskAborted", "app", "get_app"]
 
 # Django imports this package before its settings are ready, so the public names are loaded on first use.
-_MODULES = {"RotaBackend": "backend", "TaskAborted": "results", "app": "application", "get_app": "application"}
+_MODULES = {"RotaBackend": "backend", "TaskAborted": "results"}
 
 
 def __getattr__(name: str) -> Any:
-    if name not in _MODULES:
+    if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     # This import explains what to install if Django or django-tasks is missing.
     import_module(f"{__name__}.framework")
-    module = import_module(f"{__name__}.{_MODULES[name]}")
+    module = import_module(f"{__name__}.{_MODULES.get(name, 'application')}")
     return module.get_app() if name == "app" else getattr(module, name)

@@ -19,6 +19,7 @@ from rota.contrib.django.config import load_config, rota_aliases
 from rota.contrib.django.discovery import import_tasks
 from rota.contrib.django.handlers import adapt_hook, django_task_handlers
 from rota.contrib.django.transactions import DjangoTransactions
+from rota.core.exports import public
 from rota.core.redaction import hides_locals
 from rota.errors import EngineBusy, SchemaMismatch
 from rota.tasks.binding import Binding
@@ -56,6 +57,7 @@ def get_app(backend: str | None = None) -> DjangoApp:
     return _apps.setdefault(alias, DjangoApp(alias))
 
 
+@public("rota.contrib.django")
 class DjangoApp(App):
     """An app that is configured from the settings, joins Django's transactions, and also runs `django.tasks`."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -16,7 +15,6 @@ from django.utils import timezone
 from django.utils.crypto import get_random_string
 
 from rota.client.options import JobSpec
-from rota.client.records import JobRecord
 from rota.contrib.django import results
 from rota.contrib.django.application import get_app
 from rota.contrib.django.config import Config, InMemoryDatabase
@@ -32,10 +30,13 @@ from rota.contrib.django.framework import (
 )
 from rota.contrib.django.transactions import DjangoTransactions, atomic_connection
 from rota.core import units
+from rota.core.exports import public
+from rota.records import JobRecord
 
 _RESULT_ID = re.compile(r"([0-9]{1,18})-([0-9A-Za-z]{24})")
 
 
+@public("rota.contrib.django")
 class RotaBackend(BaseTaskBackend):
     """A `django.tasks` backend. Its entry in `TASKS` also configures `rota.contrib.django.app`.
 
@@ -123,7 +124,7 @@ class RotaBackend(BaseTaskBackend):
             priority=int(task.priority),
             run_at=run_at,
             expires=options.expires,
-            max_attempts=options.max_attempts or math.inf,
+            max_attempts=options.max_attempts,
             backoff=options.stored_backoff,
             keep_done=options.keep_done,
             keep_dead=options.keep_dead,

@@ -17,7 +17,7 @@ from starlette.requests import Request
 import rota.web
 from rota.app import App
 from rota.client._sync.store import Store
-from rota.client.records import JobRecord
+from rota.records import JobRecord
 
 _REQUEST = "rota.django_request"
 

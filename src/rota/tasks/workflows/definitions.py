@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
 from rota.core import validation
+from rota.core.exports import public
 from rota.tasks.outcomes import Fail
 
 P = ParamSpec("P")
@@ -27,6 +28,7 @@ class UnstorableValue(UsageError):
     """A step's value or a job's result cannot be stored. The message may quote it, and so stays out of the logs."""
 
 
+@public()
 class StepFailed(Fail):
     """A step or loop has no attempts left, or raised an error that is not retried.
 
@@ -46,6 +48,7 @@ class StepFailed(Fail):
         self.message = message
 
 
+@public()
 class ChildFailed(Fail):
     """A gathered child was dead-lettered, cancelled or purged.
 
@@ -54,6 +57,7 @@ class ChildFailed(Fail):
     """
 
 
+@public()
 class Cancelled(Exception):
     """The workflow was asked to stop, for example by `Result.cancel`.
 
@@ -62,6 +66,7 @@ class Cancelled(Exception):
     """
 
 
+@public()
 class Signal(Generic[T]):
     """The name and type of a value that a workflow can wait for.
 

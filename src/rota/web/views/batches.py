@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from rota import BatchStats
+from rota.records import BatchStats
 from rota.web.context import Context, Page
 from rota.web.status import Status
 
@@ -13,7 +13,7 @@ _PAGE_SIZE = 25  # Each row costs a query.
 
 async def batch_list(context: Context) -> Page:
     """List the batches and their progress, newest first."""
-    batches = await context.store.batches(limit=_PAGE_SIZE + 1, before=context.integer("after"))
+    batches = await context.store.batches(limit=_PAGE_SIZE + 1, after=context.integer("after"))
     rows = []
     for batch in batches[:_PAGE_SIZE]:
         with suppress(LookupError):  # Deleted since it was listed.

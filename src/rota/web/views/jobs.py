@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from starlette.exceptions import HTTPException
 
-from rota import AsyncQueue, DeadLetterFilter, Explanation, JobRecord, QueueStats
+from rota import AsyncQueue, DeadLetterFilter
+from rota.client import options
+from rota.client._async import paging
 from rota.core import rules
 from rota.core.formatting import format_count
+from rota.core.models import State, Waiting
+from rota.records import Explanation, JobRecord, QueueStats
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.payloads import Redactor, format_inline, without_values
 
@@ -75,7 +79,7 @@ async def job_list(context: Context) -> Page:
         "is_filtered": is_filtered,
         "allowed": allowed,
         "can_delete_all": "purge" in allowed and not is_filtered and state not in ("scheduled", "retrying"),
-        "can_run_all": state in ("scheduled", "retrying") and not search and filters["batch"] is None,
+        "can_run_all": state in ("scheduled", "retrying") and not search and filters["where"].batch is None,
         "bulk_actions": {name: label for name, label in _BULK_ACTIONS[state].items() if name in allowed},
     }
     return Page("jobs.html", f"Jobs in {queue.name}", values, auto_refresh=not search)
@@ -116,7 +120,7 @@ async def _count_tabs(queue: AsyncQueue, stats: QueueStats) -> dict[str, str]:
     """Return the count for each tab that has jobs. Engines do not count scheduled jobs, so this reads one page."""
     counts = {tab: getattr(stats, tab) for tab in _TABS if tab != "scheduled"}
     labels = {tab: format_count(count, count >= rules.COUNT_LIMIT) for tab, count in counts.items() if count}
-    filters = {"state": "scheduled", "newest_first": True}
+    filters = {"where": options.job_filter("scheduled"), "newest_first": True}
     scheduled, cursor = await _read_rows(queue, filters, None, Redactor(lambda job: None))
     if scheduled:
         labels["scheduled"] = format_count(len(scheduled), cursor is not None)
@@ -124,18 +128,19 @@ async def _count_tabs(queue: AsyncQueue, stats: QueueStats) -> dict[str, str]:
 
 
 def _parse_filters(context: Context) -> tuple[str | None, dict[str, Any]]:
-    """Return the active tab and the keyword arguments for `queue.page`."""
+    """Return the active tab and the keyword arguments for `paging.page`."""
     state, batch = context.choice("state", _TABS), context.integer("batch")
     group, name = context.name("group"), context.name("name")
     newest_first = context.choice("order", ("newest", "oldest")) != "oldest"
     if not any(context.text(parameter) for parameter in _DEAD_LETTER_FILTERS):
-        return state, {"state": state, "group": group, "name": name, "batch": batch, "newest_first": newest_first}
+        selection = options.job_filter(cast("State | Waiting | None", state), group, name, batch)
+        return state, {"where": selection, "newest_first": newest_first}
     if batch is not None:
         raise HTTPException(400, "Invalid URL: batch cannot be combined with error, cause or since.")
     where = DeadLetterFilter(
         error=context.text("error"), cause=context.text("cause"), since=context.failed_since, group=group, name=name
     )
-    return "dead", {"where": where, "newest_first": newest_first}
+    return "dead", {"where": options.dead_filter(where), "newest_first": newest_first}
 
 
 async def _read_rows(
@@ -143,13 +148,13 @@ async def _read_rows(
 ) -> tuple[list[Row], int | None]:
     """Return a page of rows and a cursor to continue from. A search examines a bounded number of jobs.
 
-    It matches the displayed text. `queue.page(search=…)` matches the stored payload, which would let a user guess
+    It matches the displayed text. `paging.page(search=…)` matches the stored payload, which would let a user guess
     redacted values character by character.
     """
     rows: list[Row] = []
     characters = 0
     for _ in range(_MAX_SEARCHED_JOBS // _JOBS_PER_QUERY):
-        page = await queue.page(**filters, limit=_JOBS_PER_QUERY, after=after)
+        page = await paging.page(queue.context, **filters, limit=_JOBS_PER_QUERY, after=options.cursor(after))
         # A short page means that the engine has reached its own scan limit.
         after, is_short = page.next, len(page.jobs) < _JOBS_PER_QUERY
         for job in page.jobs:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from starlette.responses import RedirectResponse, Response
 
-from rota import SearchResult
+from rota.records import SearchResult
 from rota.web.context import Context, Page
 
 _MAX_MATCHES = 100

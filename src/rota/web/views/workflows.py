@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import cast, get_args
 
-from rota import JobRecord
+from rota.client._async import workflows
+from rota.client.options import cursor
 from rota.core.models import WorkflowState
+from rota.records import JobRecord
 from rota.web.context import Context, Page
 from rota.web.status import Status, job_status
 
@@ -16,7 +18,7 @@ async def workflow_list(context: Context) -> Page:
     """List the workflows that have not succeeded, newest first."""
     states = get_args(WorkflowState)
     state = cast("WorkflowState | None", context.choice("state", states))
-    page = await context.store.workflows(state, limit=_PAGE_SIZE, after=context.integer("after"))
+    page = await workflows.page(context.store.session, state, _PAGE_SIZE, cursor(context.integer("after")))
     values = {
         "state": state,
         "states": states,

@@ -18,13 +18,13 @@ from functools import partial
 
 from rota.core.clock import monotonic
 from rota.core.output import Output
-from rota.errors import PayloadError
+from rota.errors import PayloadError, WorkerLost
 from rota.tasks.context import running_job
 from rota.tasks.registry import Registry
 from rota.tasks.workflows.run import is_worker_stopping
 from rota.worker import django
 from rota.worker.config import WorkerOptions
-from rota.worker.errors import IncompatiblePayload, ProcessStartError, RemoteError, WorkerLost
+from rota.worker.errors import IncompatiblePayload, ProcessStartError, RemoteError
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors import child, log_relay

@@ -13,10 +13,9 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 from typing import Any, NamedTuple
 
-from rota.client.records import QueueStats
 from rota.core.clock import monotonic
+from rota.records import QueueStats, WorkerHealth
 from rota.tasks.binding import Binding
-from rota.worker.observability.health import WorkerHealth
 from rota.worker.observability.metrics import TaskKey, TaskMetrics
 from rota.worker.observability.prometheus import CONTENT_TYPE, WorkerCollector, exposition
 from rota.worker.runtime.threads import call_in_daemon_thread

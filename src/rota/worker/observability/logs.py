@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from rota.client.session import Session
-from rota.errors import RotaError
+from rota.errors import RotaError, WorkerLost
 from rota.tasks.arguments import PayloadMismatch
 from rota.tasks.outcomes import Deferred, Fail, Retry
 from rota.tasks.workflows.definitions import StepFailed, UnstorableValue
@@ -18,7 +18,6 @@ from rota.worker.errors import (
     RemoteError,
     UnknownTask,
     UnreadablePayload,
-    WorkerLost,
     markers,
     user_traceback,
 )

@@ -13,10 +13,13 @@ from rota.core import units
 from rota.core.clock import monotonic
 from rota.core.metrics import BUCKET_BOUNDS
 from rota.core.models import Outcome
+from rota.records import QueueHealth
 from rota.worker.config import QueueConfig
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.observability.health import DURATION_BOUNDS, QueueHealth
+
+DURATION_BOUNDS = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 3600)
+"""Upper bounds of the histogram buckets, in seconds."""
 
 TaskKey = tuple[str, str | None]
 """A queue and a task name. The name is `None` for jobs that are not tasks, which keeps the cardinality bounded."""

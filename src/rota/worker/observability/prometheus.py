@@ -12,9 +12,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
-from rota.client.records import QueueStats
 from rota.core.models import Outcome, State
-from rota.worker.observability.health import WorkerHealth
+from rota.records import QueueStats, WorkerHealth
 from rota.worker.observability.metrics import Histogram, TaskKey, TaskMetrics, rota_version
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

@@ -5,37 +5,13 @@ Instants are POSIX seconds, durations are seconds, and payloads are decoded.
 
 from __future__ import annotations
 
-import json
-import math
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
 from rota.client.options import JobSpec
-from rota.core import checkpoints, explain, metrics, rules, tracebacks
-from rota.core.codecs import JSON, Codec, decode_headers, decode_payload, from_text, headers_error
-from rota.core.models import (
-    AuditRow,
-    BatchRow,
-    ErrorGroupRow,
-    ExplainInput,
-    GroupRow,
-    JobRow,
-    LimitRow,
-    MetricRow,
-    OverviewRow,
-    Reason,
-    RedriveRow,
-    ScheduleRow,
-    State,
-    StatsRow,
-    When,
-    WorkerRow,
-)
-from rota.core.schedules import Missed, Overlap, read_spec
-from rota.core.units import optional_seconds, seconds
-
-_SCHEDULE_GRACE_SECONDS = 60
+from rota.core import checkpoints
+from rota.core.models import Reason, State, When
+from rota.core.schedules import Missed, Overlap
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,15 +81,6 @@ class JobRecord:
         """The queue and ID of the workflow that gathers this job."""
         parent = checkpoints.parent_of(self.headers)
         return None if parent is None else (parent.queue, parent.id)
-
-
-@dataclass(frozen=True, slots=True)
-class JobPage:
-    """A page of jobs."""
-
-    jobs: list[JobRecord]
-    next: int | None
-    """The `after` cursor for the next page, or `None` on the last page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -438,261 +405,49 @@ class AuditEntry:
     """The affected job IDs."""
 
 
-def count_old_failures(job: JobRecord) -> int:
-    """Count the entries of `job.failures` that predate the last redrive or checkpoint, which reset its attempts."""
-    failed_attempts = job.attempts - 1 if job.state in ("processing", "done") else job.attempts
-    return max(len(job.failures) - failed_attempts, 0)
+@dataclass(frozen=True, slots=True)
+class QueueHealth:
+    """A worker's activity on one queue. Totals count from the start of the run."""
+
+    name: str
+    concurrency: int
+    running: int
+    """Handlers that are running now."""
+    overdue: int
+    """Running handlers that have timed out but cannot be stopped. They do not occupy a slot."""
+    waiting: int
+    """Claimed jobs that have not started."""
+    longest_running: float
+    """Age of the oldest running handler in seconds, or 0."""
+    claimed: int
+    acked: int
+    retried: int
+    """Failed attempts, including last attempts that dead-lettered their job."""
+    failed: int
+    """Jobs dead-lettered by `Fail` or `fail_on`, or because their worker was lost."""
+    released: int
+    lost: int
+    """Leases that were lost before the outcome was stored."""
+    timed_out: int
+    handler_seconds: float
+    """Total duration of all finished attempts."""
+    durations: tuple[int, ...]
+    """Attempts per bucket of the worker's Prometheus duration histogram, followed by those that took longer."""
+    conflict: str | None = None
+    """If the worker is not serving the queue because its declared options cannot be stored, the reason and the fix."""
 
 
-def is_late(schedule: Schedule, now: float) -> bool:
-    """Return whether a schedule is overdue, which means that no worker is firing it."""
-    return not schedule.paused and schedule.next_at + _SCHEDULE_GRACE_SECONDS < now
+@dataclass(frozen=True, slots=True)
+class WorkerHealth:
+    """A snapshot of a worker."""
 
-
-# Conversion from engine rows
-
-
-def job_record(row: JobRow, queue: str, codec: Codec, result_codec: Codec) -> JobRecord:
-    progress = rules.read_progress(row.progress)
-    return JobRecord(
-        id=row.id,
-        queue=queue,
-        state=row.state,
-        group=row.group,
-        name=row.name,
-        payload=headers_error(row.headers) or decode_payload(codec, row.payload),
-        headers=decode_headers(row.headers),
-        priority=row.priority,
-        attempts=row.attempts,
-        max_attempts=row.max_attempts,
-        releases=row.releases,
-        run_at=seconds(row.run_at),
-        enqueued_at=seconds(row.enqueued_at),
-        expires_at=optional_seconds(row.expires_at),
-        worker_id=row.worker_id,
-        claimed_at=optional_seconds(row.claimed_at),
-        claim_expires_at=optional_seconds(row.claim_expires_at),
-        visibility=seconds(row.visibility),
-        backoff=seconds(row.backoff),
-        keep_done=seconds(row.keep_done),
-        keep_dead=optional_seconds(row.keep_dead),
-        unique_key=row.unique_key,
-        batch=row.batch,
-        last_error=row.last_error,
-        failures=[_failure(failure) for failure in rules.read_failures(row.failures)],
-        progress=None if progress is None else Progress(*progress),
-        result=None if row.result is None else decode_payload(result_codec, row.result),
-        reason=row.reason,
-        cause=row.cause,
-        died_at=optional_seconds(row.finished_at) if row.state == "dead" else None,
-        done_at=optional_seconds(row.finished_at) if row.state == "done" else None,
-        worker_lost=rules.is_worker_lost(row),
-    )
-
-
-def _failure(stored: dict[str, Any]) -> Failure:
-    return Failure(
-        at=seconds(stored["at"]),
-        worker_id=stored["worker_id"],
-        seconds=seconds(stored["duration"]),
-        error=stored["error"],
-    )
-
-
-def schedule(row: ScheduleRow, codec: Codec) -> Schedule:
-    spec = read_spec(row)
-    job, options = spec.job, spec.job.options
-    return Schedule(
-        name=row.name,
-        when=spec.when if isinstance(spec.when, str) else seconds(spec.when),
-        item=JobSpec(
-            decode_payload(codec, job.payload),
-            queue=row.queue,
-            group=job.group,
-            name=job.name,
-            delay=optional_seconds(job.delay),
-            priority=job.priority,
-            expires=optional_seconds(job.expires),
-            max_attempts=options.max_attempts or math.inf,
-            visibility=seconds(options.visibility),
-            backoff=seconds(options.backoff),
-            keep_done=seconds(options.keep_done),
-            keep_dead=optional_seconds(options.keep_dead),
-            unique_key=job.unique_key,
-            unique_for=optional_seconds(job.unique_for),
-            headers=decode_headers(job.headers),
-        ),
-        tz=spec.tz,
-        missed=spec.missed,
-        within=optional_seconds(spec.within),
-        overlap=spec.overlap,
-        jitter=seconds(spec.jitter),
-        declared=row.declared,
-        created_at=seconds(row.created_at),
-        next_at=seconds(row.next_at),
-        paused=row.paused_at is not None,
-        reason=row.reason,
-        last_fire_time=optional_seconds(row.last_fire_time),
-        last_job=row.last_job,
-    )
-
-
-def group(row: GroupRow) -> Group:
-    blocker = row.pause or row.limited_by
-    return Group(
-        name=row.name,
-        jobs=row.jobs,
-        running=row.running,
-        priority=row.priority,
-        oldest_at=optional_seconds(row.oldest_at),
-        last_claimed_at=optional_seconds(row.last_claimed_at),
-        paused=row.pause is not None,
-        since=None if row.pause is None else seconds(row.pause.since),
-        reason=None if blocker is None else blocker.reason,
-        until=None if blocker is None else optional_seconds(blocker.until),
-    )
-
-
-def queue_stats(row: StatsRow) -> QueueStats:
-    blocker = row.pause or explain.explain_limits(row.limits, row.now)
-    ready_since = row.oldest_ready_at
-    return QueueStats(
-        pending=row.pending,
-        processing=row.processing,
-        done=row.done,
-        dead=row.dead,
-        capped=row.capped,
-        ready=row.ready,
-        retrying=row.retrying,
-        oldest_ready_age=None if ready_since is None else seconds(max(row.now - ready_since, 0)),
-        next_due_at=optional_seconds(row.next_due_at),
-        paused=row.pause is not None,
-        reason=None if blocker is None else blocker.reason,
-        until=None if blocker is None else optional_seconds(blocker.until),
-    )
-
-
-def batch_stats(row: BatchRow) -> BatchStats:
-    return BatchStats(
-        total=row.total,
-        open=row.open,
-        dead=row.dead,
-        done=row.total - row.open - row.dead,
-        when=row.when,
-        enqueued_at=seconds(row.enqueued_at),
-        finished_at=optional_seconds(row.finished_at),
-        callback=row.callback_id,
-        callback_queue=row.callback_queue,
-    )
-
-
-def limit(row: LimitRow) -> Limit:
-    return Limit(row.name or "", row.max_running, row.rate, row.running, optional_seconds(row.next_start_at))
-
-
-def explanation(explain_input: ExplainInput) -> Explanation:
-    row = explain.explain(explain_input)
-    return Explanation(
-        claimable=row.claimable,
-        reason=row.reason,
-        since=optional_seconds(row.since),
-        until=optional_seconds(row.until),
-        jobs=row.jobs,
-        advice=row.advice,
-    )
-
-
-def error_group(row: ErrorGroupRow, *, retrying: bool = False) -> ErrorGroup:
-    error, location = tracebacks.parse_cause(row.cause)
-    return ErrorGroup(
-        cause=row.cause,
-        error=error,
-        location=location,
-        message=tracebacks.error_message(row.last_error),
-        count=row.jobs,
-        capped=row.capped,
-        first_at=seconds(row.first_at),
-        last_at=seconds(row.last_at),
-        example=row.example,
-        minutes=list(row.minutes),
-        retrying=retrying,
-    )
-
-
-def worker(row: WorkerRow, now: int) -> WorkerRecord:
-    # Pick known fields, since a newer worker may report more.
-    about = json.loads(row.about)
-    return WorkerRecord(
-        id=row.id,
-        host=about["host"],
-        version=about["version"],
-        process=about["process"],
-        queues=about["queues"],
-        concurrency=about["concurrency"],
-        busy=about["busy"],
-        running=[RunningJob(id, queue, name, seconds(since)) for id, queue, name, since in about["running"]],
-        unknown=[(queue, name) for queue, name in about.get("unknown", ())],
-        unreadable=[(queue, name) for queue, name in about.get("unreadable", ())],
-        conflicts=dict(about.get("conflicts", ())),
-        started_at=seconds(row.started_at),
-        seen_at=seconds(row.seen_at),
-        lost=now - row.seen_at > rules.LOST_AFTER,
-    )
-
-
-def overview(row: OverviewRow, now: int, ready_limit: int) -> QueueOverview:
-    pause, ready_since = row.pause, row.oldest_ready_at
-    return QueueOverview(
-        name=row.name,
-        ready=row.ready,
-        ready_capped=row.ready in (ready_limit, rules.COUNT_LIMIT),
-        retrying=row.retrying,
-        running=row.running,
-        oldest_ready_age=None if ready_since is None else seconds(max(now - ready_since, 0)),
-        has_dead=row.has_dead,
-        has_paused_groups=row.has_paused_groups,
-        paused=pause is not None,
-        since=None if pause is None else seconds(pause.since),
-        until=None if pause is None else optional_seconds(pause.until),
-        reason=None if pause is None else pause.reason,
-    )
-
-
-def audit_entry(row: AuditRow) -> AuditEntry:
-    ids = from_text(JSON, row.ids)
-    return AuditEntry(
-        id=row.id,
-        at=seconds(row.at),
-        who=row.who,
-        command=row.command,
-        queue=row.queue,
-        outcome=row.outcome,
-        ids=[id for id in ids if isinstance(id, int)] if isinstance(ids, list) else [],
-    )
-
-
-def metric_point(row: MetricRow) -> MetricPoint:
-    return MetricPoint(
-        at=seconds(row.at),
-        queue=row.queue,
-        name=row.name,
-        done=row.done,
-        failed=row.failed,
-        retried=row.retried,
-        seconds=seconds(row.duration),
-        ready=row.ready,
-        p50=optional_seconds(metrics.quantile(row.histogram, 0.5)),
-        p95=optional_seconds(metrics.quantile(row.histogram, 0.95)),
-    )
-
-
-def redrive_result(rows: Sequence[RedriveRow]) -> RedriveResult:
-    keyed = [row for row in rows if row.unique_key is not None or row.key_taken]
-    # Each free key goes to one job only, which a dry run's rows do not reflect.
-    kept_keys = {row.unique_key for row in keyed if not row.key_taken}
-    return RedriveResult(
-        ids=[row.id for row in rows],
-        count=len(rows),
-        paused_groups=sorted({row.group for row in rows if row.group is not None and row.group_paused}),
-        keys_taken=len(keyed) - len(kept_keys),
-    )
+    state: Literal["idle", "opening", "working", "stopping"]
+    """`idle` if it is not running, `opening` while it waits for its store and resources, `working` or `stopping`."""
+    worker_id: str
+    started_at: float | None = None
+    """When the run started, in POSIX seconds."""
+    unrecorded: int = 0
+    """Finished jobs whose outcome is not stored yet."""
+    store_failing_since: float | None = None
+    """When the current store outage began, in POSIX seconds, or `None` if the store is reachable."""
+    queues: tuple[QueueHealth, ...] = ()
