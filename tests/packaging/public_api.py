@@ -113,7 +113,7 @@ def public_members(cls: type) -> set[str]:
     """Return the public names that a class defines, or inherits from other Rota classes."""
     names: set[str] = set()
     for base in cls.__mro__:
-        if base.__module__.startswith("rota."):
+        if base.__module__.partition(".")[0] == "rota":
             names.update(vars(base), inspect.get_annotations(base), instance_attributes(base))
     internal = INTERNAL_MEMBERS.get(cls.__name__, set())
     return {name for name in names - internal if not name.startswith("_")}

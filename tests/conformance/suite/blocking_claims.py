@@ -145,9 +145,7 @@ def test_closed_store_rejects_all_calls(open_store: Callable[..., Any], store: A
 
 def test_all_errors_derive_from_rota_error(store: Any) -> None:
     """Contract: E."""
-    errors = [
-        error for _, error in inspect.getmembers(rota.errors, inspect.isclass) if error.__module__ == "rota.errors"
-    ]
+    errors = [error for _, error in inspect.getmembers(rota.errors, inspect.isclass) if error.__module__ == "rota"]
 
     assert len(errors) > 10
     assert all(issubclass(error, RotaError) for error in errors)
