@@ -92,4 +92,4 @@ def test_job_of_another_store_is_a_producer(server: Server) -> None:
 
         forward.enqueue()
         with pytest.raises(rota.EngineFull):
-            other.step()
+            other.drain_one()

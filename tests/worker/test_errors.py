@@ -40,7 +40,7 @@ def retried(payload: Any) -> None:
 def handle_one(worker: HandlerApp, running: Any, mode: str, has_ended: Callable[[], bool]) -> None:
     """Let the worker handle one job, in a step or in a run."""
     if mode == "step":
-        assert worker.step()
+        assert worker.drain_one()
         worker.close()
     else:
         running(worker)

@@ -77,7 +77,7 @@ def test_worker_stores_declared_queue_options(manual_store: rota.Store) -> None:
     worker = HandlerApp(manual_store)
     worker.handles("q", max_running_per_group=1, on_dead="pause")(lambda payload: None)
     manual_store.queue("q").enqueue(1)
-    assert worker.step()
+    assert worker.drain_one()
     with pytest.raises(ValueError, match="max_running_per_group=1, but this handle has max_running_per_group=2"):
         manual_store.queue("q", max_running_per_group=2).enqueue(1)
 
@@ -98,7 +98,7 @@ def test_dead_job_pauses_its_group_with_on_dead_pause(manual_store: rota.Store, 
     assert sorted(seen) == [("a", "bad"), ("b", "other")]
     queue.redrive([bad])
     assert queue.resume("a")
-    assert worker.step()
+    assert worker.drain_one()
     assert seen[-1] == ("a", "bad")
 
 

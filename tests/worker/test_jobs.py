@@ -169,7 +169,7 @@ class TestTransactions:
         queue, effects = store.queue("q", keep_done=600, backoff=600), store.queue("effects")
         job_id = queue.enqueue("work")
         if mode == "step":
-            assert worker.step()
+            assert worker.drain_one()
             assert counts(worker) == expected
             worker.close()
         else:
@@ -245,7 +245,7 @@ def test_lease_lost_in_a_transaction_rolls_back_and_reruns(manual_store: rota.St
 
     queue = manual_store.queue("q")
     queue.enqueue("work")
-    assert worker.step()
+    assert worker.drain_one()
     assert counts(worker) == {"lost": 1}
     assert manual_store.queue("effects").jobs() == []
     assert worker.drain(advance=clock) == 1

@@ -98,7 +98,7 @@ def test_typed_codec_does_not_constrain_results(manual_store: rota.Store, result
     worker, queue = HandlerApp(manual_store), manual_store.queue("q", keep_done=60, codec=codec)
     worker.handles("q", codec=codec)(lambda job: result)
     by_worker, by_hand = queue.enqueue_many([Order(5), Order(6)])
-    assert worker.step()
+    assert worker.drain_one()
     job = queue.claim_one()
     assert job is not None
     assert job.ack(result)
@@ -167,7 +167,7 @@ class TestUnfinishedWork:
         worker.handles("q")(as_style(style, function))
         queue.enqueue("payload", name=what)
         if mode == "step":
-            assert worker.step()
+            assert worker.drain_one()
             worker.close()
         else:
             running(worker)
@@ -183,7 +183,7 @@ def test_returning_a_running_asyncio_task_succeeds(manual_store: rota.Store) -> 
         return asyncio.ensure_future(asyncio.sleep(0))
 
     manual_store.queue("q").enqueue(1)
-    assert worker.step()
+    assert worker.drain_one()
     assert counts(worker) == {"acked": 1}
     worker.close()
 

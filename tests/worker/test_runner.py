@@ -160,7 +160,7 @@ def test_worker_waiting_for_its_store_counts_as_running(tmp_path: Path, running:
     worker, seen = handled(f"sqlite:///{file}?busy_timeout=0.1")
     run: WorkerThread = running(worker)
     until(lambda: worker.health().state == "opening")
-    for act in (worker.step, worker.drain, worker.run, lambda: worker.bind("memory://")):
+    for act in (worker.drain_one, worker.drain, worker.run, lambda: worker.bind("memory://")):
         with pytest.raises(RuntimeError, match=r"worker.* is running"):
             act()
     writer.close()

@@ -38,7 +38,7 @@ def work(request: pytest.FixtureRequest, running: Start) -> Callable[[HandlerApp
 
     def work(worker: HandlerApp, jobs: int = 1) -> None:
         if request.param == "step":
-            assert [worker.step() for _ in range(jobs)] == [True] * jobs
+            assert [worker.drain_one() for _ in range(jobs)] == [True] * jobs
             worker.close()
         else:
             run = running(worker)

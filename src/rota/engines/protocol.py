@@ -195,8 +195,8 @@ class TransactionalQueueEngine(Protocol):
         Return False and change nothing if the checkpoint exists, or if the job is done or gone.
         """
 
-    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
-        """Return the checkpoints of these jobs whose names start with `prefix`, in any order, without any output."""
+    def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
+        """Return the value of each of these checkpoints of a job, or `None` if it does not exist."""
 
     def options(self) -> QueueOptions:
         """Return the stored queue options, as resolved by `rules.resolve_options`."""
@@ -235,8 +235,8 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
     ) -> Sequence[bool | None]:
         """With `skip_locked`, return `None` for a job that a transaction has locked, instead of waiting for it."""
 
-    def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
-        """Return the value of each of these checkpoints of a job, or `None` if it does not exist."""
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
+        """Return the checkpoints of these jobs whose names start with `prefix`, in any order, without any output."""
 
     def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
         """Delete the checkpoints of these orphans, and return up to `rules.CHUNK_SIZE` other orphans.

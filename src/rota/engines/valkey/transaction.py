@@ -245,7 +245,7 @@ class TransactionQueue:
         self.executor = transaction.executor
         self.name = queue.name
         self.get = queue.get
-        self.checkpoints = queue.checkpoints
+        self.read_output = queue.read_output
         self.options = queue.options
         self._transaction = transaction
         self._queue = queue

@@ -64,9 +64,9 @@ async def _is_parent_cancelled(run: Run) -> bool:
     parent = parent_of(decode_headers(run.job.claim.headers))
     if parent is None:
         return False
-    read = run.job.context.session.engine.queue(parent.queue, {}).checkpoints
-    is_requested = await call_with_retries(run, read, [parent.id], CANCEL)
-    return bool(is_requested) and not await call_with_retries(run, read, [parent.id], CANCEL_RAISED)
+    queue = run.job.context.session.engine.queue(parent.queue, {})
+    request, raised = await call_with_retries(run, queue.read_output, parent.id, [CANCEL, CANCEL_RAISED])
+    return request is not None and raised is None
 
 
 async def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
@@ -77,7 +77,8 @@ async def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
         return await is_saved(run, CANCEL, NO_VALUE)
     context = run.job.context
     scope = context.session.scope(tx, runtime.IS_ASYNC)
-    return bool(await runtime.call(scope.runner, scope.bind(context.engine).checkpoints, [run.job.claim.id], CANCEL))
+    read = scope.bind(context.engine).read_output
+    return await runtime.call(scope.runner, read, run.job.claim.id, [CANCEL]) == [NO_VALUE]
 
 
 async def save_failures(run: Run) -> None:
@@ -90,8 +91,7 @@ async def save_failures(run: Run) -> None:
 
 async def is_saved(run: Run, key: str, value: str) -> bool:
     """Ask the store whether it has a checkpoint."""
-    rows = await call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id], key)
-    return any((row.name, row.value) == (key, value) for row in rows)
+    return await call_with_retries(run, run.job.context.engine.read_output, run.job.claim.id, [key]) == [value]
 
 
 async def offer(run: Run, key: str, value: str) -> bool:
