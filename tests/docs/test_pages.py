@@ -167,5 +167,5 @@ def test_contract_has_every_clause_that_the_conformance_suite_tests() -> None:
     others |= {f"K{number}" for number in range(1, 17)}  # See tests/worker and tests/contrib.
     others |= {"O1", "O3", "O4"}  # See tests/tasks.
     others |= {"X9"}  # Only on PostgreSQL.
-    others |= {"F3", "F4", "F8", "F9", "F10", "F14"}  # Workflow logic above the engines.
+    others |= {"F3", "F4", "F8", "F9", "F10", "F14", "F16"}  # Workflow logic above the engines.
     assert set(re.findall(r"^- \*\*([A-Z]\d+)\b", text, re.MULTILINE)) == tested | others

@@ -49,7 +49,7 @@ INTERNAL_MEMBERS = {
     "ManualClock": {"jump_to", "now_microseconds", "subscribe"},
     "Queue": {"context"},
     "Rate": {"interval", "unit"},
-    "Resource": {"is_open", "is_per_job"},
+    "Resource": {"is_async", "is_open", "is_per_job"},
     "RotaBackend": {"rota_config"},
     "Store": {"session"},
     "Testing": {"binding"},
