@@ -41,7 +41,7 @@ QUEUES: dict[str, dict[str, Any]] = {
     "partitioned": {"partitions": 8},
     "cron": {},
 }
-STORE_USERS = ("book", "flow", "chain", "work_in_process")
+STORE_USERS = ("book", "flow", "chain", "work_in_process", "answer")
 """The tasks whose own code calls the store, so that an outage can cost them an attempt."""
 STREAMERS = ("answer", "work_in_process")
 
