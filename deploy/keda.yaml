@@ -15,11 +15,11 @@ spec:
     - type: prometheus
       metadata:
         serverAddress: http://prometheus.monitoring:9090
-        # Ready and processing jobs of the unpaused queues. A crashed worker's job counts only as processing.
+        # Runnable and processing jobs of the unpaused queues. A crashed worker's job counts as processing.
         # The last line makes an empty store 0, but leaves an outage without a value.
         query: |
           sum(
-            (max by (queue) (rota_queue_ready_jobs{job="shop-web"})
+            (max by (queue) (rota_queue_runnable_jobs{job="shop-web"})
               + max by (queue) (rota_queue_jobs{job="shop-web", state="processing"}))
             unless max by (queue) (rota_queue_paused{job="shop-web"}) == 1
           )

@@ -28,6 +28,17 @@ def test_gauges_exist_without_a_worker(client: Client, store: rota.Store) -> Non
     assert values["rota_queue_jobs", "processing"] == 1
 
 
+def test_runnable_jobs_leave_out_what_a_limit_holds_back(client: Client, store: rota.Store) -> None:
+    store.queue("limited", max_running=2).enqueue_many(range(30))
+    store.queue("limited").claim_one()
+    store.queue("free").enqueue_many(range(30))
+
+    gauges = samples(client.get("/metrics").text)
+
+    runnable = {dict(labels)["queue"]: n for (name, labels), n in gauges.items() if name == "rota_queue_runnable_jobs"}
+    assert runnable == {"limited": 1, "free": 30}
+
+
 def test_token_grants_only_the_gauges(make_client: Callable[..., Client]) -> None:
     client = make_client(authorize=lambda request, action: False, metrics_token=TOKEN)
 

@@ -301,6 +301,12 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
     def stats(self) -> StatsRow:
         """Count the queue's jobs."""
 
+    def count_unblocked(self) -> int:
+        """Estimate how many ready jobs their groups would let start now, ignoring the queue's own pause and limits.
+
+        Reads no payloads, and may stop at `rules.COUNT_LIMIT` jobs or `rules.GROUP_COUNT_LIMIT` groups.
+        """
+
     def next_due(self, elapsed: int = 0) -> NextDue:
         """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
 

@@ -9,6 +9,7 @@ import pytest
 
 from conformance.suite.fixtures import claimed
 from rota import JobSpec, Rate
+from rota.core import rules
 from rota.testing.clock import ManualClock
 
 
@@ -228,3 +229,42 @@ def test_explain_and_groups_report_the_blocking_group_limit(store: Any, clock: M
     clock.advance(10)
     assert queue.explain(group="a").claimable
     assert queue.groups()[0].reason is None
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"ordered": True},
+        {"max_running": 5},
+        {"max_running_per_group": 2},
+        {"rate": "3/m burst 3"},
+        {"rate_per_group": "1/m"},
+    ],
+    ids=str,
+)
+def test_runnable_count_predicts_a_claim(store: Any, clock: ManualClock, options: dict[str, Any]) -> None:
+    """The count is also right while no worker runs the timers. Contract: Q14."""
+    queue = store.queue("mail", **options)
+    engine = queue.context.engine
+
+    def check() -> list[Any]:
+        runnable = rules.runnable(engine.stats(), engine.count_unblocked())
+        jobs = queue.claim_batch("worker", 100)
+        assert runnable == len(jobs)
+        assert rules.runnable(engine.stats(), engine.count_unblocked()) == 0
+        return list(jobs)
+
+    for group in (None, "ada", "bob", "paused"):
+        queue.enqueue_many([JobSpec(n, group=group, delay=delay) for n, delay in enumerate([0, 0, 0, 50, 500])])
+    queue.enqueue("x", group="late", delay=50)
+    queue.pause("paused")
+    queue.pause()
+    assert check() == []
+    queue.resume()
+    for seconds in (1, 61, 61, 61):
+        for job in check():
+            assert job.retry(delay=100) if job.group == "ada" else job.ack()
+        clock.advance(seconds)
+    queue.resume("paused")
+    check()

@@ -35,7 +35,7 @@ MAX_LATENESS = 100_000  # How late a rate-limited claim can be without delaying 
 # Bounds that keep an operation's cost independent of the backlog.
 CHUNK_SIZE = 1_000  # Jobs per transaction in bulk operations.
 COUNT_LIMIT = 10_000  # Jobs counted per state or error group.
-GROUP_COUNT_LIMIT = 1_000  # Jobs counted per group.
+GROUP_COUNT_LIMIT = 1_000  # Jobs counted per group, and groups examined per count.
 CAUSE_LIMIT = 1_000  # Error groups examined.
 SEARCH_LIMIT = 20_000  # Jobs examined per page when no index covers the filter.
 HISTORY_MINUTES = 60  # Length of an error group's history.

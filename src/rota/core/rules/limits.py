@@ -12,7 +12,7 @@ import math
 from collections.abc import Iterable
 
 from rota.core import rates
-from rota.core.models import Charge, LimitRow, NextDue, QueueOptions
+from rota.core.models import Charge, LimitRow, NextDue, QueueOptions, StatsRow
 from rota.core.rates import Rate
 from rota.core.rules.constants import MAX_DEBT, MAX_LATENESS
 
@@ -67,8 +67,14 @@ def available_capacity(limits: Iterable[LimitRow], now: int, n: int) -> int:
         if limit.max_running is not None:
             n = min(n, limit.max_running - limit.running)
         if limit.rate is not None and limit.next_start_at is not None:
-            n = min(n, (now - limit.next_start_at) // rates.parse(limit.rate).interval + 1)
+            rate = rates.parse(limit.rate)
+            n = min(n, rate.burst, (now - limit.next_start_at) // rate.interval + 1)
     return max(n, 0)
+
+
+def runnable(stats: StatsRow, unblocked: int) -> int:
+    """Return how many jobs an additional worker could start now, given `QueueEngine.count_unblocked`."""
+    return 0 if stats.pause else available_capacity(stats.limits, stats.now, min(unblocked, stats.ready))
 
 
 def next_due(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import get_args
 
 from rota.core import explain, rules
@@ -156,3 +156,10 @@ def stats(store: StoreState, queue: QueueState) -> StatsRow:
         now=store.now,
         limits=[limits.to_row(store, limit) for limit in queue.limits],
     )
+
+
+def count_unblocked(store: StoreState, queue: QueueState) -> int:
+    """Count the ready jobs that their groups would let start now."""
+    heads = islice(chain.from_iterable(queue.ready.values()), rules.COUNT_LIMIT)
+    groups = map(queue.group_of, heads)
+    return sum(1 if group is None else min(queue.group_capacity(group), len(group.waiting)) for group in groups)

@@ -160,6 +160,9 @@ class MemoryQueue:
     def stats(self) -> StatsRow:
         return self._read(queries.stats)
 
+    def count_unblocked(self) -> int:
+        return self._read(queries.count_unblocked)
+
     def next_due(self, elapsed: int = 0) -> NextDue:
         return self._read(claim.next_due, elapsed)
 

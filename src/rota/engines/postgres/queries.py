@@ -23,6 +23,7 @@ FAILURES = Statement(f"SELECT * FROM {{schema}}.failures(%s, %s, {JSON}, %s)")
 GROUPS = Statement("SELECT * FROM {schema}.list_groups(%s, %s, %s, %s, %s)")
 EXPLAIN_INPUT = Statement("SELECT * FROM {schema}.explain_input(%s, %s, %s, %s)")
 STATS = Statement("SELECT * FROM {schema}.stats(%s, %s)")
+COUNT_UNBLOCKED = Statement("SELECT {schema}.count_unblocked(%s, %s)")
 
 
 def queue_names(now: int | None) -> Steps[list[str]]:

@@ -249,6 +249,11 @@ class PostgresQueue:
         return queries.stats(self._now(), self.name)
 
     @read_operation
+    def count_unblocked(self) -> Steps[int]:
+        ((count,),) = yield queries.COUNT_UNBLOCKED, (self._now(), self.name)
+        return int(count)
+
+    @read_operation
     def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
         return claim.next_due(self._now(), self.name, elapsed)
 

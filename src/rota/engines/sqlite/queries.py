@@ -5,13 +5,14 @@ from collections.abc import Sequence
 from rota.core import explain, rules
 from rota.core.models import ExplainInput, GroupRow, JobRow, NextDue, OverviewRow, StatsRow
 from rota.engines.sqlite import groups, limits
-from rota.engines.sqlite.claim import DUE_TIMERS, claimable_priorities
+from rota.engines.sqlite.claim import DUE_TIMERS, DUE_TIMERS_EXCEPT_LEASES, claimable_priorities
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.options import parse_queue
 from rota.engines.sqlite.pauses import IN_EFFECT, get_pause
 from rota.engines.sqlite.rows import (
     CLAIMABLE_JOBS,
     EXPIRED_LEASES,
+    GROUP_NAME,
     HAS_VALID_LEASE,
     LEASED_JOBS,
     LIVE_ROW,
@@ -181,6 +182,36 @@ def count_ready(db: Database, queue: StoredQueue, limit: int = rules.COUNT_LIMIT
         f"SELECT run_at FROM {NEWLY_DUE_JOBS} AND {IS_READY} ORDER BY valid_until LIMIT 1", queue_id=queue.id
     )
     return count, _earliest(oldest, newly_due, *heads)
+
+
+def count_unblocked(db: Database, queue: StoredQueue) -> int:
+    """Count the ready jobs that their groups would let start, once a claim has run the due timers."""
+    sources = (
+        f"SELECT * FROM (SELECT group_id FROM {jobs} LIMIT {rules.COUNT_LIMIT})"
+        for jobs in (f"{CLAIMABLE_JOBS} AND {IS_READY}", f"{DUE_TIMERS_EXCEPT_LEASES} AND {IS_READY}")
+    )
+    rows = db.all(
+        f"""SELECT group_id, {GROUP_NAME}, count(*) FROM ({" UNION ALL ".join(sources)})
+        GROUP BY group_id ORDER BY group_id LIMIT {rules.GROUP_COUNT_LIMIT}""",
+        queue_id=queue.id,
+    )
+    total = 0
+    for group_id, name, count in rows:
+        total += count if group_id is None else _count_unblocked_in_group(db, queue, group_id, name)
+        if total >= rules.COUNT_LIMIT:
+            break
+    return total
+
+
+def _count_unblocked_in_group(db: Database, queue: StoredQueue, group_id: int, name: str) -> int:
+    if get_pause(db, queue, name) or limits.group_start(db, queue, name):
+        return 0
+    room = rules.COUNT_LIMIT if queue.group_rate is None else queue.group_rate.burst
+    members = "rota_jobs WHERE group_id = :group_id AND stage ="
+    if limit := queue.options.max_running_per_group:
+        room = min(room, limit - db.count(f"{members} 'active' AND valid_until >= :now", limit, group_id=group_id))
+    due = f"{members} 'delayed' AND group_rank = 0 AND group_time <= :now"
+    return min(room, sum(db.count(jobs, room, group_id=group_id) for jobs in (f"{members} 'ready'", due)))
 
 
 def list_groups(db: Database, queue: StoredQueue, limit: int, after: str | None, only_paused: bool) -> list[GroupRow]:

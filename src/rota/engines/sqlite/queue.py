@@ -220,6 +220,9 @@ class SqliteQueue:
     def stats(self) -> StatsRow:
         return self._read(queries.stats)
 
+    def count_unblocked(self) -> int:
+        return self._read(queries.count_unblocked)
+
     @read_only
     def next_due(self, elapsed: int = 0) -> NextDue:
         return self._read(queries.next_due, elapsed)

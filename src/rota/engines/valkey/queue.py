@@ -260,6 +260,11 @@ class ValkeyQueue:
         return queries.combine_stats((yield from queries.partition_stats(self.keyspace, prefixes)))
 
     @read_operation
+    def count_unblocked(self) -> Steps[int]:
+        calls = [self.keyspace.call("count_unblocked", prefix) for prefix in (yield from self._partitions())]
+        return sum((yield from self.keyspace.read_many(calls)))
+
+    @read_operation
     def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
         prefixes = yield from self._partitions()
         return (yield from queries.next_due(self.keyspace, prefixes, elapsed))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
+from rota.client import conversions
+from rota.core import rules
 from rota.web.context import Context
 from rota.worker.observability.prometheus import CONTENT_TYPE, QueueCollector, exposition
 
@@ -11,5 +13,10 @@ from rota.worker.observability.prometheus import CONTENT_TYPE, QueueCollector, e
 async def queue_gauges(context: Context) -> Response:
     """Report every queue that has jobs, options or a worker."""
     store = context.store
-    stats = {queue.name: await store.queue(queue.name).stats() for queue in await store.overview()}
-    return Response(exposition(QueueCollector(stats)), media_type=CONTENT_TYPE)
+    stats, runnable = {}, {}
+    for queue in await store.overview():
+        engine = store.queue(queue.name).context.engine
+        row = await store.session.engine.call_async(engine.stats)
+        stats[queue.name] = conversions.queue_stats(row)
+        runnable[queue.name] = rules.runnable(row, await store.session.engine.call_async(engine.count_unblocked))
+    return Response(exposition(QueueCollector(stats, runnable)), media_type=CONTENT_TYPE)

@@ -79,6 +79,8 @@ class QueueCollector(Collector):
     """The gauges that describe queues rather than a worker."""
 
     stats: Mapping[str, QueueStats]
+    runnable: Mapping[str, int] | None = None
+    """Costlier to count, so only the dashboard reports it."""
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric family."""
@@ -93,6 +95,11 @@ class QueueCollector(Collector):
             age.add_metric([name], queue.oldest_ready_age or 0)
             paused.add_metric([name], queue.paused)
         yield from (jobs, ready, age, paused)
+        if self.runnable is not None:
+            runnable = GaugeMetricFamily("rota_queue_runnable_jobs", "Jobs that could start now.", labels=["queue"])
+            for name, count in self.runnable.items():
+                runnable.add_metric([name], count)
+            yield runnable
 
 
 def exposition(collector: Collector) -> str:

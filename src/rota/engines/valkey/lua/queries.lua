@@ -161,6 +161,22 @@ function queries.count_live(queue)
     return pending - not_ready, pending, processing
 end
 
+-- Returns how many ready jobs their groups would let start. The ready set has only one job of each group.
+function api.count_unblocked(queue)
+    timers.run(queue)
+    local config, count = queue.config, db.call('ZCARD', queue.keys.ready)
+    local burst = config.group_rate and config.group_rate.burst or NEVER
+    local entries = db.exists(queue.keys.groups) and db.call('ZRANGE', queue.keys.ready, 0, SCAN_LIMIT - 1) or {}
+    for _, job in ipairs(jobs.load_many(queue, util.map(entries, ready.ref_of))) do
+        if job.group then
+            local group = groups.load(queue, job.group)
+            local room = math.max(config.max_running_per_group - group.running, 0)
+            count = count - 1 + math.min(room, burst, groups.count_queued(group))
+        end
+    end
+    return count
+end
+
 -- An estimate, from the head of the queue and the jobs that were enqueued first.
 local function oldest_ready_at(queue)
     local refs = db.call('ZRANGE', queue.keys.live, 0, OLDEST_SAMPLE - 1)

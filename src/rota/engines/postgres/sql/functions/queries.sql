@@ -233,6 +233,45 @@ BEGIN
     END IF;
 END $$;
 
+-- Counts the ready jobs that their groups would let start, once a claim has run the timers and refreshed the groups.
+CREATE OR REPLACE FUNCTION count_unblocked(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    v_now bigint := clock(p_now);
+    v_options queues := _queue_options(p_queue);
+    v_total bigint := 0;
+    v_key text;
+    v_count bigint;
+BEGIN
+    FOR v_key, v_count IN
+        SELECT group_key, count(*) FROM (
+            (SELECT group_key FROM _scan_jobs(p_queue, '{ready}')
+                WHERE (expires_at <= v_now) IS NOT TRUE LIMIT {COUNT_LIMIT})
+            UNION ALL
+            (SELECT group_key FROM _scan_jobs(p_queue, '{scheduled,held,throttled,parked}', _due_key(v_now))
+                LIMIT {COUNT_LIMIT})
+            UNION ALL
+            (SELECT dirty.* FROM _ranges(p_queue, 'dirty_groups') r, LATERAL (SELECT group_key FROM dirty_groups
+                WHERE queue = p_queue AND sort_key BETWEEN r.low AND r.high ORDER BY sort_key) dirty
+                LIMIT {SEARCH_LIMIT})) candidates
+        GROUP BY 1 ORDER BY 1 NULLS FIRST LIMIT {GROUP_COUNT_LIMIT}
+    LOOP
+        IF v_key IS NOT NULL THEN
+            CONTINUE WHEN _pause_json(v_now, p_queue, _group_name(v_key)) IS NOT NULL;
+            CONTINUE WHEN v_options.group_rate_burst IS NOT NULL
+                AND _group_starts_at(v_now, v_options, _current_group_state(v_options, v_key)) IS NOT NULL;
+            v_count := greatest(0, least({COUNT_LIMIT}, v_options.group_rate_burst, v_options.max_running_per_group
+                - (SELECT count(*) FROM _group_jobs(v_key, 'running', _due_key(v_now)))));
+            v_count := (SELECT count(*) FILTER (WHERE run_at <= v_now) FROM (
+                SELECT run_at FROM _group_members(v_key, v_count) j
+                WHERE NOT _is_leased(j, v_now) AND NOT _is_expired(j, v_now) AND (v_options.ordered OR run_at <= v_now)
+                ORDER BY _group_order(j, v_options.ordered) LIMIT v_count) first_jobs);
+        END IF;
+        v_total := v_total + v_count;
+        EXIT WHEN v_total >= {COUNT_LIMIT};
+    END LOOP;
+    RETURN v_total;
+END $$;
+
 CREATE OR REPLACE FUNCTION _count_retrying(p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN (SELECT count(*) FROM (
