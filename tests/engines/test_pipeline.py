@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.core.models import Settlement
+from rota.core.models import ClaimRequest, Settlement
 from rota.engines.base.pipeline import raise_first
 from rota.engines.protocol import Calls
 from support.proxy import Proxy
@@ -24,7 +24,7 @@ def call(method: Callable[..., Any], *arguments: Any) -> Calls[Any]:
 
 def claim_all(store: rota.Store) -> list[Any]:
     engine = store.session.engine
-    return engine.pipeline([call(engine.queue(name, {}).claim, "worker", 1, None, None) for name in NAMES])
+    return engine.pipeline([call(engine.queue(name, {}).claim, ClaimRequest("worker", 1)) for name in NAMES])
 
 
 def test_each_operation_gets_its_own_result(url: str) -> None:

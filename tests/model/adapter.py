@@ -8,6 +8,7 @@ from typing import Any
 
 from rota.core.models import (
     Claim,
+    ClaimRequest,
     ClaimResult,
     EnqueueResult,
     GroupRow,
@@ -124,7 +125,7 @@ class Adapter:
         prefetch: int = 0,
         suspects: Suspects = "any",
     ) -> ClaimResult:
-        claims, dead_ids, _ = self.queue.claim(worker_id, n, visibility, min_priority, prefetch, suspects)
+        claims, dead_ids, _ = self.queue.claim(ClaimRequest(worker_id, n, visibility, min_priority, prefetch, suspects))
         self.check_new([claim.token for claim in claims])
         for claim in claims:
             self.claims.setdefault(self.labels[claim.id], []).append(claim)

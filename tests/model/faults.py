@@ -7,7 +7,7 @@ from typing import Any, Self
 
 from model.queries import Model
 from model.state import Job
-from rota.core.models import Claim, ClaimResult, JobRow, Position, RedriveRow, Settlement
+from rota.core.models import Claim, ClaimRequest, ClaimResult, JobRow, Position, RedriveRow, Settlement
 
 SortKey = tuple[int, int, int, int]
 
@@ -223,10 +223,8 @@ class EmptyClaimDeadLetters(Model):
 class PrefetchTakesLastAttempts(Model):
     """Q4"""
 
-    def claim(
-        self, worker_id: str, n: int, visibility: int | None, min_priority: int | None, prefetch: int, *args: Any
-    ) -> ClaimResult:
-        return super().claim(worker_id, n + prefetch, visibility, min_priority, 0, *args)
+    def claim(self, request: ClaimRequest) -> ClaimResult:
+        return super().claim(request._replace(n=request.total, prefetch=0))
 
 
 class NobodyIsASuspect(Model):

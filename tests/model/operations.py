@@ -8,6 +8,7 @@ from typing import Any
 from model.state import Job, QueueState
 from rota.core.models import (
     Claim,
+    ClaimRequest,
     ClaimResult,
     EnqueueResult,
     JobFilter,
@@ -16,7 +17,6 @@ from rota.core.models import (
     Position,
     RedriveRow,
     Settlement,
-    Suspects,
 )
 from rota.errors import DuplicateJob, LeaseLost
 
@@ -104,15 +104,8 @@ class Operations(QueueState):
 
     # Claiming
 
-    def claim(
-        self,
-        worker_id: str,
-        n: int,
-        visibility: int | None,
-        min_priority: int | None,
-        prefetch: int = 0,
-        suspects: Suspects = "any",
-    ) -> ClaimResult:
+    def claim(self, request: ClaimRequest) -> ClaimResult:
+        worker_id, n, visibility, min_priority, prefetch, suspects, _ = request
         if n + prefetch <= 0:
             return ClaimResult([])
         dead_ids = self.dead_letter_exhausted()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from model.operations import Operations
 from model.state import Job
-from rota.core.models import GroupRow, JobFilter, JobRow, StatsRow
+from rota.core.models import ClaimRequest, GroupRow, JobFilter, JobRow, StatsRow
 
 
 class Model(Operations):
@@ -15,7 +15,7 @@ class Model(Operations):
 
     def peek(self, n: int) -> list[JobRow]:
         """Return the jobs that a claim gets from a copy of the queue (Q14)."""
-        return [row(self.table[claim.id]) for claim in self.copy().claim("peek", n, None, None).claims]
+        return [row(self.table[claim.id]) for claim in self.copy().claim(ClaimRequest("peek", n)).claims]
 
     def list_jobs(
         self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False

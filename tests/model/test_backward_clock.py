@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from model.adapter import JOB_OPTIONS, Clock
-from rota.core.models import Claim, NewJob, Settlement
+from rota.core.models import Claim, ClaimRequest, NewJob, Settlement
 from rota.engines.protocol import Engine
 
 LIMIT = 2
@@ -75,7 +75,7 @@ def check(engine: Engine, clock: Clock, rng: random.Random) -> None:
             job = NewJob("1", options, group=rng.choice([None, "a", "b"]), delay=rng.choice([None, 5]))
             ledger.open.add(queue.enqueue([job])[0].id)
         elif operation == "claim":
-            ledger.claim(queue.claim("worker", rng.randint(1, 4), None, None).claims, clock())
+            ledger.claim(queue.claim(ClaimRequest("worker", rng.randint(1, 4))).claims, clock())
         elif operation == "clock":
             clock.time += rng.choice([-20, -11, -1, 1, 5, 11, 20])
             ledger.move(clock())
@@ -92,7 +92,7 @@ def check(engine: Engine, clock: Clock, rng: random.Random) -> None:
 
     clock.time += 1_000
     drained = []
-    while claims := queue.claim("worker", 3, None, None).claims:
+    while claims := queue.claim(ClaimRequest("worker", 3)).claims:
         drained += [claim.id for claim in claims]
         assert all(queue.settle([Settlement(claim, "ack") for claim in claims]))
     assert sorted(drained) == sorted(ledger.open)

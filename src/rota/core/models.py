@@ -133,6 +133,26 @@ class Claim(NamedTuple):
         return self.has_lost_lease and self.attempts == self.max_attempts
 
 
+class ClaimRequest(NamedTuple):
+    """What a claim asks for."""
+
+    worker_id: str
+    n: int
+    visibility: int | None = None
+    """Overrides each job's own lease duration."""
+    min_priority: int | None = None
+    prefetch: int = 0
+    """How many jobs to take beyond `n`, stopping before any that would be on its last attempt."""
+    suspects: Suspects = "any"
+    only_announced: bool = False
+    """Whether the claim follows a poll or wake-up, so that the engine need only look where those showed work."""
+
+    @property
+    def total(self) -> int:
+        """The maximum number of jobs to lease."""
+        return self.n + self.prefetch
+
+
 class ClaimResult(NamedTuple):
     """The outcome of a claim."""
 

@@ -20,6 +20,7 @@ from rota.core.models import (
     Charge,
     CheckpointRow,
     Claim,
+    ClaimRequest,
     ClaimResult,
     EnqueueResult,
     ErrorGroupRow,
@@ -41,7 +42,6 @@ from rota.core.models import (
     ScheduleRow,
     Settlement,
     StatsRow,
-    Suspects,
     WorkerReport,
     WorkerRow,
 )
@@ -213,21 +213,10 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
     def for_worker(self) -> QueueEngine:
         """Return the queue as workers and their jobs use it. Backpressure that is meant for producers must spare it."""
 
-    def claim(
-        self,
-        worker_id: str,
-        n: int,
-        visibility: int | None,
-        min_priority: int | None,
-        prefetch: int = 0,
-        suspects: Suspects = "any",
-        only_announced: bool = False,
-    ) -> ClaimResult:
-        """Dead-letter jobs whose last lease expired, then lease up to `n + prefetch` jobs in queue order.
+    def claim(self, request: ClaimRequest) -> ClaimResult:
+        """Dead-letter jobs whose last lease expired, then lease jobs in queue order. Asking for none does nothing.
 
-        After the first `n`, stop before any job that would be on its last attempt. If `n + prefetch <= 0`, do nothing.
-        A suspect that `suspects` passes over keeps its position, and the rest of its group waits behind it.
-        With `only_announced`, the engine may skip partitions in which no poll or wake-up has shown work.
+        A suspect that the request passes over keeps its position, and the rest of its group waits behind it.
         """
 
     def settle(

@@ -13,7 +13,7 @@ from rota.client.session import Session
 from rota.core import rules, tracebacks, units
 from rota.core.checkpoints import WAKE_TASK
 from rota.core.clock import monotonic
-from rota.core.models import Claim, JobRow, LimitRow, Outcome, QueueOptions, Settlement, Suspects
+from rota.core.models import Claim, ClaimRequest, JobRow, LimitRow, Outcome, QueueOptions, Settlement, Suspects
 from rota.core.notifier import Address, queue_address
 from rota.core.output import HEAD, Head, Output
 from rota.engines.base.pipeline import gather, raise_first
@@ -98,8 +98,10 @@ class Consumer:
         Each job gets its own copy of `context`. Call `report_dead` afterwards.
         """
         config, now = self.config, monotonic()
-        arguments = self._worker_id, n, config.visibility, config.min_priority, prefetch, suspects, only_announced
-        claims, dead_ids, partitions = yield self.engine.claim, arguments
+        request = ClaimRequest(
+            self._worker_id, n, config.visibility, config.min_priority, prefetch, suspects, only_announced
+        )
+        claims, dead_ids, partitions = yield self.engine.claim, (request,)
         self._unreported_dead += dead_ids
         executions = [self._new_execution(claim, context, now) for claim in claims]
         for execution, partition in zip(executions, partitions, strict=False):

@@ -11,6 +11,7 @@ import pytest
 
 from conformance.suite.fixtures import TIMEOUT, claimed
 from rota import JobSpec
+from rota.core.models import ClaimRequest
 from rota.engines.protocol import Engine
 from rota.testing.clock import ManualClock
 
@@ -201,7 +202,7 @@ def test_claiming_no_jobs_has_no_effect(store: Any, engine: Engine, queue: Any, 
     before = queue.jobs()
 
     assert queue.claim_batch("worker", n) == []
-    assert engine.queue("mail", {}).claim("worker", n, None, None).claims == []
+    assert engine.queue("mail", {}).claim(ClaimRequest("worker", n)).claims == []
     assert store.queue("other", ordered=True).claim_batch("worker", n) == []
 
     assert (queue.jobs(), store.queues()) == (before, ["mail"])
@@ -213,7 +214,9 @@ def test_prefetch_stops_before_a_last_attempt(engine: Engine, queue: Any, group:
     ids = queue.enqueue_many(JobSpec("x", group=group, max_attempts=attempts) for attempts in (1, 2, 1, 2, 2, 2))
 
     def claim(n: int, prefetch: int) -> list[int]:
-        return [lease.id for lease in engine.queue("mail", {}).claim("worker", n, None, None, prefetch).claims]
+        return [
+            lease.id for lease in engine.queue("mail", {}).claim(ClaimRequest("worker", n, None, None, prefetch)).claims
+        ]
 
     assert claim(1, prefetch=9) == ids[:2]
     assert claim(0, prefetch=9) == []
@@ -232,7 +235,7 @@ def test_claim_stops_after_a_suspect_or_passes_over_it(
         return list(queue.enqueue_many(JobSpec(n, group=str(n) if grouped else None, max_attempts=2) for n in numbers))
 
     def claim(n: int, suspects: Any) -> list[tuple[int, bool]]:
-        claims = engine.queue("mail", {}).claim("worker", n, None, None, 0, suspects).claims
+        claims = engine.queue("mail", {}).claim(ClaimRequest("worker", n, None, None, 0, suspects)).claims
         return [(lease.id, lease.is_suspect) for lease in claims]
 
     suspects = enqueue(range(40))
@@ -254,7 +257,7 @@ def test_prefetch_consumes_rate_only_for_claimed_jobs(store: Any, engine: Engine
     queue = store.queue("mail", rate="1/h burst 3", rate_per_group="1/h burst 3", max_attempts=1)
     queue.enqueue_many(JobSpec(n, group="a") for n in range(5))
 
-    assert len(engine.queue("mail", {}).claim("worker", 1, None, None, 9).claims) == 1
+    assert len(engine.queue("mail", {}).claim(ClaimRequest("worker", 1, None, None, 9)).claims) == 1
 
     assert claimed(queue) == [1, 2]
 
@@ -268,7 +271,7 @@ def test_each_exhausted_job_is_reported_to_one_claim(
     clock.advance(2)
     assert queue.peek() == []
 
-    calls = [in_thread(engine.queue("mail", {}).claim, "worker", 1, None, None) for _ in range(4)]
+    calls = [in_thread(engine.queue("mail", {}).claim, ClaimRequest("worker", 1)) for _ in range(4)]
 
     assert sorted(job_id for call in calls for job_id in call.result(TIMEOUT).dead_ids) == abandoned
     assert [job.id for job in queue.dead_letters() if not job.worker_lost] == [failed]

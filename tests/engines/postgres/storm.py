@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import psycopg
 
-from rota.core.models import Claim, JobOptions, NewJob, Outcome, Settlement
+from rota.core.models import Claim, ClaimRequest, JobOptions, NewJob, Outcome, Settlement
 from rota.engines import open_engine
 from rota.engines.protocol import Engine
 from rota.errors import EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown, TransactionAborted
@@ -83,7 +83,7 @@ class Storm:
         self._publishing = publishers
         with contextlib.ExitStack() as stack:
             engines = [stack.enter_context(connect(url)) for _ in range(3)]
-            engines[0].queue(QUEUE, self.options).claim("first", 1, None, None)
+            engines[0].queue(QUEUE, self.options).claim(ClaimRequest("first", 1))
             threads = [self._thread(self._publish, engines[n % 3], n, stopping) for n in range(publishers)]
             threads += [self._thread(self._work, engines[n % 3], n, stopping) for n in range(workers)]
             others = [self._thread(self._check_invariants, url, done)]
@@ -149,7 +149,7 @@ class Storm:
         while self._publishing or time.monotonic() - idle_since < 2 + self.visibility * (self.visibility < 10):
             requested = time.monotonic()
             try:
-                claims = queue.claim(f"worker {number}", rng.randint(1, self.batch), None, None).claims
+                claims = queue.claim(ClaimRequest(f"worker {number}", rng.randint(1, self.batch))).claims
             except (EngineBusy, EngineUnavailable, OutcomeUnknown):
                 # If the claim did commit, its leases will expire.
                 continue

@@ -10,7 +10,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from rota.core.models import Claim, JobFilter, NewJob, Outcome, Settlement, WorkerReport
+from rota.core.models import Claim, ClaimRequest, JobFilter, NewJob, Outcome, Settlement, WorkerReport
 from rota.core.rules import DEFAULT_JOB_OPTIONS
 from rota.core.units import HOUR, MINUTE
 from rota.engines import open_engine
@@ -68,7 +68,7 @@ def cost(engine: Any, operation: Callable[[], object], counter: str = PAGES, rep
 
 
 def claim(queue: Any, n: int = 1) -> list[Claim]:
-    return list(queue.claim("worker", n, None, None).claims)
+    return list(queue.claim(ClaimRequest("worker", n)).claims)
 
 
 def settle(queue: Any, claims: list[Claim], outcome: Outcome = "ack") -> None:
@@ -135,7 +135,7 @@ def test_busy_group_skips_its_dead_rows(engine: Any, options: dict[str, Any], ba
     def cycle() -> None:
         queue.enqueue([JOB._replace(group="busy")])
         settle(queue, claim(queue))
-        queue.claim("worker", 1, None, 99)
+        queue.claim(ClaimRequest("worker", 1, None, 99))
 
     fresh = cost(engine, cycle, INDEX_ENTRIES, 30)
     for _ in range(250):
@@ -262,7 +262,7 @@ def test_peek_dead_letters_nothing_while_catching_up(engine: Any, clock: ManualC
     clock.advance(7_200)
 
     assert [job.id for job in queue.peek(1)] == [second.id]
-    assert queue.claim("worker", 1, None, None).dead_ids == (exhausted.id,)
+    assert queue.claim(ClaimRequest("worker", 1)).dead_ids == (exhausted.id,)
 
 
 def test_sweep_deletes_free_keys_without_writing_those_in_use(engine: Any, postgres_url: str) -> None:

@@ -17,6 +17,7 @@ from redis.crc import key_slot
 
 import rota
 from rota import JobSpec
+from rota.core.models import ClaimRequest
 from rota.engines.valkey.partitions import hash_tags
 from support.valkey import Cluster
 from support.wait import FOREVER, WAIT_TIMEOUT, until
@@ -285,7 +286,7 @@ def test_idle_partitions_cost_a_worker_no_function_calls(cluster: Cluster) -> No
     with rota.open(cluster.url()) as store, rota.open(cluster.url()) as producer:
         engine, queue = store.session.engine, producer.queue("imports", partitions=16)
         assert queue.claim_one() is None
-        claim = partial(engine.queue("imports", {}).claim, "worker", 5, None, None, 0, "first", True)
+        claim = partial(engine.queue("imports", {}).claim, ClaimRequest("worker", 5, None, None, 0, "first", True))
         assert engine.poll(["imports"]) == {}
         assert count_work(cluster, lambda: engine.poll(["imports"])) == (3, 0)
 

@@ -10,6 +10,7 @@ from redis.crc import key_slot
 
 import rota
 from rota import JobSpec
+from rota.core.models import ClaimRequest
 from rota.engines import open_engine
 from rota.engines.valkey.partitions import hash_tags
 from support.valkey import Server
@@ -69,9 +70,9 @@ def test_one_call_covers_all_partitions_of_a_server(valkey_server: Server, valke
     """Partitions add no round trips for an idle consumer."""
     engine = open_engine(valkey_url, {}, None)
     queue = engine.queue("imports", {"partitions": 8})
-    assert queue.claim("worker", 5, None, None).claims == []
+    assert queue.claim(ClaimRequest("worker", 5)).claims == []
 
-    assert valkey_server.count_calls(lambda: queue.claim("worker", 5, None, None)) == 1
+    assert valkey_server.count_calls(lambda: queue.claim(ClaimRequest("worker", 5))) == 1
     assert valkey_server.count_calls(queue.next_due) == 1
     engine.close()
 

@@ -13,6 +13,7 @@ from starlette.testclient import TestClient
 
 import rota
 from rota import web
+from rota.core.models import ClaimRequest
 from rota.core.timeouts import limit_replies
 from rota.engines.valkey.partitions import hash_tags
 from support.cli import Cli
@@ -137,7 +138,7 @@ def test_claim_that_a_frozen_shard_runs_too_late_costs_no_attempt(cluster: Clust
         store.session.engine.poll(["mail"])
         server = cluster.owner(key_slot(b"store"))
         with down(server, "frozen"), limit_replies(0.2), pytest.raises(rota.OutcomeUnknown):
-            store.session.engine.queue("mail", {}).claim("worker", 1, None, None)
+            store.session.engine.queue("mail", {}).claim(ClaimRequest("worker", 1))
         until(lambda: not store.session.engine.unreachable_shards())
         assert [(job.id, job.state, job.attempts) for job in queue.jobs()] == [(job_id, "pending", 0)]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from rota.client._async import runtime
 from rota.client.claims import (
@@ -18,20 +17,13 @@ from rota.client.context import QueueContext
 from rota.client.session import POLL_INTERVAL, Tx
 from rota.core import units, validation
 from rota.core.clock import ControllableClock, monotonic
-from rota.core.models import Claim, Settlement
+from rota.core.models import Claim, ClaimRequest, Settlement
 from rota.core.notifier import Address
 from rota.core.units import MICROSECONDS, Duration
 from rota.errors import EngineBusy
 
 _MIN_SLEEP = 0.001
 _BUSY_SLEEP = 0.05
-
-
-class _Request(NamedTuple):
-    worker_id: str
-    n: int
-    visibility: int | None
-    min_priority: int | None
 
 
 async def claim(
@@ -44,7 +36,7 @@ async def claim(
 ) -> list[Claim]:
     """Validate the arguments and claim up to `n` jobs, waiting for the first if necessary."""
     session = context.session
-    request = _Request(
+    request = ClaimRequest(
         session.worker_id() if worker_id is None else validation.name(worker_id, "worker_id"),
         n,
         None if visibility is None else units.positive(visibility, "visibility"),
@@ -61,15 +53,15 @@ async def claim(
     return await _claim_blocking(context, request, timeout)
 
 
-async def _claim_once(context: QueueContext, request: _Request) -> list[Claim]:
+async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Claim]:
     context.session.check_open()
-    result = await runtime.claim(context, *request)
+    result = await runtime.claim(context, request)
     if result.dead_ids:
         context.session.notifier.wake(*result.dead_ids)
     return result.claims
 
 
-async def _claim_blocking(context: QueueContext, request: _Request, timeout: int) -> list[Claim]:
+async def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout: int) -> list[Claim]:
     deadline = monotonic() + units.seconds(timeout)
     waiter = runtime.Waiter(context.address)
     context.session.notifier.add(waiter)
@@ -104,7 +96,7 @@ async def _time_until_due(context: QueueContext, claim_started_at: float) -> flo
 
 
 async def _claim_with_autojump(
-    context: QueueContext, request: _Request, timeout: int, clock: ControllableClock
+    context: QueueContext, request: ClaimRequest, timeout: int, clock: ControllableClock
 ) -> list[Claim]:
     """Advance the test clock instead of sleeping."""
     deadline = clock.now_microseconds() + timeout

@@ -10,7 +10,7 @@ from typing import ParamSpec, TypeVar
 
 from rota.client.context import QueueContext
 from rota.client.group_commit import Commit
-from rota.core.models import ClaimResult, Settlement
+from rota.core.models import ClaimRequest, ClaimResult, Settlement
 from rota.core.notifier import Address
 from rota.engines.protocol import Engine, EngineTransaction
 
@@ -32,9 +32,7 @@ def call(
     return runner.call_async(operation, *args, **kwargs)
 
 
-def claim(
-    context: QueueContext, worker_id: str, n: int, visibility: int | None, min_priority: int | None
-) -> Awaitable[ClaimResult]:
+def claim(context: QueueContext, request: ClaimRequest) -> Awaitable[ClaimResult]:
     """Claim jobs, and release them again if the caller is cancelled."""
 
     def release(result: ClaimResult) -> None:
@@ -42,7 +40,7 @@ def claim(
             context.engine.settle([Settlement(claim, "release") for claim in result.claims])
             context.session.notifier.wake(context.address)
 
-    return context.session.engine.claim_async(context.engine.claim, release, worker_id, n, visibility, min_priority)
+    return context.session.engine.claim_async(context.engine.claim, release, request)
 
 
 async def run_commit(engine: Engine, commit: Commit) -> None:

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from rota.client._sync import runtime
 from rota.client.claims import (
@@ -19,20 +18,13 @@ from rota.client.context import QueueContext
 from rota.client.session import POLL_INTERVAL, Tx
 from rota.core import units, validation
 from rota.core.clock import ControllableClock, monotonic
-from rota.core.models import Claim, Settlement
+from rota.core.models import Claim, ClaimRequest, Settlement
 from rota.core.notifier import Address
 from rota.core.units import MICROSECONDS, Duration
 from rota.errors import EngineBusy
 
 _MIN_SLEEP = 0.001
 _BUSY_SLEEP = 0.05
-
-
-class _Request(NamedTuple):
-    worker_id: str
-    n: int
-    visibility: int | None
-    min_priority: int | None
 
 
 def claim(
@@ -45,7 +37,7 @@ def claim(
 ) -> list[Claim]:
     """Validate the arguments and claim up to `n` jobs, waiting for the first if necessary."""
     session = context.session
-    request = _Request(
+    request = ClaimRequest(
         session.worker_id() if worker_id is None else validation.name(worker_id, "worker_id"),
         n,
         None if visibility is None else units.positive(visibility, "visibility"),
@@ -62,15 +54,15 @@ def claim(
     return _claim_blocking(context, request, timeout)
 
 
-def _claim_once(context: QueueContext, request: _Request) -> list[Claim]:
+def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Claim]:
     context.session.check_open()
-    result = runtime.claim(context, *request)
+    result = runtime.claim(context, request)
     if result.dead_ids:
         context.session.notifier.wake(*result.dead_ids)
     return result.claims
 
 
-def _claim_blocking(context: QueueContext, request: _Request, timeout: int) -> list[Claim]:
+def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout: int) -> list[Claim]:
     deadline = monotonic() + units.seconds(timeout)
     waiter = runtime.Waiter(context.address)
     context.session.notifier.add(waiter)
@@ -105,7 +97,7 @@ def _time_until_due(context: QueueContext, claim_started_at: float) -> float:
 
 
 def _claim_with_autojump(
-    context: QueueContext, request: _Request, timeout: int, clock: ControllableClock
+    context: QueueContext, request: ClaimRequest, timeout: int, clock: ControllableClock
 ) -> list[Claim]:
     """Advance the test clock instead of sleeping."""
     deadline = clock.now_microseconds() + timeout

@@ -8,7 +8,7 @@ from typing import Annotated, ParamSpec, TypeVar
 
 from rota.client.context import QueueContext
 from rota.client.group_commit import Commit
-from rota.core.models import ClaimResult
+from rota.core.models import ClaimRequest, ClaimResult
 from rota.core.notifier import ThreadWaiter
 from rota.engines.protocol import Engine, EngineTransaction
 
@@ -29,11 +29,9 @@ def call(runner: Engine | EngineTransaction, operation: Callable[P, T], *args: P
     return operation(*args, **kwargs)
 
 
-def claim(
-    context: QueueContext, worker_id: str, n: int, visibility: int | None, min_priority: int | None
-) -> ClaimResult:
+def claim(context: QueueContext, request: ClaimRequest) -> ClaimResult:
     """Claim jobs."""
-    return context.engine.claim(worker_id, n, visibility, min_priority)
+    return context.engine.claim(request)
 
 
 def run_commit(engine: Engine, commit: Commit) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
 from rota.core import rules
-from rota.core.models import Claim, ClaimResult, JobRow, NextDue, Suspects
+from rota.core.models import Claim, ClaimRequest, ClaimResult, JobRow, NextDue
 from rota.engines.memory import limits
 from rota.engines.memory.indexes import Heap
 from rota.engines.memory.models import Group, Job, LastClaim, SortKey
@@ -14,26 +14,19 @@ from rota.engines.memory.settle import dead_letter
 from rota.engines.memory.state import QueueState, StoreState
 
 
-def claim(
-    store: StoreState,
-    queue: QueueState,
-    worker_id: str,
-    n: int,
-    visibility: int | None,
-    min_priority: int | None,
-    prefetch: int,
-    suspects: Suspects,
-) -> ClaimResult:
-    """Dead-letter exhausted jobs, then lease up to `n + prefetch` ready jobs in queue order."""
+def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimResult:
+    """Dead-letter exhausted jobs, then lease ready jobs in queue order."""
     dead_ids = _dead_letter_exhausted(store, queue) if queue.exhausted else []
-    capacity = limits.capacity(store, queue, n + prefetch)
+    capacity = limits.capacity(store, queue, request.total)
     claims: list[Claim] = []
-    while len(claims) < capacity and (job := queue.first_ready(min_priority, skip_suspects=suspects == "none")):
+    skip_suspects = request.suspects == "none"
+    while len(claims) < capacity and (job := queue.first_ready(request.min_priority, skip_suspects=skip_suspects)):
         # If the worker crashed, a job prefetched on its last attempt would die without ever having started.
-        if len(claims) >= n and rules.is_exhausted(job.attempts + 1, job.options.max_attempts):
+        if len(claims) >= request.n and rules.is_exhausted(job.attempts + 1, job.options.max_attempts):
             break
-        claims.append(_lease(queue, job, store.next_id(), worker_id, visibility or job.options.visibility))
-        if suspects == "first" and claims[-1].is_suspect:
+        visibility = request.visibility or job.options.visibility
+        claims.append(_lease(queue, job, store.next_id(), request.worker_id, visibility))
+        if request.suspects == "first" and claims[-1].is_suspect:
             break
     limits.consume(queue, len(claims))
     return ClaimResult(claims, dead_ids)

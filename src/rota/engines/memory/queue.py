@@ -9,6 +9,7 @@ from rota.core.models import (
     Charge,
     CheckpointRow,
     Claim,
+    ClaimRequest,
     ClaimResult,
     EnqueueResult,
     ErrorGroupRow,
@@ -25,7 +26,6 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
-    Suspects,
 )
 from rota.engines.memory import admin, batches, checkpoints, claim, enqueue, limits, options, queries, settle
 from rota.engines.memory.connection import Connection
@@ -57,19 +57,10 @@ class MemoryQueue:
     def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> int:
         return self._stage(batches.enqueue_batch, jobs, batch)
 
-    def claim(
-        self,
-        worker_id: str,
-        n: int,
-        visibility: int | None,
-        min_priority: int | None,
-        prefetch: int = 0,
-        suspects: Suspects = "any",
-        only_announced: bool = False,
-    ) -> ClaimResult:
-        if n + prefetch <= 0:
+    def claim(self, request: ClaimRequest) -> ClaimResult:
+        if request.total <= 0:
             return ClaimResult([])
-        return self._write(claim.claim, worker_id, n, visibility, min_priority, prefetch, suspects)
+        return self._write(claim.claim, request)
 
     def settle(
         self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False

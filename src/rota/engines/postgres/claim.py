@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from rota.core.models import Claim, ClaimResult, NextDue, Suspects
+from rota.core.models import Claim, ClaimRequest, ClaimResult, NextDue
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import JSON, column_list, to_json
 from rota.errors import RotaError
@@ -16,17 +16,9 @@ NEXT_DUE = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
 POLL = Statement(f"SELECT * FROM {{schema}}.poll(%s, {JSON})")
 
 
-def claim_jobs(
-    now: int | None,
-    queue: str,
-    worker_id: str,
-    n: int,
-    visibility: int | None,
-    min_priority: int | None,
-    prefetch: int,
-    suspects: Suspects,
-) -> Steps[ClaimResult]:
+def claim_jobs(now: int | None, queue: str, request: ClaimRequest) -> Steps[ClaimResult]:
     """Lease jobs. This takes several transactions if much bookkeeping is due."""
+    worker_id, n, visibility, min_priority, prefetch, suspects, _ = request
     claims: list[Claim] = []
     dead_ids: list[int] = []
     wait = False

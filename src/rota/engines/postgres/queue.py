@@ -10,6 +10,7 @@ from rota.core.models import (
     Charge,
     CheckpointRow,
     Claim,
+    ClaimRequest,
     ClaimResult,
     EnqueueResult,
     ErrorGroupRow,
@@ -26,7 +27,6 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
-    Suspects,
 )
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
@@ -106,24 +106,11 @@ class PostgresQueue:
         return (yield from enqueue.enqueue_batch(self._now(), self.name, jobs, batch, self._in_transaction))
 
     @operation
-    def claim(
-        self,
-        worker_id: str,
-        n: int,
-        visibility: int | None,
-        min_priority: int | None,
-        prefetch: int = 0,
-        suspects: Suspects = "any",
-        only_announced: bool = False,
-    ) -> Steps[ClaimResult]:
-        if n + prefetch <= 0:
+    def claim(self, request: ClaimRequest) -> Steps[ClaimResult]:
+        if request.total <= 0:
             return ClaimResult([])
         yield from self.save_options()
-        return (
-            yield from claim.claim_jobs(
-                self._now(), self.name, worker_id, n, visibility, min_priority, prefetch, suspects
-            )
-        )
+        return (yield from claim.claim_jobs(self._now(), self.name, request))
 
     @operation
     def settle(

@@ -2,10 +2,10 @@
 
 import heapq
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import Any
 
 from rota.core import rules
-from rota.core.models import Claim, JobRow, Suspects
+from rota.core.models import Claim, ClaimRequest, JobRow
 from rota.engines.sqlite import finish, groups, limits, pauses, placement
 from rota.engines.sqlite.database import MAX_INTEGER, Database, select_list
 from rota.engines.sqlite.rows import (
@@ -46,17 +46,6 @@ LEASE_JOBS = f"""
         token = id + :token_offset, worker_id = :worker_id, claimed_at = :now, lease_expired_at = NULL,
         valid_until = :now + coalesce(:visibility, visibility), has_lost_lease = {_HAS_LOST_LEASE}
     WHERE id BETWEEN :first_id AND :last_id"""
-
-
-class ClaimRequest(NamedTuple):
-    """The arguments of `QueueEngine.claim`."""
-
-    worker_id: str
-    n: int
-    visibility: int | None = None
-    min_priority: int | None = None
-    prefetch: int = 0
-    suspects: Suspects = "any"
 
 
 def may_have_work(db: Database, queue: StoredQueue) -> bool:
@@ -120,7 +109,7 @@ def claimable_priorities(db: Database, queue: StoredQueue, minimum: int = -MAX_I
 
 
 def _lease_jobs(db: Database, queue: StoredQueue, request: ClaimRequest) -> list[Claim]:
-    capacity = limits.available_capacity(db, queue, request.n + request.prefetch)
+    capacity = limits.available_capacity(db, queue, request.total)
     claims: list[Claim] = []
     while len(claims) < capacity:
         candidates = _find_candidates(db, queue, request, capacity - len(claims))

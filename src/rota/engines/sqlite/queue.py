@@ -10,6 +10,7 @@ from rota.core.models import (
     Charge,
     CheckpointRow,
     Claim,
+    ClaimRequest,
     ClaimResult,
     EnqueueResult,
     ErrorGroupRow,
@@ -26,7 +27,6 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
-    Suspects,
 )
 from rota.engines.sqlite import (
     admin,
@@ -72,20 +72,10 @@ class SqliteQueue:
     def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> int:
         return self._write(batches.enqueue_batch, jobs, batch)
 
-    def claim(
-        self,
-        worker_id: str,
-        n: int,
-        visibility: int | None,
-        min_priority: int | None,
-        prefetch: int = 0,
-        suspects: Suspects = "any",
-        only_announced: bool = False,
-    ) -> ClaimResult:
+    def claim(self, request: ClaimRequest) -> ClaimResult:
         # Most workers lose the race for a new job. By reading first, they leave the write lock to the others.
-        if n + prefetch <= 0 or (only_announced and not self._read(claim.may_have_work)):
+        if request.total <= 0 or (request.only_announced and not self._read(claim.may_have_work)):
             return ClaimResult([])
-        request = claim.ClaimRequest(worker_id, n, visibility, min_priority, prefetch, suspects)
         claims, dead_ids = self._write(claim.claim, request)
         try:
             while claims is None:
@@ -220,6 +210,7 @@ class SqliteQueue:
     def stats(self) -> StatsRow:
         return self._read(queries.stats)
 
+    @read_only
     def count_unblocked(self) -> int:
         return self._read(queries.count_unblocked)
 

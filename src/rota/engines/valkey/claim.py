@@ -6,10 +6,9 @@ import heapq
 import math
 from collections.abc import Sequence
 from itertools import islice
-from typing import Any
 
 from rota.core import rules, units
-from rota.core.models import Claim, ClaimResult, JobRow, NextDue, Suspects
+from rota.core.models import Claim, ClaimRequest, ClaimResult, JobRow, NextDue
 from rota.core.timeouts import reply_timeout
 from rota.engines.base.pipeline import PIPELINE, gather
 from rota.engines.base.statements import Statement, Steps
@@ -21,34 +20,26 @@ from rota.errors import OutcomeUnknown
 EXISTS = Statement("EXISTS")
 
 
-def claim(
-    keyspace: Keyspace,
-    prefixes: list[str],
-    n: int,
-    prefetch: int,
-    suspects: Suspects,
-    only_announced: bool,
-    **request: Any,
-) -> Steps[ClaimResult]:
+def claim(keyspace: Keyspace, prefixes: list[str], request: ClaimRequest) -> Steps[ClaimResult]:
     """Claim from the partitions in the given order, in calls of bounded size, until there are enough jobs.
 
     With a backlog, the first call fills the claim. Otherwise the other announced partitions share the rest of it in one
     pipeline.
     """
-    hints = keyspace.hints
+    hints, n, suspects = keyspace.hints, request.n, request.suspects
     claims: list[Claim] = []
     dead_ids: list[int] = []
     errors: list[Exception] = []
-    slots = keyspace.group_by_slot(filter(hints.is_due, prefixes) if only_announced else prefixes)
+    slots = keyspace.group_by_slot(filter(hints.is_due, prefixes) if request.only_announced else prefixes)
     slot_count, width = len(slots), 1
-    while slots and (wanted := min(n + prefetch - len(claims), rules.CHUNK_SIZE)) > 0:
+    while slots and (wanted := min(request.total - len(claims), rules.CHUNK_SIZE)) > 0:
         batch, slots = slots[: min(width, wanted)], slots[min(width, wanted) :]
         shares = _split(wanted, len(batch))
         required = _split(min(max(n - len(claims), 0), wanted), len(batch))
         # Of concurrent calls, only one may take the single suspect.
         modes = [suspects] + ["none" if suspects == "first" else suspects] * (len(batch) - 1)
         calls = [
-            _claim_call(keyspace, slot, n=count, prefetch=share - count, suspects=mode, **request)
+            _claim_call(keyspace, slot, request._replace(n=count, prefetch=share - count, suspects=mode))
             for slot, share, count, mode in zip(batch, shares, required, modes, strict=True)
         ]
         for slot, share, reply in zip(batch, shares, (yield PIPELINE, calls), strict=True):
@@ -66,19 +57,19 @@ def claim(
                 slots.insert(0, slot)
         if suspects == "first" and any(claim.is_suspect for claim in claims):
             break
-        width = len(slots) if only_announced else 1
+        width = len(slots) if request.only_announced else 1
     if errors and len(errors) == slot_count and not claims and not dead_ids:
         raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
     is_sharded = keyspace.is_cluster and len(prefixes) > 1
     return ClaimResult(claims, dead_ids, [claim.id % rules.MAX_PARTITIONS for claim in claims] if is_sharded else ())
 
 
-def _claim_call(keyspace: Keyspace, slot: list[str], **request: Any) -> Call:
+def _claim_call(keyspace: Keyspace, slot: list[str], request: ClaimRequest) -> Call:
     for prefix in slot:
         keyspace.hints.reset(prefix, is_empty=False)
     # A frozen node runs the call when it thaws. If the caller has given up by then, the jobs would lose an attempt.
     deadline = keyspace.hints.server_time(slot[0], reply_timeout.get()) if keyspace.now() is None else None
-    return keyspace.call("claim", slot[0], prefixes=slot, deadline=deadline, **request)
+    return keyspace.call("claim", slot[0], prefixes=slot, deadline=deadline, **request._asdict())
 
 
 def _split(total: int, parts: int) -> list[int]:

@@ -12,6 +12,7 @@ from rota.core.models import (
     Charge,
     CheckpointRow,
     Claim,
+    ClaimRequest,
     ClaimResult,
     EnqueueResult,
     ErrorGroupRow,
@@ -28,7 +29,6 @@ from rota.core.models import (
     RedriveRow,
     Settlement,
     StatsRow,
-    Suspects,
 )
 from rota.core.rules import MAX_PARTITIONS
 from rota.engines.base.operations import Executor, operation, read_operation
@@ -97,23 +97,12 @@ class ValkeyQueue:
         return self.write(lambda prefixes: batches.enqueue(self.keyspace, self.name, prefixes, jobs, batch))
 
     @operation
-    def claim(
-        self,
-        worker_id: str,
-        n: int,
-        visibility: int | None,
-        min_priority: int | None,
-        prefetch: int = 0,
-        suspects: Suspects = "any",
-        only_announced: bool = False,
-    ) -> Steps[ClaimResult]:
-        if n + prefetch <= 0:
+    def claim(self, request: ClaimRequest) -> Steps[ClaimResult]:
+        if request.total <= 0:
             return ClaimResult([])
         prefixes = yield from self._store_options()
         start = next(self._rotation) % len(prefixes)
-        rotated = prefixes[start:] + prefixes[:start]
-        request = {"worker": worker_id, "visibility": visibility, "min_priority": min_priority}
-        return (yield from claim.claim(self.keyspace, rotated, n, prefetch, suspects, only_announced, **request))
+        return (yield from claim.claim(self.keyspace, prefixes[start:] + prefixes[:start], request))
 
     @operation
     def settle(

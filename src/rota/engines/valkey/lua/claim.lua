@@ -12,7 +12,7 @@ local function lease(queue, job, token, request)
         unique.release(queue, job)
         job.unique_key = false
     end
-    job.state, job.attempts, job.token, job.worker = PROCESSING, job.attempts + 1, token, request.worker
+    job.state, job.attempts, job.token, job.worker = PROCESSING, job.attempts + 1, token, request.worker_id
     job.claimed_at, job.deadline = now, now + (request.visibility or job.options.visibility)
     lifecycle.acquire_slot(queue, job)
     timers.track_lease(queue, job)
@@ -154,7 +154,7 @@ local function new_claim()
     }
 end
 
--- Request: prefixes (the partitions to visit, in order), worker, n, prefetch, suspects, visibility?, min_priority?,
+-- Request: prefixes (the partitions to visit, in order), worker_id, n, prefetch, suspects, visibility?, min_priority?,
 -- deadline? (when the client stops waiting for the reply)
 function api.claim(_, request)
     local claim, is_drained = new_claim(), true
@@ -184,7 +184,7 @@ function api.peek(queue, request)
         end
     end
     local count = capacity(queue, math.min(request.n, db.call('ZCARD', queue.keys.live)))
-    lease_ready_jobs(queue, count, {n = count, worker = ''}, claim)
+    lease_ready_jobs(queue, count, {n = count, worker_id = ''}, claim)
     return jobs.describe_all(queue, claim.jobs)
 end
 
