@@ -659,6 +659,7 @@ CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS 
 CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
+CREATE FUNCTION rota.count_unblocked(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
@@ -897,7 +898,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '8c961913282e3378', '2026-12-26 02:04:40.125027+00', false, '2026-12-26 02:04:39.859139+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, 'f61bd31b51219bb2', '2026-12-26 02:51:59.754085+00', false, '2026-12-26 02:51:59.167444+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
