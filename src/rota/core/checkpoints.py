@@ -3,6 +3,7 @@
 | Checkpoint         | Value                                                                            |
 |--------------------|----------------------------------------------------------------------------------|
 | `workflow`         | `NO_VALUE`, from the moment the job enters its first step or wait                |
+| `nested`           | `NO_VALUE`, signalled by the first child that does so                            |
 | `step:NAME`        | The encoded return value                                                         |
 | `loop:NAME`        | A `LoopState`                                                                    |
 | `signal:NAME`      | The encoded signal, or `NO_VALUE` after the timeout                              |
@@ -34,6 +35,7 @@ from typing import NamedTuple
 NO_VALUE = ""
 CANCELLED = "#cancelled"
 STARTED = "workflow"
+NESTED = "nested"
 CANCEL = "cancel"
 CANCEL_RAISED = f"failed:{CANCEL}"
 WAKE_TASK = "rota.wake"

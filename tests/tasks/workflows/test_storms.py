@@ -155,7 +155,7 @@ def test_cancelling_thousands_of_descendants_takes_few_calls(store: rota.Store, 
     assert result.cancel(force=force)
     print(f"cancelled {width ** (depth + 1)} jobs in {time.monotonic() - started:.2f} s")
 
-    assert calls.total() <= 20 + 7 * width * depth
+    assert calls.total() <= 20 + 8 * width * depth
     assert store.queue("unserved").jobs() == []
     if not force:
         app.drain()

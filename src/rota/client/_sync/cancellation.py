@@ -15,7 +15,17 @@ from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.core import rules
 from rota.core.bulk import bulk_step
-from rota.core.checkpoints import CANCEL, CANCEL_RAISED, CANCELLED, NO_VALUE, STARTED, ChildBatch, Children, LoopState
+from rota.core.checkpoints import (
+    CANCEL,
+    CANCEL_RAISED,
+    CANCELLED,
+    NESTED,
+    NO_VALUE,
+    STARTED,
+    ChildBatch,
+    Children,
+    LoopState,
+)
 from rota.core.models import JobFilter
 
 
@@ -55,10 +65,19 @@ def _interrupt(context: QueueContext, job_id: int) -> list[ChildBatch] | None:
                 case ["loop", name] if LoopState(*json.loads(row.value)).resume_at is not None:
                     workflows.signal(context, job_id, f"pause:{name}", CANCELLED)
                 case ["children", name] if f"gather:{name}" not in stored:
-                    batches += Children.decode(row.value).batches
+                    batches += (gathered := Children.decode(row.value).batches)
+                    if NESTED not in stored:
+                        _cancel_plain_children(context, job_id, name, gathered)
         if runtime.call(context.session.engine, context.engine.run_now, job_id):
             context.session.notifier.wake(context.address)
     return batches
+
+
+def _cancel_plain_children(context: QueueContext, job_id: int, name: str, batches: list[ChildBatch]) -> None:
+    """Delete the pending children of a gather in bulk. That deletes their callbacks too, so signal in their place."""
+    for index, batch in enumerate(batches):
+        runtime.call(context.session.engine, context.session.engine.batches.cancel, batch.id)
+        workflows.signal(context, job_id, f"settled:{name}:{index}", NO_VALUE)
 
 
 def _delete_unstarted(queue: QueueContext, batch: ChildBatch) -> list[int]:

@@ -7,7 +7,7 @@ from typing import TypeVar, TypeVarTuple
 
 from rota.client._async import output, runtime
 from rota.client.session import Tx
-from rota.core.checkpoints import CANCEL, CANCEL_RAISED, NO_VALUE, STARTED, parent_of
+from rota.core.checkpoints import CANCEL, CANCEL_RAISED, NESTED, NO_VALUE, STARTED, parent_of
 from rota.core.clock import monotonic
 from rota.core.codecs import decode_headers
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
@@ -50,7 +50,7 @@ async def load(run: Run) -> None:
     await _read(run)
     if STARTED not in run.stored:
         await decide(run, STARTED, NO_VALUE)
-    if await _is_parent_cancelled(run):  # Its canceller may have missed that this job has started.
+    if await _report_to_parent(run):  # Its canceller may have missed that this job has started.
         await decide(run, CANCEL, NO_VALUE)
     run.is_loaded = True
 
@@ -59,13 +59,16 @@ async def _read(run: Run) -> None:
     run.record_loaded(await call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id]))
 
 
-async def _is_parent_cancelled(run: Run) -> bool:
-    """Children that a parent starts after it has raised `Cancelled` are part of its compensation."""
+async def _report_to_parent(run: Run) -> bool:
+    """Tell the job's parent that a child has started as a workflow. Return whether the parent is being cancelled."""
     parent = parent_of(decode_headers(run.job.claim.headers))
     if parent is None:
         return False
-    queue = run.job.context.session.engine.queue(parent.queue, {})
+    queue = run.job.context.session.engine.queue(parent.queue, {}).for_worker()
+    if await call_with_retries(run, queue.read_output, parent.id, [NESTED]) == [None]:
+        await call_with_retries(run, queue.signal, parent.id, NESTED, NO_VALUE)
     request, raised = await call_with_retries(run, queue.read_output, parent.id, [CANCEL, CANCEL_RAISED])
+    # Children that a parent starts after it has raised `Cancelled` are part of its compensation.
     return request is not None and raised is None
 
 
