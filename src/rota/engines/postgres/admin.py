@@ -1,4 +1,4 @@
-"""Cancelling, pausing, redriving, purging, sweeping and configuring."""
+"""Purging, sweeping and configuring."""
 
 from __future__ import annotations
 
@@ -8,16 +8,11 @@ from typing import Any
 
 from rota.core import rules
 from rota.core.bulk import bulk_step
-from rota.core.models import JobFilter, Position, RedriveRow
+from rota.core.models import JobFilter
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits, queries
-from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, to_bigints, to_json, without_nulls
+from rota.engines.postgres.parameters import JSON, to_json, without_nulls
 
-CANCEL = Statement(f"SELECT {{schema}}.cancel(%s, %s, {BIGINTS})")
-RUN_NOW = Statement("SELECT {schema}.run_now(%s, %s, %s)")
-PAUSE = Statement("SELECT {schema}.pause(%s, %s, %s, %s, %s)")
-RESUME = Statement("SELECT {schema}.resume(%s, %s, %s)")
-REDRIVE = Statement(f"SELECT * FROM {{schema}}.redrive(%s, %s, {BIGINTS}, %s, {BIGINTS})")
 NEXT_ID = Statement("SELECT nextval('{schema}.id_sequence')")
 PURGE_CHUNK = Statement(
     f"""SELECT {{schema}}.purge(%s, %s, array_agg(id) FILTER (WHERE state IS NOT NULL), %s),
@@ -27,38 +22,6 @@ PURGE_CHUNK = Statement(
 SWEEP = Statement("SELECT * FROM {schema}.sweep(%s, %s)")
 SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s, %s)")
 STORE_OPTIONS = Statement(f"SELECT {{schema}}.store_options(%s, %s, {JSON}, {JSON}, %s)")
-
-
-def cancel(now: int | None, queue: str, job_id: int) -> Steps[bool]:
-    """Delete a pending or processing job. Return whether there was one."""
-    ((count,),) = yield CANCEL, (now, queue, to_bigints([job_id]))
-    return bool(count)
-
-
-def run_now(now: int | None, queue: str, job_id: int) -> Steps[bool]:
-    """Make a delayed job ready. Return whether there was one."""
-    ((changed,),) = yield RUN_NOW, (now, queue, job_id)
-    return bool(changed)
-
-
-def pause(now: int | None, queue: str, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
-    """Pause a group or the queue. Return False if it was already paused."""
-    ((changed,),) = yield PAUSE, (now, queue, group or WHOLE_QUEUE, reason, until)
-    return bool(changed)
-
-
-def resume(now: int | None, queue: str, group: str | None) -> Steps[bool]:
-    """Resume a group or the queue. Return whether it was paused."""
-    ((changed,),) = yield RESUME, (now, queue, group or WHOLE_QUEUE)
-    return bool(changed)
-
-
-def redrive(
-    now: int | None, queue: str, ids: Sequence[int], position: Position, times: Sequence[int]
-) -> Steps[list[RedriveRow]]:
-    """Requeue the dead jobs among `ids`."""
-    rows = yield REDRIVE, (now, queue, to_bigints(ids), position == "tail", to_bigints(times))
-    return [RedriveRow._make(row) for row in rows]
 
 
 def purge(now: int | None, queue: str, where: JobFilter) -> Steps[int]:

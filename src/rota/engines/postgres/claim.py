@@ -12,7 +12,6 @@ from rota.errors import RotaError
 # A claim can override the job's own visibility.
 _COLUMNS = column_list(Claim._fields).replace('"visibility"', "claim_expires_at - claimed_at")
 CLAIM = Statement(f"SELECT stage, {_COLUMNS} FROM {{schema}}.claim(%s, %s, %s, %s, %s, %s, %s, %s, %s)")
-NEXT_DUE = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
 POLL = Statement(f"SELECT * FROM {{schema}}.poll(%s, {JSON})")
 
 
@@ -40,12 +39,6 @@ def claim_jobs(now: int | None, queue: str, request: ClaimRequest) -> Steps[Clai
         elif status != "again":
             break
     return ClaimResult(sorted(claims, key=lambda claim: claim.token), tuple(dead_ids))
-
-
-def next_due(now: int | None, queue: str, elapsed: int) -> Steps[NextDue]:
-    """Return when to repeat a claim that found nothing."""
-    (row,) = yield NEXT_DUE, (now, queue, elapsed)
-    return NextDue._make(row)
 
 
 def poll(now: int | None, queues: Sequence[str]) -> Steps[dict[str, NextDue]]:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from rota.core import rates, rules
-from rota.core.models import Charge, LimitRow
+from rota.core.models import LimitRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import JSON, to_json
 
@@ -18,19 +18,12 @@ SHARED_USAGE = Statement(
 QUEUE_USAGE = Statement(
     "SELECT * FROM {schema}.limit_usage(%s, (SELECT limit_keys FROM {schema}.queues WHERE name = %s))"
 )
-SPEND = Statement("SELECT * FROM {schema}.spend(%s, %s, %s, %s, %s)")
 EXISTS = Statement("SELECT 1 FROM {schema}.limits WHERE key = %s")
 
 
 def define(now: int | None, key: str, max_running: int | None, rate: str | None) -> Steps[None]:
     """Create or replace a limit."""
     yield DEFINE, (now, encode_limit(key, max_running, rate))
-
-
-def spend(now: int | None, queue: str, name: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
-    """Charge a weighted amount to one of a queue's shared rate limits."""
-    rows = yield SPEND, (now, queue, rules.shared_limit(name), amount, max_wait)
-    return Charge(*rows[0]) if rows else None
 
 
 def list_shared(now: int | None) -> Steps[list[LimitRow]]:

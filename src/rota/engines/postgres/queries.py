@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from rota.core import explain, rules
-from rota.core.models import ErrorGroupRow, ExplainInput, GroupRow, JobFilter, JobRow, Pause, QueueOptions, StatsRow
+from rota.core.models import ExplainInput, GroupRow, JobFilter, JobRow, Pause, QueueOptions, StatsRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits
 from rota.engines.postgres.parameters import JSON, column_list, to_json
@@ -15,15 +15,11 @@ JOB_COLUMNS = column_list(JobRow._fields)
 QUEUE_NAMES = Statement("SELECT {schema}.queue_names(%s)")
 OPTIONS = Statement("SELECT options FROM {schema}.queues WHERE name = %s")
 GET = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.get_job(%s, %s)")
-WATCH = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.watch_job(%s, %s, %s)")
 PEEK = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.peek(%s, %s, %s)")
 LIST_JOBS = Statement(f"SELECT {JOB_COLUMNS} FROM {{schema}}.list_jobs(%s, %s, {JSON}, %s, %s, %s)")
-FIND_KEY = Statement("SELECT {schema}.find_key(%s, %s, %s)")
-FAILURES = Statement(f"SELECT * FROM {{schema}}.failures(%s, %s, {JSON}, %s)")
 GROUPS = Statement("SELECT * FROM {schema}.list_groups(%s, %s, %s, %s, %s)")
 EXPLAIN_INPUT = Statement("SELECT * FROM {schema}.explain_input(%s, %s, %s, %s)")
 STATS = Statement("SELECT * FROM {schema}.stats(%s, %s)")
-COUNT_UNBLOCKED = Statement("SELECT {schema}.count_unblocked(%s, %s)")
 
 
 def queue_names(now: int | None) -> Steps[list[str]]:
@@ -49,12 +45,6 @@ def get(queue: str, job_id: int) -> Steps[JobRow | None]:
     return JobRow._make(rows[0]) if rows else None
 
 
-def watch(queue: str, job_id: int, channel: str) -> Steps[JobRow | None]:
-    """Return a job, and ask for a notification on `channel` when it next changes."""
-    rows = yield WATCH, (queue, job_id, channel)
-    return JobRow._make(rows[0]) if rows else None
-
-
 def peek(now: int | None, queue: str, n: int) -> Steps[list[JobRow]]:
     """Return the jobs that a claim would get. This takes several transactions if much bookkeeping is due."""
     while True:
@@ -73,18 +63,6 @@ def list_jobs(
     # If there is another page, the function appends a row without a state, whose ID is the cursor.
     cursor = jobs.pop().id if jobs and not jobs[-1].state else None
     return jobs, cursor
-
-
-def find_key(now: int | None, queue: str, unique_key: str) -> Steps[int | None]:
-    """Return the ID of the job that holds a unique key."""
-    ((holder_id,),) = yield FIND_KEY, (now, queue, unique_key)
-    return None if holder_id is None else int(holder_id)
-
-
-def failures(now: int | None, queue: str, where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
-    """Group the matching dead jobs by cause."""
-    rows = yield FAILURES, (now, queue, encode_filter(where), limit)
-    return [ErrorGroupRow._make(row) for row in rows]
 
 
 def groups(now: int | None, queue: str, limit: int, after: str | None, paused: bool) -> Steps[list[GroupRow]]:

@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from rota.core import rules
 from rota.core.models import (
     Charge,
     CheckpointRow,
@@ -30,10 +31,29 @@ from rota.core.models import (
 )
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
-from rota.engines.postgres import admin, checkpoints, claim, enqueue, limits, queries, settle
-from rota.engines.postgres.parameters import InjectedClock
+from rota.engines.postgres import admin, claim, enqueue, queries, settle
+from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, InjectedClock, to_bigints, to_json
 
 T = TypeVar("T")
+
+# Operations that need more than one statement, or much encoding, have modules of their own.
+SAVE_CHECKPOINT = Statement("SELECT {schema}.save_checkpoint(%s, %s, %s, %s, %s, %s, %s)")
+SIGNAL = Statement("SELECT {schema}.signal(%s, %s, %s, %s, %s)")
+LIST_CHECKPOINTS = Statement(f"SELECT job_id, name, at, value FROM {{schema}}.list_checkpoints(%s, {BIGINTS}, %s)")
+SAVE_OUTPUT = Statement(f"SELECT {{schema}}.save_output(%s, %s, {JSON}, %s)")
+READ_OUTPUT = Statement(f"SELECT {{schema}}.read_output(%s, %s, {JSON})")
+DELETE_ORPHANS = Statement(f"SELECT {{schema}}.delete_orphans(%s, {BIGINTS})")
+CANCEL = Statement(f"SELECT {{schema}}.cancel(%s, %s, {BIGINTS})")
+RUN_NOW = Statement("SELECT {schema}.run_now(%s, %s, %s)")
+PAUSE = Statement("SELECT {schema}.pause(%s, %s, %s, %s, %s)")
+RESUME = Statement("SELECT {schema}.resume(%s, %s, %s)")
+REDRIVE = Statement(f"SELECT * FROM {{schema}}.redrive(%s, %s, {BIGINTS}, %s, {BIGINTS})")
+SPEND = Statement("SELECT * FROM {schema}.spend(%s, %s, %s, %s, %s)")
+WATCH = Statement(f"SELECT {queries.JOB_COLUMNS} FROM {{schema}}.watch_job(%s, %s, %s)")
+FIND_KEY = Statement("SELECT {schema}.find_key(%s, %s, %s)")
+FAILURES = Statement(f"SELECT * FROM {{schema}}.failures(%s, %s, {JSON}, %s)")
+COUNT_UNBLOCKED = Statement("SELECT {schema}.count_unblocked(%s, %s)")
+NEXT_DUE = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
 
 
 class PostgresQueue:
@@ -130,48 +150,55 @@ class PostgresQueue:
 
     @operation
     def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
-        return self._limit_idle_time(checkpoints.save(self._now(), self.name, claim, name, value))
+        values = self._now(), self.name, claim.id, claim.token, claim.visibility, name, value
+        return self._limit_idle_time(_scalar(SAVE_CHECKPOINT, *values))
 
     @operation
     def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:
-        return checkpoints.signal(self._now(), self.name, job_id, name, value)
+        return _scalar(SIGNAL, self._now(), self.name, job_id, name, value)
 
     @read_operation
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
-        return checkpoints.load(self.name, job_ids, prefix)
+        rows = yield LIST_CHECKPOINTS, (self.name, to_bigints(job_ids), prefix)
+        return [CheckpointRow._make(row) for row in rows]
 
     @operation
     def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
-        return self._limit_idle_time(checkpoints.save_output(self._now(), self.name, rows, skip_locked))
+        records = [
+            {"id": claim.id, "token": claim.token, "visibility": claim.visibility, "name": name, "value": value}
+            for claim, name, value in rows
+        ]
+        return self._limit_idle_time(_scalar(SAVE_OUTPUT, self._now(), self.name, to_json(records), skip_locked))
 
     @read_operation
     def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
-        return checkpoints.read_output(self.name, job_id, names)
+        return [value for (value,) in (yield READ_OUTPUT, (self.name, job_id, to_json(list(names))))]
 
     @operation
     def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:
-        return checkpoints.delete_orphans(self.name, job_ids)
+        return _scalar(DELETE_ORPHANS._replace(slow=bool(job_ids)), self.name, to_bigints(job_ids))
 
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:
-        return admin.cancel(self._now(), self.name, job_id)
+        return bool((yield from _scalar(CANCEL, self._now(), self.name, to_bigints([job_id]))))
 
     @operation
     def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
-        return limits.spend(self._now(), self.name, limit, amount, max_wait)
+        rows = yield SPEND, (self._now(), self.name, rules.shared_limit(limit), amount, max_wait)
+        return Charge(*rows[0]) if rows else None
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:
-        return admin.run_now(self._now(), self.name, job_id)
+        return bool((yield from _scalar(RUN_NOW, self._now(), self.name, job_id)))
 
     @operation
     def pause(self, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
         yield from self.save_options()
-        return (yield from admin.pause(self._now(), self.name, group, reason, until))
+        return bool((yield from _scalar(PAUSE, self._now(), self.name, group or WHOLE_QUEUE, reason, until)))
 
     @operation
     def resume(self, group: str | None) -> Steps[bool]:
-        return admin.resume(self._now(), self.name, group)
+        return bool((yield from _scalar(RESUME, self._now(), self.name, group or WHOLE_QUEUE)))
 
     @operation
     def sweep(self) -> Steps[int]:
@@ -180,7 +207,8 @@ class PostgresQueue:
     @operation
     def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> Steps[list[RedriveRow]]:
         yield from self.save_options()
-        return (yield from admin.redrive(self._now(), self.name, ids, position, times))
+        rows = yield REDRIVE, (self._now(), self.name, to_bigints(ids), position == "tail", to_bigints(times))
+        return [RedriveRow._make(row) for row in rows]
 
     @operation
     def purge(self, where: JobFilter) -> Steps[int]:
@@ -202,8 +230,9 @@ class PostgresQueue:
     @read_operation
     def watch(self, job_id: int) -> Steps[JobRow | None]:
         if self._channel is None:
-            return queries.get(self.name, job_id)
-        return queries.watch(self.name, job_id, self._channel)
+            return (yield from queries.get(self.name, job_id))
+        rows = yield WATCH, (self.name, job_id, self._channel)
+        return JobRow._make(rows[0]) if rows else None
 
     @read_operation
     def peek(self, n: int) -> Steps[list[JobRow]]:
@@ -217,11 +246,12 @@ class PostgresQueue:
 
     @read_operation
     def find_key(self, unique_key: str) -> Steps[int | None]:
-        return queries.find_key(self._now(), self.name, unique_key)
+        return _scalar(FIND_KEY, self._now(), self.name, unique_key)
 
     @read_operation
     def failures(self, where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
-        return queries.failures(self._now(), self.name, where, limit)
+        rows = yield FAILURES, (self._now(), self.name, queries.encode_filter(where), limit)
+        return [ErrorGroupRow._make(row) for row in rows]
 
     @read_operation
     def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
@@ -237,12 +267,18 @@ class PostgresQueue:
 
     @read_operation
     def count_unblocked(self) -> Steps[int]:
-        ((count,),) = yield queries.COUNT_UNBLOCKED, (self._now(), self.name)
-        return int(count)
+        return _scalar(COUNT_UNBLOCKED, self._now(), self.name)
 
     @read_operation
     def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
-        return claim.next_due(self._now(), self.name, elapsed)
+        (row,) = yield NEXT_DUE, (self._now(), self.name, elapsed)
+        return NextDue._make(row)
+
+
+def _scalar(statement: Statement, *values: Any) -> Steps[Any]:
+    """Run a statement that returns a single value."""
+    ((result,),) = yield statement, values
+    return result
 
 
 class _OptionsFirst:
