@@ -9,23 +9,8 @@ from typing import Any
 
 from rota import records
 from rota.client.options import JobSpec
-from rota.core import explain, metrics, rules, tracebacks
+from rota.core import explain, metrics, models, rules, tracebacks
 from rota.core.codecs import JSON, Codec, decode_headers, decode_payload, from_text, headers_error
-from rota.core.models import (
-    AuditRow,
-    BatchRow,
-    ErrorGroupRow,
-    ExplainInput,
-    GroupRow,
-    JobRow,
-    LimitRow,
-    MetricRow,
-    OverviewRow,
-    RedriveRow,
-    ScheduleRow,
-    StatsRow,
-    WorkerRow,
-)
 from rota.core.schedules import read_spec
 from rota.core.units import optional_seconds, seconds
 
@@ -43,7 +28,7 @@ def is_late(schedule: records.Schedule, now: float) -> bool:
     return not schedule.paused and schedule.next_at + _SCHEDULE_GRACE_SECONDS < now
 
 
-def job_record(row: JobRow, queue: str, codec: Codec, result_codec: Codec) -> records.JobRecord:
+def job_record(row: models.JobRow, queue: str, codec: Codec, result_codec: Codec) -> records.JobRecord:
     progress = rules.read_progress(row.progress)
     return records.JobRecord(
         id=row.id,
@@ -90,7 +75,7 @@ def _failure(stored: dict[str, Any]) -> records.Failure:
     )
 
 
-def schedule(row: ScheduleRow, codec: Codec) -> records.Schedule:
+def schedule(row: models.ScheduleRow, codec: Codec) -> records.Schedule:
     spec = read_spec(row)
     job, options = spec.job, spec.job.options
     return records.Schedule(
@@ -128,7 +113,7 @@ def schedule(row: ScheduleRow, codec: Codec) -> records.Schedule:
     )
 
 
-def group(row: GroupRow) -> records.Group:
+def group(row: models.GroupRow) -> records.Group:
     blocker = row.pause or row.limited_by
     return records.Group(
         name=row.name,
@@ -144,7 +129,7 @@ def group(row: GroupRow) -> records.Group:
     )
 
 
-def queue_stats(row: StatsRow) -> records.QueueStats:
+def queue_stats(row: models.StatsRow) -> records.QueueStats:
     blocker = row.pause or explain.explain_limits(row.limits, row.now)
     ready_since = row.oldest_ready_at
     return records.QueueStats(
@@ -163,7 +148,7 @@ def queue_stats(row: StatsRow) -> records.QueueStats:
     )
 
 
-def batch_stats(row: BatchRow) -> records.BatchStats:
+def batch_stats(row: models.BatchRow) -> records.BatchStats:
     return records.BatchStats(
         total=row.total,
         open=row.open,
@@ -177,11 +162,11 @@ def batch_stats(row: BatchRow) -> records.BatchStats:
     )
 
 
-def limit(row: LimitRow) -> records.Limit:
+def limit(row: models.LimitRow) -> records.Limit:
     return records.Limit(row.name or "", row.max_running, row.rate, row.running, optional_seconds(row.next_start_at))
 
 
-def explanation(explain_input: ExplainInput) -> records.Explanation:
+def explanation(explain_input: models.ExplainInput) -> records.Explanation:
     row = explain.explain(explain_input)
     return records.Explanation(
         claimable=row.claimable,
@@ -193,7 +178,7 @@ def explanation(explain_input: ExplainInput) -> records.Explanation:
     )
 
 
-def error_group(row: ErrorGroupRow, *, retrying: bool = False) -> records.ErrorGroup:
+def error_group(row: models.ErrorGroupRow, *, retrying: bool = False) -> records.ErrorGroup:
     error, location = tracebacks.parse_cause(row.cause)
     return records.ErrorGroup(
         cause=row.cause,
@@ -210,7 +195,7 @@ def error_group(row: ErrorGroupRow, *, retrying: bool = False) -> records.ErrorG
     )
 
 
-def worker(row: WorkerRow, now: int) -> records.WorkerRecord:
+def worker(row: models.WorkerRow, now: int) -> records.WorkerRecord:
     # Pick known fields, since a newer worker may report more.
     about = json.loads(row.about)
     return records.WorkerRecord(
@@ -231,7 +216,7 @@ def worker(row: WorkerRow, now: int) -> records.WorkerRecord:
     )
 
 
-def overview(row: OverviewRow, now: int, ready_limit: int) -> records.QueueOverview:
+def overview(row: models.OverviewRow, now: int, ready_limit: int) -> records.QueueOverview:
     pause, ready_since = row.pause, row.oldest_ready_at
     return records.QueueOverview(
         name=row.name,
@@ -249,7 +234,7 @@ def overview(row: OverviewRow, now: int, ready_limit: int) -> records.QueueOverv
     )
 
 
-def audit_entry(row: AuditRow) -> records.AuditEntry:
+def audit_entry(row: models.AuditRow) -> records.AuditEntry:
     ids = from_text(JSON, row.ids)
     return records.AuditEntry(
         id=row.id,
@@ -262,7 +247,7 @@ def audit_entry(row: AuditRow) -> records.AuditEntry:
     )
 
 
-def metric_point(row: MetricRow) -> records.MetricPoint:
+def metric_point(row: models.MetricRow) -> records.MetricPoint:
     return records.MetricPoint(
         at=seconds(row.at),
         queue=row.queue,
@@ -277,7 +262,7 @@ def metric_point(row: MetricRow) -> records.MetricPoint:
     )
 
 
-def redrive_result(rows: Sequence[RedriveRow]) -> records.RedriveResult:
+def redrive_result(rows: Sequence[models.RedriveRow]) -> records.RedriveResult:
     keyed = [row for row in rows if row.unique_key is not None or row.key_taken]
     # Each free key goes to one job only, which a dry run's rows do not reflect.
     kept_keys = {row.unique_key for row in keyed if not row.key_taken}

@@ -273,7 +273,6 @@ def count(value: int, name: str = "limit") -> int:
 
 
 def check_scheduled_job(item: object) -> None:
-    """Validate the job of a schedule."""
     if not isinstance(item, JobSpec):
         raise TypeError(f"item must be a job such as task.item(…) or rota.JobSpec(payload), got {item!r:.80}")
     if item.run_at is not None:

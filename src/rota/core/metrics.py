@@ -39,7 +39,6 @@ def bucket_of(duration: int) -> int:
 
 
 def merge_histograms(*histograms: Histogram) -> dict[int, int]:
-    """Return the sum of the histograms."""
     merged: dict[int, int] = {}
     for histogram in histograms:
         for bucket, count in histogram.items():

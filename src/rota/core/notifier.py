@@ -53,7 +53,6 @@ class ThreadEvent:
                 self._is_clear.release()
 
     def clear(self) -> None:
-        """Reset the event."""
         self._is_clear.acquire(False)
 
     def wait(self, seconds: float) -> bool:
@@ -85,7 +84,6 @@ class Notifier:
         self._waiters: dict[Address, dict[Waiter, None]] = {}
 
     def add(self, waiter: Waiter) -> None:
-        """Register a waiter."""
         waiters = None
         # Retry if a concurrent `remove` discards the inner dict.
         while waiters is None or self._waiters.get(waiter.address) is not waiters:
@@ -139,7 +137,6 @@ class ChannelQueue:
         queues[self] = None
 
     def put(self, payload: str | None) -> None:
-        """Add a payload."""
         self._payloads.append(payload)
 
     def take(self) -> list[str | None]:
@@ -150,5 +147,4 @@ class ChannelQueue:
         return taken
 
     def close(self) -> None:
-        """Unsubscribe."""
         self._queues.pop(self, None)

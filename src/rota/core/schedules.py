@@ -129,7 +129,6 @@ def put(now: int, old: ScheduleRow | None, name: str, queue: str, spec: Schedule
 
 
 def pause(now: int, old: ScheduleRow | None, reason: str | None) -> Change | None:
-    """Pause an active schedule."""
     if old is None or old.paused_at is not None:
         return None
     return Change(old._replace(paused_at=now, reason=reason))
@@ -152,7 +151,6 @@ def run_now(now: int, old: ScheduleRow | None) -> Change | None:
 
 
 def delete(now: int, old: ScheduleRow | None) -> Change | None:
-    """Delete a schedule."""
     return None if old is None else Change(None)
 
 

@@ -85,7 +85,6 @@ def integer(value: object, name: str, low: int | None = None, high: int | None =
 
 
 def priority(value: int, name: str = "priority") -> int:
-    """Validate a priority."""
     if type(value) is int and MIN_PRIORITY <= value <= MAX_PRIORITY:
         return value
     return integer(value, name, MIN_PRIORITY, MAX_PRIORITY)

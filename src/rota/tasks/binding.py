@@ -90,7 +90,6 @@ class Binding:
         return queue
 
     async def async_queue(self, name: str) -> AsyncQueue:
-        """Return an async queue handle."""
         store = await self.open()
         return store.as_async().queue(name)
 

@@ -248,7 +248,6 @@ class Registry:
         return None
 
     def tasks(self) -> list[TaskDefinition]:
-        """Return all tasks."""
         return list(dict.fromkeys(task for registry in self.walk() for task in registry._tasks.values()))
 
     def find_handlers(self, queue: str) -> list[JobHandler]:
@@ -256,7 +255,6 @@ class Registry:
         return [handler for registry in self.walk() for handler in registry._handlers.get(queue, [])]
 
     def schedules(self) -> list[ScheduleDefinition]:
-        """Return all schedules."""
         return [schedule for registry in self.walk() for schedule in registry._schedules.values()]
 
     def all_resources(self) -> list[Resource[Any]]:

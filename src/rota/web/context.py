@@ -65,7 +65,6 @@ class Context:
 
     @cached_property
     def store(self) -> AsyncStore:
-        """The open store."""
         return self.dashboard.binding.store.as_async()
 
     @cached_property

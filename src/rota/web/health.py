@@ -38,7 +38,6 @@ class QueueSnapshot:
 
     @property
     def name(self) -> str:
-        """The queue name."""
         return self.summary.name
 
     @property

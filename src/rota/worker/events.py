@@ -19,7 +19,6 @@ class Event(Generic[*Args]):
         self._subscribers: list[Callable[[*Args], None]] = []
 
     def subscribe(self, subscriber: Callable[[*Args], None]) -> None:
-        """Add a subscriber."""
         self._subscribers.append(subscriber)
 
     def emit(self, *args: *Args) -> None:

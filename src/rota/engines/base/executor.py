@@ -70,7 +70,6 @@ class Activity:
         self._idle_lock = threading.Lock()
 
     def run(self, call: Callable[[], T]) -> T:
-        """Run an operation."""
         now = time.monotonic()
         self._start_times.append(now)
         self.is_idle = now - self._start_times[0] > 1 and len(self.running) < IDLE_CONCURRENCY and not is_burst.get()

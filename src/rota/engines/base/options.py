@@ -52,7 +52,6 @@ class Options:
             self._values.pop(name.upper(), None)
 
     def boolean(self, name: str, default: bool) -> bool:
-        """Return a boolean option."""
         value = self.take(name, default)
         if str(value).lower() not in BOOLEANS:
             raise ValueError(f"{name} must be True or False, got {value!r}")
@@ -66,7 +65,6 @@ class Options:
         return value
 
     def integer(self, name: str, default: int, minimum: int = 0) -> int:
-        """Return an integer option."""
         return units.integer(self._number(name, default), name, minimum)
 
     def seconds(self, name: str, default: float) -> float:
@@ -78,7 +76,6 @@ class Options:
         return self.seconds(name, default) or default
 
     def password(self) -> Password:
-        """Return the `password` option."""
         import inspect
 
         password: Password = self.take("password")

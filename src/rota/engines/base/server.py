@@ -55,15 +55,12 @@ class ServerEngine:
         """Returns the time to send with a statement. None makes the server use its own clock."""
 
     async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Call an engine method without blocking the event loop."""
         return await self.executor.call_async(partial(operation, *args, **kwargs))
 
     async def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> T:
-        """Claim jobs without blocking the event loop. If the task is cancelled, `release` receives them."""
         return await self.executor.call_async(partial(claim, *args), undo=release)
 
     def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
-        """Run operations side by side, and return the result or error of each."""
         return run_steps(gather(operations), lambda _, calls: self._call_together(calls))
 
     def _call_together(self, calls: Sequence[tuple[Any, Sequence[Any]]]) -> list[Any]:
@@ -78,7 +75,6 @@ class ServerEngine:
         return []
 
     def subscribe(self, channel: str) -> Subscription:
-        """Subscribe to a channel."""
         return self.notifier.subscribe(channel)
 
     def close(self) -> None:

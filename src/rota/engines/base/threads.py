@@ -93,7 +93,6 @@ class ThreadPool:
         return call.outcome.result()
 
     def submit(self, function: Callable[[], T]) -> Call[T]:
-        """Schedule a call."""
         call = Call(function)
         try:
             self._executor.get().submit(call.run)

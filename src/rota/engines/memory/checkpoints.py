@@ -84,7 +84,6 @@ def save_output(store: StoreState, queue: QueueState, rows: Sequence[OutputRow])
 
 
 def read_output(store: StoreState, queue: QueueState, job_id: int, names: Sequence[str]) -> list[str | None]:
-    """Return a job's checkpoints by name."""
     rows = queue.checkpoints.get(job_id, {})
     return [rows[name].value if name in rows else None for name in names]
 

@@ -26,10 +26,7 @@ from rota.engines.postgres.notifier import NOTIFY, PostgresNotifier
 from rota.engines.postgres.queue import PostgresQueue
 from rota.engines.postgres.schedules import PostgresSchedules
 from rota.engines.postgres.transaction import TransactionContext, TransactionManager
-from rota.engines.protocol import (
-    EngineTransaction,
-    QueueEngine,
-)
+from rota.engines.protocol import EngineTransaction, QueueEngine
 from rota.errors import EngineUnavailable
 
 
@@ -89,41 +86,33 @@ class PostgresEngine(ServerEngine):
             ) from None
 
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
-        """Return the operations of a queue."""
         channel = self.notifier.channel if self.notifier.enabled else None
         return PostgresQueue(self.executor, self.injected_now, name, options, channel)
 
     @read_operation
     def queues(self) -> Steps[list[str]]:
-        """Return the sorted names of the queues that have jobs, options or a pause."""
         return queries.queue_names(self.injected_now())
 
     @read_operation
     def poll(self, queues: Sequence[str], only_announced: bool = False) -> Steps[dict[str, NextDue]]:
-        """Return when each queue may have work."""
         return claim.poll(self.injected_now(), queues)
 
     @operation
     def define_limit(self, name: str, max_running: int | None, rate: str | None) -> Steps[None]:
-        """Create or replace a shared limit."""
         yield from limits.define(self.injected_now(), rules.shared_limit(name), max_running, rate)
 
     @read_operation
     def limits(self) -> Steps[list[LimitRow]]:
-        """Return the shared limits, sorted by name."""
         return (yield from limits.list_shared(self.injected_now()))
 
     @operation
     def notify(self, channel: str, payload: str | None) -> Steps[None]:
-        """Notify the listeners of a channel."""
         yield NOTIFY, self.notifier.notification(channel, payload)
 
     def begin(self) -> EngineTransaction:
-        """Begin a transaction."""
         return self._transactions.begin()
 
     async def begin_async(self) -> EngineTransaction:
-        """Begin a transaction without blocking the event loop."""
         return await self._transactions.begin_async()
 
     def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
@@ -132,7 +121,6 @@ class PostgresEngine(ServerEngine):
 
     @read_operation
     def diagnostics(self) -> Steps[dict[str, Any]]:
-        """Return the data for `rota doctor`."""
         return (yield from diagnostics.gather()) | {
             "store_id": self.store_id,
             "schema": self.schema,
@@ -142,6 +130,5 @@ class PostgresEngine(ServerEngine):
         }
 
     def close(self) -> None:
-        """Wait for running operations, then close all connections."""
         super().close()
         self._transactions.close()

@@ -6,16 +6,8 @@ from collections.abc import Iterable
 
 import psycopg
 
+from rota import errors
 from rota.engines.base.errors import ErrorTranslator
-from rota.errors import (
-    EngineBusy,
-    EngineFull,
-    EngineUnavailable,
-    RotaError,
-    SchemaMismatch,
-    TransactionAborted,
-    TransactionError,
-)
 
 READ_ONLY = "25006"
 LOCK_NOT_AVAILABLE = "55P03"
@@ -68,44 +60,44 @@ class PostgresErrors(ErrorTranslator):
         needs_password = isinstance(error, psycopg.Error) and error.pgconn is not None and error.pgconn.needs_password
         return needs_password or "password authentication failed" in str(error)
 
-    def refused(self, error: BaseException) -> RotaError:
+    def refused(self, error: BaseException) -> errors.RotaError:
         """Report a statement that the server rolled back."""
         code, text = sqlstate(error), self.describe(error)
         if code in CONFLICTS:
-            return EngineBusy(f"{text}: it kept conflicting with other transactions, so nothing was changed")
+            return errors.EngineBusy(f"{text}: it kept conflicting with other transactions, so nothing was changed")
         if code == LOCK_NOT_AVAILABLE:
-            return EngineBusy(
+            return errors.EngineBusy(
                 f"{text}: another transaction has locked these rows, so nothing was changed; "
                 "rota doctor lists long-running transactions",
                 job_locked=True,
             )
         if code == QUERY_CANCELED:
-            return EngineBusy(f"{text}: nothing was changed")
+            return errors.EngineBusy(f"{text}: nothing was changed")
         if code in OUT_OF_SPACE:
-            return EngineFull(f"{text}: the server is out of disk space or memory, so nothing was stored")
+            return errors.EngineFull(f"{text}: the server is out of disk space or memory, so nothing was stored")
         if code in UNDEFINED_OBJECT:
-            return SchemaMismatch(
+            return errors.SchemaMismatch(
                 f"{text}: the schema {self._schema!r} does not match this version of Rota; run: rota migrate --url URL"
             )
         if code == INSUFFICIENT_PRIVILEGE:
-            return EngineUnavailable(
+            return errors.EngineUnavailable(
                 f"{text}: the role lacks a privilege (see the PostgreSQL guide), so nothing was changed", permanent=True
             )
         return self.unavailable(error)
 
-    def aborted(self, error: BaseException) -> TransactionAborted:
+    def aborted(self, error: BaseException) -> errors.TransactionAborted:
         """Report a transaction that the server rolled back."""
         code = sqlstate(error)
-        return TransactionAborted(
+        return errors.TransactionAborted(
             f"{self.describe(error)}: the transaction is rolled back, run it again",
             transient=not code or code in CONFLICTS or code.startswith(DISCONNECT_CLASSES),
         )
 
-    def unusable(self, error: BaseException) -> TransactionError:
+    def unusable(self, error: BaseException) -> errors.TransactionError:
         """Report that the application's connection cannot run Rota's statements."""
-        return TransactionError(f"{self.describe(error)}: tx= cannot be used here")
+        return errors.TransactionError(f"{self.describe(error)}: tx= cannot be used here")
 
-    def in_transaction(self, error: BaseException) -> RotaError:
+    def in_transaction(self, error: BaseException) -> errors.RotaError:
         """Report a statement that failed inside a transaction."""
         code = sqlstate(error)
         if code == READ_ONLY:

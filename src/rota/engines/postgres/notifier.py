@@ -171,7 +171,6 @@ class PostgresSubscriber:
         self._connection.abort()
 
     def close(self) -> None:
-        """Close the connection."""
         self._connection.close()
 
     def _wait_for(self, message: str) -> bool:

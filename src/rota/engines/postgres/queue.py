@@ -6,29 +6,7 @@ import math
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
-from rota.core import rules
-from rota.core.models import (
-    Charge,
-    CheckpointRow,
-    Claim,
-    ClaimRequest,
-    ClaimResult,
-    EnqueueResult,
-    ErrorGroupRow,
-    ExplainInput,
-    GroupRow,
-    JobFilter,
-    JobRow,
-    NewBatch,
-    NewJob,
-    NextDue,
-    OutputRow,
-    Position,
-    QueueOptions,
-    RedriveRow,
-    Settlement,
-    StatsRow,
-)
+from rota.core import models, rules
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
 from rota.engines.postgres import admin, claim, enqueue, queries, settle
@@ -114,27 +92,27 @@ class PostgresQueue:
         return self
 
     @operation
-    def enqueue(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
+    def enqueue(self, jobs: Sequence[models.NewJob]) -> Steps[list[models.EnqueueResult]]:
         yield from self.save_options()
         return (yield from enqueue.enqueue_jobs(self._now(), self.name, jobs, self._in_transaction))
 
     @operation
-    def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
+    def enqueue_batch(self, jobs: Sequence[models.NewJob], batch: models.NewBatch) -> Steps[int]:
         yield from self.save_options()
         if batch.options and not (self._in_transaction and batch.queue == self.name):
             yield from admin.store_options(self._now(), batch.queue, batch.options)
         return (yield from enqueue.enqueue_batch(self._now(), self.name, jobs, batch, self._in_transaction))
 
     @operation
-    def claim(self, request: ClaimRequest) -> Steps[ClaimResult]:
+    def claim(self, request: models.ClaimRequest) -> Steps[models.ClaimResult]:
         if request.total <= 0:
-            return ClaimResult([])
+            return models.ClaimResult([])
         yield from self.save_options()
         return (yield from claim.claim_jobs(self._now(), self.name, request))
 
     @operation
     def settle(
-        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+        self, settlements: Sequence[models.Settlement], skip_locked: bool = False, *, strict: bool = False
     ) -> Steps[list[bool | None]]:
         return self._limit_idle_time(
             settle.settle_jobs(self._now(), self.name, settlements, skip_locked, strict, self._in_transaction)
@@ -142,14 +120,14 @@ class PostgresQueue:
 
     @operation
     def heartbeat(
-        self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
+        self, claims: Sequence[models.Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
         return self._limit_idle_time(
             settle.heartbeat(self._now(), self.name, claims, extend, progress, self._in_transaction)
         )
 
     @operation
-    def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
+    def save_checkpoint(self, claim: models.Claim, name: str, value: str) -> Steps[bool]:
         values = self._now(), self.name, claim.id, claim.token, claim.visibility, name, value
         return self._limit_idle_time(_scalar(SAVE_CHECKPOINT, *values))
 
@@ -158,12 +136,12 @@ class PostgresQueue:
         return _scalar(SIGNAL, self._now(), self.name, job_id, name, value)
 
     @read_operation
-    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[models.CheckpointRow]]:
         rows = yield LIST_CHECKPOINTS, (self.name, to_bigints(job_ids), prefix)
-        return [CheckpointRow._make(row) for row in rows]
+        return [models.CheckpointRow._make(row) for row in rows]
 
     @operation
-    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
+    def save_output(self, rows: Sequence[models.OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
         records = [
             {"id": claim.id, "token": claim.token, "visibility": claim.visibility, "name": name, "value": value}
             for claim, name, value in rows
@@ -183,9 +161,9 @@ class PostgresQueue:
         return bool((yield from _scalar(CANCEL, self._now(), self.name, to_bigints([job_id]))))
 
     @operation
-    def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[models.Charge | None]:
         rows = yield SPEND, (self._now(), self.name, rules.shared_limit(limit), amount, max_wait)
-        return Charge(*rows[0]) if rows else None
+        return models.Charge(*rows[0]) if rows else None
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:
@@ -205,13 +183,15 @@ class PostgresQueue:
         return admin.sweep(self._now(), self.name)
 
     @operation
-    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> Steps[list[RedriveRow]]:
+    def redrive(
+        self, ids: Sequence[int], position: models.Position, times: Sequence[int] = ()
+    ) -> Steps[list[models.RedriveRow]]:
         yield from self.save_options()
         rows = yield REDRIVE, (self._now(), self.name, to_bigints(ids), position == "tail", to_bigints(times))
-        return [RedriveRow._make(row) for row in rows]
+        return [models.RedriveRow._make(row) for row in rows]
 
     @operation
-    def purge(self, where: JobFilter) -> Steps[int]:
+    def purge(self, where: models.JobFilter) -> Steps[int]:
         return admin.purge(self._now(), self.name, where)
 
     @operation
@@ -220,28 +200,28 @@ class PostgresQueue:
         yield from admin.configure(self._now(), self.name, changes)
 
     @read_operation
-    def options(self) -> Steps[QueueOptions]:
+    def options(self) -> Steps[models.QueueOptions]:
         return queries.options(self.name)
 
     @read_operation
-    def get(self, job_id: int) -> Steps[JobRow | None]:
+    def get(self, job_id: int) -> Steps[models.JobRow | None]:
         return queries.get(self.name, job_id)
 
     @read_operation
-    def watch(self, job_id: int) -> Steps[JobRow | None]:
+    def watch(self, job_id: int) -> Steps[models.JobRow | None]:
         if self._channel is None:
             return (yield from queries.get(self.name, job_id))
         rows = yield WATCH, (self.name, job_id, self._channel)
-        return JobRow._make(rows[0]) if rows else None
+        return models.JobRow._make(rows[0]) if rows else None
 
     @read_operation
-    def peek(self, n: int) -> Steps[list[JobRow]]:
+    def peek(self, n: int) -> Steps[list[models.JobRow]]:
         return queries.peek(self._now(), self.name, n)
 
     @read_operation
     def list_jobs(
-        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
-    ) -> Steps[tuple[list[JobRow], int | None]]:
+        self, where: models.JobFilter, limit: int, after: int | None, newest_first: bool = False
+    ) -> Steps[tuple[list[models.JobRow], int | None]]:
         return queries.list_jobs(self._now(), self.name, where, limit, after, newest_first)
 
     @read_operation
@@ -249,20 +229,20 @@ class PostgresQueue:
         return _scalar(FIND_KEY, self._now(), self.name, unique_key)
 
     @read_operation
-    def failures(self, where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
+    def failures(self, where: models.JobFilter, limit: int) -> Steps[list[models.ErrorGroupRow]]:
         rows = yield FAILURES, (self._now(), self.name, queries.encode_filter(where), limit)
-        return [ErrorGroupRow._make(row) for row in rows]
+        return [models.ErrorGroupRow._make(row) for row in rows]
 
     @read_operation
-    def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[models.GroupRow]]:
         return queries.groups(self._now(), self.name, limit, after, paused)
 
     @read_operation
-    def explain_input(self, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
+    def explain_input(self, job_id: int | None, group: str | None) -> Steps[models.ExplainInput]:
         return queries.explain_input(self._now(), self.name, job_id, group)
 
     @read_operation
-    def stats(self) -> Steps[StatsRow]:
+    def stats(self) -> Steps[models.StatsRow]:
         return queries.stats(self._now(), self.name)
 
     @read_operation
@@ -270,9 +250,9 @@ class PostgresQueue:
         return _scalar(COUNT_UNBLOCKED, self._now(), self.name)
 
     @read_operation
-    def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
+    def next_due(self, elapsed: int = 0) -> Steps[models.NextDue]:
         (row,) = yield NEXT_DUE, (self._now(), self.name, elapsed)
-        return NextDue._make(row)
+        return models.NextDue._make(row)
 
 
 def _scalar(statement: Statement, *values: Any) -> Steps[Any]:

@@ -68,7 +68,6 @@ class BaseTransaction(ABC):
         return self
 
     def queue(self, queue: QueueEngine) -> QueueEngine:
-        """Bind a queue to this transaction."""
         assert isinstance(queue, PostgresQueue)
         return queue.bind(self, self._context.config.idle_transaction_timeout)
 
@@ -84,7 +83,6 @@ class BaseTransaction(ABC):
 
     @operation
     def savepoint(self, name: str) -> Steps[None]:
-        """Create a savepoint."""
         yield Statement(f"SAVEPOINT {name}", returns_rows=False), ()
 
     @operation
@@ -126,7 +124,6 @@ class PostgresTransaction(BaseTransaction):
         self._release.atexit = False
 
     def run(self, steps: Steps[T], *, read_only: bool) -> T:
-        """Run an operation in this transaction."""
         with self._lock:
             return run_steps(steps, self._execute)
 
@@ -141,7 +138,6 @@ class PostgresTransaction(BaseTransaction):
             return await self._context.executor.threads.run_shielded(partial(operation, *args, **kwargs))
 
     def commit(self, on_success: Callable[[], None]) -> None:
-        """Commit, then call `on_success`."""
         with self._lock:
             try:
                 self._execute(COMMIT, ())
@@ -150,7 +146,6 @@ class PostgresTransaction(BaseTransaction):
                 self._release()
 
     def rollback(self) -> None:
-        """Roll back, unless the transaction has already ended."""
         with self._lock:
             try:
                 # If this fails, the connection is closed, which also rolls back.

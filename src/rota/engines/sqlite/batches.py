@@ -20,7 +20,6 @@ BATCH_ROW = select_list(
 
 
 def enqueue_batch(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch: NewBatch) -> int:
-    """Store a batch with its jobs and return its ID."""
     QueueHandle(batch.queue, batch.options).open(db)
     queue = QueueHandle(queue.name).open(db)  # The callback's options may have changed this queue too.
     batch_id = db.allocate_ids()
@@ -98,7 +97,6 @@ def _release_dead_members(db: Database, batch_id: int) -> None:
 
 
 def get(db: Database, batch_id: int) -> BatchRow | None:
-    """Return a batch."""
     row = db.first(f"SELECT {BATCH_ROW} FROM rota_batches AS batch WHERE id = :id", id=batch_id)
     return BatchRow(*row) if row else None
 

@@ -28,7 +28,6 @@ class SqliteSubscription:
         self._last_id: int = executor.read(lambda db: db.scalar("SELECT max(id) FROM rota_notifications")) or 0
 
     def take(self) -> list[str | None]:
-        """Return the payloads received since the last call, oldest first."""
         rows = self._executor.read(self._unread)
         if rows:
             self._last_id, _ = rows[-1]

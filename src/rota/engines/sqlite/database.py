@@ -61,7 +61,6 @@ class Database:
         return int(self.scalar(f"SELECT count(*) FROM (SELECT 1 FROM {source} LIMIT :limit)", limit=limit, **params))
 
     def insert(self, table: str, /, **values: object) -> None:
-        """Insert one row."""
         self.execute(f"INSERT INTO {table} ({', '.join(values)}) VALUES ({placeholders(values)})", **values)
 
     def last_id(self) -> int:

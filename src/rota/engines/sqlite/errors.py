@@ -3,15 +3,7 @@
 import os
 import sqlite3
 
-from rota.errors import (
-    EngineBusy,
-    EngineFull,
-    EngineUnavailable,
-    OutcomeUnknown,
-    RotaError,
-    TransactionAborted,
-    TransactionError,
-)
+from rota import errors
 
 PERMANENT_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_PERM, sqlite3.SQLITE_AUTH)
 
@@ -31,31 +23,35 @@ def is_stale_snapshot(error: sqlite3.Error) -> bool:
     return getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_BUSY_SNAPSHOT
 
 
-def translate(error: sqlite3.Error, path: str, *, committing: bool = False) -> RotaError:
+def translate(error: sqlite3.Error, path: str, *, committing: bool = False) -> errors.RotaError:
     """Return the Rota exception for a driver error. Pass `committing=True` if `COMMIT` raised it."""
     code = primary_code(error)
     summary = f"{path}: {error} ({getattr(error, 'sqlite_errorname', type(error).__name__)})"
     if is_busy(error) and "statements in progress" in str(error):
-        return TransactionError(f"{summary}: fetch the remaining rows of your RETURNING statement first")
+        return errors.TransactionError(f"{summary}: fetch the remaining rows of your RETURNING statement first")
     if is_busy(error):
-        return EngineBusy(
+        return errors.EngineBusy(
             f"{summary}: another connection holds the write lock, so nothing was changed: try again when its "
             "transaction has ended, or pass it as tx= if it is yours"
         )
     if code == sqlite3.SQLITE_FULL:
-        return EngineFull(f"{summary}: nothing was stored: free some disk space, or raise max_page_count")
+        return errors.EngineFull(f"{summary}: nothing was stored: free some disk space, or raise max_page_count")
     if committing and code == sqlite3.SQLITE_CONSTRAINT:
         # A deferred foreign key in the application's tables failed, before anything was written.
-        return TransactionAborted(f"{summary}: the transaction was rolled back, run it again")
+        return errors.TransactionAborted(f"{summary}: the transaction was rolled back, run it again")
     if committing:
-        return OutcomeUnknown(f"{summary}: the commit may or may not have succeeded: use a unique_key to retry safely")
+        return errors.OutcomeUnknown(
+            f"{summary}: the commit may or may not have succeeded: use a unique_key to retry safely"
+        )
     if code == sqlite3.SQLITE_NOTADB:
-        return EngineUnavailable(f"{summary}: use the path of a SQLite database or of a new file", permanent=True)
+        return errors.EngineUnavailable(
+            f"{summary}: use the path of a SQLite database or of a new file", permanent=True
+        )
     # SQLite reports a temporary lack of file descriptors with the same code.
     if code == sqlite3.SQLITE_CANTOPEN and os.path.exists(path) and not os.access(path, os.R_OK | os.W_OK):
-        return EngineUnavailable(
+        return errors.EngineUnavailable(
             f"{summary}: this user needs read and write permission (Rota creates files with mode 0600)", permanent=True
         )
     if code == sqlite3.SQLITE_READONLY:
-        return EngineUnavailable(f"{summary}: this user needs write permission for the file and its directory")
-    return EngineUnavailable(f"{summary}: nothing was changed", permanent=code in PERMANENT_CODES)
+        return errors.EngineUnavailable(f"{summary}: this user needs write permission for the file and its directory")
+    return errors.EngineUnavailable(f"{summary}: nothing was changed", permanent=code in PERMANENT_CODES)

@@ -28,7 +28,6 @@ class Limit(NamedTuple):
 
 
 def load(db: Database, keys: Sequence[str]) -> list[Limit]:
-    """Return the limits with these keys."""
     if not keys:
         return []
     rows = db.all(

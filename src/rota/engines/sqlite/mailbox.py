@@ -71,7 +71,6 @@ class Mailbox:
         return [path for path in self._peers if path.endswith(JOB_UPDATES_SUFFIX) == job_updates]
 
     def send(self, message: str, peers: list[str]) -> None:
-        """Send a message to each peer."""
         for path in peers:
             try:
                 self._socket.sendto(message.encode(), path)

@@ -4,30 +4,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar, TypeVarTuple
 
+from rota.core import models
 from rota.core.bulk import bulk_step
-from rota.core.models import (
-    BatchRow,
-    Charge,
-    CheckpointRow,
-    Claim,
-    ClaimRequest,
-    ClaimResult,
-    EnqueueResult,
-    ErrorGroupRow,
-    ExplainInput,
-    GroupRow,
-    JobFilter,
-    JobRow,
-    NewBatch,
-    NewJob,
-    NextDue,
-    OutputRow,
-    Position,
-    QueueOptions,
-    RedriveRow,
-    Settlement,
-    StatsRow,
-)
 from rota.engines.sqlite import (
     admin,
     batches,
@@ -66,16 +44,16 @@ class SqliteQueue:
     def for_worker(self) -> "SqliteQueue":
         return self
 
-    def enqueue(self, jobs: Sequence[NewJob]) -> list[EnqueueResult]:
+    def enqueue(self, jobs: Sequence[models.NewJob]) -> list[models.EnqueueResult]:
         return self._write(enqueue.enqueue, jobs) if jobs else []
 
-    def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> int:
+    def enqueue_batch(self, jobs: Sequence[models.NewJob], batch: models.NewBatch) -> int:
         return self._write(batches.enqueue_batch, jobs, batch)
 
-    def claim(self, request: ClaimRequest) -> ClaimResult:
+    def claim(self, request: models.ClaimRequest) -> models.ClaimResult:
         # Most workers lose the race for a new job. By reading first, they leave the write lock to the others.
         if request.total <= 0 or (request.only_announced and not self._read(claim.may_have_work)):
-            return ClaimResult([])
+            return models.ClaimResult([])
         claims, dead_ids = self._write(claim.claim, request)
         try:
             while claims is None:
@@ -85,29 +63,29 @@ class SqliteQueue:
             # Earlier chunks are committed, and no other caller would report their dead letters.
             if not dead_ids:
                 raise
-        return ClaimResult(claims or [], tuple(dead_ids))
+        return models.ClaimResult(claims or [], tuple(dead_ids))
 
     def settle(
-        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+        self, settlements: Sequence[models.Settlement], skip_locked: bool = False, *, strict: bool = False
     ) -> list[bool]:
         return self._write(settle.settle, settlements, strict)
 
     def heartbeat(
-        self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
+        self, claims: Sequence[models.Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> list[int | None]:
         return self._write(settle.heartbeat, claims, extend, progress)
 
-    def save_checkpoint(self, claim: Claim, name: str, value: str) -> bool:
+    def save_checkpoint(self, claim: models.Claim, name: str, value: str) -> bool:
         return self._write(checkpoints.save, claim, name, value)
 
     def signal(self, job_id: int, name: str, value: str) -> bool:
         return self._write(checkpoints.signal, job_id, name, value)
 
     @read_only
-    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[models.CheckpointRow]:
         return self._read(checkpoints.load, job_ids, prefix)
 
-    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> list[int]:
+    def save_output(self, rows: Sequence[models.OutputRow], skip_locked: bool = False) -> list[int]:
         self._write(checkpoints.save_output, rows)
         return []
 
@@ -123,7 +101,7 @@ class SqliteQueue:
     def cancel(self, job_id: int) -> bool:
         return self._write(admin.cancel, job_id)
 
-    def spend(self, limit: str, amount: int, max_wait: int | None) -> Charge | None:
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> models.Charge | None:
         return self._write(limits.spend, limit, amount, max_wait)
 
     def run_now(self, job_id: int) -> bool:
@@ -145,10 +123,12 @@ class SqliteQueue:
                 if not pruned:
                     return expired
 
-    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> list[RedriveRow]:
+    def redrive(
+        self, ids: Sequence[int], position: models.Position, times: Sequence[int] = ()
+    ) -> list[models.RedriveRow]:
         return self._write(admin.redrive, ids, position, times)
 
-    def purge(self, where: JobFilter) -> int:
+    def purge(self, where: models.JobFilter) -> int:
         # Spare jobs that arrive meanwhile, such as the callback of a batch that this purge finishes.
         max_id = self._executor.read(Database.last_id)
         total = 0
@@ -163,18 +143,18 @@ class SqliteQueue:
         self._write(configure, changes)
 
     @read_only
-    def options(self) -> QueueOptions:
+    def options(self) -> models.QueueOptions:
         return self._executor.read(read_queue, self.name).options
 
     @read_only
-    def get(self, job_id: int) -> JobRow | None:
+    def get(self, job_id: int) -> models.JobRow | None:
         return self._read(get_job, job_id)
 
     @read_only
-    def watch(self, job_id: int) -> JobRow | None:
+    def watch(self, job_id: int) -> models.JobRow | None:
         return self.get(job_id)  # Every settlement is announced, so there is nothing to register.
 
-    def peek(self, n: int) -> list[JobRow]:
+    def peek(self, n: int) -> list[models.JobRow]:
         jobs, is_exact = self._read(claim.peek, n)
         with suppress(EngineBusy):  # Behind a long transaction, settle for the approximation.
             while not is_exact:
@@ -185,8 +165,8 @@ class SqliteQueue:
 
     @read_only
     def list_jobs(
-        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
-    ) -> tuple[list[JobRow], int | None]:
+        self, where: models.JobFilter, limit: int, after: int | None, newest_first: bool = False
+    ) -> tuple[list[models.JobRow], int | None]:
         return self._read(search.list_jobs, where, limit, after, newest_first)
 
     @read_only
@@ -195,19 +175,19 @@ class SqliteQueue:
         return None if holder is None else holder.id
 
     @read_only
-    def failures(self, where: JobFilter, limit: int) -> list[ErrorGroupRow]:
+    def failures(self, where: models.JobFilter, limit: int) -> list[models.ErrorGroupRow]:
         return self._read(search.failures, where, limit)
 
     @read_only
-    def groups(self, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> list[models.GroupRow]:
         return self._read(queries.list_groups, limit, after, paused)
 
     @read_only
-    def explain_input(self, job_id: int | None, group: str | None) -> ExplainInput:
+    def explain_input(self, job_id: int | None, group: str | None) -> models.ExplainInput:
         return self._read(queries.explain_input, job_id, group)
 
     @read_only
-    def stats(self) -> StatsRow:
+    def stats(self) -> models.StatsRow:
         return self._read(queries.stats)
 
     @read_only
@@ -215,7 +195,7 @@ class SqliteQueue:
         return self._read(queries.count_unblocked)
 
     @read_only
-    def next_due(self, elapsed: int = 0) -> NextDue:
+    def next_due(self, elapsed: int = 0) -> models.NextDue:
         return self._read(queries.next_due, elapsed)
 
     def _write(self, operation: Callable[[Database, StoredQueue, *Ts], T], *args: *Ts) -> T:
@@ -232,11 +212,11 @@ class SqliteBatches:
         self._executor = executor
 
     @read_only
-    def get(self, batch_id: int) -> BatchRow | None:
+    def get(self, batch_id: int) -> models.BatchRow | None:
         return self._executor.read(batches.get, batch_id)
 
     @read_only
-    def find(self, name: str | None, limit: int, before: int | None) -> list[BatchRow]:
+    def find(self, name: str | None, limit: int, before: int | None) -> list[models.BatchRow]:
         return self._executor.read(batches.find, name, limit, before)
 
     def cancel(self, batch_id: int) -> int:

@@ -121,7 +121,6 @@ class Node:
             self.release(connection, disconnect=True)
 
     def release(self, connection: Connection, *, disconnect: bool) -> None:
-        """Return a connection."""
         if disconnect:
             connection.disconnect()
         self._pool.release(connection)
@@ -228,7 +227,6 @@ class Router:
                 self._lock.release()
 
     def close(self) -> None:
-        """Close the idle connections."""
         self._is_closed = True
         for node in list(self._nodes.values()):
             node.close_idle()
@@ -260,7 +258,6 @@ class LoginTimeoutMixin:
     is_logging_in = False
 
     def read_response(self: Any, *args: Any, **kwargs: Any) -> Any:
-        """Read a reply."""
         if self.is_logging_in and not self.can_read(self.socket_connect_timeout):
             raise redis.TimeoutError("timed out while logging in")
         return super().read_response(*args, **kwargs)  # type: ignore[misc]

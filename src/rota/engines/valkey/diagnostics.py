@@ -47,7 +47,6 @@ def read_info() -> Steps[dict[str, str]]:
 
 
 def gather() -> Steps[dict[str, Any]]:
-    """Return the server's diagnostics."""
     info = yield from read_info()
     return {
         "engine": "valkey",

@@ -10,11 +10,7 @@ from rota.core.timeouts import limit_replies
 from rota.engines.base.operations import operation, read_operation
 from rota.engines.base.server import ServerEngine
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.protocol import (
-    Calls,
-    EngineTransaction,
-    QueueEngine,
-)
+from rota.engines.protocol import Calls, EngineTransaction, QueueEngine
 from rota.engines.valkey import claim, diagnostics, limits
 from rota.engines.valkey.batches import ValkeyBatches
 from rota.engines.valkey.config import Config

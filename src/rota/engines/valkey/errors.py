@@ -42,7 +42,6 @@ RAISED_IN_FUNCTION = re.compile(r"script: |user_(function|script)")
 
 
 def error_code(error: BaseException) -> str:
-    """Return the server's error code."""
     return CODES.get(type(error)) or str(error).partition(" ")[0]
 
 

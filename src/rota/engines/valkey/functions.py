@@ -83,7 +83,6 @@ class Functions:
 
 @cache
 def library_name() -> str:
-    """Return the name of this version's library."""
     return f"rota_{blake2b(_source().encode(), digest_size=5).hexdigest()}"
 
 

@@ -41,7 +41,6 @@ class ValkeySubscriber:
         self._is_closed = False
 
     def subscribe(self, timeout: float) -> None:
-        """Subscribe to the store's channel."""
         self._send("SUBSCRIBE", self._channel)
         try:
             self._wait_for(b"subscribe", timeout)
@@ -82,7 +81,6 @@ class ValkeySubscriber:
             self._send("PING")
 
     def close(self) -> None:
-        """Close the connection."""
         with self._lock:
             self._is_closed = True
         self._node.release(self._connection, disconnect=True)

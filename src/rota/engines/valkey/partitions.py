@@ -63,7 +63,6 @@ def split_jobs(prefixes: Sequence[str], jobs: Sequence[NewJob]) -> dict[str, lis
 
 
 def split_ids(prefixes: Sequence[str], ids: Sequence[int]) -> dict[str, list[int]]:
-    """Return the indexes of the IDs in each partition."""
     if len(prefixes) == 1:
         return {prefixes[0]: list(range(len(ids)))}
     return _group_indexes(for_id(prefixes, job_id) for job_id in ids)

@@ -8,28 +8,7 @@ from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Any, TypeVar
 
-from rota.core.models import (
-    Charge,
-    CheckpointRow,
-    Claim,
-    ClaimRequest,
-    ClaimResult,
-    EnqueueResult,
-    ErrorGroupRow,
-    ExplainInput,
-    GroupRow,
-    JobFilter,
-    JobRow,
-    NewBatch,
-    NewJob,
-    NextDue,
-    OutputRow,
-    Position,
-    QueueOptions,
-    RedriveRow,
-    Settlement,
-    StatsRow,
-)
+from rota.core import models
 from rota.core.rules import MAX_PARTITIONS
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Steps
@@ -87,39 +66,39 @@ class ValkeyQueue:
     # Jobs
 
     @operation
-    def enqueue(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
+    def enqueue(self, jobs: Sequence[models.NewJob]) -> Steps[list[models.EnqueueResult]]:
         if not jobs:
             return []
         return (yield from self.write(lambda prefixes: enqueue.enqueue(self.keyspace, self.name, prefixes, jobs)))
 
     @operation
-    def enqueue_batch(self, jobs: Sequence[NewJob], batch: NewBatch) -> Steps[int]:
+    def enqueue_batch(self, jobs: Sequence[models.NewJob], batch: models.NewBatch) -> Steps[int]:
         return self.write(lambda prefixes: batches.enqueue(self.keyspace, self.name, prefixes, jobs, batch))
 
     @operation
-    def claim(self, request: ClaimRequest) -> Steps[ClaimResult]:
+    def claim(self, request: models.ClaimRequest) -> Steps[models.ClaimResult]:
         if request.total <= 0:
-            return ClaimResult([])
+            return models.ClaimResult([])
         prefixes = yield from self._store_options()
         start = next(self._rotation) % len(prefixes)
         return (yield from claim.claim(self.keyspace, prefixes[start:] + prefixes[:start], request))
 
     @operation
     def settle(
-        self, settlements: Sequence[Settlement], skip_locked: bool = False, *, strict: bool = False
+        self, settlements: Sequence[models.Settlement], skip_locked: bool = False, *, strict: bool = False
     ) -> Steps[list[bool | None]]:
         return settle.settle(self.keyspace, self.name, settlements, skip_locked=skip_locked, strict=strict)
 
     @operation
     def heartbeat(
-        self, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
+        self, claims: Sequence[models.Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
         return settle.heartbeat(self.keyspace, self.name, claims, extend, progress)
 
     # Checkpoints
 
     @operation
-    def save_checkpoint(self, claim: Claim, name: str, value: str) -> Steps[bool]:
+    def save_checkpoint(self, claim: models.Claim, name: str, value: str) -> Steps[bool]:
         prefix = yield from self._partition_of(claim.id)
         request = checkpoints.encode_save(claim, name, value)
         return bool((yield self.keyspace.call("save_checkpoint", prefix, **request)))
@@ -130,11 +109,11 @@ class ValkeyQueue:
         return bool((yield self.keyspace.call("signal", prefix, id=job_id, name=name, value=value.encode())))
 
     @read_operation
-    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[CheckpointRow]]:
+    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[models.CheckpointRow]]:
         return checkpoints.load(self.keyspace, self.name, job_ids, prefix)
 
     @operation
-    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
+    def save_output(self, rows: Sequence[models.OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
         return checkpoints.save_output(self.keyspace, self.name, rows)
 
     @read_operation
@@ -154,10 +133,10 @@ class ValkeyQueue:
         return bool((yield self.keyspace.call("cancel", prefix, id=job_id)))
 
     @operation
-    def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[Charge | None]:
+    def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[models.Charge | None]:
         prefix = self.keyspace.queue_prefix(self.name)  # A partitioned queue has no limits.
         reply = yield self.keyspace.call("spend", prefix, name=limit, amount=amount, max_wait=max_wait)
-        return Charge(reply[0], is_charged=bool(reply[1])) if reply else None
+        return models.Charge(reply[0], is_charged=bool(reply[1])) if reply else None
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:
@@ -180,12 +159,14 @@ class ValkeyQueue:
         return (yield from admin.sweep(self.keyspace, prefixes))
 
     @operation
-    def redrive(self, ids: Sequence[int], position: Position, times: Sequence[int] = ()) -> Steps[list[RedriveRow]]:
+    def redrive(
+        self, ids: Sequence[int], position: models.Position, times: Sequence[int] = ()
+    ) -> Steps[list[models.RedriveRow]]:
         prefixes = yield from self._store_options()
         return (yield from admin.redrive(self.keyspace, prefixes, ids, position, times))
 
     @operation
-    def purge(self, where: JobFilter) -> Steps[int]:
+    def purge(self, where: models.JobFilter) -> Steps[int]:
         prefixes = yield from self._partitions()
         return (yield from admin.purge(self.keyspace, prefixes, where))
 
@@ -197,29 +178,29 @@ class ValkeyQueue:
     # Queries
 
     @read_operation
-    def options(self) -> Steps[QueueOptions]:
+    def options(self) -> Steps[models.QueueOptions]:
         stored = yield from self.keyspace.read_options(self.keyspace.queue_prefix(self.name))
         return decode_options(stored)
 
     @read_operation
-    def get(self, job_id: int) -> Steps[JobRow | None]:
+    def get(self, job_id: int) -> Steps[models.JobRow | None]:
         prefix = yield from self._partition_of(job_id)
         return (yield from queries.get_job(self.keyspace, prefix, job_id))
 
     @read_operation
-    def watch(self, job_id: int) -> Steps[JobRow | None]:
+    def watch(self, job_id: int) -> Steps[models.JobRow | None]:
         prefix = yield from self._partition_of(job_id)
         return (yield from queries.get_job(self.keyspace, prefix, job_id, watch=True))
 
     @read_operation
-    def peek(self, n: int) -> Steps[list[JobRow]]:
+    def peek(self, n: int) -> Steps[list[models.JobRow]]:
         prefixes = yield from self._partitions()
         return (yield from claim.peek(self.keyspace, prefixes, n))
 
     @read_operation
     def list_jobs(
-        self, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
-    ) -> Steps[tuple[list[JobRow], int | None]]:
+        self, where: models.JobFilter, limit: int, after: int | None, newest_first: bool = False
+    ) -> Steps[tuple[list[models.JobRow], int | None]]:
         prefixes = yield from self._partitions()
         return (yield from queries.list_jobs(self.keyspace, prefixes, where, limit, after, newest_first))
 
@@ -229,22 +210,22 @@ class ValkeyQueue:
         return (yield from queries.find_key(self.keyspace, prefixes, unique_key))
 
     @read_operation
-    def failures(self, where: JobFilter, limit: int) -> Steps[list[ErrorGroupRow]]:
+    def failures(self, where: models.JobFilter, limit: int) -> Steps[list[models.ErrorGroupRow]]:
         prefixes = yield from self._partitions()
         return (yield from queries.failures(self.keyspace, prefixes, where, limit))
 
     @read_operation
-    def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
+    def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[models.GroupRow]]:
         prefixes = yield from self._partitions()
         return (yield from queries.groups(self.keyspace, prefixes, limit, after, paused))
 
     @read_operation
-    def explain_input(self, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
+    def explain_input(self, job_id: int | None, group: str | None) -> Steps[models.ExplainInput]:
         prefixes = yield from self._partitions()
         return (yield from queries.explain_input(self.keyspace, prefixes, job_id, group))
 
     @read_operation
-    def stats(self) -> Steps[StatsRow]:
+    def stats(self) -> Steps[models.StatsRow]:
         prefixes = yield from self._partitions()
         return queries.combine_stats((yield from queries.partition_stats(self.keyspace, prefixes)))
 
@@ -254,6 +235,6 @@ class ValkeyQueue:
         return sum((yield from self.keyspace.read_many(calls)))
 
     @read_operation
-    def next_due(self, elapsed: int = 0) -> Steps[NextDue]:
+    def next_due(self, elapsed: int = 0) -> Steps[models.NextDue]:
         prefixes = yield from self._partitions()
         return (yield from queries.next_due(self.keyspace, prefixes, elapsed))

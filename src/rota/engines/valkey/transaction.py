@@ -67,7 +67,6 @@ class Changes:
     schedules: dict[str, ScheduleRow | None] = field(default_factory=dict)
 
     def copy(self) -> Changes:
-        """Return an independent copy."""
         return Changes(
             log=self.log.copy(),
             notifications=self.notifications.copy(),

@@ -27,19 +27,8 @@ from rota.worker.config import WorkerOptions
 from rota.worker.errors import IncompatiblePayload, ProcessStartError, RemoteError
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.executors import child, log_relay
+from rota.worker.executors import child, log_relay, messages
 from rota.worker.executors.base import DoneCallback, Executor, execute
-from rota.worker.executors.messages import (
-    ChildMessage,
-    Finished,
-    Interrupt,
-    JobCall,
-    Log,
-    Ready,
-    RunJob,
-    Setup,
-    Stopping,
-)
 from rota.worker.jobs import TrackedJob
 from rota.worker.observability.logs import INFO, WARNING, log, log_job
 from rota.worker.runtime.threads import ThreadPool
@@ -55,7 +44,7 @@ CLEANUP_TIMEOUT = 3.0
 class ChildProcess:
     """The worker's handle on one child. Children are spawned, because forking a threaded process is unsafe."""
 
-    def __init__(self, setup: Setup) -> None:
+    def __init__(self, setup: messages.Setup) -> None:
         self.jobs_run = 0
         self.is_over_memory = False
         context = multiprocessing.get_context("spawn")
@@ -71,7 +60,6 @@ class ChildProcess:
         self.pid = self._process.pid or 0
 
     def is_alive(self) -> bool:
-        """Return whether the process is running."""
         return self._process.is_alive()
 
     def has_started(self) -> bool:
@@ -82,7 +70,7 @@ class ChildProcess:
         """Wait until the child has loaded the app, or the job that needs it is interrupted."""
         deadline = monotonic() + START_TIMEOUT
         try:
-            while execution.interruption is None and not isinstance(self._receive(), Ready):
+            while execution.interruption is None and not isinstance(self._receive(), messages.Ready):
                 if monotonic() > deadline:
                     raise ProcessStartError(f"a child process did not start within {START_TIMEOUT:g} s")
         except EOFError:
@@ -97,7 +85,7 @@ class ChildProcess:
                 hint += ", and move the task to its own module, because __main__ cannot always be imported"
             raise ProcessStartError(f"a child process failed to start ({status}): {hint}") from None
 
-    def run(self, request: RunJob, execution: Execution, job: TrackedJob) -> Decision:
+    def run(self, request: messages.RunJob, execution: Execution, job: TrackedJob) -> Decision:
         """Run a job in the child and wait for its decision."""
         running_job.set(job)  # For the filters that see relayed log records.
         self.jobs_run += 1
@@ -114,33 +102,33 @@ class ChildProcess:
         has_announced_stop = False
         while monotonic() < kill_at:
             match self._receive():
-                case Finished() as message:
+                case messages.Finished() as message:
                     self.is_over_memory = message.is_over_memory
                     return _restore_decision(execution, message)
-                case JobCall(function, args):
+                case messages.JobCall(function, args):
                     function(execution.job, *args)
             if not has_announced_stop and is_worker_stopping.get()():
-                self._control.send(Stopping())
+                self._control.send(messages.Stopping())
                 has_announced_stop = True
             if execution.interruption is not None and kill_at == math.inf:
-                self._control.send(Interrupt(execution.interruption))
+                self._control.send(messages.Interrupt(execution.interruption))
                 kill_at = monotonic() + CLEANUP_TIMEOUT
         self.kill()
         return Decision("release")
 
-    def _receive(self) -> ChildMessage | None:
+    def _receive(self) -> messages.ChildMessage | None:
         """Return the next message, or `None` after a short wait. Raises `EOFError` if the child has exited."""
         try:
             # A process that the task forked can keep the pipe open after the child's death.
             if self._connection.poll(POLL_INTERVAL):
-                message: ChildMessage = self._connection.recv()
+                message: messages.ChildMessage = self._connection.recv()
             elif self.is_alive():
                 return None
             else:
                 raise EOFError
         except OSError as error:
             raise EOFError from error
-        if isinstance(message, Log):
+        if isinstance(message, messages.Log):
             log_relay.deliver(message)
         return message
 
@@ -176,17 +164,17 @@ class ChildProcess:
         self._control.close()
 
 
-def _request(execution: Execution) -> RunJob:
+def _request(execution: Execution) -> messages.RunJob:
     """Describe a job to a child, which has no store and so no codec until the task needs one."""
     claim, job = execution.claim, execution.job
     if job.store_codec is not None:
         if isinstance(job.payload, PayloadError):
             raise IncompatiblePayload(job.payload) from job.payload
         claim = claim._replace(payload=json.dumps(job.payload))
-    return RunJob(execution.queue, execution.handler.task_name, claim)
+    return messages.RunJob(execution.queue, execution.handler.task_name, claim)
 
 
-def _restore_decision(execution: Execution, message: Finished) -> Decision:
+def _restore_decision(execution: Execution, message: messages.Finished) -> Decision:
     """Reattach the result or exception that the child pickled separately."""
     decision, job = message.decision, execution.job
     if message.output is not None:
@@ -240,7 +228,7 @@ class ProcessPool:
 
     def _spawn(self) -> ChildProcess:
         try:
-            setup = Setup(
+            setup = messages.Setup(
                 tasks=[
                     (task.function.__module__, task.name) for task in self._registry.tasks() if task.options.processes
                 ],

@@ -52,7 +52,6 @@ class Histogram:
         self.total += sum(values)
 
     def copy(self) -> Histogram:
-        """Return an independent copy."""
         clone = copy.copy(self)
         clone.counts = self.counts.copy()
         return clone
@@ -89,7 +88,6 @@ class TaskMetrics:
         self.fine_durations.observe(durations)
 
     def copy(self) -> TaskMetrics:
-        """Return an independent copy."""
         clone = copy.copy(self)
         clone.outcomes = self.outcomes.copy()
         clone.waits = self.waits.copy()
