@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import itertools
-import json
 from collections import Counter, defaultdict
 from collections.abc import Mapping
-from typing import Any
 
+from rota.client import timelines
 from rota.client._async import paging, runtime
 from rota.client.context import QueueContext
 from rota.client.session import Session, Tx
 from rota.core import checkpoints, rules
 from rota.core.bulk import bulk_step
-from rota.core.checkpoints import CANCELLED, NO_VALUE, ChildBatch, Children, LoopState, StepError
-from rota.core.codecs import from_text
+from rota.core.checkpoints import ChildBatch, Children
 from rota.core.models import WORKFLOW_STATES, CheckpointRow, JobFilter, JobRow, WorkflowState
 from rota.core.notifier import queue_address
-from rota.core.units import optional_seconds, seconds
+from rota.core.units import seconds
 from rota.records import ChildCounts, Step
 
 _MAX_SCANNED_CHUNKS = 10
@@ -133,55 +131,15 @@ async def page(session: Session, state: WorkflowState | None, limit: int, before
 async def timeline(context: QueueContext, job_id: int) -> list[Step]:
     """Describe a job's checkpoints, oldest first."""
     session, stored = context.session, await load(context, job_id)
-    steps = _describe_failures(stored)
+    steps = timelines.describe_failures(stored)
     failed_loops = {f"loop:{step.name}" for step in steps if step.kind == "loop"}
     for row in stored.values():
         kind, _, name = row.name.partition(":")
         if kind == "children":
             steps.append(await _describe_gather(session, name, stored))
-        elif row.name not in failed_loops and (step := _describe(session, row, stored)):
+        elif row.name not in failed_loops and (step := timelines.describe(session, row, stored)):
             steps.append(step)
     return sorted(steps, key=lambda step: (step.at, step.state == "waiting"))
-
-
-def _describe_failures(stored: Mapping[str, CheckpointRow]) -> list[Step]:
-    """Describe the latest error of each step and loop that has not succeeded since."""
-    steps = {}
-    rows = [row for row in stored.values() if row.name.startswith("error:")]
-    for row in sorted(rows, key=lambda row: int(row.name.split(":")[1])):
-        _, _, kind, name = row.name.split(":", 3)
-        key, error = f"{kind}:{name}", StepError.decode(row.value)
-        is_unresolved = key not in stored or (kind == "loop" and stored[key].at < row.at)
-        if is_unresolved or f"failed:{key}" in stored:
-            message = f"{error.error_type}: {error.message}".removesuffix(": ")
-            steps[key] = Step("loop" if kind == "loop" else "step", name, "failed", seconds(row.at), error=message)
-    return list(steps.values())
-
-
-def _describe(session: Session, row: CheckpointRow, stored: Mapping[str, CheckpointRow]) -> Step | None:
-    at = seconds(row.at)
-    match row.name.split(":", 1):
-        case ["step", name]:
-            return Step("step", name, "done", at, _decode(session, checkpoints.split_digest(row.value)[1]))
-        case [checkpoints.CANCEL]:
-            return Step("cancellation", "cancel", "done" if checkpoints.CANCEL_RAISED in stored else "in progress", at)
-        case ["sleep", name]:
-            return Step("sleep", name, "cancelled" if row.value == CANCELLED else "done", at)
-        case ["signal", name] if row.value in (NO_VALUE, CANCELLED):
-            return Step("signal", name, "cancelled" if row.value == CANCELLED else "timed out", at)
-        case ["signal", name]:
-            return Step("signal", name, "done", at, _decode(session, row.value))
-        case ["loop", name] if _raised_cancelled(row.name, stored):
-            return Step("loop", name, "cancelled", at)
-        case ["loop", name]:
-            cursor, resume_at = LoopState(*json.loads(row.value))
-            if cursor is None:
-                return Step("loop", name, "done", at)
-            return Step("loop", name, "in progress", at, _decode(session, cursor), optional_seconds(resume_at))
-        case ["deadline", key] if key not in stored:
-            kind, _, name = key.partition(":")
-            return Step("sleep" if kind == "sleep" else "signal", name, "waiting", at, until=seconds(int(row.value)))
-    return None
 
 
 async def _describe_gather(session: Session, name: str, stored: Mapping[str, CheckpointRow]) -> Step:
@@ -191,7 +149,7 @@ async def _describe_gather(session: Session, name: str, stored: Mapping[str, Che
     if finished := stored.get(f"gather:{name}") or stored.get(f"failed:gather:{name}"):
         outcomes = checkpoints.decode_outcomes(finished.value)
         done = sum(outcome.error is None for outcome in outcomes)
-        results = [_decode(session, outcome.result) for outcome in outcomes]
+        results = [timelines.decode_value(session, outcome.result) for outcome in outcomes]
         counts = ChildCounts(done, total - done, 0, links)
         is_done = f"gather:{name}" in stored
         return Step("gather", name, "done" if is_done else "failed", seconds(finished.at), results, children=counts)
@@ -199,15 +157,7 @@ async def _describe_gather(session: Session, name: str, stored: Mapping[str, Che
     states = Counter([child.state for batch in batches for child in await list_children(session, batch)])
     unfinished = states["pending"] + states["processing"]
     counts = ChildCounts(states["done"], total - states["done"] - unfinished, unfinished, links)
-    if _raised_cancelled(f"gather:{name}", stored):
+    if timelines.raised_cancelled(f"gather:{name}", stored):
         return Step("gather", name, "cancelled", seconds(started.at), children=counts)
     has_failed = counts.failed and not unfinished
     return Step("gather", name, "failed" if has_failed else "waiting", seconds(started.at), children=counts)
-
-
-def _raised_cancelled(key: str, stored: Mapping[str, CheckpointRow]) -> bool:
-    return checkpoints.CANCEL_RAISED in stored and stored[checkpoints.CANCEL_RAISED].value == key
-
-
-def _decode(session: Session, text: str | None) -> Any:
-    return None if text is None else from_text(session.checkpoint_codec, text)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import inspect
 import json
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NoReturn
@@ -13,10 +12,10 @@ from typing import Any, NoReturn
 from rota.client._async import runtime
 from rota.client.session import Tx
 from rota.core import units
-from rota.core.checkpoints import CANCEL, CANCELLED, NO_VALUE, LoopState, StepError, add_digest, label, split_digest
+from rota.core.checkpoints import CANCEL, CANCELLED, NO_VALUE, LoopState, StepError, add_digest, label
 from rota.core.units import Duration
 from rota.errors import TransactionError
-from rota.tasks.workflows import errors
+from rota.tasks.workflows import checks, errors
 from rota.tasks.workflows._async import storage
 from rota.tasks.workflows.definitions import AtomicFunction, Signal, StepFailed, UsageError
 from rota.tasks.workflows.run import Run
@@ -25,23 +24,21 @@ from rota.tasks.workflows.values import ValueCodec, check_signal, digest_argumen
 # Seconds in which parallel branches get to start their next step, or to be cancelled.
 BRANCH_INTERVAL = 0.01
 
-logger = logging.getLogger("rota.worker")
-
 
 async def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Return a step's stored value, calling its function first if there is none."""
     with run.enter("step", name, waits=False) as key:
-        codec = ValueCodec(run.job.context.session, key, _check_callable(key, function))
+        codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
         digest = digest_arguments(args, kwargs)
         await storage.load(run)
         if failure := run.find_failure(key):
-            _check_arguments(run, key, digest, failure)
+            checks.check_arguments(run, key, digest, failure)
         elif key not in run.stored:
             call = functools.partial(function, *args, **kwargs)
             failure = await _execute(run, key, call, codec.encode, digest)
         if failure is None:
             # Decoding in the first run too means that every run sees the same value.
-            return codec.decode(_check_arguments(run, key, digest, run.stored[key]))
+            return codec.decode(checks.check_arguments(run, key, digest, run.stored[key]))
         run.hold(key, failure)
     await _raise_failure(run, key, failure)
 
@@ -50,7 +47,7 @@ async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, 
     """Call a function with its previous return value until that is `None`."""
     interval = units.not_negative(pause, "pause")
     with run.enter("loop", name, waits=interval > 0) as key:
-        codec = ValueCodec(run.job.context.session, key, _check_callable(key, function))
+        codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
 
         def encode(cursor: Any) -> str:
             resume_at = run.now() + interval if interval else None
@@ -129,7 +126,7 @@ async def _execute(
             returned = await _call(run, key, call)
         except Exception as error:
             # A commit can raise after it has succeeded, for example from an `on_commit` callback.
-            if not _is_failure(run, error) or (staged is not None and await storage.is_saved(run, key, staged)):
+            if not checks.is_failure(run, error) or (staged is not None and await storage.is_saved(run, key, staged)):
                 raise
             return add_digest(digest, await _record_failure(run, key, errors.find_original(error)))
         await storage.save(run, key, add_digest(digest, encode(returned)))
@@ -137,13 +134,6 @@ async def _execute(
         run.record_cancelled(key)
         raise
     return None
-
-
-def _is_failure(run: Run, error: Exception) -> bool:
-    """Return whether a step's error is final, and so for the workflow to handle."""
-    if isinstance(error, UsageError) or run.job.lost.is_set() or run.is_outage(error):
-        return False
-    return run.job.is_final(run.job.claim, error)
 
 
 async def _record_failure(run: Run, key: str, error: BaseException) -> str:
@@ -176,19 +166,6 @@ async def _raise_failure(run: Run, key: str, failure: str) -> NoReturn:
     raise run.release(key, StepFailed(key.partition(":")[2], error.error_type, error.message))
 
 
-def _check_arguments(run: Run, key: str, digest: str | None, stored: str) -> str:
-    """Return a checkpoint without its digest, and warn if it was stored for other arguments."""
-    first, value = split_digest(stored)
-    if first and digest and first != digest:
-        claim, event = run.job.claim, "step_arguments_changed"
-        hint = "it keeps its first outcome: compute its arguments in a step, and put a race inside one step"
-        fields = {"queue": run.job.context.name, "job_id": claim.id, "job_name": claim.name}
-        fields |= {"step": key.partition(":")[2], "hint": hint}
-        text = " ".join(f"{name}={field!r}" for name, field in fields.items())
-        logger.warning(event + " %s", text, extra={"event": event, **fields})
-    return value
-
-
 async def _call(run: Run, key: str, call: Callable[[], Any]) -> Any:
     with run.calling(key):
         returned = call()
@@ -199,12 +176,6 @@ async def _call(run: Run, key: str, call: Callable[[], Any]) -> Any:
     raise UsageError(
         f"{label(key)} mixes sync and async: step() and loop() take plain functions, astep() and aloop() async ones"
     )
-
-
-def _check_callable(key: str, function: Any) -> Any:
-    if not callable(function):
-        raise UsageError(f"{label(key)} needs a function, got {type(function).__name__}: pass it without calling it")
-    return function
 
 
 def _check_transaction(run: Run, key: str, tx: Tx) -> None:

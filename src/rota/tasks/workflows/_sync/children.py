@@ -7,9 +7,7 @@ signals the parent, which then reads the children's results itself.
 
 from __future__ import annotations
 
-import hashlib
 import json
-import math
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import timedelta
@@ -22,25 +20,22 @@ from rota.client._sync.transaction import Transaction
 from rota.client.context import QueueContext
 from rota.client.options import JobSpec
 from rota.client.session import Session
-from rota.core import checkpoints, rules, tags, tracebacks, units, validation
+from rota.core import checkpoints, rules, units, validation
 from rota.core.checkpoints import CANCELLED, ChildBatch, ChildOutcome, Children, Parent
 from rota.core.codecs import decode_headers
 from rota.core.models import JobRow, NewJob, QueueOptions
 from rota.errors import PayloadError, TransactionError
 from rota.tasks.outcomes import Fail
 from rota.tasks.registry import Registry, running_app
+from rota.tasks.workflows import child_jobs
 from rota.tasks.workflows._sync import storage
 from rota.tasks.workflows.definitions import ChildFailed
 from rota.tasks.workflows.run import Run
 
 # Results must last as long as the parent. The sweep deletes them once it is gone.
 KEEP_RESULTS = timedelta(days=50 * 365)
-# How often a parent checks on its children, in case the callback was deleted.
-CHECK_INTERVAL = units.HOUR
 # A batch's callback runs only once, so nothing announces the end of a redriven child.
 REDRIVE_CHECK_INTERVAL = units.MINUTE
-
-Items = list[JobSpec[Any]]
 
 
 def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> list[Any]:
@@ -53,7 +48,7 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
     registry = running_app.get()
     assert registry is not None
     with run.enter("gather", name, waits=True) as key:
-        _check_items(name, specs)
+        child_jobs.check_items(name, specs)
         storage.load(run)
         storage.save_failures(run)
         if run.find_failure(key) == CANCELLED:
@@ -62,7 +57,7 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
             _raise_if_cancelled(run, key)
             _start(run, registry, name, specs)
         children = Children.decode(run.stored[f"children:{name}"])
-        _check_unchanged(name, specs, children)
+        child_jobs.check_unchanged(name, specs, children)
 
         stored = run.stored.get(key) or run.stored.get(f"failed:{key}")
         text = stored or _finish(run, name, children.batches)
@@ -72,7 +67,9 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
             raise run.release(key, ChildFailed(error))
         if stored is None:
             storage.save(run, key, text)
-        return [_load_result(run, registry, spec, outcome) for spec, outcome in zip(specs, outcomes, strict=True)]
+        return [
+            child_jobs.load_result(run, registry, spec, outcome) for spec, outcome in zip(specs, outcomes, strict=True)
+        ]
 
 
 def _finish(run: Run, name: str, batches: list[ChildBatch]) -> str:
@@ -89,58 +86,20 @@ def _raise_if_cancelled(run: Run, key: str) -> None:
         raise run.release_cancellation(key)
 
 
-def _check_items(name: str, items: Iterable[object]) -> None:
-    for item in items:
-        if not isinstance(item, JobSpec):
-            raise Fail(f"gather {name!r} needs job specs, got {type(item).__name__}: write task.item(...)")
-        if item.unique_key is not None:
-            raise Fail(f"the children of gather {name!r} are enqueued exactly once: remove their unique_key")
-
-
-def _check_unchanged(name: str, items: Items, children: Children) -> None:
-    """Refuse items that would get another child's result. Renaming a task is harmless, but moving it is not."""
-    if children.digest != _digest(items, children.parameters):
-        raise Fail(f"gather {name!r} has different items than in its first run: compute their arguments in a step")
-    tasks = _task_names(items)
-    if tasks != children.tasks and sorted(tasks) == sorted(children.tasks):
-        raise Fail(f"gather {name!r} has its tasks in a different order than in its first run: restore that order")
-
-
-def _task_names(items: Items) -> list[str]:
-    return [item.name or "" for item in items]
-
-
-def _digest(items: Items, parameters: list[str]) -> str:
-    """Fingerprint the items' number and arguments, which must not change because results are matched by position."""
-    calls = [[_canonical(_arguments(item).get(parameter)) for parameter in parameters] for item in items]
-    return hashlib.blake2b(json.dumps(calls).encode(), digest_size=8).hexdigest()
-
-
-def _arguments(item: JobSpec[Any]) -> dict[str, Any]:
-    return item.payload if isinstance(item.payload, dict) else {"": item.payload}
-
-
-def _canonical(value: Any) -> str:
-    """Describe JSON data regardless of order, because a set becomes a different list in each process."""
-    if isinstance(value, dict):
-        return "{" + ",".join(sorted(f"{name!r}:{_canonical(member)}" for name, member in value.items())) + "}"
-    if isinstance(value, list):
-        return "[" + ",".join(sorted(map(_canonical, value))) + "]"
-    return repr(value)
-
-
-def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
+def _start(run: Run, registry: Registry, name: str, items: child_jobs.Items) -> None:
     """Enqueue the children, and suspend the run if there are any."""
     key, session = f"children:{name}", run.job.context.session
     # A single child cannot be mixed up with another, so its arguments may change.
-    parameters = sorted({parameter for item in items for parameter in _arguments(item)}) if len(items) > 1 else []
-    children = Children([], parameters, _digest(items, parameters), _task_names(items))
+    parameters = (
+        sorted({parameter for item in items for parameter in child_jobs.arguments(item)}) if len(items) > 1 else []
+    )
+    children = Children([], parameters, child_jobs.digest(items, parameters), child_jobs.task_names(items))
     parent_queue = QueueContext(session, run.job.context.name)
     try:
         planned = _plan_batches(run, registry, name, items)
         with Transaction(session) as tx:
             for index, (queue, jobs) in enumerate(planned):
-                callback = _wake_job(run.job.claim.id, f"settled:{name}:{index}")
+                callback = child_jobs.wake_job(run.job.claim.id, f"settled:{name}:{index}")
                 batch = store_batch(queue, jobs, parent_queue.new_batch(callback, "settled", name), tx)
                 children.batches.append(ChildBatch(queue.name, batch.id, len(jobs)))
             storage.stage(run, key, json.dumps(children), tx)
@@ -153,21 +112,12 @@ def _start(run: Run, registry: Registry, name: str, items: Items) -> None:
     if items:
         now, (_, jobs) = run.now(), planned[0]
         expiries = [now + job.expires for job in jobs if job.expires is not None]
-        raise run.suspend(f"settled:{name}:0", _next_check(now, expiries))
+        raise run.suspend(f"settled:{name}:0", child_jobs.next_check(now, expiries))
 
 
-def _next_check(now: int, expiries: list[int]) -> int:
-    """Return when to check on children: when the last one expires, or at the regular interval if that is sooner."""
-    regular = now + CHECK_INTERVAL
-    return min(max(expiries, default=regular), regular)
-
-
-def _wake_job(parent_id: int, key: str) -> JobSpec[None]:
-    payload = {"id": parent_id, "key": key}
-    return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.MAX_PRIORITY, max_attempts=math.inf)
-
-
-def _plan_batches(run: Run, registry: Registry, name: str, items: Items) -> list[tuple[QueueContext, list[NewJob]]]:
+def _plan_batches(
+    run: Run, registry: Registry, name: str, items: child_jobs.Items
+) -> list[tuple[QueueContext, list[NewJob]]]:
     """Validate the children, and split them by queue. A batch cannot span partitions, so there also by group."""
     claim, parent_queue = run.job.claim, run.job.context
     blocks_group = checkpoints.ORDERED_HEADER in decode_headers(claim.headers) or (
@@ -213,10 +163,10 @@ def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[ChildOutcom
             if f"settled:{name}:{index}" in run.stored:
                 raise run.suspend(f"redriven:{name}:{index}", now + REDRIVE_CHECK_INTERVAL)
             expiries = [child.expires_at for child in children if child.expires_at and rules.is_live(child, now)]
-            raise run.suspend(f"settled:{name}:{index}", _next_check(now, expiries))
+            raise run.suspend(f"settled:{name}:{index}", child_jobs.next_check(now, expiries))
         for child in children:
             if parent := checkpoints.parent_of(decode_headers(child.headers)):
-                outcomes[parent.position] = _outcome(name, batches[index].queue, child)
+                outcomes[parent.position] = child_jobs.outcome_of(name, batches[index].queue, child)
     return outcomes
 
 
@@ -227,19 +177,3 @@ def _read_children(session: Session, batch: ChildBatch, now: int) -> list[JobRow
         Queue(QueueContext(session, batch.queue)).sweep_expired()
         return workflows.list_children(session, batch, with_results=True)
     return children
-
-
-def _outcome(name: str, queue: str, child: JobRow) -> ChildOutcome:
-    if child.state == "done":
-        return ChildOutcome(child.result)
-    _, message = tracebacks.split_error(child.last_error or "")
-    return ChildOutcome(None, f"a child of gather {name!r} is dead, job {child.id} of queue {queue!r}: {message:.200}")
-
-
-def _load_result(run: Run, registry: Registry, item: JobSpec[Any], outcome: ChildOutcome) -> Any:
-    if outcome.error is not None:
-        return ChildFailed(outcome.error)
-    if outcome.result is None:
-        return None
-    data, task = run.job.context.session.checkpoint_codec.decode(outcome.result), registry.find(item.name)
-    return tags.untag(data) if task is None else task.signature.load_result(data)

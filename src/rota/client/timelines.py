@@ -1,0 +1,63 @@
+"""Describing a workflow's checkpoints as the steps of its timeline."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from rota.client.session import Session
+from rota.core import checkpoints
+from rota.core.checkpoints import CANCELLED, NO_VALUE, LoopState, StepError
+from rota.core.codecs import from_text
+from rota.core.models import CheckpointRow
+from rota.core.units import optional_seconds, seconds
+from rota.records import Step
+
+
+def describe_failures(stored: Mapping[str, CheckpointRow]) -> list[Step]:
+    """Describe the latest error of each step and loop that has not succeeded since."""
+    steps = {}
+    rows = [row for row in stored.values() if row.name.startswith("error:")]
+    for row in sorted(rows, key=lambda row: int(row.name.split(":")[1])):
+        _, _, kind, name = row.name.split(":", 3)
+        key, error = f"{kind}:{name}", StepError.decode(row.value)
+        is_unresolved = key not in stored or (kind == "loop" and stored[key].at < row.at)
+        if is_unresolved or f"failed:{key}" in stored:
+            message = f"{error.error_type}: {error.message}".removesuffix(": ")
+            steps[key] = Step("loop" if kind == "loop" else "step", name, "failed", seconds(row.at), error=message)
+    return list(steps.values())
+
+
+def describe(session: Session, row: CheckpointRow, stored: Mapping[str, CheckpointRow]) -> Step | None:
+    at = seconds(row.at)
+    match row.name.split(":", 1):
+        case ["step", name]:
+            return Step("step", name, "done", at, decode_value(session, checkpoints.split_digest(row.value)[1]))
+        case [checkpoints.CANCEL]:
+            return Step("cancellation", "cancel", "done" if checkpoints.CANCEL_RAISED in stored else "in progress", at)
+        case ["sleep", name]:
+            return Step("sleep", name, "cancelled" if row.value == CANCELLED else "done", at)
+        case ["signal", name] if row.value in (NO_VALUE, CANCELLED):
+            return Step("signal", name, "cancelled" if row.value == CANCELLED else "timed out", at)
+        case ["signal", name]:
+            return Step("signal", name, "done", at, decode_value(session, row.value))
+        case ["loop", name] if raised_cancelled(row.name, stored):
+            return Step("loop", name, "cancelled", at)
+        case ["loop", name]:
+            cursor, resume_at = LoopState(*json.loads(row.value))
+            if cursor is None:
+                return Step("loop", name, "done", at)
+            return Step("loop", name, "in progress", at, decode_value(session, cursor), optional_seconds(resume_at))
+        case ["deadline", key] if key not in stored:
+            kind, _, name = key.partition(":")
+            return Step("sleep" if kind == "sleep" else "signal", name, "waiting", at, until=seconds(int(row.value)))
+    return None
+
+
+def raised_cancelled(key: str, stored: Mapping[str, CheckpointRow]) -> bool:
+    return checkpoints.CANCEL_RAISED in stored and stored[checkpoints.CANCEL_RAISED].value == key
+
+
+def decode_value(session: Session, text: str | None) -> Any:
+    return None if text is None else from_text(session.checkpoint_codec, text)

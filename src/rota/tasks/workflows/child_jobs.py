@@ -1,0 +1,89 @@
+"""Validating the items of a gather, and interpreting how its children ended."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections.abc import Iterable
+from typing import Any
+
+from rota.client.options import JobSpec
+from rota.core import checkpoints, tags, tracebacks, units
+from rota.core.checkpoints import ChildOutcome, Children
+from rota.core.models import JobRow
+from rota.tasks.outcomes import Fail
+from rota.tasks.registry import Registry
+from rota.tasks.workflows.definitions import ChildFailed
+from rota.tasks.workflows.run import Run
+
+# How often a parent checks on its children, in case the callback was deleted.
+CHECK_INTERVAL = units.HOUR
+Items = list[JobSpec[Any]]
+
+
+def check_items(name: str, items: Iterable[object]) -> None:
+    for item in items:
+        if not isinstance(item, JobSpec):
+            raise Fail(f"gather {name!r} needs job specs, got {type(item).__name__}: write task.item(...)")
+        if item.unique_key is not None:
+            raise Fail(f"the children of gather {name!r} are enqueued exactly once: remove their unique_key")
+
+
+def check_unchanged(name: str, items: Items, children: Children) -> None:
+    """Refuse items that would get another child's result. Renaming a task is harmless, but moving it is not."""
+    if children.digest != digest(items, children.parameters):
+        raise Fail(f"gather {name!r} has different items than in its first run: compute their arguments in a step")
+    tasks = task_names(items)
+    if tasks != children.tasks and sorted(tasks) == sorted(children.tasks):
+        raise Fail(f"gather {name!r} has its tasks in a different order than in its first run: restore that order")
+
+
+def task_names(items: Items) -> list[str]:
+    return [item.name or "" for item in items]
+
+
+def digest(items: Items, parameters: list[str]) -> str:
+    """Fingerprint the items' number and arguments, which must not change because results are matched by position."""
+    calls = [[_canonical(arguments(item).get(parameter)) for parameter in parameters] for item in items]
+    return hashlib.blake2b(json.dumps(calls).encode(), digest_size=8).hexdigest()
+
+
+def arguments(item: JobSpec[Any]) -> dict[str, Any]:
+    return item.payload if isinstance(item.payload, dict) else {"": item.payload}
+
+
+def _canonical(value: Any) -> str:
+    """Describe JSON data regardless of order, because a set becomes a different list in each process."""
+    if isinstance(value, dict):
+        return "{" + ",".join(sorted(f"{name!r}:{_canonical(member)}" for name, member in value.items())) + "}"
+    if isinstance(value, list):
+        return "[" + ",".join(sorted(map(_canonical, value))) + "]"
+    return repr(value)
+
+
+def next_check(now: int, expiries: list[int]) -> int:
+    """Return when to check on children: when the last one expires, or at the regular interval if that is sooner."""
+    regular = now + CHECK_INTERVAL
+    return min(max(expiries, default=regular), regular)
+
+
+def wake_job(parent_id: int, key: str) -> JobSpec[None]:
+    payload = {"id": parent_id, "key": key}
+    return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.MAX_PRIORITY, max_attempts=math.inf)
+
+
+def outcome_of(name: str, queue: str, child: JobRow) -> ChildOutcome:
+    if child.state == "done":
+        return ChildOutcome(child.result)
+    _, message = tracebacks.split_error(child.last_error or "")
+    return ChildOutcome(None, f"a child of gather {name!r} is dead, job {child.id} of queue {queue!r}: {message:.200}")
+
+
+def load_result(run: Run, registry: Registry, item: JobSpec[Any], outcome: ChildOutcome) -> Any:
+    if outcome.error is not None:
+        return ChildFailed(outcome.error)
+    if outcome.result is None:
+        return None
+    data, task = run.job.context.session.checkpoint_codec.decode(outcome.result), registry.find(item.name)
+    return tags.untag(data) if task is None else task.signature.load_result(data)
