@@ -15,6 +15,7 @@ import pytest
 from pydantic import BaseModel
 
 import rota
+from rota.worker import policy
 from support.forks import Fork
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import MEMORY, counts, is_empty, logged
@@ -130,10 +131,38 @@ def test_sync_middleware_may_block(store: rota.Store, running: Any, style: str) 
     assert finish(store) == []
 
 
+@MEMORY
+def test_no_retry_runs_beside_a_timed_out_call(store: rota.Store, running: Any) -> None:
+    app, release, calls = rota.App(store), threading.Event(), []
+
+    def send(numbers: list[int]) -> list[int]:
+        calls.append(numbers)
+        if len(calls) == 1:
+            release.wait(FOREVER)
+        return numbers
+
+    task = batched(app, "sync", send, size=2, wait=FOREVER, timeout=0.2)
+    app.enqueue_many(map(task.item, range(8)))
+    running(app)
+    until(lambda: counts(app).get("acked", 0) >= 6)
+    before = sum(0 in numbers for numbers in calls)
+    release.set()
+
+    assert (before, finish(store)) == (1, [])
+
+
 @pytest.mark.long
-def test_hanging_item_is_the_only_dead_letter(store: rota.Store, running: Any, style: str) -> None:
+@pytest.mark.parametrize(("style", "max_attempts"), [("sync", 2), ("async", 3)])
+def test_hanging_item_is_the_only_dead_letter(
+    store: rota.Store, running: Any, style: str, max_attempts: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(policy, "MAX_OVERRUN", 0.2)
     app, release = rota.App(store), threading.Event()
-    task = batched(app, style, lambda numbers: [release.wait(FOREVER)] if 5 in numbers else numbers, size=30, timeout=1)
+
+    def send(numbers: list[int]) -> list[Any]:
+        return [release.wait(FOREVER)] if 5 in numbers else numbers
+
+    task = batched(app, style, send, size=30, timeout=1, max_attempts=max_attempts)
     app.enqueue_many(task.item(number) for number in range(90))
     running(app)
     try:
@@ -141,6 +170,23 @@ def test_hanging_item_is_the_only_dead_letter(store: rota.Store, running: Any, s
     finally:
         release.set()
     assert "timed out after 1 s" in str(store.queue().dead_letters()[0].last_error)
+
+
+@MEMORY
+def test_a_first_timeout_on_the_last_attempt_is_isolated(store: rota.Store, running: Any) -> None:
+    app = rota.App(store)
+
+    @app.microbatch(size=4, wait=FOREVER, timeout=0.2, max_attempts=2, backoff=0)
+    async def send(numbers: list[int]) -> None:
+        if not counts(app):
+            raise ConnectionError
+        if 2 in numbers:
+            await asyncio.Event().wait()
+
+    app.enqueue_many(map(send.item, range(4)))
+    running(app)
+
+    assert finish(store) == [2]
 
 
 def crashing_worker(url: str) -> None:
@@ -166,7 +212,8 @@ def test_crashing_item_is_the_only_dead_letter(store: rota.Store, url: str) -> N
 
 
 @MEMORY
-def test_too_many_hung_calls_stop_the_worker(store: rota.Store, running: Any) -> None:
+def test_too_many_hung_calls_stop_the_worker(store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(policy, "MAX_OVERRUN", 0)
     app, release = rota.App(store), threading.Event()
     task = batched(app, "sync", lambda numbers: release.wait(FOREVER), size=1, timeout=0.01, max_attempts=math.inf)
     task.enqueue(1)

@@ -13,7 +13,7 @@ import pytest
 
 import rota
 from rota.tasks.workflows.run import Run
-from rota.worker import watchdog
+from rota.worker import policy, watchdog
 from rota.worker.consumer import Consumer
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import (
@@ -49,7 +49,7 @@ def test_timed_out_thread_keeps_its_lease_but_not_its_slot(
 ) -> None:
     """Contract: K4."""
     app, proceed, acks = HandlerApp(store), threading.Event(), list[bool]()
-    monkeypatch.setattr(watchdog, "MAX_OVERRUN", FOREVER)
+    monkeypatch.setattr(policy, "MAX_OVERRUN", FOREVER)
     app.handles("q", concurrency=1)(lambda payload: None)
 
     @app.handles("q", name="hang", timeout=0.05)
@@ -65,7 +65,7 @@ def test_timed_out_thread_keeps_its_lease_but_not_its_slot(
     assert (acks, record(queue, job_id).state, app.health().queues[0].overdue) == ([False], "processing", 1)
 
     if end == "limit":
-        monkeypatch.setattr(watchdog, "MAX_OVERRUN", 0)
+        monkeypatch.setattr(policy, "MAX_OVERRUN", 0)
     else:
         proceed.set() if end == "thread" else worker.stop()
     assert until(lambda: record(queue, job_id).last_error) == "timed out after 0.05 s"
@@ -93,7 +93,7 @@ def test_hung_threads_are_replaced_up_to_a_limit(store: rota.Store, running: Any
 def test_unstoppable_async_handler_loses_its_job(
     store: rota.Store, running: Any, blocks_loop: bool, monkeypatch: Any
 ) -> None:
-    monkeypatch.setattr(watchdog, "MAX_OVERRUN", 0)
+    monkeypatch.setattr(policy, "MAX_OVERRUN", 0)
     app, proceed, queue = HandlerApp(store), threading.Event(), store.queue("q", backoff=600)
 
     @app.handles("q", timeout=0.1)

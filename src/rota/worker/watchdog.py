@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 
 from rota.core.clock import monotonic
+from rota.worker import policy
 from rota.worker.dispatcher import Dispatcher
 from rota.worker.events import Events
 from rota.worker.execution import Execution
@@ -17,8 +18,6 @@ from rota.worker.service import Service
 MIN_INTERVAL, MAX_INTERVAL = 0.01, 0.25
 MAX_BUFFER_WAIT = 0.25
 MAX_START_WAIT = 1.0
-# Seconds for which a handler that outlives its timeout keeps its lease, so that no retry runs beside it.
-MAX_OVERRUN = 60.0
 # Seconds that a cancelled async handler has to unwind before it is abandoned.
 CANCELLATION_TIMEOUT = 1.0
 # Seconds for which a timed-out async handler may go on blocking the event loop.
@@ -114,7 +113,7 @@ class Watchdog(Service):
 
     def _check_overdue(self, dispatcher: Dispatcher, now: float) -> None:
         for execution, abandoned_at in dispatcher.overdue.copy().items():
-            if now - abandoned_at > MAX_OVERRUN:
+            if now - abandoned_at > policy.MAX_OVERRUN:
                 dispatcher.settle_overdue(execution)
 
     def _check_event_loop(self, dispatcher: Dispatcher, now: float) -> None:

@@ -6,7 +6,7 @@ import multiprocessing
 from typing import Any
 from unittest.mock import patch
 
-from rota.worker import handlers, verdict, watchdog
+from rota.worker import handlers, policy, verdict
 from rota.worker.executors.child import ChildJob
 from rota.worker.microbatch import MicrobatchHandler
 
@@ -39,7 +39,7 @@ def hooks_miss_the_cause_of_a_retry() -> None:
 
 
 def retry_runs_beside_a_thread() -> None:
-    patch.object(watchdog, "MAX_OVERRUN", -1).start()
+    patch.object(policy, "MAX_OVERRUN", -1).start()
     patch(f"{__name__}.overrun", None).start()
 
 

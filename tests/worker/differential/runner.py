@@ -8,6 +8,7 @@ from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import rota
 from worker.differential import factors, programs
@@ -85,6 +86,8 @@ def main() -> None:
     jobs = enqueue_all(["drain", "async drain"])
     app.drain(raises=False)
     jobs |= enqueue_all([way for way in factors.WAYS if "drain" not in way])
+    # A micro-batch call cannot see its timeout, so it hangs for good. `test_microbatch.py` covers the wait for it.
+    patch("rota.worker.microbatch.policy", MAX_OVERRUN=0).start()
     for each in (app, *django_apps):
         each.run(burst=True, signals=False)
 
