@@ -99,3 +99,12 @@ def touch_database(alias: str, text: str) -> None:
 @task
 async def atouch_database(alias: str, text: str) -> None:
     await sync_to_async(touch_database.func)(alias, text)
+
+
+@task
+def book() -> None:
+    job = rota.current_job()
+    try:
+        job.sleep("wait", 3600)
+    finally:
+        job.step("release", calls.append, "released")

@@ -66,6 +66,21 @@ def test_retries_continue_until_success(make: Callable[..., Project], caplog: py
     assert [vars(record)["error"] for record in failed] == ["Refused"] * 2
 
 
+def test_a_cancelled_workflow_is_not_reported_as_failed(site: Project) -> None:
+    finished: list[Any] = []
+
+    def receiver(task_result: Any, **kwargs: Any) -> None:
+        finished.append(task_result.status)
+
+    result = site.jobs.book.enqueue()
+    site.drain()
+    site.store.queue("default").request_cancel(int(result.id.partition("-")[0]))
+    framework.signals.task_finished.connect(receiver)
+    site.drain()
+    framework.signals.task_finished.disconnect(receiver)
+    assert (site.jobs.calls, finished) == (["released"], [])
+
+
 def test_attempts_run_out(make: Callable[..., Project]) -> None:
     site = make(max_attempts=4)
     result = site.jobs.refuse.enqueue("never")

@@ -11,7 +11,7 @@ from rota.client.claims import claim_of, record_heartbeat, unsaved_progress
 from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.core import rules, tracebacks, units
-from rota.core.checkpoints import WAKE_TASK
+from rota.core.checkpoints import CANCEL, WAKE_TASK
 from rota.core.clock import monotonic
 from rota.core.models import Claim, ClaimRequest, JobRow, LimitRow, Outcome, QueueOptions, Settlement, Suspects
 from rota.core.notifier import Address, queue_address
@@ -201,6 +201,11 @@ class Consumer:
             elif execution.decision.is_cancelled and execution.outcome is not None:
                 yield self.engine.cancel, (execution.claim.id,)
                 self._notify([execution])
+            elif execution.decision.may_miss_request:
+                (request,) = yield self.engine.read_output, (execution.claim.id, [CANCEL])
+                if request is not None:
+                    yield self.engine.run_now, (execution.claim.id,)
+                    self._notify([execution])
         self.untrack(executions)
 
     def _store_logs(self, executions: Sequence[Execution], skip_locked: bool) -> Calls[list[Execution]]:

@@ -58,7 +58,10 @@ class Execution:
         self.stop_timer()
         self.claim = self.job.claim  # A checkpoint resets `attempts`.
         if self.interruption == "timeout":
+            # An abandoned thread has made no decision, and a child's run is in another process.
+            may_miss_request = (self.job.workflow or decision).may_miss_request
             decision = decide_timeout(self.handler.timeout, decision.exception)
+            decision.may_miss_request = may_miss_request
         elif self.interruption == "shutdown" and decision.outcome != "ack":
             decision = Decision("release")
         self.decision = decision

@@ -86,7 +86,7 @@ class Runner:
         """Return the inline executor for the app's current store."""
         with self._lock:
             if self.is_running:
-                raise RuntimeError("this app's worker is running: stop it before calling step() or drain()")
+                raise RuntimeError("this app's worker is running: stop it before calling drain() or drain_one()")
             store = self._registry.binding.store
             if self._inline is None or self._inline.store is not store:
                 self.close()

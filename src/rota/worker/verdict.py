@@ -36,6 +36,8 @@ class Decision:
     """What a released workflow waits for."""
     is_cancelled: bool = False
     """Whether to delete the job once it is released. Unlike a deletion, the release proves that the lease was valid."""
+    may_miss_request: bool = False
+    """Whether a request to cancel the workflow may have arrived during this run, and must end the delay."""
     backoff_error: str | None = None
     """The traceback of a retry function that failed."""
 

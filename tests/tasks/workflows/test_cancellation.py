@@ -123,6 +123,59 @@ def test_a_request_wakes_the_job_even_as_it_is_released(app: rota.App, jobs: Any
     assert (effects, result.record()) == (["undo room"], None)
 
 
+@pytest.mark.parametrize("error", [ConnectionError(), rota.Snooze(3600)], ids=repr)
+def test_a_request_ends_the_delay_of_the_step_that_it_met(app: rota.App, jobs: Any, error: Exception) -> None:
+    effects: list[str] = []
+
+    def reserve() -> None:
+        result.cancel()
+        raise error
+
+    @app.task(backoff=3600)
+    def book() -> None:
+        with compensated(effects, "room"):
+            current_job().step("room", reserve)
+
+    result = book.enqueue()
+    app.drain(raises=False)
+
+    assert (effects, result.record()) == (["undo room"], None)
+
+
+def test_a_request_ends_the_backoff_of_a_timed_out_thread() -> None:
+    app, effects = rota.App("memory://"), []
+
+    def reserve() -> None:
+        result.cancel()
+        until(lambda: current_job().is_lost)
+
+    @app.task(timeout=0.5, backoff=3600)
+    def book() -> None:
+        with compensated(effects, "room"):
+            current_job().step("room", reserve)
+
+    result = book.enqueue()
+    worker = WorkerThread(app)
+    try:
+        until(lambda: result.record() is None)
+    finally:
+        worker.stop()
+        app.close()
+
+    assert "undo room" in effects
+
+
+def test_a_request_ends_only_one_delay_between_steps(app: rota.App, jobs: Any) -> None:
+    @app.task
+    def book() -> None:
+        current_job().step("cancel", result.cancel)
+        raise rota.Snooze(3600)
+
+    result = book.enqueue()
+
+    assert [app.drain_one() for _ in range(3)] == [True, True, False]
+
+
 def test_an_interrupted_compensation_can_be_repeated_and_redriven(app: rota.App, jobs: Any) -> None:
     attempts: list[str] = []
 

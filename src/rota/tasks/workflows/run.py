@@ -242,6 +242,11 @@ class Run:
         """Whether no step or wait has raised `Cancelled` yet, in this run or an earlier one."""
         return self.cancellation is None and CANCEL_RAISED not in self.stored
 
+    @property
+    def may_miss_request(self) -> bool:
+        """Whether a request would be news to this run. One that arrives during a run cannot end the next delay."""
+        return self.can_be_cancelled and CANCEL not in self.stored
+
     def hold_cancellation(self, key: str) -> bool:
         """Choose the step or wait that raises `Cancelled`. Return False if this run has chosen another."""
         with self._lock:
