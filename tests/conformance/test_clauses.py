@@ -6,7 +6,7 @@ from conformance import suite
 
 # Without P5 and P6, which are about tasks (see tests/tasks), R5, which is about cost, and section M, which is about two
 # stores (see the transfer tests).
-CLAUSES = {"C": 11, "L": 12, "Q": 16, "T": 6, "R": 4, "D": 4, "P": 4, "X": 8, "S": 6, "B": 3, "W": 6}
+CLAUSES = {"C": 11, "L": 12, "Q": 16, "T": 7, "R": 4, "D": 4, "P": 4, "X": 8, "S": 6, "B": 3, "W": 6}
 ALL = {f"{section}{number}" for section, last in CLAUSES.items() for number in range(1, last + 1)} | {"E"}
 # The other workflow clauses are implemented above the engines (see tests/tasks/workflows).
 ALL |= {"F1", "F2", "F5", "F6", "F7", "F11", "F12", "F13", "F14", "F15"}

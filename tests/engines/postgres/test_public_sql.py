@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -80,7 +81,9 @@ STORED = {"max_attempts": None, "backoff": HOUR / 2, "keep_done": HOUR, "keep_de
 def test_job_is_the_same_as_from_python(
     store: rota.Store, db: psycopg.Connection[Any], stored: dict[str, Any], options: dict[str, Any]
 ) -> None:
-    expected = rota.App(store).by_name("mail", **stored).using(**options).enqueue(to=["ada", 1.5]).record()
+    # SQL spells unlimited attempts as NULL.
+    in_python = {name: math.inf if value is None else value for name, value in stored.items()}
+    expected = rota.App(store).by_name("mail", **in_python).using(**options).enqueue(to=["ada", 1.5]).record()
     job = store.queue().get_job(enqueue(db, arguments={"to": ["ada", 1.5]}, **stored, **options))
 
     assert job is not None
