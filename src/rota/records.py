@@ -334,7 +334,7 @@ class WorkerRecord:
     busy: int
     """The number of running jobs."""
     running: list[RunningJob]
-    """Up to 20 running jobs, oldest first."""
+    """The 20 oldest running jobs, and any Celery task that has outlived its lease."""
     unknown: list[tuple[str, str | None]]
     """`(queue, task name)` of jobs that it keeps releasing because it has no handler for them."""
     unreadable: list[tuple[str, str | None]]

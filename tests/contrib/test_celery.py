@@ -23,10 +23,14 @@ from rota.testing import Testing
 from support.cli import Cli
 from support.scripts import run_python, write_files
 
+on_servers_too = pytest.mark.parametrize(
+    "url", ["sqlite", *(pytest.param(name, marks=pytest.mark.long) for name in ("postgresql", "valkey"))], indirect=True
+)
 
-@pytest.fixture(params=["sqlite", *(pytest.param(name, marks=pytest.mark.long) for name in ("postgresql", "valkey"))])
+
+@pytest.fixture
 def url(request: pytest.FixtureRequest, sqlite_file: Path, new_sqlite_store: Path) -> str:
-    if request.param == "sqlite":
+    if getattr(request, "param", "sqlite") == "sqlite":
         return f"sqlite:///{shutil.copy(new_sqlite_store, sqlite_file)}?durability=normal"
     return str(request.getfixturevalue("valkey_url" if request.param == "valkey" else "warm_postgres_url"))
 
@@ -75,6 +79,7 @@ def settle(app: rota.App, jobs: Testing, seconds: int = 20) -> None:
         jobs.clock.advance(1)
 
 
+@on_servers_too
 def test_celery_and_native_tasks_share_a_worker(app: rota.App, jobs: Testing, note: Any, runs: list[Any]) -> None:
     app.task(lambda: runs.append("native"), name="native").enqueue()
     results = [note.delay("\0 \ud800"), note.delay("expected")]
@@ -113,6 +118,7 @@ def test_a_failure_is_a_readable_dead_letter_that_can_be_redriven(
     [({}, 1), ({"acks_late": True}, 1), ({"acks_late": True, "reject_on_worker_lost": True}, 3)],
     ids=str,
 )
+@on_servers_too
 def test_a_task_that_exits_is_lost_until_it_is_redriven(
     app: rota.App, jobs: Testing, note: Any, runs: list[Any], options: dict[str, Any], count: int
 ) -> None:
@@ -132,6 +138,7 @@ def test_a_task_that_exits_is_lost_until_it_is_redriven(
 
 
 @pytest.mark.parametrize("acks_late", [False, True])
+@on_servers_too
 def test_a_job_that_never_started_survives_any_number_of_crashes(
     app: rota.App, jobs: Testing, note: Any, runs: list[Any], acks_late: bool
 ) -> None:
@@ -190,6 +197,7 @@ def test_a_task_can_requeue_itself(app: rota.App, jobs: Testing, celery: Celery,
     assert runs == [False] + [True] * 5
 
 
+@on_servers_too
 def test_rate_limit_spaces_one_task_even_after_an_outage(app: rota.App, jobs: Testing, celery: Celery) -> None:
     starts: dict[str, list[float]] = {"limited": [], "free": []}
 
@@ -209,6 +217,7 @@ def test_rate_limit_spaces_one_task_even_after_an_outage(app: rota.App, jobs: Te
     assert all(later - earlier > 4.9 for earlier, later in zip(starts["limited"], starts["limited"][1:], strict=False))
 
 
+@on_servers_too
 def test_revocation_outlasts_a_long_delay(app: rota.App, jobs: Testing, note: Any, runs: list[Any]) -> None:
     revoked, _ = [note.apply_async([value], countdown=timedelta(weeks=3).total_seconds()) for value in (1, 2)]
     revoked.revoke()
@@ -314,6 +323,7 @@ try:
     for name in "kept", "undone":
         with transaction.atomic():
             celery.send_task(name)
+            celery.control.revoke(name)
             transaction.set_rollback(name == "undone")
     print([job.name for job in app.store.queue("celery").jobs()])
 except Exception as error:

@@ -10,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
+import rota
 from support.cli import Shell, is_alive
+from support.proxy import proxy
 from support.scripts import run_python, write_files
 from support.wait import WAIT_TIMEOUT, until
 
@@ -117,7 +119,7 @@ def test_kill_in_a_task_a_chain_and_a_chord(shell: Shell, task: str, victim: str
 
 def test_shutdown_waits_for_a_task_that_cannot_run_again(shell: Shell) -> None:
     run_python(shell.directory, "-c", "from shop import *; early.delay('early')")
-    worker = shell.start("worker", "shop", "--grace", "0", "--concurrency", "1")
+    worker = shell.start("worker", "shop", "--quiet", "--grace", "0", "--concurrency", "1")
     until(lambda: blocked(shell))
     worker.terminate()
     with shell.open() as store:
@@ -127,6 +129,32 @@ def test_shutdown_waits_for_a_task_that_cannot_run_again(shell: Shell) -> None:
         (shell.directory / "proceed").touch()
         assert worker.wait(WAIT_TIMEOUT) == 0
         assert store.get_job(job.id) is None
+    assert "succeeded" not in worker.communicate()[1]
+
+
+@pytest.mark.parametrize("ends", ["during", "after"])
+def test_an_outage_neither_stops_nor_loses_a_task_that_cannot_run_again(
+    shell: Shell, valkey_url: str, ends: str
+) -> None:
+    write_files(shell.directory, {"shop.py": APP.replace('backend="file://results"', "")})  # No result to go by.
+    with rota.open(valkey_url) as store:
+        with proxy(valkey_url) as link:
+            shell.env["ROTA_URL"] = link.url
+            send = "from shop import *; early.apply_async(['task'], link_error=after.si('errback'))"
+            shell.line(f'python -c "{send}"')
+            shell.start("worker", "shop", "--quiet", "--concurrency", "1" if ends == "during" else "2")
+            until(lambda: blocked(shell))
+        (job,) = store.queue("celery").jobs()
+        until(lambda: store.now() > job.claim_expires_at + 1.5)
+        if ends == "during":
+            (shell.directory / "proceed").touch()
+        with proxy(valkey_url, link.port):
+            if ends == "after":
+                until(lambda: store.get_job(job.id).releases)
+                (shell.directory / "proceed").touch()
+            until(lambda: (record := store.get_job(job.id)) is None or record.state == "dead")
+        assert store.queue("celery").jobs("dead") == []
+    assert [name for name, _ in notes(shell)] == ["task"]
 
 
 def test_sentrys_celery_integration_reports_a_failure_once(shell: Shell) -> None:

@@ -42,3 +42,5 @@ def test_the_same_tests_pass(
     assert worker.output.count("raised unexpected: ValueError(-1)") == 1
     assert "job_dead" not in worker.output
     assert worker.output.count("worker ignores") == (library == "rota")
+    if (library, database) == ("rota", "sqlite"):  # Beat is still sending. This command skips `django.setup()`.
+        until(lambda: "Purged" in shop.run("celery -A config purge -f"))

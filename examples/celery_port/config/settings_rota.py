@@ -10,3 +10,4 @@ TASKS = {
         "OPTIONS": {"celery": {"app": "config.celery.app", "atomic": True}},
     }
 }
+CELERY_BROKER_TRANSPORT = "rota.contrib.celery:DjangoTransport"

@@ -58,8 +58,8 @@ class TaskReference:
 class TaskDefinition(TaskReference):
     """A task together with the function that runs it."""
 
-    outlasts_grace = False
-    """Whether a graceful shutdown waits for the task however long it takes, because it cannot run again."""
+    is_unrepeatable = False
+    """Whether the task cannot run again, so that neither the end of `grace` nor lease expiry interrupts it."""
 
     def __init__(self, function: Any, name: str | None, aliases: Iterable[str], options: TaskOptions) -> None:
         check_function(function, name, options)

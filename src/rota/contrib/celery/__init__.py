@@ -11,6 +11,7 @@ except ImportError as error:
 
 from rota.app import App
 from rota.contrib.celery.bridge import Bridge
+from rota.contrib.celery.internals import DjangoTransport as DjangoTransport
 
 __all__ = ["attach"]
 

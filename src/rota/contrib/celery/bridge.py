@@ -18,15 +18,15 @@ from rota.client.options import JobSpec
 from rota.contrib.celery import internals, marks, settings
 from rota.contrib.celery.alarm import Alarm
 from rota.core.redaction import store_location
-from rota.errors import RotaError
+from rota.errors import LeaseLost, RotaError
 from rota.tasks.context import current_job, running_job
 from rota.tasks.outcomes import Fail, Snooze
 from rota.worker import django
 
 MAX_RUNS = 3
 """How often an `acks_late` task may be lost before it is dead-lettered."""
-REVOKED_QUEUE = "celery.revoked"
-REVOKED_SECONDS = 30 * 86_400
+TOMBSTONE_QUEUE = "celery.tombstones"
+TOMBSTONE_SECONDS = 30 * 86_400
 SUCCESSOR_KEY_SECONDS = 60
 
 _delivery: ContextVar[internals.Delivery | None] = ContextVar("rota_celery_delivery", default=None)
@@ -74,24 +74,38 @@ class Bridge:
         else:
             self._enqueue(spec)
 
-    def _enqueue(self, spec: JobSpec[Any]) -> None:
-        queue = self._registry.root.queue(spec.queue)
+    def _enqueue(self, *specs: JobSpec[Any]) -> None:
+        queue = self._registry.root.queue(specs[0].queue)
         if self._atomic and self._registry.transactions is not None:
-            self._registry.transactions.submit(self.app.store, lambda tx: queue.enqueue_many([spec], tx=tx))
+            self._registry.transactions.submit(self.app.store, lambda tx: queue.enqueue_many(specs, tx=tx))
         else:
-            queue.enqueue_many([spec])
+            queue.enqueue_many(specs)
 
     def revoke(self, task_ids: list[str], terminate: bool) -> None:
-        """Leave tombstones: finished jobs whose unique keys outlive them. The tasks may not have been sent yet."""
-        queue = self._registry.root.queue(REVOKED_QUEUE)
-        keys = [*task_ids, *(f"terminate:{task_id}" for task_id in task_ids if terminate)]
-        queue.enqueue_many(JobSpec(None, unique_key=key, unique_for=REVOKED_SECONDS) for key in keys)
+        """Revoke tasks, which may not have been sent yet."""
+        if task_ids:
+            self._add_tombstones(*task_ids, *(f"terminate:{task_id}" for task_id in task_ids if terminate))
+
+    def _add_tombstones(self, *keys: str) -> None:
+        """A tombstone is a finished job whose unique key outlives it."""
+        tombstone: JobSpec[None] = JobSpec(None, queue=TOMBSTONE_QUEUE)
+        self._enqueue(*(replace(tombstone, unique_key=key, unique_for=TOMBSTONE_SECONDS) for key in keys))
+        if self._atomic:
+            from rota.contrib.django.transactions import atomic_connection
+
+            if connection := atomic_connection():
+                connection.on_commit(self._finish_tombstones)
+                return
+        self._finish_tombstones()
+
+    def _finish_tombstones(self) -> None:
+        queue = self._registry.root.queue(TOMBSTONE_QUEUE)
         while tombstones := queue.claim_batch("revoke", 1_000):
             queue.ack_batch(tombstones)
         queue.sweep_expired()  # No worker serves this queue.
 
     def _has_tombstone(self, key: str) -> bool:
-        return self._registry.root.queue(REVOKED_QUEUE).find_key(key) is not None
+        return self._registry.root.queue(TOMBSTONE_QUEUE).find_key(key) is not None
 
     def _check(self) -> None:
         if not self._is_checked:
@@ -109,7 +123,7 @@ class Bridge:
         options: dict[str, Any] = {"timeout": None, "retry_on": Exception, "fail_on": (), "processes": processes}
         for name, task in self.celery.tasks.items():
             defined = self.app.task(name=name, queue=conf.task_default_queue, **options)(self._run)
-            defined._definition.outlasts_grace = not task.acks_late
+            defined._definition.is_unrepeatable = not task.acks_late
         for queue in settings.queues(self.celery):
             declared = self._registry.queue_options(queue).get("concurrency")
             self.app.queue(queue, concurrency=declared or settings.concurrency(self.celery))
@@ -146,23 +160,39 @@ class Bridge:
             marks.persist(job, partial(self._enqueue, once))
         if delivery.is_requeued:
             raise Snooze(0)
-        if delivery.error is not None and not delivery.successors:
-            raise Fail(delivery.traceback) from delivery.error
+        has_failed = delivery.error is not None and not delivery.successors
         if not delivery.task.acks_late:
+            # The worker acks in batches, and a crash before that would look like a loss.
             with suppress(RotaError):
-                current_job().ack()  # The worker acks in batches, and a crash before that would look like a loss.
+                if not marks.persist(job, job.heartbeat if has_failed else current_job().ack):
+                    outcome = "failed" if has_failed else "finished"
+                    marks.persist(job, lambda: self._add_tombstones(f"{outcome}:{job.id}:{job.claim.claimed_at}"))
+        if has_failed:
+            raise Fail(delivery.traceback) from delivery.error
 
     def _deliver(self, job: Any, delivery: internals.Delivery) -> None:
         """Run a task, unless it is lost, revoked or over its rate limit."""
         task = delivery.task
         if marks.persist(job, lambda: _is_lost(job, task)):
-            delivery.report_loss()
+            if task.acks_late or not marks.persist(job, lambda: self._has_outlived_lease(job)):
+                delivery.report_loss()
         elif delivery.accept(is_revoked=marks.persist(job, lambda: self._has_tombstone(delivery.id))):
             if rate := settings.rate_limit(task):
                 marks.persist(job, lambda: marks.wait_for_turn(job, rate))
             if not task.acks_late:
                 marks.persist(job, lambda: marks.record_start(job))
             delivery.run(self._alarm, lambda: self._has_tombstone(f"terminate:{delivery.id}"))
+
+    def _has_outlived_lease(self, job: Any) -> bool:
+        """Return whether the earlier run has finished after all. Snooze until it ends, and fail if it did."""
+        run = f"{job.id}:{marks.started_at(job)}"
+        if job.claim.has_lost_lease and not self._has_tombstone(f"finished:{run}") and marks.is_still_running(job):
+            raise Snooze(2)
+        if not job.heartbeat():
+            raise LeaseLost(f"job {job.id} lost its lease again")
+        if self._has_tombstone(f"failed:{run}"):
+            raise Fail("the task failed after its lease had expired: see Celery's result or the worker's log")
+        return self._has_tombstone(f"finished:{run}")
 
 
 def _is_lost(job: Any, task: Any) -> bool:

@@ -16,7 +16,7 @@ from datetime import datetime
 from typing import Any, NamedTuple, Protocol
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
-from celery import Celery, _state, signals, states
+from celery import Celery, _state, current_app, signals, states
 from celery.app import trace
 from celery.app.control import Control
 from celery.exceptions import Ignore, Retry, TimeLimitExceeded, WorkerLostError
@@ -33,6 +33,7 @@ from rota.app import App
 from rota.client.options import JobSpec
 from rota.contrib.celery.alarm import Alarm, HardTimeLimit, Terminated
 from rota.errors import EngineBusy, EngineUnavailable
+from rota.worker import django
 
 HOSTNAME = f"rota@{socket.gethostname()}"
 
@@ -84,12 +85,14 @@ class Channel(virtual.Channel):
 
     @property
     def _broker(self) -> Broker:
-        broker: Broker = self.connection.client.transport_options["broker"]
+        broker: Broker = self.connection.broker
         return broker
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **kwargs: Any) -> None:
         if exchange == self._broker.celery.conf.event_exchange:
             return
+        if exchange.endswith(".pidbox"):
+            raise NotImplementedError("the celery command cannot reach Rota's worker: use `rota workers` or --health")
         if "task" not in message["headers"]:
             raise NotImplementedError("Rota only carries Celery's tasks: give kombu.Connection the URL of a broker")
         if exchange and not self._has_bindings:  # A broker would know them from its workers.
@@ -123,6 +126,22 @@ class Transport(virtual.Transport):
     driver_type = driver_name = "rota"
     # kombu retries these by Celery's publish policy, and then raises its `OperationalError`.
     connection_errors = (*virtual.Transport.connection_errors, EngineUnavailable, EngineBusy)
+
+    @property
+    def broker(self) -> Any:
+        return self.client.transport_options["broker"]
+
+
+class DjangoTransport(Transport):
+    """For `CELERY_BROKER_TRANSPORT`. Reaches Rota from processes that skip `django.setup()`, such as `celery call`."""
+
+    @property
+    def broker(self) -> Any:
+        if not django.is_set_up():
+            django.set_up()
+        if not isinstance(current_app.control, RemoteControl):
+            raise ValueError(f'{current_app!r} is not attached to Rota: name it as "celery" in the OPTIONS of TASKS')
+        return current_app.control._broker
 
 
 class RemoteControl(Control):
@@ -159,6 +178,8 @@ def import_tasks(celery: Celery) -> None:
 def start_process(celery: Celery, *, is_child: bool, runs_tasks: bool) -> None:
     """Send the start-up signals. A spawned child inherits nothing, so it gets those that configure the worker too."""
     worker, level = WorkerStandIn(celery), logging.root.level
+    if not logging.getLogger("rota").isEnabledFor(logging.INFO) and logging.root.isEnabledFor(logging.INFO):
+        trace.logger.setLevel(logging.WARNING)  # `--quiet` also hides Celery's line for each task.
     # Not just an optimization: without it, a base class that overrides `__call__` gets the wrong `self.request`.
     trace.setup_worker_optimizations(celery, HOSTNAME)
     signals.celeryd_init.send(sender=HOSTNAME, instance=worker, conf=celery.conf, options={})

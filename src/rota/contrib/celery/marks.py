@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
 from typing import Any, TypeVar
+from zlib import crc32
+
+import psutil
 
 from rota.core import units
 from rota.core.models import OutputRow
 from rota.core.rates import Rate
 from rota.core.rules import OUTPUT_PREFIX, read_failures
 from rota.errors import EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown
+from rota.records import WorkerRecord
 from rota.tasks.outcomes import Snooze
 
 T = TypeVar("T")
@@ -19,6 +24,8 @@ RATE_LIMIT_QUEUE = "celery.rate_limits"
 UNITS_PER_TURN = 100  # A charge may overdraw a limit by one unit, which is then a small part of a turn.
 MAX_TURN_WAIT = 10 * units.MINUTE  # Bounds the delay that cancelled jobs leave behind.
 MAX_TURN_LATENESS = 2 * units.MICROSECONDS
+MAX_REPORT_WAIT = 15
+"""Seconds within which a live worker reports, once the store is back."""
 
 
 def persist(job: Any, call: Callable[[], T]) -> T:
@@ -33,7 +40,7 @@ def persist(job: Any, call: Callable[[], T]) -> T:
 
 def record_start(job: Any) -> None:
     """Record that a job is about to run."""
-    _write(job, "start", job.claim.claimed_at, job.claim.attempts)
+    _write(job, "start", job.claim.claimed_at, job.claim.attempts, crc32(job.claim.worker_id.encode()))
 
 
 def has_started(job: Any) -> bool:
@@ -41,11 +48,40 @@ def has_started(job: Any) -> bool:
     claim = job.claim
     if (claim.attempts == 1 and not claim.releases) or not (start := _read(job, "start")):
         return False
-    claimed_at, attempts = start
+    claimed_at, attempts, _ = start
     row = job.context.engine.get(claim.id)
     has_failed = any(failure["at"] >= claimed_at for failure in read_failures(row and row.failures))
     # After a failure, only a redrive keeps the number of attempts from rising.
     return not has_failed or claim.attempts > attempts
+
+
+def started_at(job: Any) -> int:
+    """Return when the run that recorded a start was claimed, which identifies it."""
+    return next(iter(_read(job, "start")), 0)
+
+
+def is_still_running(job: Any) -> bool:
+    """Return whether the run that recorded a start has outlived its lease, as it does in an outage."""
+    if not (start := _read(job, "start")):
+        return False
+    claimed_at, _, starter = start
+    for _ in range(MAX_REPORT_WAIT):
+        worker = next((each for each in job.store.workers() if crc32(each.id.encode()) == starter), None)
+        if worker is None or _has_exited(worker):
+            return False
+        if not worker.lost and (job.id, units.seconds(claimed_at)) in [(run.id, run.since) for run in worker.running]:
+            return True
+        if worker.seen_at >= units.seconds(job.claim.claimed_at):
+            return False
+        job.lost.wait(1)
+    return False
+
+
+def _has_exited(worker: WorkerRecord) -> bool:
+    try:
+        return worker.host == socket.gethostname() and psutil.Process(worker.process).status() == psutil.STATUS_ZOMBIE
+    except psutil.Error as error:
+        return isinstance(error, psutil.NoSuchProcess)
 
 
 def count_restart(job: Any) -> int:
