@@ -599,7 +599,7 @@ class App:
             task = TaskReference(name, self._task_defaults.merge(options, "by_name()"))
         else:
             task = TaskReference(name, known.options.merge(options, "by_name()"))
-            task.signature, task.aliases = known.signature, known.aliases
+            task.signature, task.aliases = known.signature, (known.name, *known.aliases)
         return Enqueuer(self._registry, task, {})
 
     def enqueue_many(self, items: Iterable[JobSpec[R]], *, tx: object = None) -> list[Result[R]]:

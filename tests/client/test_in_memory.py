@@ -99,12 +99,14 @@ def test_the_published_object_is_delivered_by_its_own_transport_only(transport: 
 
 def test_features_of_a_store_name_the_alternative(transport: rota.Transport) -> None:
     transport.publish("a", 1)
-    lease = transport.claim()
+    lease = transport.claim(visibility=None)
 
-    with pytest.raises(AttributeError, match=r'rota.open\("memory://"\).transport\(\)'):
+    with pytest.raises(AttributeError, match=r'has only seq.*rota.open\("memory://"\).transport\(\)'):
         lease.fail()
     with pytest.raises(TypeError, match="cannot join a transaction"):
         transport.ack(lease, tx=object())
+    with pytest.raises(TypeError, match="cannot join a transaction"):
+        transport.ack_batch([], tx=object())
     assert transport.ack(lease)
 
 

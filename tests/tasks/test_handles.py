@@ -63,6 +63,7 @@ def test_a_handle_does_not_reach_the_job_of_another_task(app: rota.App) -> None:
             assert other.record()
 
         assert thumbnail.get_result(renamed).get(0) == app.by_name("thumbnail").get_result(renamed).get(0)
+        assert app.by_name("old_thumbnail").get_result(thumbnail.enqueue().id).record()
 
 
 @pytest.mark.parametrize(
@@ -71,6 +72,8 @@ def test_a_handle_does_not_reach_the_job_of_another_task(app: rota.App) -> None:
         (ConnectionError("the bank: is\ndown"), ("ConnectionError", "the bank: is\ndown")),
         (rota.EngineBusy(), ("EngineBusy", "")),
         (rota.Fail("Declined"), (None, "Declined")),
+        (rota.Fail("Stripe: declined"), (None, "Stripe: declined")),
+        (ValueError("declined\n"), ("ValueError", "declined")),
         (rota.Fail(KeyError("card")), ("KeyError", "'card'")),
     ],
 )

@@ -25,6 +25,7 @@ from rota.client.session import POLL_INTERVAL, Tx
 from rota.core import units, validation
 from rota.core.clock import Clock, ControllableClock, clock_reader, monotonic
 from rota.core.exports import public
+from rota.core.rules import TRANSPORT_JOB_OPTIONS
 from rota.core.units import Duration
 
 _CLAIMED = 1 << 62
@@ -53,6 +54,7 @@ class _Group:
 class InMemoryLease(Lease):
     """A lease on an event of an `InMemoryTransport`."""
 
+    # These shadow the properties of `Lease`, which read a stored job.
     seq: int = 0
     group_id: str = ""
     event: Any = None
@@ -78,7 +80,11 @@ class InMemoryLease(Lease):
         return self._transport._renew(self, self._visibility if extend is None else units.positive(extend, "extend"))
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise AttributeError(f"the lease of an InMemoryTransport has no job behind it, and no {name}: {_STORE_ADVICE}")
+        # Inherited methods such as `fail` end up here too, so `name` may be one that the caller never wrote.
+        raise AttributeError(
+            "a lease of an InMemoryTransport has only seq, group_id, event, attempts, worker_id, claim_expires_at and "
+            f"heartbeat: settle it with that transport's ack or nack, or {_STORE_ADVICE}"
+        )
 
     def __repr__(self) -> str:
         return f"<Lease {self.seq} of group {self.group_id!r}, attempt {self.attempts}>"
@@ -150,10 +156,12 @@ class InMemoryTransport(Transport):
             return True
 
     def ack_batch(self, leases: Iterable[Lease], *, tx: Tx = None) -> int:
+        if tx is not None:
+            _refuse_transaction()
         leases = list(leases)
         for lease in leases:
             check_job(lease)
-        return sum(self.ack(lease, tx=tx) for lease in leases)
+        return sum(map(self.ack, leases))
 
     def nack(self, lease: Lease, delay: Duration = 0, *, tx: Tx = None) -> bool:
         if tx is not None:
@@ -172,8 +180,9 @@ class InMemoryTransport(Transport):
     def _claim(
         self, worker_id: str | None, n: int, visibility: Duration, min_priority: int | None, wait: Duration
     ) -> list[Lease]:
+        """Implement the inherited `claim` and `claim_batch`."""
         worker_id = self._worker_id if worker_id is None else validation.name(worker_id, "worker_id")
-        duration = units.positive(visibility, "visibility")
+        duration = TRANSPORT_JOB_OPTIONS.visibility if visibility is None else units.positive(visibility, "visibility")
         floor = units.MIN_PRIORITY if min_priority is None else units.priority(min_priority, "min_priority")
         timeout = units.not_negative(wait, "wait")
         if timeout and n > 0:

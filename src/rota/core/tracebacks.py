@@ -22,6 +22,7 @@ _TRUNCATION_MARKER = re.compile(r"^\[… \d+ characters [a-z ]+ …\]\n.*\n", re
 _FRAME = re.compile(r'^[ |+]*File "(.+)", line (\d{1,9}), in (.+)', re.MULTILINE)
 _LIBRARY_ROOT = re.compile(r".*[/\\](?:(?:site|dist)-packages|lib[/\\]python3[^/\\]*|Lib)[/\\][^/\\]*|<frozen")
 _EXCEPTION_TYPE = re.compile(r"^(?=(?:\w+\.)*[A-Z])([\w.<>]+)(?:: |$)")
+_CLASS_NAME = re.compile(r".[A-Z][a-z]|Exception")
 _QUOTED = re.compile(r"""(?<!\w)(?:'[^']*'|"[^"]*"|`[^`]*`)(?!\w)""")
 _CAUSE_WITH_LOCATION = re.compile(r"(?>(.+?) \()((?>.+?, ).+:\d+)\)")
 
@@ -64,10 +65,10 @@ def split_error(error: str) -> tuple[str, str]:
 def parse_error(error: str) -> tuple[str | None, str]:
     """Return the name of a stored error's exception class, if it has one, and its message."""
     frames, exception = split_error(error)
-    first_line, newline, rest = exception.partition("\n")
+    first_line, newline, rest = exception.rstrip("\n").partition("\n")
     name, separator, message = first_line.partition(": ")
-    # Without a traceback, a single word is more likely a message.
-    if frames or (separator and _EXCEPTION_TYPE.match(first_line)):
+    # Without a traceback, "CardError: declined" was an exception, but "Stripe: declined" is more likely a message.
+    if frames or (separator and _EXCEPTION_TYPE.match(first_line) and _CLASS_NAME.search(name)):
         return name.rpartition(".")[2], message + newline + rest
     return None, exception
 
