@@ -101,7 +101,8 @@ def killed(server: postgres.Server | valkey.Server) -> Iterator[None]:
 def server_outages(current: Callable[[], postgres.Server | valkey.Server]) -> dict[str, Outage]:
     return {
         "server kill": Outage(lambda _: killed(current())),
-        "server freeze": Outage(lambda _: frozen(psutil.Process(current().process.pid))),
+        # A claim that has timed out still runs when the server thaws, and leases jobs that no worker receives.
+        "server freeze": Outage(lambda _: frozen(psutil.Process(current().process.pid)), leases=2),
     }
 
 

@@ -1,7 +1,5 @@
 """Exceptions that a task raises to choose its job's outcome."""
 
-from __future__ import annotations
-
 import random
 
 from rota.client.options import pause_scope
