@@ -80,8 +80,8 @@ def test_raising_items_are_the_only_dead_letters(store: rota.Store, running: Any
 
 
 @MEMORY
-@pytest.mark.parametrize("max_attempts", [3, None])
-def test_retries_after_an_outage_have_the_full_size(store: rota.Store, running: Any, max_attempts: int | None) -> None:
+@pytest.mark.parametrize("max_attempts", [3, math.inf])
+def test_retries_after_an_outage_have_the_full_size(store: rota.Store, running: Any, max_attempts: float) -> None:
     app, sizes = rota.App(store), []
 
     def send(numbers: list[int]) -> list[int]:
@@ -98,8 +98,8 @@ def test_retries_after_an_outage_have_the_full_size(store: rota.Store, running: 
 
 
 @MEMORY
-@pytest.mark.parametrize("max_attempts", [3, None])
-def test_third_attempt_is_bisected(store: rota.Store, running: Any, max_attempts: int | None) -> None:
+@pytest.mark.parametrize("max_attempts", [3, math.inf])
+def test_third_attempt_is_bisected(store: rota.Store, running: Any, max_attempts: float) -> None:
     app, sizes = rota.App(store), []
 
     def send(numbers: list[int]) -> list[int]:

@@ -62,7 +62,7 @@ def test_lowest_priority_comes_last(store: Any, ordered: bool) -> None:
 
 
 def test_none_means_not_given_and_zero_is_zero(store: Any) -> None:
-    """For `max_attempts` of a queue, `None` means unlimited, and for `keep_dead` forever. Contract: C6."""
+    """An option that is `None` takes the value of its queue. Contract: C6."""
     queue = store.queue("mail", max_attempts=math.inf, keep_dead=7, backoff=0)
 
     plain = queue.get_job(queue.enqueue("x", max_attempts=None, keep_dead=None, backoff=None, delay=None, run_at=None))
