@@ -15,8 +15,9 @@ from typing import NamedTuple
 import pytest
 
 import rota
+from rota.types import Listener
 from support import postgres, valkey
-from support.wait import WAIT_TIMEOUT
+from support.wait import WAIT_TIMEOUT, until
 
 
 class Account(NamedTuple):
@@ -69,6 +70,13 @@ def test_wrong_password_at_startup_is_a_permanent_error(account: Account) -> Non
     assert caught.value.permanent
 
 
+def try_listen(store: rota.Store) -> Listener | None:
+    try:
+        return store.listen("news", timeout=WAIT_TIMEOUT)
+    except rota.EngineUnavailable:
+        return None
+
+
 def test_password_function_is_called_for_each_connection(account: Account, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     account.set_password(token := "token-1")
@@ -79,7 +87,8 @@ def test_password_function_is_called_for_each_connection(account: Account, caplo
         assert not caught.value.permanent
 
         token = "token-2"
-        listener = store.listen("news", timeout=WAIT_TIMEOUT)
+        # A connection attempt with the old password may still be in progress, and fail the next call.
+        listener = until(lambda: try_listen(store))
         with store.transaction() as tx:
             tx.notify("news", "rotated")
         assert next(listener) == "rotated"
