@@ -15,19 +15,22 @@ from support.proxy import Proxy
 from support.wait import WAIT_TIMEOUT
 
 PROGRAM = """
-import ctypes, os, sys, time
+import ctypes, os, sys, threading, types
 import rota
 
-fork = os.fork if sys.argv[2] == "python" else ctypes.PyDLL(None).fork
+fork, master = os.fork, os.getpid()
+if sys.argv[2] == "c":
+    # Fork as uWSGI does. The interpreter only survives that if there is no other thread, even a sleeping one.
+    fork = ctypes.PyDLL(None).fork
+    sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: os.getpid() - master, masterpid=lambda: master)
 store = rota.open(sys.argv[1])
 queue = store.queue("mail")
 queue.enqueue("parent")
-# A fork in C is only safe while no other thread runs, and the listener's thread wakes up regularly.
 listener = store.listen("news", timeout=60) if fork is os.fork else None
 tx = store.session.engine.begin()
 tx.notify("news", "committed")
 
-time.sleep(0.2)
+assert fork is os.fork or threading.active_count() == 1, threading.enumerate()
 children = []
 for _ in range(2):
     if (pid := fork()) == 0:
