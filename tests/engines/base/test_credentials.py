@@ -8,14 +8,13 @@ import subprocess
 import sys
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
 import rota
-from rota.types import Listener
 from support import postgres, valkey
 from support.wait import WAIT_TIMEOUT, until
 
@@ -70,29 +69,43 @@ def test_wrong_password_at_startup_is_a_permanent_error(account: Account) -> Non
     assert caught.value.permanent
 
 
-def try_listen(store: rota.Store) -> Listener | None:
-    try:
-        return store.listen("news", timeout=WAIT_TIMEOUT)
-    except rota.EngineUnavailable:
+def lock_out(account: Account, store: rota.Store, password: str) -> rota.EngineUnavailable:
+    """Return the store's error after a password change, which is repeated if it misses a connection being opened."""
+
+    def attempt() -> rota.EngineUnavailable | None:
+        account.set_password(password)
+        try:
+            store.queue("mail").stats()
+        except rota.EngineUnavailable as error:
+            return error
         return None
+
+    return until(attempt)
+
+
+def once_connected(call: Callable[[], Any]) -> Any:
+    """Return a call's result. A connection attempt with the old password may still be in progress, and fail it."""
+
+    def attempt() -> Any:
+        with suppress(rota.EngineUnavailable):
+            return call()
+
+    return until(attempt)
 
 
 def test_password_function_is_called_for_each_connection(account: Account, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     account.set_password(token := "token-1")
     with rota.open(account.url, password=lambda: token) as store:
-        account.set_password("token-2")
-        with pytest.raises(rota.EngineUnavailable) as caught:
-            store.queue("mail").enqueue("job")
-        assert not caught.value.permanent
+        error = lock_out(account, store, "token-2")
+        assert not error.permanent
 
         token = "token-2"
-        # A connection attempt with the old password may still be in progress, and fail the next call.
-        listener = until(lambda: try_listen(store))
+        listener = once_connected(lambda: store.listen("news", timeout=WAIT_TIMEOUT))
         with store.transaction() as tx:
             tx.notify("news", "rotated")
         assert next(listener) == "rotated"
-    assert "token-" not in "".join(traceback.format_exception(caught.value)) + caplog.text
+    assert "token-" not in "".join(traceback.format_exception(error)) + caplog.text
 
 
 def test_store_recovers_after_the_password_function_fails(account: Account) -> None:
@@ -102,12 +115,10 @@ def test_store_recovers_after_the_password_function_fails(account: Account) -> N
         queue = store.queue("recovery")
         queue.enqueue("job")
         vault.clear()
-        account.set_password("token")
-        with pytest.raises(rota.EngineUnavailable, match="password function raised KeyError"):
-            queue.stats()
+        assert "password function raised KeyError" in str(lock_out(account, store, "token"))
 
         vault["shop"] = "token"
-        assert queue.stats().pending == 1
+        assert once_connected(queue.stats).pending == 1
 
 
 def test_invalid_password_functions(account: Account) -> None:
