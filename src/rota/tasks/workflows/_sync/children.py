@@ -36,6 +36,8 @@ from rota.tasks.workflows.run import Run
 KEEP_RESULTS = timedelta(days=50 * 365)
 # A batch's callback runs only once, so nothing announces the end of a redriven child.
 REDRIVE_CHECK_INTERVAL = units.MINUTE
+# Nor does anything announce the end of a child that started as a workflow just as its batch was cancelled.
+CANCEL_CHECK_INTERVAL = units.MICROSECONDS  # One second.
 
 
 def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> list[Any]:
@@ -161,7 +163,8 @@ def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[ChildOutcom
         children = _read_children(run.job.context.session, batches[index], now)
         if any(child.finished_at is None for child in children):
             if f"settled:{name}:{index}" in run.stored:
-                raise run.suspend(f"redriven:{name}:{index}", now + REDRIVE_CHECK_INTERVAL)
+                interval = CANCEL_CHECK_INTERVAL if storage.is_cancel_pending(run) else REDRIVE_CHECK_INTERVAL
+                raise run.suspend(f"redriven:{name}:{index}", now + interval)
             expiries = [child.expires_at for child in children if child.expires_at and rules.is_live(child, now)]
             raise run.suspend(f"settled:{name}:{index}", child_jobs.next_check(now, expiries))
         for child in children:
