@@ -9,6 +9,19 @@ import pytest
 
 from .programs import Example, until
 
+# Kombu's filesystem broker now and then reads a message that is still being written.
+ATOMIC_BROKER = """
+import pathlib, time, uuid
+from kombu.transport import filesystem
+
+def put(channel, queue, payload, **_):
+    draft = pathlib.Path(channel.data_folder_out, f"{time.monotonic_ns()}_{uuid.uuid4()}")
+    draft.write_text(filesystem.dumps(payload))
+    draft.rename(f"{draft}.{queue}.msg")
+
+filesystem.Channel._put = put
+"""
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("database", ["sqlite", "postgresql"])
@@ -27,6 +40,8 @@ def test_the_same_tests_pass(
         shop.environment["DJANGO_SETTINGS_MODULE"] = "config.settings_rota"
     else:
         shop.run("mkdir broker")
+        with (shop.folder / "config/celery.py").open("a") as module:
+            module.write(ATOMIC_BROKER)
 
     shop.run("python manage.py migrate --run-syncdb")
     if library == "rota":
