@@ -24,7 +24,7 @@ def confirm(page: Page, message: str) -> None:
 def test_action_buttons(any_page: Page, store: rota.Store) -> None:
     shop = Shop(store)
     for url, label, message in [
-        (f"/jobs/{shop.blocked}", "Delete", "Cancelled job"),
+        (f"/jobs/{shop.blocked}", "Cancel", "Cancelled job"),
         (f"/jobs/{shop.scheduled}", "Run now", "Queued job"),
         (f"/jobs/{shop.dead}", "Retry", "Requeued job"),
         (f"/jobs/{shop.dead + 1}", "Delete", "Deleted job"),
