@@ -298,16 +298,17 @@ class Workflow(Interpreter):
     async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
         if not self._is_unwinding:  # A suspended run still passes through its `finally` blocks.
             self.world.reach(f"before {name}")
-        try:
-            return await super().perform(kind, name, *arguments)
-        except BaseException as error:
-            self._is_unwinding |= not isinstance(error, Exception)
-            raise
+        return await super().perform(kind, name, *arguments)
 
     async def _call(self, method: str, *args: Any, **kwargs: Any) -> Any:
-        if self._is_async:
-            return await getattr(self._job, f"a{method}")(*args, **kwargs)
-        return getattr(self._job, method)(*args, **kwargs)
+        try:
+            if self._is_async:
+                return await getattr(self._job, f"a{method}")(*args, **kwargs)
+            return getattr(self._job, method)(*args, **kwargs)
+        except BaseException as error:
+            # Note this in the branch itself, because a sibling's failure may hide it from the parallel statement.
+            self._is_unwinding |= not isinstance(error, Exception | asyncio.CancelledError)
+            raise
 
     def _function(self, effect: Callable[[Any], tuple[str, Action]], result: Callable[..., Any], atomic: bool) -> Any:
         """Return a step function of the right kind. An atomic one writes its effect to the ledger."""
