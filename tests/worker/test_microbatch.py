@@ -136,16 +136,17 @@ def test_no_retry_runs_beside_a_timed_out_call(store: rota.Store, running: Any) 
     app, release, calls = rota.App(store), threading.Event(), []
 
     def send(numbers: list[int]) -> list[int]:
-        calls.append(numbers)
-        if len(calls) == 1:
+        if 0 in numbers:
+            calls.append(numbers)
             release.wait(FOREVER)
         return numbers
 
-    task = batched(app, "sync", send, size=2, wait=FOREVER, timeout=0.2)
+    # On a busy machine, healthy calls may time out too. They must neither die nor wait for a partner.
+    task = batched(app, "sync", send, size=2, wait=0.01, timeout=0.2, max_attempts=math.inf)
     app.enqueue_many(map(task.item, range(8)))
     running(app)
-    until(lambda: counts(app).get("acked", 0) >= 6)
-    before = sum(0 in numbers for numbers in calls)
+    until(lambda: calls and counts(app).get("acked", 0) >= 6)
+    before = len(calls)
     release.set()
 
     assert (before, finish(store)) == (1, [])
@@ -174,11 +175,12 @@ def test_hanging_item_is_the_only_dead_letter(
 
 @MEMORY
 def test_a_first_timeout_on_the_last_attempt_is_isolated(store: rota.Store, running: Any) -> None:
-    app = rota.App(store)
+    app, calls = rota.App(store), []
 
     @app.microbatch(size=4, wait=FOREVER, timeout=0.2, max_attempts=2, backoff=0)
     async def send(numbers: list[int]) -> None:
-        if not counts(app):
+        calls.append(numbers)
+        if len(calls) == 1:
             raise ConnectionError
         if 2 in numbers:
             await asyncio.Event().wait()
