@@ -278,7 +278,7 @@ class Limit:
     running: int
     """Jobs running under this limit. Always 0 without `max_running`."""
     next_start_at: float | None
-    """When the rate allows the next job to start."""
+    """When the rate allows the next job to start, which is in the past if it already does."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,6 +66,16 @@ def test_a_handle_does_not_reach_the_job_of_another_task(app: rota.App) -> None:
         assert app.by_name("old_thumbnail").get_result(thumbnail.enqueue().id).record()
 
 
+def test_get_explains_why_a_task_that_acked_itself_has_no_result(app: rota.App) -> None:
+    @app.task
+    def deposit() -> int:
+        rota.current_job().ack()
+        return 30
+
+    with app.testing(eager=True), pytest.raises(ValueError, match=r"has no result, .* called ack\(\)"):
+        deposit.enqueue().get(0)
+
+
 @pytest.mark.parametrize(
     ("error", "expected"),
     [

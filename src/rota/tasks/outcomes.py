@@ -96,7 +96,7 @@ def defer_if_outage(error: BaseException) -> BaseException:
 
 
 def underlying_error(error: BaseException) -> BaseException:
-    """Look behind a `Retry` or `Fail` without a reason, for the exception that made the task raise it."""
+    """Return the exception that caused a `Retry` or `Fail` without a reason, or else the error itself."""
     if not isinstance(error, Retry | Fail) or error.reason:
         return error
     cause = error.__cause__ if error.__suppress_context__ else error.__context__

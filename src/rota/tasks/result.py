@@ -82,7 +82,7 @@ class Result(AwaitGuard, Generic[R]):
         Raises:
             TimeoutError: If the job has not finished in time.
             JobDead: If the job was dead-lettered.
-            ValueError: If the job was cancelled, or its result is not kept.
+            ValueError: If the job was cancelled, or its result is missing or not kept.
             Fail: If a task would wait for an unfinished job in its own queue, which can deadlock the workers.
         """
         queue = self._queue()
@@ -262,7 +262,15 @@ class Result(AwaitGuard, Generic[R]):
     def _load(self, stored: Any) -> R:
         from rota.core.tags import untag
 
-        value: R = untag(stored) if self._task is None else self._task.signature.load_result(stored)
+        try:
+            value: R = untag(stored) if self._task is None else self._task.signature.load_result(stored)
+        except TypeError:
+            if stored is not None:
+                raise
+            raise ValueError(
+                f"job {self.id} has no result, because its task returned None or called ack() before returning: "
+                "allow None in the return annotation, or acknowledge the job in middleware"
+            ) from None
         return value
 
     if not TYPE_CHECKING:  # Type checkers would accept any attribute.

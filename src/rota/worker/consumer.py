@@ -48,7 +48,7 @@ class Consumer:
         self.leases: set[Execution] = set()
         """Jobs that are claimed and not yet settled. Several threads change this, so iterate over a copy."""
         self.stranded: set[Execution] = set()
-        """Those of the leases whose outcome is waiting for an unreachable shard or a transaction's lock."""
+        """The leases whose outcome is waiting for an unreachable shard or a transaction's lock."""
         self.conflict: str | None = None
         """Why the declared options cannot be stored, and the fix. Meanwhile the queue is not served."""
         self._session = session
@@ -142,7 +142,7 @@ class Consumer:
             if deadline is None:
                 lost.append(execution)
                 continue
-            # The store skips a locked job, which then stays due. The second test is for a clock that stands still.
+            # The store skips a locked job, which then stays due. Under a frozen clock, no renewal moves the deadline.
             if deadline != execution.job.deadline or deadline >= full_lease:
                 execution.renewed_at = now
                 record_heartbeat(execution.job, deadline, text)

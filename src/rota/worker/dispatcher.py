@@ -50,9 +50,9 @@ class Dispatcher:
         self.abandoned: set[Execution] = set()
         """Handlers that could not be stopped. They no longer occupy a slot."""
         self.overdue: dict[Execution, float] = {}
-        """Since when the abandoned handlers that still hold their lease have been abandoned."""
+        """Abandoned handlers that still hold their lease, with the time at which each was abandoned."""
         self.yields_until = 0.0
-        """While set, the queue is left to other workers."""
+        """Unless 0, the time until which the worker claims nothing from this queue, so that other workers can."""
         self._executors = executors
         self._admit = admit
         self._complete = complete

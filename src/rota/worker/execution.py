@@ -46,7 +46,7 @@ class Execution:
 
     @property
     def is_unrepeatable(self) -> bool:
-        """Whether an interruption would end the job's task for good."""
+        """Whether the job's task runs at most once, so that an interrupted attempt would not be retried."""
         return self.handler.task is not None and self.handler.task.is_unrepeatable
 
     def is_stranded_by(self, error: object) -> bool:

@@ -1,4 +1,4 @@
-"""What the end of an attempt means for its job, wherever it ran. Times are in seconds."""
+"""Maps the end of an attempt to a settlement, in the same way for every executor. Times are in seconds."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ ACK = Decision("ack")
 
 
 def decide_error(raised: BaseException, claim: Claim, options: TaskOptions) -> Decision:
-    """Decide what a handler's error means. Nothing else does. Even `SystemExit` only ends the attempt."""
+    """Decide whether an error retries, releases or dead-letters its job. Even `SystemExit` only ends the attempt."""
     error = unwrap_group(raised)
     if isinstance(error, CallTimedOut):
         return decide_timeout(options.timeout, None)

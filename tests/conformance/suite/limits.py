@@ -210,6 +210,9 @@ def test_explain_and_stats_report_the_blocking_limit(store: Any, clock: ManualCl
     assert queue.explain(waiting).claimable
     assert [job.id for job in queue.peek()] == [waiting]
 
+    clock.advance(990)
+    assert store.limits()[0].next_start_at == 1989.9  # An idle limit saves up no more than its burst.
+
 
 def test_explain_and_groups_report_the_blocking_group_limit(store: Any, clock: ManualClock) -> None:
     """Contract: R3, Q14."""

@@ -244,7 +244,7 @@ class Run:
 
     @property
     def may_miss_request(self) -> bool:
-        """Whether a request would be news to this run. One that arrives during a run cannot end the next delay."""
+        """Whether this run has seen no cancellation request. One that arrives now cannot end the job's next delay."""
         return self.can_be_cancelled and CANCEL not in self.stored
 
     def hold_cancellation(self, key: str) -> bool:

@@ -153,7 +153,11 @@ function api.spend(queue, request)
 end
 
 function api.list_limits(store)
-    return limits.describe_all(store, limits.list_shared())
+    local list = limits.list_shared()
+    for _, limit in ipairs(list) do
+        limit.full_at = limit.rate and after_starts(limit.full_at, limit.rate, 0)
+    end
+    return limits.describe_all(store, list)
 end
 
 -- Per-group rates

@@ -28,7 +28,7 @@ def call_with_retries(run: Run, operation: Callable[[*Ts], T], *args: *Ts) -> T:
 
 
 def flush_output(job: WorkflowJob) -> None:
-    """Store what a job has emitted, riding out a short outage. Log lines alone are left to the background."""
+    """Store what a job has emitted, riding out a short outage. Log lines alone are left to the flusher thread."""
     if (unsaved := job.output) is not None and unsaved.has_unsaved_entries:
         _with_retries(job, lambda: output.flush(job.context, [unsaved]))
 
