@@ -271,3 +271,15 @@ def test_runnable_count_predicts_a_claim(store: Any, clock: ManualClock, options
         clock.advance(seconds)
     queue.resume("paused")
     check()
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+def test_runnable_count_sees_past_expired_jobs(store: Any, clock: ManualClock, ordered: bool) -> None:
+    """Otherwise an autoscaler would never start the worker that removes them. Contract: Q14."""
+    queue = store.queue("mail", ordered=ordered)
+    engine = queue.context.engine
+    queue.enqueue_many([JobSpec(n, group="ada", expires=expires) for n, expires in enumerate([10, 10, 10, 100])])
+    queue.claim_one("worker").release()
+    clock.advance(20)
+
+    assert rules.runnable(engine.stats(), engine.count_unblocked()) == len(queue.claim_batch("worker", 100)) == 1

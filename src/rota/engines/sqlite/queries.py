@@ -186,9 +186,10 @@ def count_ready(db: Database, queue: StoredQueue, limit: int = rules.COUNT_LIMIT
 
 def count_unblocked(db: Database, queue: StoredQueue) -> int:
     """Count the ready jobs that their groups would let start, once a claim has run the due timers."""
+    may_start = f"({IS_READY} OR group_id IS NOT NULL)"  # An expired group head may have ready jobs behind it.
     sources = (
-        f"SELECT * FROM (SELECT group_id FROM {jobs} LIMIT {rules.COUNT_LIMIT})"
-        for jobs in (f"{CLAIMABLE_JOBS} AND {IS_READY}", f"{DUE_TIMERS_EXCEPT_LEASES} AND {IS_READY}")
+        f"SELECT * FROM (SELECT group_id FROM {jobs} AND {may_start} LIMIT {rules.COUNT_LIMIT})"
+        for jobs in (CLAIMABLE_JOBS, DUE_TIMERS_EXCEPT_LEASES)
     )
     rows = db.all(
         f"""SELECT group_id, {GROUP_NAME}, count(*) FROM ({" UNION ALL ".join(sources)})

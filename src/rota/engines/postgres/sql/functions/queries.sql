@@ -245,7 +245,7 @@ BEGIN
     FOR v_key, v_count IN
         SELECT group_key, count(*) FROM (
             (SELECT group_key FROM _scan_jobs(p_queue, '{ready}')
-                WHERE (expires_at <= v_now) IS NOT TRUE LIMIT {COUNT_LIMIT})
+                WHERE group_key IS NOT NULL OR (expires_at <= v_now) IS NOT TRUE LIMIT {COUNT_LIMIT})
             UNION ALL
             (SELECT group_key FROM _scan_jobs(p_queue, '{scheduled,held,throttled,parked}', _due_key(v_now))
                 LIMIT {COUNT_LIMIT})
@@ -261,9 +261,10 @@ BEGIN
                 AND _group_starts_at(v_now, v_options, _current_group_state(v_options, v_key)) IS NOT NULL;
             v_count := greatest(0, least({COUNT_LIMIT}, v_options.group_rate_burst, v_options.max_running_per_group
                 - (SELECT count(*) FROM _group_jobs(v_key, 'running', _due_key(v_now)))));
-            v_count := (SELECT count(*) FILTER (WHERE run_at <= v_now) FROM (
-                SELECT run_at FROM _group_members(v_key, v_count) j
-                WHERE NOT _is_leased(j, v_now) AND NOT _is_expired(j, v_now) AND (v_options.ordered OR run_at <= v_now)
+            -- An expired job stands in for those behind it, which wait until a worker removes it.
+            v_count := (SELECT count(*) FILTER (WHERE run_at <= v_now OR expires_at <= v_now) FROM (
+                SELECT run_at, expires_at FROM _group_members(v_key, v_count) j
+                WHERE NOT _is_leased(j, v_now) AND (v_options.ordered OR run_at <= v_now)
                 ORDER BY _group_order(j, v_options.ordered) LIMIT v_count) first_jobs);
         END IF;
         v_total := v_total + v_count;
