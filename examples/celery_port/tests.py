@@ -73,7 +73,7 @@ def test_time_limits(order):
 
 
 def test_revoke_and_expiry(order):
-    tasks.app.control.revoke(order, reply=True)
+    assert tasks.app.control.revoke(order, reply=True, limit=1, timeout=WAIT["timeout"])
     revoked = tasks.note.apply_async((order, "revoked"), task_id=order)
     expired = tasks.note.apply_async((order, "expired"), countdown=0.5, expires=0.1)
     for result in revoked, expired:

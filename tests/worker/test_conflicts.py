@@ -34,7 +34,7 @@ def test_other_queues_are_served_until_the_conflict_is_resolved(
     status, _, text = get(address_of(app), "/readyz")
     assert (status, "rota purge ledger" in text) == (503, True)
     assert get(address_of(app), "/healthz")[0] == 200
-    until(lambda: "rota purge ledger" in store.workers()[0].conflicts.get("ledger", ""))
+    until(lambda: any("rota purge ledger" in worker.conflicts.get("ledger", "") for worker in store.workers()))
     assert ledger.stats().pending == 1
 
     ledger.purge()

@@ -36,7 +36,8 @@ def app(server: Server, running: Any, monkeypatch: pytest.MonkeyPatch) -> Iterat
         app.schedule("@yearly", tick.item(), name="yearly")
         app.schedule(1, tick.item(), name="often")
         worker = running(app)
-        until(lambda: len(app.store.schedules.list()) == 2 and options(app, "limited").max_running)
+        until(lambda: len(app.store.schedules.list()) == 2)
+        until(lambda: options(app, "limited").max_running and options(app, "ordered").on_dead == "pause")
         wait_for_reports(app)
         yield app
         worker.stop()

@@ -197,7 +197,7 @@ def test_closing_the_event_loop_releases_jobs(store: rota.Store) -> None:
         await asyncio.sleep(FOREVER)
 
     queue.enqueue(1)
-    loop = asyncio.new_event_loop()
+    loop, before = asyncio.new_event_loop(), worker_threads()
     run = loop.create_task(worker.arun(signals=False))
 
     async def begun() -> None:
@@ -206,7 +206,7 @@ def test_closing_the_event_loop_releases_jobs(store: rota.Store) -> None:
 
     loop.run_until_complete(begun())
     loop.close()
-    until(lambda: not worker_threads())
+    until(lambda: worker_threads() <= before)
     queue.enqueue(2)
     assert [(job.state, job.attempts) for job in queue.jobs()] == [("pending", 0)] * 2
     assert not run.done()

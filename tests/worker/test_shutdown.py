@@ -427,7 +427,7 @@ def test_process_forked_by_a_task_can_be_terminated(store: rota.Store) -> None:
 @pytest.mark.usefixtures("patient_shutdown")
 def test_cancelled_run_releases_its_jobs_and_propagates(store: rota.Store, mode: str) -> None:
     worker, started, queue = HandlerApp(store, grace=FOREVER), list[Any](), store.queue("q", max_attempts=1)
-    ids = queue.enqueue_many(range(5))
+    ids, before = queue.enqueue_many(range(5)), worker_threads()
 
     @worker.handles("q", concurrency=3)
     async def handle(payload: Any) -> None:
@@ -446,7 +446,7 @@ def test_cancelled_run_releases_its_jobs_and_propagates(store: rota.Store, mode:
 
     assert asyncio.run(main()) == set()
     assert [(record(queue, job_id).state, record(queue, job_id).attempts) for job_id in ids] == [("pending", 0)] * 5
-    until(lambda: not worker_threads())
+    until(lambda: worker_threads() <= before)
 
 
 @MEMORY

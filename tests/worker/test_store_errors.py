@@ -48,11 +48,11 @@ def test_store_error_in_the_tasks_own_code_costs_an_attempt(store: rota.Store, e
 @pytest.mark.parametrize("error", ERRORS, ids=repr)
 @pytest.mark.parametrize("write", ["save_checkpoint", "spend"])
 def test_outage_during_rotas_own_write_keeps_the_attempt(
-    store: rota.Store, monkeypatch: pytest.MonkeyPatch, caplog: Any, error: Exception, write: str
+    manual_store: rota.Store, monkeypatch: pytest.MonkeyPatch, caplog: Any, error: Exception, write: str
 ) -> None:
-    app, is_outage = rota.App(store), not isinstance(error, rota.EngineBusy)
+    app, queue, is_outage = rota.App(manual_store), manual_store.queue(), not isinstance(error, rota.EngineBusy)
     monkeypatch.setattr(storage, "RETRY_SECONDS", 0)
-    monkeypatch.setattr(type(store.queue().context.engine), write, Mock(side_effect=error))
+    monkeypatch.setattr(type(queue.context.engine), write, Mock(side_effect=error))
 
     @app.task(max_attempts=1)
     def work() -> None:
@@ -61,7 +61,7 @@ def test_outage_during_rotas_own_write_keeps_the_attempt(
 
     job_id = work.enqueue().id
     assert app.drain(raises=False) == 1
-    job = record(store.queue(), job_id)
+    job = record(queue, job_id)
     assert (job.state, job.attempts) == (("pending", 0) if is_outage else ("dead", 1))
     assert len(logged(caplog, "job_deferred")) == is_outage
 

@@ -7,11 +7,13 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 import rota
 from rota import current_job
+from rota.core.clock import monotonic
 from support.wait import until
 from support.workers import WorkerThread, logged
 
@@ -147,9 +149,11 @@ def test_a_request_ends_the_backoff_of_a_timed_out_thread() -> None:
 
     def reserve() -> None:
         result.cancel()
-        until(lambda: current_job().is_lost)
+        # A short timeout could also strike elsewhere on a busy machine.
+        with patch("rota.worker.watchdog.monotonic", lambda: monotonic() + 20):
+            until(lambda: current_job().is_lost)
 
-    @app.task(timeout=0.5, backoff=3600)
+    @app.task(timeout=20, backoff=3600)
     def book() -> None:
         with compensated(effects, "room"):
             current_job().step("room", reserve)

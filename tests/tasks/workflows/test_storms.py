@@ -113,6 +113,8 @@ def test_sagas_survive_killed_workers_and_cancellation(store: rota.Store, url: s
                 next(output)
                 if random.random() < 0.2:
                     random.choice(results[-15:]).cancel()
+                    # Replace it, or the worker could run out of work before it has printed enough.
+                    results.append(saga_app.saga.enqueue(len(results)))
     with run_worker(saga_app, url, directory, subprocess.DEVNULL):
         until(lambda: not (stats := queue.stats()).pending and not stats.processing)
         # A crash on the last attempt leaves a dead letter, and only that may need an operator.

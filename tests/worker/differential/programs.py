@@ -109,7 +109,7 @@ class Program:
     async def end(self) -> Any:
         if self.does["ending"] != "time out":
             return end(self.key, self.does["ending"])
-        note("hangs", True, self.key)
+        note("hangs", not self.job.is_lost, self.key)  # A slow thread gets here after its timeout.
         if self.is_async:
             await asyncio.Event().wait()
         if "batch" in self.key:

@@ -32,14 +32,15 @@ def pairwise_programs() -> list[list[Choice]]:
 
 
 def observe(folder: Path, **scenario: Any) -> dict[str, Seen]:
-    """Run a scenario, and again with a longer timeout if that struck before a program had begun to hang."""
+    """Run a scenario, and again with a longer timeout if that may have struck anything but a hanging program."""
     for timeout in (0.5, 2, 8):
         write_files(folder / str(timeout), {"scenario.json": json.dumps(scenario | {"timeout": timeout})})
         seen = json.loads(run_python(folder / str(timeout), "-m", "worker.differential.runner"))
         hanging = [
             job for key, job in seen.items() if key[0].isdigit() and program_of(key, scenario)["ending"] == "time out"
         ]
-        if all(len(job.get("hangs", [])) >= job["attempts"] for job in hanging):
+        in_time = [sum(job.get("hangs", [])) >= max(job["attempts"], len(job["errors"])) for job in hanging]
+        if all(in_time) and not seen["neighbour"]["dead"]:
             break
     return seen
 
