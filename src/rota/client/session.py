@@ -19,7 +19,7 @@ from rota.core.clock import Clock, ControllableClock, clock_reader
 from rota.core.codecs import JSON, Codec
 from rota.core.notifier import Address
 from rota.engines import open_engine
-from rota.engines.protocol import Engine, EngineTransaction, QueueEngine, TransactionalQueueEngine
+from rota.engines.protocol import Engine, EngineTransaction, QueueEngine, Transaction, TransactionalQueueEngine
 from rota.errors import EngineUnavailable, StoreClosed, TransactionError
 
 DEFAULT_URL = "sqlite:///rota.db"
@@ -49,10 +49,10 @@ class Random(Protocol):
 class Scope(NamedTuple):
     """Where a write runs: directly on the engine, or inside a transaction."""
 
-    runner: Engine | EngineTransaction
+    runner: Engine | Transaction
     wake: Callable[..., object]
     """Wakes the waiters on the given addresses once the write is committed."""
-    transaction: EngineTransaction | None = None
+    transaction: Transaction | None = None
     is_in_job: bool = False
     """Whether the caller is a running job of the same store, rather than a producer."""
 
@@ -141,7 +141,8 @@ class Session:
             return self._autocommit
         if not isinstance(tx, TransactionState):
             external = self.engine.adopt(tx, asynchronous=is_async)
-            return Scope(external, partial(self._wake_on_commit, external), external)
+            wake = self.notifier.wake
+            return Scope(external, lambda *addresses: external.on_commit(partial(wake, *addresses)), external)
         if tx._is_async is not is_async:
             raise TypeError("cannot mix sync and async: begin the transaction on the store view that makes the call")
         if tx.session.engine is not self.engine:
@@ -158,9 +159,6 @@ class Session:
             tx._commit_hooks.append(action)
         else:
             self.engine.adopt(tx, asynchronous=is_async).on_commit(action)
-
-    def _wake_on_commit(self, transaction: EngineTransaction, *addresses: Address) -> None:
-        transaction.on_commit(partial(self.notifier.wake, *addresses))
 
     def check_open(self) -> None:
         """Raise `StoreClosed` if the store has been closed."""

@@ -73,7 +73,7 @@ def _open_memory(name: str, options: Options, now: Callable[[], int]) -> Engine:
 
 
 def _open_sqlite(location: str, options: Options, now: Callable[[], int]) -> Engine:
-    from rota.engines.sqlite import open_sqlite
+    from rota.engines.sqlite import DatabaseFile, SqliteEngine
 
     url, path = options.url, location[1:]
     if not location.startswith("/") or not path or "\0" in path:
@@ -89,7 +89,7 @@ def _open_sqlite(location: str, options: Options, now: Callable[[], int]) -> Eng
     create = options.boolean("create", True)
     busy_timeout = options.seconds("busy_timeout", 5)
     options.reject_unknown()
-    return open_sqlite(path, url=url, now=now, durability=durability, busy_timeout=busy_timeout, create=create)
+    return SqliteEngine(DatabaseFile(path, durability, busy_timeout, create=create), url=url, now=now)
 
 
 def _open_postgres(location: str, options: Options, now: Callable[[], int] | None) -> Engine:

@@ -6,6 +6,7 @@
 - An operation is atomic unless it says otherwise, and reads the clock once, after taking its locks.
 - Operations block. Async callers pass them to `call_async`.
 - Results for a sequence of inputs are in input order.
+- The few methods with a body are defaults, which suit every engine but Valkey.
 """
 
 from __future__ import annotations
@@ -36,28 +37,16 @@ class Engine(Protocol):
     now: Callable[[], int]
     """Reads the store's clock without I/O. For a server's clock, this is an estimate."""
 
+    notifier: Notifier
+    """Wakes blocked calls."""
+
+    batches: BatchEngine
+    schedules: ScheduleEngine
+    monitoring: MonitoringEngine
+    transfer: DumpEngine
+
     def queue(self, name: str, options: dict[str, Any]) -> QueueEngine:
         """Return a queue's operations, without I/O. Its first write stores the explicit `QueueOptions` in `options`."""
-
-    @property
-    def notifier(self) -> Notifier:
-        """Wakes blocked calls."""
-
-    @property
-    def batches(self) -> BatchEngine:
-        """Batch operations."""
-
-    @property
-    def schedules(self) -> ScheduleEngine:
-        """Schedule storage."""
-
-    @property
-    def monitoring(self) -> MonitoringEngine:
-        """Worker reports, metrics and the audit log."""
-
-    @property
-    def transfer(self) -> DumpEngine:
-        """Offline dump and load."""
 
     def queues(self) -> list[str]:
         """Return the sorted names of the queues that have jobs, options or a pause."""
@@ -94,7 +83,7 @@ class Engine(Protocol):
     def begin_async(self) -> Awaitable[EngineTransaction]:
         """Begin a transaction without blocking the event loop. Cancellation rolls it back."""
 
-    def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
+    def adopt(self, connection: Any, *, asynchronous: bool) -> ExternalTransaction:
         """Wrap the application's connection as an external transaction, without I/O, or raise `TypeError`."""
 
     def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
@@ -112,6 +101,7 @@ class Engine(Protocol):
 
     def unreachable_shards(self) -> list[str]:
         """Return the addresses of the cluster nodes that recent calls could not reach, without I/O."""
+        return []
 
     def close(self) -> None:
         """Wait for running operations and release all resources. Later operations raise `StoreClosed`."""
@@ -182,6 +172,7 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
 
     def for_worker(self) -> QueueEngine:
         """Return the queue as workers and their jobs use it. Backpressure that is meant for producers must spare it."""
+        return self
 
     def claim(self, request: models.ClaimRequest) -> models.ClaimResult:
         """Dead-letter jobs whose last lease expired, then lease jobs in queue order. Asking for none does nothing.
@@ -405,12 +396,8 @@ class DumpEngine(Protocol):
         """Delete everything except the ID sequence and the incomplete marker."""
 
 
-class EngineTransaction(Protocol):
-    """A transaction begun by the store, or an external one on the application's connection."""
-
-    @property
-    def connection(self) -> Any:
-        """The driver's connection, or `None` if the engine has none to offer."""
+class Transaction(Protocol):
+    """What a write can join with `tx=`."""
 
     def queue(self, queue: QueueEngine) -> TransactionalQueueEngine:
         """Bind a queue to this transaction."""
@@ -419,11 +406,22 @@ class EngineTransaction(Protocol):
     def schedules(self) -> ScheduleEngine:
         """Schedule storage bound to this transaction."""
 
+    def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
+        """Run an operation of this transaction without blocking the event loop."""
+
+
+class EngineTransaction(Transaction, Protocol):
+    """A transaction that the store begins and ends."""
+
+    @property
+    def connection(self) -> Any:
+        """The driver's connection, or `None` if the engine has none to offer."""
+
     def notify(self, channel: str, payload: str | None) -> None:
         """Send a notification when the transaction commits."""
 
     def savepoint(self, name: str) -> None:
-        """Create a savepoint. Never called on an external transaction."""
+        """Create a savepoint."""
 
     def release(self, name: str) -> None:
         """Release a savepoint, keeping its changes."""
@@ -437,11 +435,12 @@ class EngineTransaction(Protocol):
     def rollback(self) -> None:
         """Roll back, unless the transaction has already finished."""
 
-    def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
-        """Run an operation of this transaction without blocking the event loop."""
+
+class ExternalTransaction(Transaction, Protocol):
+    """A transaction on the application's connection. Only the application ends it."""
 
     def on_commit(self, action: Callable[[], None]) -> None:
-        """Call `action` after an external transaction commits, if its library reports commits."""
+        """Call `action` after the commit, if the connection's library reports commits."""
 
 
 class Subscription(Protocol):

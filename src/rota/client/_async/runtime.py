@@ -12,7 +12,7 @@ from rota.client.context import QueueContext
 from rota.client.group_commit import Commit
 from rota.core.models import ClaimRequest, ClaimResult, Settlement
 from rota.core.notifier import Address
-from rota.engines.protocol import Engine, EngineTransaction
+from rota.engines.protocol import Engine, EngineTransaction, Transaction
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -25,9 +25,7 @@ CANCELLATIONS = (asyncio.CancelledError,)
 sleep = asyncio.sleep
 
 
-def call(
-    runner: Engine | EngineTransaction, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs
-) -> Awaitable[T]:
+def call(runner: Engine | Transaction, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
     """Run an operation of an engine or transaction."""
     return runner.call_async(operation, *args, **kwargs)
 

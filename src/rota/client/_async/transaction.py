@@ -60,9 +60,9 @@ class AsyncTransaction(TransactionState):
             payload: A message of up to 7,000 bytes.
         """
         channel, payload = validation.name(channel, "channel"), validation.channel_payload(payload)
-        scope = self._scope()
-        await runtime.call(scope.runner, scope.runner.notify, channel, payload)
-        scope.wake(channel_address(channel))
+        transaction = self._active()
+        await runtime.call(transaction, transaction.notify, channel, payload)
+        self._addresses.add(channel_address(channel))
 
     @asynccontextmanager
     async def savepoint(self) -> AsyncIterator[None]:

@@ -10,7 +10,7 @@ from rota.client.context import QueueContext
 from rota.client.group_commit import Commit
 from rota.core.models import ClaimRequest, ClaimResult
 from rota.core.notifier import ThreadWaiter
-from rota.engines.protocol import Engine, EngineTransaction
+from rota.engines.protocol import Engine, EngineTransaction, Transaction
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -24,7 +24,7 @@ Waiter = ThreadWaiter
 sleep = time.sleep
 
 
-def call(runner: Engine | EngineTransaction, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def call(runner: Engine | Transaction, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run an operation of an engine or transaction."""
     return operation(*args, **kwargs)
 

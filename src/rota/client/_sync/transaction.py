@@ -61,9 +61,9 @@ class Transaction(TransactionState):
             payload: A message of up to 7,000 bytes.
         """
         channel, payload = validation.name(channel, "channel"), validation.channel_payload(payload)
-        scope = self._scope()
-        runtime.call(scope.runner, scope.runner.notify, channel, payload)
-        scope.wake(channel_address(channel))
+        transaction = self._active()
+        runtime.call(transaction, transaction.notify, channel, payload)
+        self._addresses.add(channel_address(channel))
 
     @contextmanager
     def savepoint(self) -> Iterator[None]:

@@ -13,7 +13,7 @@ from rota.engines.base.notifier import ServerNotifier
 from rota.engines.base.operations import BoundOperation
 from rota.engines.base.pipeline import attempt, call_each, gather
 from rota.engines.base.statements import run_steps
-from rota.engines.protocol import Calls, Subscription
+from rota.engines.protocol import Calls, Engine, Subscription
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -41,7 +41,7 @@ class ServerClock:
         self._offset = server_time - (sent_at + wall_clock()) // 2
 
 
-class ServerEngine:
+class ServerEngine(Engine):
     """An engine that stores jobs on a server. Threads and event loops may share it."""
 
     durable = True
@@ -69,10 +69,6 @@ class ServerEngine:
         steps = gather([method.steps(*arguments) for method, arguments in calls])
         results = attempt(self.executor.run, steps, read_only=False)
         return [results] * len(calls) if isinstance(results, Exception) else results
-
-    def unreachable_shards(self) -> list[str]:
-        """Return nothing, unless the engine has shards."""
-        return []
 
     def subscribe(self, channel: str) -> Subscription:
         return self.notifier.subscribe(channel)

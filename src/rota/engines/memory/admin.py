@@ -78,7 +78,7 @@ def sweep(store: StoreState, queue: QueueState) -> int:
 
 
 def redrive(
-    store: StoreState, queue: QueueState, ids: Sequence[int], position: Position, times: Sequence[int]
+    store: StoreState, queue: QueueState, ids: Sequence[int], position: Position, times: Sequence[int] = ()
 ) -> list[RedriveRow]:
     """Requeue the dead jobs among `ids`, to run at `times` or else now."""
     dead = [

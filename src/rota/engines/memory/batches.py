@@ -34,14 +34,16 @@ class MemoryBatches:
         return self._run(_prune)
 
 
-def enqueue_batch(writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], new: NewBatch) -> int:
+def enqueue_batch(writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], batch: NewBatch) -> int:
     """Stage a batch and its members, and return its ID."""
     store = writes.store
-    batch = Batch(store.next_id(), new.name, queue.name, new.when, store.now, len(jobs), new.queue, new.callback)
-    enqueue(writes, queue, [job._replace(on_conflict="raise") for job in jobs], batch.id)
-    options.declare(store, store.queue(new.queue, create=True), new.options)
-    writes.defer(insert, store, batch)
-    return batch.id
+    stored = Batch(
+        store.next_id(), batch.name, queue.name, batch.when, store.now, len(jobs), batch.queue, batch.callback
+    )
+    enqueue(writes, queue, [job._replace(on_conflict="raise") for job in jobs], stored.id)
+    options.declare(store, store.queue(batch.queue, create=True), batch.options)
+    writes.defer(insert, store, stored)
+    return stored.id
 
 
 def insert(store: StoreState, batch: Batch) -> None:

@@ -65,14 +65,16 @@ def _apply_signal(store: StoreState, queue: QueueState, checkpoint: CheckpointRo
         admin.run_now(store, queue, checkpoint.job_id)
 
 
-def load(store: StoreState, queue: QueueState, job_ids: Sequence[int], prefix: str) -> list[CheckpointRow]:
+def load(store: StoreState, queue: QueueState, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
     """Return the checkpoints of these jobs whose names start with a prefix."""
     rows = (row for job_id in job_ids for row in queue.checkpoints.get(job_id, {}).values())
     return [row for row in rows if row.name.startswith(prefix) and row.name < rules.OUTPUT_PREFIX]
 
 
-def save_output(store: StoreState, queue: QueueState, rows: Sequence[OutputRow]) -> None:
-    """Store the rows whose lease is valid."""
+def save_output(
+    store: StoreState, queue: QueueState, rows: Sequence[OutputRow], skip_locked: bool = False
+) -> list[int]:
+    """Store the rows whose lease is valid, even those of locked jobs."""
     for claim, name, value in rows:
         job = queue.jobs.get(claim.id)
         if job is not None and job.claim is not None and _is_valid(job.claim, claim, queue.now):
@@ -81,6 +83,7 @@ def save_output(store: StoreState, queue: QueueState, rows: Sequence[OutputRow])
             writes = WriteSet(store)
             _renew_if_due(writes, queue, claim, job.claim)
             writes.commit()
+    return []
 
 
 def read_output(store: StoreState, queue: QueueState, job_id: int, names: Sequence[str]) -> list[str | None]:

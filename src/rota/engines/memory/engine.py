@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any, NoReturn, ParamSpec, TypeVar
 
 from rota.core import forks
 from rota.core.models import LimitRow, NextDue
@@ -22,6 +22,7 @@ from rota.engines.memory.state import StoreState
 from rota.engines.memory.transaction import MemoryTransaction
 from rota.engines.protocol import Calls, Engine, EngineTransaction
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 _registry: dict[str, Database] = {}
@@ -53,7 +54,7 @@ def open_memory(name: str | None, *, url: str, now: Callable[[], int]) -> Engine
         return MemoryEngine(_registry[name], url)
 
 
-class MemoryEngine:
+class MemoryEngine(Engine):
     """The in-memory `Engine`."""
 
     durable = False
@@ -68,7 +69,6 @@ class MemoryEngine:
         self.notifier = database.notifier
         self.batches = MemoryBatches(self._connection)
         self.schedules = MemorySchedules(self._connection)
-        self.call_async = call_async
         self.monitoring = MemoryMonitoring(self._connection)
         self.transfer = MemoryDump(self._connection)
 
@@ -102,11 +102,14 @@ class MemoryEngine:
     async def begin_async(self) -> EngineTransaction:
         return self.begin()
 
-    def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
+    def adopt(self, connection: Any, *, asynchronous: bool) -> NoReturn:
         raise TypeError(
             f"tx= must be a transaction of {self.url}, from store.transaction(), got {type(connection).__name__}. "
             "To test with your own database, pass its URL: app.testing(url)"
         )
+
+    def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]:
+        return call_async(operation, *args, **kwargs)
 
     async def claim_async(self, claim: Callable[..., T], release: Callable[[T], object], *args: Any) -> T:
         # The claim never yields to the event loop, so cancellation cannot leave anything to release.
@@ -119,9 +122,6 @@ class MemoryEngine:
             "shared as": self._database.name,
             "queues": len(self.queues()),
         }
-
-    def unreachable_shards(self) -> list[str]:
-        return []
 
     def close(self) -> None:
         database = self._database

@@ -40,12 +40,14 @@ def consume_group_rate(queue: QueueState, group: str) -> None:
     queue.group_full_at.pop_until(queue.now - rules.MAX_LATENESS)
 
 
-def spend(store: StoreState, queue: QueueState, name: str, amount: int, max_wait: int | None) -> Charge | None:
+def spend(store: StoreState, queue: QueueState, limit: str, amount: int, max_wait: int | None) -> Charge | None:
     """Charge a weighted amount to one of the queue's shared rate limits."""
-    limit = store.limits.get(name)
-    if limit is None or limit.rate is None or limit not in queue.limits:
+    shared = store.limits.get(limit)
+    if shared is None or shared.rate is None or shared not in queue.limits:
         return None
-    charge, limit.full_at, limit.debt = rules.spend(limit.full_at, limit.rate, store.now, limit.debt, amount, max_wait)
+    charge, shared.full_at, shared.debt = rules.spend(
+        shared.full_at, shared.rate, store.now, shared.debt, amount, max_wait
+    )
     return charge
 
 

@@ -22,8 +22,12 @@ def get(store: StoreState, queue: QueueState, job_id: int) -> JobRow | None:
     return queue.jobs[job_id].to_row() if job_id in queue.jobs else None
 
 
+def find_key(store: StoreState, queue: QueueState, unique_key: str) -> int | None:
+    return queue.key_holder(unique_key)
+
+
 def list_jobs(
-    store: StoreState, queue: QueueState, where: JobFilter, limit: int, after: int | None, newest_first: bool
+    store: StoreState, queue: QueueState, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs, and the cursor of the next page."""
     rows = []
@@ -98,7 +102,7 @@ def _error_group(cause: str, jobs: list[Job], now: int) -> ErrorGroupRow:
     )
 
 
-def groups(store: StoreState, queue: QueueState, limit: int, after: str | None, paused: bool) -> list[GroupRow]:
+def groups(store: StoreState, queue: QueueState, limit: int, after: str | None, paused: bool = False) -> list[GroupRow]:
     """Return a page of groups, or of paused groups, sorted by name."""
     names = queue.pauses.keys() if paused else queue.pauses.keys() | queue.groups.keys()
     page = heapq.nsmallest(limit, (name for name in names if name is not None and (after is None or name > after)))
@@ -119,24 +123,24 @@ def _group_row(queue: QueueState, group: Group) -> GroupRow:
     )
 
 
-def explain_input(store: StoreState, queue: QueueState, job_id: int | None, group_name: str | None) -> ExplainInput:
+def explain_input(store: StoreState, queue: QueueState, job_id: int | None, group: str | None) -> ExplainInput:
     """Return the state that decides whether a job, or a group's next job, can be claimed."""
     job = None if job_id is None else get(store, queue, job_id)
     if job is not None:
-        group_name = job.group
-    group = None if group_name is None else queue.groups.get(group_name)
-    next_job = group.next_job.to_row() if group and group.next_job else None
-    running = sorted(group.running, key=lambda job: job.id)[: queue.options.max_running_per_group or 1] if group else []
+        group = job.group
+    state = None if group is None else queue.groups.get(group)
+    next_job = state.next_job.to_row() if state and state.next_job else None
+    running = sorted(state.running, key=lambda job: job.id)[: queue.options.max_running_per_group or 1] if state else []
     return ExplainInput(
         now=store.now,
         options=queue.options,
         queue_pause=queue.pauses.get(None),
-        group_pause=None if group_name is None else queue.pauses.get(group_name),
+        group_pause=None if group is None else queue.pauses.get(group),
         job=next_job if job_id is None else job,
         ahead=next_job if job and next_job and next_job.id != job.id else None,
         running=tuple(map(Job.to_row, running)),
         limits=[limits.to_row(store, limit) for limit in queue.limits],
-        group_starts_at=queue.throttled_until(group_name),
+        group_starts_at=queue.throttled_until(group),
     )
 
 

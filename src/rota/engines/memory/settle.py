@@ -19,7 +19,12 @@ from rota.errors import EngineBusy, LeaseLost
 
 
 def settle(
-    writes: WriteSet, queue: QueueState, settlements: Sequence[Settlement], skip_locked: bool, strict: bool
+    writes: WriteSet,
+    queue: QueueState,
+    settlements: Sequence[Settlement],
+    skip_locked: bool = False,
+    *,
+    strict: bool = False,
 ) -> list[bool | None]:
     """Stage each outcome, and return which leases were valid."""
     valid = [
@@ -122,7 +127,11 @@ def dead_letter(store: StoreState, queue: QueueState, job: Job, reason: Reason, 
 
 
 def heartbeat(
-    writes: WriteSet, queue: QueueState, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
+    writes: WriteSet,
+    queue: QueueState,
+    claims: Sequence[Claim],
+    extend: int | None,
+    progress: Sequence[str | None] = (),
 ) -> list[int | None]:
     """Stage lease renewals and return the new deadlines, with `None` for each lost lease."""
     return [_stage_renewal(writes, queue, claim, extend, text) for claim, text in zip_longest(claims, progress)]

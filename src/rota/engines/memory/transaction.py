@@ -53,9 +53,6 @@ class MemoryTransaction:
         while self._connection.transaction:
             database.mutex.run(MUTEX_TIMEOUT, self._pop, database.state, WriteSet.rollback)
 
-    def on_commit(self, action: Callable[[], None]) -> None:
-        """Do nothing: only external transactions use this hook."""
-
     def _pop(self, store: StoreState, finish: Callable[[WriteSet], None]) -> None:
         if writes := self._connection.transaction:
             self._connection.transaction = writes.parent

@@ -11,7 +11,7 @@ from rota.core.bulk import bulk_step
 from rota.core.models import JobFilter
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits, queries
-from rota.engines.postgres.parameters import JSON, to_json, without_nulls
+from rota.engines.postgres.parameters import JSON, Handle, to_json, without_nulls
 
 NEXT_ID = Statement("SELECT nextval('{schema}.id_sequence')")
 PURGE_CHUNK = Statement(
@@ -24,29 +24,29 @@ SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s, %s)")
 STORE_OPTIONS = Statement(f"SELECT {{schema}}.store_options(%s, %s, {JSON}, {JSON}, %s)")
 
 
-def purge(now: int | None, queue: str, where: JobFilter) -> Steps[int]:
+def purge(queue: Handle, where: JobFilter) -> Steps[int]:
     """Delete matching jobs in chunks. Jobs enqueued meanwhile stay, such as the callback of a purged batch."""
     ((end_id,),) = yield NEXT_ID, ()
-    encoded = queries.encode_filter(where)
+    now, name, encoded = queue.now(), queue.name, queries.encode_filter(where)
     total, cursor = 0, -1
     while cursor is not None:
         with bulk_step("purge", has_changes=total > 0):
-            ((count, cursor),) = yield PURGE_CHUNK, (now, queue, where.state, now, queue, encoded, cursor, end_id)
+            ((count, cursor),) = yield PURGE_CHUNK, (now, name, where.state, now, name, encoded, cursor, end_id)
         total += count
     return total
 
 
-def sweep(now: int | None, queue: str) -> Steps[int]:
+def sweep(queue: Handle) -> Steps[int]:
     """Clean up in chunks, and return the number of expired jobs that were dead-lettered."""
     total, has_more = 0, True
     while has_more:
         with bulk_step("sweep", has_changes=total > 0):
-            ((expired, has_more),) = yield SWEEP, (now, queue)
+            ((expired, has_more),) = yield SWEEP, (queue.now(), queue.name)
         total += expired
     cursor: Sequence[Any] = (-1, "")
     while cursor[0] is not None:
         with bulk_step("sweep", has_changes=total > 0):
-            (cursor,) = yield SWEEP_KEYS, (now, queue, *cursor)
+            (cursor,) = yield SWEEP_KEYS, (queue.now(), queue.name, *cursor)
     return total
 
 

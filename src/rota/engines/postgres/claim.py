@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from rota.core.models import Claim, ClaimRequest, ClaimResult, NextDue
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.parameters import JSON, column_list, to_json
+from rota.engines.postgres.parameters import JSON, Handle, column_list, to_json
 from rota.errors import RotaError
 
 # A claim can override the job's own visibility.
@@ -15,17 +15,17 @@ CLAIM = Statement(f"SELECT stage, {_COLUMNS} FROM {{schema}}.claim(%s, %s, %s, %
 POLL = Statement(f"SELECT * FROM {{schema}}.poll(%s, {JSON})")
 
 
-def claim_jobs(now: int | None, queue: str, request: ClaimRequest) -> Steps[ClaimResult]:
+def claim_jobs(queue: Handle, request: ClaimRequest) -> Steps[ClaimResult]:
     """Lease jobs. This takes several transactions if much bookkeeping is due."""
     worker_id, n, visibility, min_priority, prefetch, suspects, _ = request
     claims: list[Claim] = []
     dead_ids: list[int] = []
-    wait = False
+    now, wait = queue.now(), False
     while True:
         try:
             rows = yield (
                 CLAIM,
-                (now, queue, worker_id, n - len(claims), prefetch, visibility, min_priority, suspects, wait),
+                (now, queue.name, worker_id, n - len(claims), prefetch, visibility, min_priority, suspects, wait),
             )
         except RotaError:
             if claims or dead_ids:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import os
+import re
 import select
 import selectors
 import socket
@@ -71,6 +73,13 @@ class AsyncCursor(psycopg.AsyncCursor[Any]):
 def with_schema(sql: str, schema: str) -> str:
     """Replace the `{schema}` placeholder."""
     return sql.replace("{schema}", f'"{schema}"')
+
+
+@lru_cache(maxsize=1024)
+def number_placeholders(sql: str) -> str:
+    """Replace `%s` by `$1`, `$2` and so on."""
+    numbers = itertools.count(1)
+    return re.sub("%[s%]", lambda match: "%" if match[0] == "%%" else f"${next(numbers)}", sql)
 
 
 class Connection(psycopg.Connection[Any]):

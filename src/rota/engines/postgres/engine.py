@@ -20,13 +20,13 @@ from rota.engines.postgres.connection import SERVER_TIME, SLOW_STATEMENT_TIMEOUT
 from rota.engines.postgres.dump import PostgresDump
 from rota.engines.postgres.errors import PostgresErrors
 from rota.engines.postgres.executor import PostgresExecutor
-from rota.engines.postgres.external import ExternalTransaction, StoreIdentity
+from rota.engines.postgres.external import PostgresExternalTransaction, StoreIdentity
 from rota.engines.postgres.monitoring import PostgresMonitoring
 from rota.engines.postgres.notifier import NOTIFY, PostgresNotifier
 from rota.engines.postgres.queue import PostgresQueue
 from rota.engines.postgres.schedules import PostgresSchedules
 from rota.engines.postgres.transaction import TransactionContext, TransactionManager
-from rota.engines.protocol import EngineTransaction, QueueEngine
+from rota.engines.protocol import EngineTransaction, ExternalTransaction, QueueEngine
 from rota.errors import EngineUnavailable
 
 
@@ -115,9 +115,9 @@ class PostgresEngine(ServerEngine):
     async def begin_async(self) -> EngineTransaction:
         return await self._transactions.begin_async()
 
-    def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
+    def adopt(self, connection: Any, *, asynchronous: bool) -> ExternalTransaction:
         """Join the transaction on the application's own connection."""
-        return ExternalTransaction(self._context, self._identity, connection, asynchronous=asynchronous)
+        return PostgresExternalTransaction(self._context, self._identity, connection, asynchronous=asynchronous)
 
     @read_operation
     def diagnostics(self) -> Steps[dict[str, Any]]:

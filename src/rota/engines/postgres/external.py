@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
-import re
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -13,10 +11,10 @@ from typing import Any, ParamSpec, TypeVar
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from rota.engines.base.adapters import ApplicationOwned, ConnectionAdapter, adapt, wrong_database_error
+from rota.engines.base.adapters import ConnectionAdapter, adapt, wrong_database_error
 from rota.engines.base.operations import Executor, read_operation, run_async
 from rota.engines.base.statements import Statement, Steps, rewrite
-from rota.engines.postgres.connection import ENCODINGS, AsyncCursor, Cursor, with_schema
+from rota.engines.postgres.connection import ENCODINGS, AsyncCursor, Cursor, number_placeholders, with_schema
 from rota.engines.postgres.errors import sqlstate
 from rota.engines.postgres.transaction import BaseTransaction, TransactionContext
 from rota.errors import TransactionError
@@ -95,7 +93,7 @@ class StoreIdentity:
             )
 
 
-class ExternalTransaction(ApplicationOwned, BaseTransaction):
+class PostgresExternalTransaction(BaseTransaction):
     """Runs operations on the application's connection. Rota never commits, rolls back, retries or times out on it."""
 
     def __init__(
@@ -105,7 +103,6 @@ class ExternalTransaction(ApplicationOwned, BaseTransaction):
         self._store = store
         self._schema = context.config.schema
         self._adapter = adapt(connection, ADAPTERS, context.config.url, asynchronous=asynchronous)
-        self.connection = self._adapter.connection
         self.on_commit = self._adapter.on_commit
 
     def run(self, steps: Steps[T], *, read_only: bool) -> T:
@@ -131,7 +128,7 @@ class ExternalTransaction(ApplicationOwned, BaseTransaction):
         self._adapter.check()
         driver = self._adapter.driver
         if not DRIVERS & _packages(driver):
-            raise wrong_database_error(self.connection, self._errors.url)
+            raise wrong_database_error(self._adapter.connection, self._errors.url)
         cache = _cached_identities(driver)
         if cache.get(self._schema) == self._store.value and _is_in_transaction(driver):
             return cache[self._schema]
@@ -148,7 +145,7 @@ class ExternalTransaction(ApplicationOwned, BaseTransaction):
     def _render(self, statement: Statement, values: Sequence[Any]) -> tuple[Statement, Sequence[Any]]:
         sql = with_schema(statement.text, self._schema)
         if self._adapter.uses_numbered_parameters:
-            sql = _number_placeholders(sql)
+            sql = number_placeholders(sql)
         return statement._replace(text=sql), values
 
     @contextmanager
@@ -175,13 +172,6 @@ def _cached_identities(driver: Any) -> dict[str, Identity]:
 def _asyncpg_identities(settings: object) -> dict[str, Identity]:
     """Recognize a connection by its settings object, because asyncpg's pool lends a new proxy each time."""
     return {}
-
-
-@lru_cache(maxsize=1024)
-def _number_placeholders(sql: str) -> str:
-    """Replace `%s` by `$1`, `$2` and so on."""
-    numbers = itertools.count(1)
-    return re.sub("%[s%]", lambda match: "%" if match[0] == "%%" else f"${next(numbers)}", sql)
 
 
 def _packages(instance: object) -> set[str]:

@@ -8,7 +8,7 @@ from typing import Any
 from rota.core import rates, rules
 from rota.core.models import LimitRow
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.parameters import JSON, to_json
+from rota.engines.postgres.parameters import JSON, Handle, to_json
 
 DEFINE = Statement(f"SELECT {{schema}}.define_limit(%s, {JSON})")
 SHARED_USAGE = Statement(
@@ -31,9 +31,9 @@ def list_shared(now: int | None) -> Steps[list[LimitRow]]:
     return _decode((yield SHARED_USAGE, (now, rules.shared_limit(""))))
 
 
-def list_for_queue(now: int | None, queue: str) -> Steps[list[LimitRow]]:
+def list_for_queue(queue: Handle) -> Steps[list[LimitRow]]:
     """Return a queue's limits and their usage."""
-    return _decode((yield QUEUE_USAGE, (now, queue)))
+    return _decode((yield QUEUE_USAGE, (queue.now(), queue.name)))
 
 
 def check_defined(queue: str, names: Sequence[str]) -> Steps[None]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, Protocol
 
 JSON = "%s::text::json"
 """The placeholder for the result of `to_json`."""
@@ -21,6 +21,15 @@ InjectedClock = Callable[[], int | None]
 """Returns the `p_now` argument: the time of an injected clock, or `None` to use the server's."""
 
 to_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
+
+
+class Handle(Protocol):
+    """The queue that an operation works on."""
+
+    name: str
+    now: InjectedClock
+    in_transaction: bool
+    """Whether the operation is part of a transaction, which may hold its locks for a long time."""
 
 
 def to_bigints(values: Iterable[int]) -> str:

@@ -5,10 +5,7 @@ psycopg's own pipelines write each statement to the socket separately, which cos
 
 from __future__ import annotations
 
-import itertools
-import re
 from collections.abc import Generator, Sequence
-from functools import lru_cache
 from typing import Any
 
 import psycopg
@@ -18,7 +15,7 @@ from psycopg.pq.abc import PGconn, PGresult
 from psycopg.waiting import Wait
 
 from rota.engines.base.statements import Request
-from rota.engines.postgres.connection import BEGIN, Connection, Cursor, with_schema
+from rota.engines.postgres.connection import BEGIN, Connection, Cursor, number_placeholders, with_schema
 
 
 def run_pipeline(connection: Connection, requests: Sequence[Request], timeout: float, replies: list[Any]) -> None:
@@ -30,7 +27,7 @@ def run_pipeline(connection: Connection, requests: Sequence[Request], timeout: f
     queries = []
     for statement, values in requests:
         parameters = transformer.dump_sequence(values, [PyFormat.AUTO] * len(values))
-        sql = _number_placeholders(with_schema(statement.text, connection.schema))
+        sql = number_placeholders(with_schema(statement.text, connection.schema)).encode()
         queries.append((sql, parameters, transformer.types, transformer.formats))
 
     with connection.time_limit(timeout):
@@ -46,12 +43,6 @@ def run_pipeline(connection: Connection, requests: Sequence[Request], timeout: f
             replies.append(transformer.load_rows(0, result.ntuples, tuple))
         connection.wait(_receive(pgconn, 1))
         pgconn.exit_pipeline_mode()
-
-
-@lru_cache(maxsize=256)
-def _number_placeholders(sql: str) -> bytes:
-    numbers = itertools.count(1)
-    return re.sub("%[s%]", lambda match: f"${next(numbers)}" if match[0] == "%s" else "%", sql).encode()
 
 
 def _receive(pgconn: PGconn, count: int) -> Generator[Wait, Any, list[PGresult]]:

@@ -8,7 +8,7 @@ from rota.core import explain, rules
 from rota.core.models import ExplainInput, GroupRow, JobFilter, JobRow, Pause, QueueOptions, StatsRow
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits
-from rota.engines.postgres.parameters import JSON, column_list, to_json
+from rota.engines.postgres.parameters import JSON, Handle, column_list, to_json
 
 JOB_COLUMNS = column_list(JobRow._fields)
 
@@ -34,41 +34,41 @@ def options_json(queue: str) -> Steps[str]:
     return str(rows[0][0]) if rows else "{}"
 
 
-def options(queue: str) -> Steps[QueueOptions]:
+def options(queue: Handle) -> Steps[QueueOptions]:
     """Return a queue's options, including defaults."""
-    return rules.resolve_options(json.loads((yield from options_json(queue))))
+    return rules.resolve_options(json.loads((yield from options_json(queue.name))))
 
 
-def get(queue: str, job_id: int) -> Steps[JobRow | None]:
+def get(queue: Handle, job_id: int) -> Steps[JobRow | None]:
     """Return a job in any state."""
-    rows = yield GET, (queue, job_id)
+    rows = yield GET, (queue.name, job_id)
     return JobRow._make(rows[0]) if rows else None
 
 
-def peek(now: int | None, queue: str, n: int) -> Steps[list[JobRow]]:
+def peek(queue: Handle, n: int) -> Steps[list[JobRow]]:
     """Return the jobs that a claim would get. This takes several transactions if much bookkeeping is due."""
     while True:
-        rows = yield PEEK, (now, queue, max(n, 0))
+        rows = yield PEEK, (queue.now(), queue.name, max(n, 0))
         jobs = [JobRow._make(row) for row in rows]
         if all(job.state for job in jobs):
             return jobs
 
 
 def list_jobs(
-    now: int | None, queue: str, where: JobFilter, limit: int, after: int | None, newest_first: bool
+    queue: Handle, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
 ) -> Steps[tuple[list[JobRow], int | None]]:
     """Return a page of matching jobs and the next page's cursor."""
-    rows = yield LIST_JOBS, (now, queue, encode_filter(where), limit, after, newest_first)
+    rows = yield LIST_JOBS, (queue.now(), queue.name, encode_filter(where), limit, after, newest_first)
     jobs = [JobRow._make(row) for row in rows]
     # If there is another page, the function appends a row without a state, whose ID is the cursor.
     cursor = jobs.pop().id if jobs and not jobs[-1].state else None
     return jobs, cursor
 
 
-def groups(now: int | None, queue: str, limit: int, after: str | None, paused: bool) -> Steps[list[GroupRow]]:
+def groups(queue: Handle, limit: int, after: str | None, paused: bool = False) -> Steps[list[GroupRow]]:
     """Return a page of groups, sorted by name."""
     queue_options = yield from options(queue)
-    rows = yield GROUPS, (now, queue, limit, after or "", paused)
+    rows = yield GROUPS, (queue.now(), queue.name, limit, after or "", paused)
     return [
         GroupRow(
             name=name,
@@ -84,9 +84,9 @@ def groups(now: int | None, queue: str, limit: int, after: str | None, paused: b
     ]
 
 
-def explain_input(now: int | None, queue: str, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
+def explain_input(queue: Handle, job_id: int | None, group: str | None) -> Steps[ExplainInput]:
     """Return the state that decides whether a job, or a group's next job, can be claimed."""
-    (row,) = yield EXPLAIN_INPUT, (now, queue, job_id, group)
+    (row,) = yield EXPLAIN_INPUT, (queue.now(), queue.name, job_id, group)
     read_at, stored_options, queue_pause, group_pause, next_id, running_ids, group_starts_at = row
     subject_id = next_id if job_id is None else job_id
     jobs: dict[int, JobRow] = {}
@@ -101,14 +101,14 @@ def explain_input(now: int | None, queue: str, job_id: int | None, group: str | 
         job=jobs.get(subject_id),
         ahead=None if next_id == subject_id else jobs.get(next_id),
         running=tuple(jobs[running_id] for running_id in running_ids if running_id in jobs),
-        limits=(yield from limits.list_for_queue(now, queue)),
+        limits=(yield from limits.list_for_queue(queue)),
         group_starts_at=group_starts_at,
     )
 
 
-def stats(now: int | None, queue: str) -> Steps[StatsRow]:
+def stats(queue: Handle) -> Steps[StatsRow]:
     """Count a queue's jobs."""
-    ((read_at, counts, ready, oldest_ready_at, retrying, next_due_at, pause),) = yield STATS, (now, queue)
+    ((read_at, counts, ready, oldest_ready_at, retrying, next_due_at, pause),) = yield STATS, (queue.now(), queue.name)
     by_state, capped = rules.cap_counts(counts)
     return StatsRow(
         *by_state,
@@ -118,7 +118,7 @@ def stats(now: int | None, queue: str) -> Steps[StatsRow]:
         next_due_at=next_due_at,
         pause=decode_pause(pause),
         now=read_at,
-        limits=(yield from limits.list_for_queue(now, queue)),
+        limits=(yield from limits.list_for_queue(queue)),
         retrying=retrying,
     )
 

@@ -11,6 +11,7 @@ from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Statement, Steps, rewrite
 from rota.engines.postgres import admin, claim, enqueue, queries, settle
 from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, InjectedClock, to_bigints, to_json
+from rota.engines.protocol import QueueEngine
 
 T = TypeVar("T")
 
@@ -34,7 +35,7 @@ COUNT_UNBLOCKED = Statement("SELECT {schema}.count_unblocked(%s, %s)")
 NEXT_DUE = Statement("SELECT * FROM {schema}.next_due(%s, %s, %s)")
 
 
-class PostgresQueue:
+class PostgresQueue(QueueEngine):
     """One queue. `QueueEngine` documents the operations.
 
     Args:
@@ -46,6 +47,17 @@ class PostgresQueue:
         in_transaction: Whether `executor` is a transaction, which may hold its locks for a long time.
         idle_timeout: Seconds that the transaction may be idle after locking a leased job, or 0 for no limit.
     """
+
+    sweep = operation(admin.sweep)
+    purge = operation(admin.purge)
+
+    options = read_operation(queries.options)
+    get = read_operation(queries.get)
+    peek = read_operation(queries.peek)
+    list_jobs = read_operation(queries.list_jobs)
+    groups = read_operation(queries.groups)
+    explain_input = read_operation(queries.explain_input)
+    stats = read_operation(queries.stats)
 
     def __init__(
         self,
@@ -60,17 +72,17 @@ class PostgresQueue:
     ) -> None:
         self.executor = executor
         self.name = name
-        self._now = now
+        self.now = now
         self._unsaved_options = options
         self._channel = channel
-        self._in_transaction = in_transaction
+        self.in_transaction = in_transaction
         self._idle_timeout = idle_timeout
 
     def bind(self, transaction: Executor, idle_timeout: float) -> PostgresQueue:
         """Return a copy of this queue whose operations run in a transaction."""
         executor = _OptionsFirst(self, transaction) if self._unsaved_options else transaction
         return PostgresQueue(
-            executor, self._now, self.name, {}, self._channel, in_transaction=True, idle_timeout=idle_timeout
+            executor, self.now, self.name, {}, self._channel, in_transaction=True, idle_timeout=idle_timeout
         )
 
     def _limit_idle_time(self, steps: Steps[T]) -> Steps[T]:
@@ -85,55 +97,48 @@ class PostgresQueue:
     def save_options(self) -> Steps[None]:
         """Store this handle's explicit options, once."""
         if self._unsaved_options:
-            yield from admin.store_options(self._now(), self.name, self._unsaved_options)
+            yield from admin.store_options(self.now(), self.name, self._unsaved_options)
             self._unsaved_options = {}
-
-    def for_worker(self) -> PostgresQueue:
-        return self
 
     @operation
     def enqueue(self, jobs: Sequence[models.NewJob]) -> Steps[list[models.EnqueueResult]]:
         yield from self.save_options()
-        return (yield from enqueue.enqueue_jobs(self._now(), self.name, jobs, self._in_transaction))
+        return (yield from enqueue.enqueue_jobs(self, jobs))
 
     @operation
     def enqueue_batch(self, jobs: Sequence[models.NewJob], batch: models.NewBatch) -> Steps[int]:
         yield from self.save_options()
-        if batch.options and not (self._in_transaction and batch.queue == self.name):
-            yield from admin.store_options(self._now(), batch.queue, batch.options)
-        return (yield from enqueue.enqueue_batch(self._now(), self.name, jobs, batch, self._in_transaction))
+        if batch.options and not (self.in_transaction and batch.queue == self.name):
+            yield from admin.store_options(self.now(), batch.queue, batch.options)
+        return (yield from enqueue.enqueue_batch(self, jobs, batch))
 
     @operation
     def claim(self, request: models.ClaimRequest) -> Steps[models.ClaimResult]:
         if request.total <= 0:
             return models.ClaimResult([])
         yield from self.save_options()
-        return (yield from claim.claim_jobs(self._now(), self.name, request))
+        return (yield from claim.claim_jobs(self, request))
 
     @operation
     def settle(
         self, settlements: Sequence[models.Settlement], skip_locked: bool = False, *, strict: bool = False
     ) -> Steps[list[bool | None]]:
-        return self._limit_idle_time(
-            settle.settle_jobs(self._now(), self.name, settlements, skip_locked, strict, self._in_transaction)
-        )
+        return self._limit_idle_time(settle.settle_jobs(self, settlements, skip_locked, strict))
 
     @operation
     def heartbeat(
         self, claims: Sequence[models.Claim], extend: int | None, progress: Sequence[str | None] = ()
     ) -> Steps[list[int | None]]:
-        return self._limit_idle_time(
-            settle.heartbeat(self._now(), self.name, claims, extend, progress, self._in_transaction)
-        )
+        return self._limit_idle_time(settle.heartbeat(self, claims, extend, progress))
 
     @operation
     def save_checkpoint(self, claim: models.Claim, name: str, value: str) -> Steps[bool]:
-        values = self._now(), self.name, claim.id, claim.token, claim.visibility, name, value
+        values = self.now(), self.name, claim.id, claim.token, claim.visibility, name, value
         return self._limit_idle_time(_scalar(SAVE_CHECKPOINT, *values))
 
     @operation
     def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:
-        return _scalar(SIGNAL, self._now(), self.name, job_id, name, value)
+        return _scalar(SIGNAL, self.now(), self.name, job_id, name, value)
 
     @read_operation
     def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[models.CheckpointRow]]:
@@ -146,7 +151,7 @@ class PostgresQueue:
             {"id": claim.id, "token": claim.token, "visibility": claim.visibility, "name": name, "value": value}
             for claim, name, value in rows
         ]
-        return self._limit_idle_time(_scalar(SAVE_OUTPUT, self._now(), self.name, to_json(records), skip_locked))
+        return self._limit_idle_time(_scalar(SAVE_OUTPUT, self.now(), self.name, to_json(records), skip_locked))
 
     @read_operation
     def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
@@ -158,100 +163,62 @@ class PostgresQueue:
 
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:
-        return bool((yield from _scalar(CANCEL, self._now(), self.name, to_bigints([job_id]))))
+        return bool((yield from _scalar(CANCEL, self.now(), self.name, to_bigints([job_id]))))
 
     @operation
     def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[models.Charge | None]:
-        rows = yield SPEND, (self._now(), self.name, rules.shared_limit(limit), amount, max_wait)
+        rows = yield SPEND, (self.now(), self.name, rules.shared_limit(limit), amount, max_wait)
         return models.Charge(*rows[0]) if rows else None
 
     @operation
     def run_now(self, job_id: int) -> Steps[bool]:
-        return bool((yield from _scalar(RUN_NOW, self._now(), self.name, job_id)))
+        return bool((yield from _scalar(RUN_NOW, self.now(), self.name, job_id)))
 
     @operation
     def pause(self, group: str | None, reason: str | None, until: int | None) -> Steps[bool]:
         yield from self.save_options()
-        return bool((yield from _scalar(PAUSE, self._now(), self.name, group or WHOLE_QUEUE, reason, until)))
+        return bool((yield from _scalar(PAUSE, self.now(), self.name, group or WHOLE_QUEUE, reason, until)))
 
     @operation
     def resume(self, group: str | None) -> Steps[bool]:
-        return bool((yield from _scalar(RESUME, self._now(), self.name, group or WHOLE_QUEUE)))
-
-    @operation
-    def sweep(self) -> Steps[int]:
-        return admin.sweep(self._now(), self.name)
+        return bool((yield from _scalar(RESUME, self.now(), self.name, group or WHOLE_QUEUE)))
 
     @operation
     def redrive(
         self, ids: Sequence[int], position: models.Position, times: Sequence[int] = ()
     ) -> Steps[list[models.RedriveRow]]:
         yield from self.save_options()
-        rows = yield REDRIVE, (self._now(), self.name, to_bigints(ids), position == "tail", to_bigints(times))
+        rows = yield REDRIVE, (self.now(), self.name, to_bigints(ids), position == "tail", to_bigints(times))
         return [models.RedriveRow._make(row) for row in rows]
-
-    @operation
-    def purge(self, where: models.JobFilter) -> Steps[int]:
-        return admin.purge(self._now(), self.name, where)
 
     @operation
     def configure(self, changes: dict[str, Any]) -> Steps[None]:
         yield from self.save_options()
-        yield from admin.configure(self._now(), self.name, changes)
-
-    @read_operation
-    def options(self) -> Steps[models.QueueOptions]:
-        return queries.options(self.name)
-
-    @read_operation
-    def get(self, job_id: int) -> Steps[models.JobRow | None]:
-        return queries.get(self.name, job_id)
+        yield from admin.configure(self.now(), self.name, changes)
 
     @read_operation
     def watch(self, job_id: int) -> Steps[models.JobRow | None]:
         if self._channel is None:
-            return (yield from queries.get(self.name, job_id))
+            return (yield from queries.get(self, job_id))
         rows = yield WATCH, (self.name, job_id, self._channel)
         return models.JobRow._make(rows[0]) if rows else None
 
     @read_operation
-    def peek(self, n: int) -> Steps[list[models.JobRow]]:
-        return queries.peek(self._now(), self.name, n)
-
-    @read_operation
-    def list_jobs(
-        self, where: models.JobFilter, limit: int, after: int | None, newest_first: bool = False
-    ) -> Steps[tuple[list[models.JobRow], int | None]]:
-        return queries.list_jobs(self._now(), self.name, where, limit, after, newest_first)
-
-    @read_operation
     def find_key(self, unique_key: str) -> Steps[int | None]:
-        return _scalar(FIND_KEY, self._now(), self.name, unique_key)
+        return _scalar(FIND_KEY, self.now(), self.name, unique_key)
 
     @read_operation
     def failures(self, where: models.JobFilter, limit: int) -> Steps[list[models.ErrorGroupRow]]:
-        rows = yield FAILURES, (self._now(), self.name, queries.encode_filter(where), limit)
+        rows = yield FAILURES, (self.now(), self.name, queries.encode_filter(where), limit)
         return [models.ErrorGroupRow._make(row) for row in rows]
 
     @read_operation
-    def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[models.GroupRow]]:
-        return queries.groups(self._now(), self.name, limit, after, paused)
-
-    @read_operation
-    def explain_input(self, job_id: int | None, group: str | None) -> Steps[models.ExplainInput]:
-        return queries.explain_input(self._now(), self.name, job_id, group)
-
-    @read_operation
-    def stats(self) -> Steps[models.StatsRow]:
-        return queries.stats(self._now(), self.name)
-
-    @read_operation
     def count_unblocked(self) -> Steps[int]:
-        return _scalar(COUNT_UNBLOCKED, self._now(), self.name)
+        return _scalar(COUNT_UNBLOCKED, self.now(), self.name)
 
     @read_operation
     def next_due(self, elapsed: int = 0) -> Steps[models.NextDue]:
-        (row,) = yield NEXT_DUE, (self._now(), self.name, elapsed)
+        (row,) = yield NEXT_DUE, (self.now(), self.name, elapsed)
         return models.NextDue._make(row)
 
 

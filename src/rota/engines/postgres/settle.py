@@ -8,7 +8,7 @@ from typing import Any
 from rota.core import tracebacks
 from rota.core.models import Claim, Settlement
 from rota.engines.base.statements import Statement, Steps
-from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, to_bigints, to_json, without_nulls
+from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, Handle, to_bigints, to_json, without_nulls
 from rota.errors import LeaseLost
 
 ACK = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS}, %s)")
@@ -17,12 +17,7 @@ HEARTBEAT = Statement(f"SELECT {{schema}}.heartbeat(%s, %s, {JSON}, %s)")
 
 
 def settle_jobs(
-    now: int | None,
-    queue: str,
-    settlements: Sequence[Settlement],
-    skip_locked: bool,
-    strict: bool,
-    in_transaction: bool,
+    queue: Handle, settlements: Sequence[Settlement], skip_locked: bool, strict: bool
 ) -> Steps[list[bool | None]]:
     """Apply outcomes and return which claims were valid. If a claim is repeated, only its first outcome counts."""
     if not settlements:
@@ -31,34 +26,31 @@ def settle_jobs(
     for settlement in settlements:
         by_token.setdefault(settlement.claim.token, settlement)
     if strict and len(by_token) < len(settlements):
-        raise LeaseLost(f"a job of queue {queue!r} was settled twice in one call, so nothing was changed")
+        raise LeaseLost(f"a job of queue {queue.name!r} was settled twice in one call, so nothing was changed")
 
-    lost_tokens, skipped_ids = yield from _send(now, queue, by_token.values(), skip_locked, strict, in_transaction)
+    lost_tokens, skipped_ids = yield from _send(queue, by_token.values(), skip_locked, strict)
     for lost_token in lost_tokens:
         job_id = by_token.pop(lost_token).claim.id
         if strict:
-            raise LeaseLost(f"the lease on job {job_id} of queue {queue!r} is no longer valid, so nothing was changed")
+            raise LeaseLost(
+                f"the lease on job {job_id} of queue {queue.name!r} is no longer valid, so nothing was changed"
+            )
     claims = (settlement.claim for settlement in settlements)
     return [None if claim.id in skipped_ids else by_token.pop(claim.token, None) is not None for claim in claims]
 
 
 def _send(
-    now: int | None,
-    queue: str,
-    settlements: Collection[Settlement],
-    skip_locked: bool,
-    strict: bool,
-    in_transaction: bool,
+    queue: Handle, settlements: Collection[Settlement], skip_locked: bool, strict: bool
 ) -> Steps[tuple[list[int], list[int]]]:
     """Run the cheapest suitable statement. Return the tokens of lost leases and the IDs of skipped jobs."""
     only_plain_acks = all(settlement.outcome == "ack" and settlement.result is None for settlement in settlements)
-    if only_plain_acks and not strict and not in_transaction:
+    if only_plain_acks and not strict and not queue.in_transaction:
         ids = to_bigints(settlement.claim.id for settlement in settlements)
         tokens = to_bigints(settlement.claim.token for settlement in settlements)
-        ((lost, skipped),) = yield ACK, (now, queue, ids, tokens, skip_locked)
+        ((lost, skipped),) = yield ACK, (queue.now(), queue.name, ids, tokens, skip_locked)
     else:
         encoded = to_json(list(map(_encode, settlements)))
-        ((lost, skipped),) = yield SETTLE, (now, queue, encoded, skip_locked, strict, in_transaction)
+        ((lost, skipped),) = yield SETTLE, (queue.now(), queue.name, encoded, skip_locked, strict, queue.in_transaction)
     return lost or [], skipped or []
 
 
@@ -80,12 +72,7 @@ def _encode(settlement: Settlement) -> dict[str, Any]:
 
 
 def heartbeat(
-    now: int | None,
-    queue: str,
-    claims: Sequence[Claim],
-    extend: int | None,
-    progress: Sequence[str | None],
-    in_transaction: bool,
+    queue: Handle, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
 ) -> Steps[list[int | None]]:
     """Renew leases and return their deadlines, with `None` for each lost lease."""
     if not claims:
@@ -99,5 +86,5 @@ def heartbeat(
         }
         for claim, update in zip(claims, progress or [None] * len(claims), strict=True)
     ]
-    ((deadlines,),) = yield HEARTBEAT, (now, queue, to_json(leases), in_transaction)
+    ((deadlines,),) = yield HEARTBEAT, (queue.now(), queue.name, to_json(leases), queue.in_transaction)
     return list(deadlines)

@@ -154,9 +154,6 @@ class PostgresTransaction(BaseTransaction):
             finally:
                 self._release()
 
-    def on_commit(self, action: Callable[[], None]) -> None:
-        """Do nothing: the client commits this transaction itself."""
-
     def _execute(self, statement: Statement, values: Sequence[Any]) -> Any:
         self._check_usable(statement)
         try:

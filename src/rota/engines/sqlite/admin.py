@@ -60,7 +60,7 @@ def purge(db: Database, queue: StoredQueue, where: JobFilter, after: int, max_id
 
 
 def redrive(
-    db: Database, queue: StoredQueue, ids: Sequence[int], position: Position, times: Sequence[int]
+    db: Database, queue: StoredQueue, ids: Sequence[int], position: Position, times: Sequence[int] = ()
 ) -> list[RedriveRow]:
     """Requeue the dead jobs among `ids`."""
     redriven = []

@@ -77,7 +77,7 @@ def put(db: Database, queue: StoredQueue, checkpoint: CheckpointRow) -> None:
     )
 
 
-def load(db: Database, queue: StoredQueue, job_ids: Sequence[int], prefix: str) -> list[CheckpointRow]:
+def load(db: Database, queue: StoredQueue, job_ids: Sequence[int], prefix: str = "") -> list[CheckpointRow]:
     """Return the checkpoints of these jobs whose names start with a prefix."""
     rows = db.all(
         f"""SELECT job_id, name, at, value FROM rota_checkpoints

@@ -3,11 +3,12 @@
 import json
 import sqlite3
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, TypeVarTuple
 
 from rota.core import rules
 from rota.core.bulk import bulk_step
 
+P = ParamSpec("P")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 Method = TypeVar("Method", bound=Callable[..., Any])
@@ -106,6 +107,16 @@ def read_only(method: Method) -> Method:
     """Mark an engine method whose async calls should not queue behind blocked writes."""
     method.read_only = True  # type: ignore[attr-defined]
     return method
+
+
+def reader(operation: Callable[Concatenate[Database, P], T]) -> Callable[Concatenate[Any, P], T]:
+    """Turn a read-only operation into a method of a class that has an `_executor`."""
+
+    def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        result: T = self._executor.read(lambda db: operation(db, *args, **kwargs))
+        return result
+
+    return read_only(method)
 
 
 def placeholders(names: Iterable[str]) -> str:

@@ -6,10 +6,9 @@ from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
 from rota.core.models import LimitRow, NextDue
-from rota.core.notifier import Notifier
 from rota.engines.base.pipeline import run_in_turn
 from rota.engines.base.threads import ThreadPool
-from rota.engines.protocol import Calls
+from rota.engines.protocol import Calls, Engine
 from rota.engines.sqlite import channels, diagnostics, limits, queries, transaction
 from rota.engines.sqlite.connection import Connections
 from rota.engines.sqlite.database import read_only
@@ -27,8 +26,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class SqliteEngine:
-    """Implements `Engine` on one database file."""
+class SqliteEngine(Engine):
+    """A store in one database file. Opening it applies any pending migrations."""
 
     durable = True
 
@@ -38,8 +37,7 @@ class SqliteEngine:
         self.store_id = f"sqlite:{file.path}"
         self._file = file
         self.connections = Connections(file, now)
-        notifier = SqliteNotifier(file.path, self.connections.writer.data_version)
-        self.notifier: Notifier = notifier
+        self.notifier = notifier = SqliteNotifier(file.path, self.connections.writer.data_version)
         self.batches = SqliteBatches(self.connections)
         self.schedules = SqliteSchedules(self.connections)
         self.monitoring = SqliteMonitoring(self.connections, notifier.ignore_last_commit)
@@ -103,9 +101,6 @@ class SqliteEngine:
     @read_only
     def diagnostics(self) -> dict[str, Any]:
         return self.connections.read(diagnostics.collect, self._file)
-
-    def unreachable_shards(self) -> list[str]:
-        return []
 
     def close(self) -> None:
         self._disconnect.detach()

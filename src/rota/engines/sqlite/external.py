@@ -6,13 +6,7 @@ from typing import Any, TypeVar, TypeVarTuple
 from weakref import WeakValueDictionary
 
 from rota.core import forks
-from rota.engines.base.adapters import (
-    ApplicationOwned,
-    AsyncSQLAlchemyAdapter,
-    ConnectionAdapter,
-    adapt,
-    wrong_database_error,
-)
+from rota.engines.base.adapters import AsyncSQLAlchemyAdapter, ConnectionAdapter, adapt, wrong_database_error
 from rota.engines.base.mutex import Mutex
 from rota.engines.base.statements import Statement
 from rota.engines.sqlite.database import Database
@@ -77,8 +71,8 @@ class ExternalDatabase(Database):
             self._adapter.execute(Statement(sql, returns_rows=False), rows)
 
 
-class SqliteExternalTransaction(ApplicationOwned, BaseTransaction):
-    """Implements `EngineTransaction` on the application's connection. Rota never commits or retries on it."""
+class SqliteExternalTransaction(BaseTransaction):
+    """Implements `ExternalTransaction` on the application's connection. Rota never commits or retries on it."""
 
     def __init__(self, file: DatabaseFile, now: Callable[[], int], connection: object, *, asynchronous: bool) -> None:
         self._file = file
@@ -87,7 +81,7 @@ class SqliteExternalTransaction(ApplicationOwned, BaseTransaction):
             connection, {"sqlite3": Sqlite3Adapter}, f"sqlite:///{file.path}", asynchronous=asynchronous
         )
         self._db = ExternalDatabase(self._adapter, now())
-        self.connection = self._adapter.connection
+        self.on_commit = self._adapter.on_commit
 
     def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
         return self._run(lambda db: operation(db, *args), needs_write_lock=True)
@@ -99,22 +93,9 @@ class SqliteExternalTransaction(ApplicationOwned, BaseTransaction):
         assert isinstance(self._adapter, AsyncSQLAlchemyAdapter)
         return self._adapter.call_async(operation, *args, **kwargs)
 
-    def on_commit(self, action: Callable[[], None]) -> None:
-        self._adapter.on_commit(action)
-
-    def savepoint(self, name: str) -> None:
-        self._db.execute(f"SAVEPOINT {name}")
-
-    def release(self, name: str) -> None:
-        self._db.execute(f"RELEASE {name}")
-
-    def rollback_to(self, name: str) -> None:
-        self._db.execute(f"ROLLBACK TO {name}")
-        self.release(name)
-
     def _run(self, operation: Callable[[Database], T], *, needs_write_lock: bool) -> T:
         timeout = self._file.busy_timeout
-        mutex = _mutexes.get().for_connection(self.connection, timeout)
+        mutex = _mutexes.get().for_connection(self._adapter.connection, timeout)
         return mutex.run(timeout, self._run_locked, operation, needs_write_lock)
 
     def _run_locked(self, operation: Callable[[Database], T], needs_write_lock: bool) -> T:
@@ -133,21 +114,22 @@ class SqliteExternalTransaction(ApplicationOwned, BaseTransaction):
             raise
 
     def _run_in_savepoint(self, operation: Callable[[Database], T]) -> T:
-        self.savepoint("rota_operation")
+        self._db.execute("SAVEPOINT rota_operation")
         try:
             result = operation(ExternalDatabase(self._adapter, self._now()))
         except BaseException:
             if self._adapter.driver.in_transaction:
-                self.rollback_to("rota_operation")
+                self._db.execute("ROLLBACK TO rota_operation")
+                self._db.execute("RELEASE rota_operation")
             raise
-        self.release("rota_operation")
+        self._db.execute("RELEASE rota_operation")
         return result
 
     def _check_database(self) -> None:
         self._adapter.check()
         driver = self._adapter.driver
         if not hasattr(driver, "in_transaction") or not hasattr(driver, "isolation_level"):
-            raise wrong_database_error(self.connection, self._file.path)
+            raise wrong_database_error(self._adapter.connection, self._file.path)
         path = next(path for _, name, path in self._db.all("PRAGMA database_list") if name == "main")
         self._file.check()
         if file_id(path) != self._file.id:

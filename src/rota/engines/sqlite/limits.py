@@ -79,15 +79,15 @@ def set_state(db: Database, key: str, full_at: int, debt: int) -> None:
     db.execute("UPDATE rota_limits SET full_at = :at, debt = :debt WHERE key = :key", key=key, at=full_at, debt=debt)
 
 
-def spend(db: Database, queue: StoredQueue, name: str, amount: int, max_wait: int | None) -> Charge | None:
+def spend(db: Database, queue: StoredQueue, limit: str, amount: int, max_wait: int | None) -> Charge | None:
     """Charge a weighted amount to one of the queue's shared rate limits."""
-    if name not in queue.options.limits:
+    if limit not in queue.options.limits:
         return None
-    (limit,) = load(db, [rules.shared_limit(name)])
-    if limit.rate is None:
+    (shared,) = load(db, [rules.shared_limit(limit)])
+    if shared.rate is None:
         return None
-    charge, full_at, debt = rules.spend(limit.full_at, limit.rate, db.now, limit.debt, amount, max_wait)
-    set_state(db, limit.key, full_at, debt)
+    charge, full_at, debt = rules.spend(shared.full_at, shared.rate, db.now, shared.debt, amount, max_wait)
+    set_state(db, shared.key, full_at, debt)
     return charge
 
 

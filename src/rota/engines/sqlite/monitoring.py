@@ -7,63 +7,22 @@ from rota.core import metrics, rules
 from rota.core.models import AuditRow, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
 from rota.engines.sqlite import queries, unique_keys
 from rota.engines.sqlite.checkpoints import IS_NOT_OUTPUT
-from rota.engines.sqlite.database import MAX_INTEGER, Database, Executor, read_only, select_list, to_json
+from rota.engines.sqlite.database import MAX_INTEGER, Database, Executor, reader, select_list, to_json
 from rota.engines.sqlite.options import read_queue
 from rota.engines.sqlite.pauses import IN_EFFECT
 
 IN_RANGE = "resolution = :resolution AND at >= :since AND at < :until AND (:queue IS NULL OR queue = :queue)"
 
+TASK_METRICS = f"""
+    SELECT at, queue, nullif(name, ''), done, failed, retried, duration, histogram, NULL
+    FROM rota_task_metrics WHERE {IN_RANGE} ORDER BY at, queue, name"""
+QUEUE_METRICS = f"""
+    SELECT at, queue, NULL, sum(done), sum(failed), sum(retried), sum(duration), '[]', max(ready) FROM (
+        SELECT at, queue, done, failed, retried, duration, NULL AS ready FROM rota_task_metrics WHERE {IN_RANGE}
+        UNION ALL
+        SELECT at, queue, 0, 0, 0, 0, ready FROM rota_ready_samples WHERE {IN_RANGE})
+    GROUP BY at, queue ORDER BY at, queue"""
 _WORKFLOW_CHECKPOINTS = f"rota_checkpoints INDEXED BY rota_workflows WHERE {IS_NOT_OUTPUT}"
-
-
-class SqliteMonitoring:
-    """Implements `MonitoringEngine`."""
-
-    def __init__(self, executor: Executor, ignore_last_commit: Callable[[], None]) -> None:
-        self._executor = executor
-        self._ignore_last_commit = ignore_last_commit
-
-    def report(self, report: WorkerReport) -> dict[str, int]:
-        # Counting is slow, so do it before taking the write lock.
-        samples = self._executor.read(_sample_ready, report.queues)
-        stored_samples = self._executor.write(_store_report, report, samples)
-        self._ignore_last_commit()
-        return stored_samples
-
-    @read_only
-    def workers(self) -> tuple[int, list[WorkerRow]]:
-        return self._executor.read(_list_workers)
-
-    @read_only
-    def registered_at(self, worker_id: str) -> int | None:
-        query = "SELECT started_at FROM rota_workers WHERE id = :id"
-        started_at: int | None = self._executor.read(lambda db: db.scalar(query, id=worker_id))
-        return started_at
-
-    @read_only
-    def metrics(
-        self, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
-    ) -> list[MetricRow]:
-        return self._executor.read(_task_metrics if by_task else _queue_metrics, queue, since, until, resolution)
-
-    @read_only
-    def overview(self, ready_limit: int) -> tuple[int, list[OverviewRow]]:
-        return self._executor.read(_overview, ready_limit)
-
-    @read_only
-    def search(self, job_id: int | None, name: str | None) -> list[tuple[str, int | None]]:
-        return self._executor.read(_search, job_id, name)
-
-    @read_only
-    def checkpointed(self, limit: int, before: int | None) -> list[tuple[str, int]]:
-        return self._executor.read(_checkpointed, limit, before)
-
-    def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
-        self._executor.write(_log_action, who, command, queue, outcome, ids)
-
-    @read_only
-    def audit_log(self, limit: int, before: int | None) -> list[AuditRow]:
-        return self._executor.read(_audit_log, limit, before)
 
 
 def _sampled_queues(db: Database) -> set[str]:
@@ -125,31 +84,18 @@ def _prune(db: Database) -> None:
         db.execute_many(f"DELETE FROM {table} WHERE resolution = ? AND at < ?", cutoffs)
 
 
-def _task_metrics(db: Database, queue: str | None, since: int, until: int, resolution: Resolution) -> list[MetricRow]:
+def _metrics(
+    db: Database, queue: str | None, since: int, until: int, resolution: Resolution, by_task: bool
+) -> list[MetricRow]:
     rows = db.all(
-        f"""SELECT at, queue, nullif(name, ''), done, failed, retried, duration, histogram
-        FROM rota_task_metrics WHERE {IN_RANGE} ORDER BY at, queue, name""",
-        queue=queue,
-        since=since,
-        until=until,
-        resolution=resolution,
+        TASK_METRICS if by_task else QUEUE_METRICS, queue=queue, since=since, until=until, resolution=resolution
     )
-    return [MetricRow._make((*counts, dict(json.loads(histogram)), None)) for *counts, histogram in rows]
+    return [MetricRow._make((*counts, dict(json.loads(histogram)), ready)) for *counts, histogram, ready in rows]
 
 
-def _queue_metrics(db: Database, queue: str | None, since: int, until: int, resolution: Resolution) -> list[MetricRow]:
-    rows = db.all(
-        f"""SELECT at, queue, NULL, sum(done), sum(failed), sum(retried), sum(duration), max(ready) FROM (
-            SELECT at, queue, done, failed, retried, duration, NULL AS ready FROM rota_task_metrics WHERE {IN_RANGE}
-            UNION ALL
-            SELECT at, queue, 0, 0, 0, 0, ready FROM rota_ready_samples WHERE {IN_RANGE})
-        GROUP BY at, queue ORDER BY at, queue""",
-        queue=queue,
-        since=since,
-        until=until,
-        resolution=resolution,
-    )
-    return [MetricRow._make((*counts, {}, ready)) for *counts, ready in rows]
+def _registered_at(db: Database, worker_id: str) -> int | None:
+    started_at: int | None = db.scalar("SELECT started_at FROM rota_workers WHERE id = :id", id=worker_id)
+    return started_at
 
 
 def _list_workers(db: Database) -> tuple[int, list[WorkerRow]]:
@@ -215,3 +161,29 @@ def _audit_log(db: Database, limit: int, before: int | None) -> list[AuditRow]:
         limit=limit,
     )
     return [AuditRow(*row) for row in rows]
+
+
+class SqliteMonitoring:
+    """Implements `MonitoringEngine`."""
+
+    workers = reader(_list_workers)
+    registered_at = reader(_registered_at)
+    metrics = reader(_metrics)
+    overview = reader(_overview)
+    search = reader(_search)
+    checkpointed = reader(_checkpointed)
+    audit_log = reader(_audit_log)
+
+    def __init__(self, executor: Executor, ignore_last_commit: Callable[[], None]) -> None:
+        self._executor = executor
+        self._ignore_last_commit = ignore_last_commit
+
+    def report(self, report: WorkerReport) -> dict[str, int]:
+        # Counting is slow, so do it before taking the write lock.
+        samples = self._executor.read(_sample_ready, report.queues)
+        stored_samples = self._executor.write(_store_report, report, samples)
+        self._ignore_last_commit()
+        return stored_samples
+
+    def log_action(self, who: str, command: str, queue: str | None, outcome: str | None, ids: str) -> None:
+        self._executor.write(_log_action, who, command, queue, outcome, ids)

@@ -92,7 +92,7 @@ def _claimable_at(db: Database, queue: StoredQueue) -> int | None:
     return max([db.now, *(limit.next_start_at for limit in usage if limit.next_start_at is not None)])
 
 
-def next_due(db: Database, queue: StoredQueue, elapsed: int) -> NextDue:
+def next_due(db: Database, queue: StoredQueue, elapsed: int = 0) -> NextDue:
     """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
     has_due_timers = db.count(DUE_TIMERS, 1, queue_id=queue.id)
     return _next_due(db, queue, db.now + 1 if has_due_timers else _next_timer(db, queue), elapsed)
@@ -215,10 +215,12 @@ def _count_unblocked_in_group(db: Database, queue: StoredQueue, group_id: int, n
     return min(room, sum(db.count(jobs, room, group_id=group_id) for jobs in (f"{members} 'ready'", due)))
 
 
-def list_groups(db: Database, queue: StoredQueue, limit: int, after: str | None, only_paused: bool) -> list[GroupRow]:
+def list_groups(
+    db: Database, queue: StoredQueue, limit: int, after: str | None, paused: bool = False
+) -> list[GroupRow]:
     """Return a page of the groups that have jobs or are paused, by name."""
     query = f"SELECT group_name FROM {PAUSED_GROUPS}"
-    if not only_paused:
+    if not paused:
         query += " UNION SELECT name FROM rota_groups WHERE queue_id = :queue_id AND name > :after"
     names = db.column(f"{query} ORDER BY 1 LIMIT :limit", queue_id=queue.id, after=after or "", limit=limit)
     return [_describe_group(db, queue, name) for name in names]

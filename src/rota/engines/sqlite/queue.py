@@ -2,10 +2,11 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rota.core import models
 from rota.core.bulk import bulk_step
+from rota.engines.protocol import QueueEngine
 from rota.engines.sqlite import (
     admin,
     batches,
@@ -19,17 +20,62 @@ from rota.engines.sqlite import (
     settle,
     unique_keys,
 )
-from rota.engines.sqlite.database import Database, Executor, read_only, write_in_chunks
+from rota.engines.sqlite.database import Database, Executor, read_only, reader, write_in_chunks
 from rota.engines.sqlite.options import QueueHandle, configure, read_queue
 from rota.engines.sqlite.rows import StoredQueue, get_job
 from rota.errors import EngineBusy
 
+P = ParamSpec("P")
 T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
-class SqliteQueue:
-    """Implements `QueueEngine`."""
+def _reader(operation: Callable[Concatenate[Database, StoredQueue, P], T]) -> Callable[Concatenate[Any, P], T]:
+    """Turn a read-only operation on a queue into a method."""
+
+    def method(self: "SqliteQueue", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._read(operation, *args, **kwargs)
+
+    return read_only(method)
+
+
+def _writer(operation: Callable[Concatenate[Database, StoredQueue, P], T]) -> Callable[Concatenate[Any, P], T]:
+    """Turn an operation that changes a queue into a method."""
+
+    def method(self: "SqliteQueue", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._write(operation, *args, **kwargs)
+
+    return method
+
+
+class SqliteQueue(QueueEngine):
+    """One queue in the database file."""
+
+    enqueue_batch = _writer(batches.enqueue_batch)
+    heartbeat = _writer(settle.heartbeat)
+    spend = _writer(limits.spend)
+
+    save_checkpoint = _writer(checkpoints.save)
+    signal = _writer(checkpoints.signal)
+    read_output = _reader(checkpoints.read_output)
+    checkpoints = _reader(checkpoints.load)
+
+    cancel = _writer(admin.cancel)
+    run_now = _writer(admin.run_now)
+    redrive = _writer(admin.redrive)
+    pause = _writer(pauses.pause)
+    resume = _writer(pauses.resume)
+    configure = _writer(configure)
+
+    options = _reader(lambda db, queue: queue.options)
+    get = _reader(get_job)
+    watch = _reader(get_job)  # Every settlement is announced, so there is nothing to register.
+    list_jobs = _reader(search.list_jobs)
+    failures = _reader(search.failures)
+    groups = _reader(queries.list_groups)
+    explain_input = _reader(queries.explain_input)
+    stats = _reader(queries.stats)
+    count_unblocked = _reader(queries.count_unblocked)
+    next_due = _reader(queries.next_due)
 
     def __init__(self, executor: Executor, handle: QueueHandle) -> None:
         self.name = handle.name
@@ -41,14 +87,8 @@ class SqliteQueue:
         """Return this queue on another executor, such as a transaction."""
         return SqliteQueue(executor, self._handle)
 
-    def for_worker(self) -> "SqliteQueue":
-        return self
-
     def enqueue(self, jobs: Sequence[models.NewJob]) -> list[models.EnqueueResult]:
         return self._write(enqueue.enqueue, jobs) if jobs else []
-
-    def enqueue_batch(self, jobs: Sequence[models.NewJob], batch: models.NewBatch) -> int:
-        return self._write(batches.enqueue_batch, jobs, batch)
 
     def claim(self, request: models.ClaimRequest) -> models.ClaimResult:
         # Most workers lose the race for a new job. By reading first, they leave the write lock to the others.
@@ -70,48 +110,14 @@ class SqliteQueue:
     ) -> list[bool]:
         return self._write(settle.settle, settlements, strict)
 
-    def heartbeat(
-        self, claims: Sequence[models.Claim], extend: int | None, progress: Sequence[str | None] = ()
-    ) -> list[int | None]:
-        return self._write(settle.heartbeat, claims, extend, progress)
-
-    def save_checkpoint(self, claim: models.Claim, name: str, value: str) -> bool:
-        return self._write(checkpoints.save, claim, name, value)
-
-    def signal(self, job_id: int, name: str, value: str) -> bool:
-        return self._write(checkpoints.signal, job_id, name, value)
-
-    @read_only
-    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> list[models.CheckpointRow]:
-        return self._read(checkpoints.load, job_ids, prefix)
-
     def save_output(self, rows: Sequence[models.OutputRow], skip_locked: bool = False) -> list[int]:
         self._write(checkpoints.save_output, rows)
         return []
-
-    @read_only
-    def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
-        return self._read(checkpoints.read_output, job_id, names)
 
     def delete_orphans(self, job_ids: Sequence[int]) -> list[int]:
         if job_ids:
             self._write(checkpoints.delete, job_ids)
         return self._read(checkpoints.list_orphans)
-
-    def cancel(self, job_id: int) -> bool:
-        return self._write(admin.cancel, job_id)
-
-    def spend(self, limit: str, amount: int, max_wait: int | None) -> models.Charge | None:
-        return self._write(limits.spend, limit, amount, max_wait)
-
-    def run_now(self, job_id: int) -> bool:
-        return self._write(admin.run_now, job_id)
-
-    def pause(self, group: str | None, reason: str | None, until: int | None) -> bool:
-        return self._write(pauses.pause, group, reason, until)
-
-    def resume(self, group: str | None) -> bool:
-        return self._write(pauses.resume, group)
 
     def sweep(self) -> int:
         expired = write_in_chunks(self._executor, lambda db: admin.dead_letter_expired(db, self._handle.open(db)))
@@ -122,11 +128,6 @@ class SqliteQueue:
                 pruned, self._key_sweep_cursor = self._write(unique_keys.prune, self._key_sweep_cursor)
                 if not pruned:
                     return expired
-
-    def redrive(
-        self, ids: Sequence[int], position: models.Position, times: Sequence[int] = ()
-    ) -> list[models.RedriveRow]:
-        return self._write(admin.redrive, ids, position, times)
 
     def purge(self, where: models.JobFilter) -> int:
         # Spare jobs that arrive meanwhile, such as the callback of a batch that this purge finishes.
@@ -139,21 +140,6 @@ class SqliteQueue:
             total += deleted
         return total
 
-    def configure(self, changes: dict[str, Any]) -> None:
-        self._write(configure, changes)
-
-    @read_only
-    def options(self) -> models.QueueOptions:
-        return self._executor.read(read_queue, self.name).options
-
-    @read_only
-    def get(self, job_id: int) -> models.JobRow | None:
-        return self._read(get_job, job_id)
-
-    @read_only
-    def watch(self, job_id: int) -> models.JobRow | None:
-        return self.get(job_id)  # Every settlement is announced, so there is nothing to register.
-
     def peek(self, n: int) -> list[models.JobRow]:
         jobs, is_exact = self._read(claim.peek, n)
         with suppress(EngineBusy):  # Behind a long transaction, settle for the approximation.
@@ -164,60 +150,29 @@ class SqliteQueue:
         return jobs
 
     @read_only
-    def list_jobs(
-        self, where: models.JobFilter, limit: int, after: int | None, newest_first: bool = False
-    ) -> tuple[list[models.JobRow], int | None]:
-        return self._read(search.list_jobs, where, limit, after, newest_first)
-
-    @read_only
     def find_key(self, unique_key: str) -> int | None:
         holder = self._read(unique_keys.find_holder, unique_key)
         return None if holder is None else holder.id
 
-    @read_only
-    def failures(self, where: models.JobFilter, limit: int) -> list[models.ErrorGroupRow]:
-        return self._read(search.failures, where, limit)
+    def _write(
+        self, operation: Callable[Concatenate[Database, StoredQueue, P], T], *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        return self._executor.write(lambda db: operation(db, self._handle.open(db), *args, **kwargs))
 
-    @read_only
-    def groups(self, limit: int, after: str | None, paused: bool = False) -> list[models.GroupRow]:
-        return self._read(queries.list_groups, limit, after, paused)
-
-    @read_only
-    def explain_input(self, job_id: int | None, group: str | None) -> models.ExplainInput:
-        return self._read(queries.explain_input, job_id, group)
-
-    @read_only
-    def stats(self) -> models.StatsRow:
-        return self._read(queries.stats)
-
-    @read_only
-    def count_unblocked(self) -> int:
-        return self._read(queries.count_unblocked)
-
-    @read_only
-    def next_due(self, elapsed: int = 0) -> models.NextDue:
-        return self._read(queries.next_due, elapsed)
-
-    def _write(self, operation: Callable[[Database, StoredQueue, *Ts], T], *args: *Ts) -> T:
-        return self._executor.write(lambda db: operation(db, self._handle.open(db), *args))
-
-    def _read(self, operation: Callable[[Database, StoredQueue, *Ts], T], *args: *Ts) -> T:
-        return self._executor.read(lambda db: operation(db, read_queue(db, self.name), *args))
+    def _read(
+        self, operation: Callable[Concatenate[Database, StoredQueue, P], T], *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        return self._executor.read(lambda db: operation(db, read_queue(db, self.name), *args, **kwargs))
 
 
 class SqliteBatches:
     """Implements `BatchEngine`."""
 
+    get = reader(batches.get)
+    find = reader(batches.find)
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
-
-    @read_only
-    def get(self, batch_id: int) -> models.BatchRow | None:
-        return self._executor.read(batches.get, batch_id)
-
-    @read_only
-    def find(self, name: str | None, limit: int, before: int | None) -> list[models.BatchRow]:
-        return self._executor.read(batches.find, name, limit, before)
 
     def cancel(self, batch_id: int) -> int:
         return write_in_chunks(self._executor, admin.cancel_batch, batch_id)

@@ -55,7 +55,7 @@ class _Scan(NamedTuple):
 
 
 def list_jobs(
-    db: Database, queue: StoredQueue, where: JobFilter, limit: int, after: int | None, newest_first: bool
+    db: Database, queue: StoredQueue, where: JobFilter, limit: int, after: int | None, newest_first: bool = False
 ) -> tuple[list[JobRow], int | None]:
     """Return a page of matching jobs and the next page's cursor."""
     job_ids, cursor = find_ids(db, queue, where, limit, after, newest_first)

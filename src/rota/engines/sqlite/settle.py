@@ -63,7 +63,7 @@ def settle(db: Database, queue: StoredQueue, settlements: Sequence[Settlement], 
 
 
 def heartbeat(
-    db: Database, queue: StoredQueue, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
+    db: Database, queue: StoredQueue, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None] = ()
 ) -> list[int | None]:
     """Renew leases and return their new deadlines, with `None` for each lost lease."""
     deadlines = []

@@ -129,9 +129,6 @@ class SqliteTransaction(BaseTransaction):
         # Shielded, so that a cancelled task still learns whether its commit succeeded.
         return self._thread.run_shielded(partial(operation, *args, **kwargs))
 
-    def on_commit(self, action: Callable[[], None]) -> None:
-        """Do nothing: the store commits this transaction itself, so it needs no hook."""
-
     @property
     def _lock_timeout(self) -> float:
         # Waiting writers hold the mutex briefly, which must not fail a transaction with a tiny `busy_timeout`.

@@ -19,30 +19,33 @@ def encode_save(claim: Claim, name: str, value: str) -> dict[str, Any]:
     return {"id": claim.id, "token": claim.token, "visibility": claim.visibility, "name": name, "value": value.encode()}
 
 
-def load(keyspace: Keyspace, queue: str, job_ids: Sequence[int], name_prefix: str) -> Steps[list[CheckpointRow]]:
+def load(
+    keyspace: Keyspace, prefixes: list[str], job_ids: Sequence[int], prefix: str = ""
+) -> Steps[list[CheckpointRow]]:
     """Return the checkpoints of these jobs whose names start with a prefix."""
     rows = []
-    for prefix, indexes in partitions.split_ids((yield from keyspace.partitions(queue)), job_ids).items():
+    for partition, indexes in partitions.split_ids(prefixes, job_ids).items():
         ids = [job_ids[index] for index in indexes]
-        rows += yield keyspace.call("list_checkpoints", prefix, ids=ids, name_prefix=name_prefix)
+        rows += yield keyspace.call("list_checkpoints", partition, ids=ids, name_prefix=prefix)
     return [CheckpointRow(job_id, name.decode(), at, value.decode()) for job_id, name, at, value in rows]
 
 
-def save_output(keyspace: Keyspace, queue: str, rows: Sequence[OutputRow]) -> Steps[list[int]]:
+def save_output(
+    keyspace: Keyspace, prefixes: list[str], rows: Sequence[OutputRow], skip_locked: bool = False
+) -> Steps[list[int]]:
     """Store the rows whose lease is valid, even of locked jobs. A shard that is down does not hold up the others."""
     records = [encode_save(*row) for row in rows]
     ids = [row.claim.id for row in rows]
     calls = [
         keyspace.call("save_output", prefix, rows=[records[index] for index in indexes])
-        for prefix, indexes in partitions.split_ids((yield from keyspace.partitions(queue)), ids).items()
+        for prefix, indexes in partitions.split_ids(prefixes, ids).items()
     ]
     raise_first((yield PIPELINE, calls))
     return []
 
 
-def delete_orphans(keyspace: Keyspace, queue: str, job_ids: Sequence[int]) -> Steps[list[int]]:
+def delete_orphans(keyspace: Keyspace, prefixes: list[str], job_ids: Sequence[int]) -> Steps[list[int]]:
     """Delete the checkpoints of these orphans, and return the next ones."""
-    prefixes = yield from keyspace.partitions(queue)
     split = partitions.split_ids(prefixes, job_ids)
     calls = [
         keyspace.call("delete_orphans", prefix, ids=[job_ids[index] for index in split.get(prefix, ())])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from rota.core.models import LimitRow, NextDue
 from rota.core.timeouts import limit_replies
@@ -101,13 +101,12 @@ class ValkeyEngine(ServerEngine):
 
     def begin(self) -> EngineTransaction:
         self.executor.check_open()
-        transaction = ValkeyTransaction(self.executor, self.keyspace, self._renewer, self.notifier.notification)
-        return transaction
+        return ValkeyTransaction(self.executor, self.keyspace, self._renewer, self.notifier.notification)
 
     async def begin_async(self) -> EngineTransaction:
         return self.begin()  # It does no I/O.
 
-    def adopt(self, connection: Any, *, asynchronous: bool) -> EngineTransaction:
+    def adopt(self, connection: Any, *, asynchronous: bool) -> NoReturn:
         raise TypeError(
             f"{self.url} cannot join your database's transaction, got {type(connection).__name__}: write to an outbox "
             "there, or pass a transaction from store.transaction()"

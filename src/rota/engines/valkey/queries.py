@@ -28,14 +28,14 @@ def get_job(keyspace: Keyspace, prefix: str, job_id: int, *, watch: bool = False
     return None if reply is None else decode_job(reply)
 
 
-def find_key(keyspace: Keyspace, prefixes: list[str], key: str) -> Steps[int | None]:
+def find_key(keyspace: Keyspace, prefixes: list[str], unique_key: str) -> Steps[int | None]:
     """Return the ID of the job that holds a unique key."""
-    holders = yield from keyspace.read_many([keyspace.call("find_key", prefix, key=key) for prefix in prefixes])
+    holders = yield from keyspace.read_many([keyspace.call("find_key", prefix, key=unique_key) for prefix in prefixes])
     return next((job_id for job_id in holders if job_id is not None), None)
 
 
 def list_jobs(
-    keyspace: Keyspace, prefixes: list[str], where: JobFilter, limit: int, after: int | None, newest_first: bool
+    keyspace: Keyspace, prefixes: list[str], where: JobFilter, limit: int, after: int | None, newest_first: bool = False
 ) -> Steps[tuple[list[JobRow], int | None]]:
     """Return a page of matching jobs in ID order, and the next page's cursor."""
     direction = -1 if newest_first else 1
@@ -88,7 +88,7 @@ def combine_stats(parts: Sequence[dict[str, Any]]) -> StatsRow:
     )
 
 
-def next_due(keyspace: Keyspace, prefixes: list[str], elapsed: int) -> Steps[NextDue]:
+def next_due(keyspace: Keyspace, prefixes: list[str], elapsed: int = 0) -> Steps[NextDue]:
     """Return when to repeat a claim that started `elapsed` microseconds ago and found nothing."""
     if keyspace.now() is None:
         elapsed += LATENCY_MARGIN
@@ -126,7 +126,7 @@ class GroupMember(NamedTuple):
 
 
 def groups(
-    keyspace: Keyspace, prefixes: list[str], limit: int, after: str | None, paused: bool
+    keyspace: Keyspace, prefixes: list[str], limit: int, after: str | None, paused: bool = False
 ) -> Steps[list[GroupRow]]:
     """Return a page of groups, or of paused groups, by name."""
     rows: list[GroupRow] = []

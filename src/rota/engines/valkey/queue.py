@@ -6,22 +6,52 @@ import copy
 import random
 from collections.abc import Callable, Sequence
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rota.core import models
 from rota.core.rules import MAX_PARTITIONS
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Steps
+from rota.engines.protocol import QueueEngine
 from rota.engines.valkey import admin, batches, checkpoints, claim, enqueue, partitions, queries, settle
 from rota.engines.valkey.keyspace import Keyspace
 from rota.engines.valkey.records import decode_options, decode_text
 from rota.engines.valkey.replies import QueueMissing
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class ValkeyQueue:
-    """Implements `QueueEngine`. The first write creates the queue and stores the explicit `options`."""
+def _on_partitions(
+    function: Callable[Concatenate[Keyspace, list[str], P], Steps[T]],
+) -> Callable[Concatenate[ValkeyQueue, P], Steps[T]]:
+    """Turn a function that takes a queue's partitions into a method."""
+
+    def method(self: ValkeyQueue, /, *args: P.args, **kwargs: P.kwargs) -> Steps[T]:
+        prefixes = yield from self._partitions()
+        return (yield from function(self.keyspace, prefixes, *args, **kwargs))
+
+    return method
+
+
+class ValkeyQueue(QueueEngine):
+    """One queue. The first write creates it and stores the explicit `options`."""
+
+    heartbeat = operation(_on_partitions(settle.heartbeat))
+    resume = operation(_on_partitions(admin.resume))
+    purge = operation(_on_partitions(admin.purge))
+
+    save_output = operation(_on_partitions(checkpoints.save_output))
+    delete_orphans = operation(_on_partitions(checkpoints.delete_orphans))
+    checkpoints = read_operation(_on_partitions(checkpoints.load))
+
+    peek = read_operation(_on_partitions(claim.peek))
+    list_jobs = read_operation(_on_partitions(queries.list_jobs))
+    find_key = read_operation(_on_partitions(queries.find_key))
+    failures = read_operation(_on_partitions(queries.failures))
+    groups = read_operation(_on_partitions(queries.groups))
+    explain_input = read_operation(_on_partitions(queries.explain_input))
+    next_due = read_operation(_on_partitions(queries.next_due))
 
     def __init__(self, executor: Executor, keyspace: Keyspace, name: str, options: dict[str, Any]) -> None:
         self.executor = executor
@@ -89,12 +119,6 @@ class ValkeyQueue:
     ) -> Steps[list[bool | None]]:
         return settle.settle(self.keyspace, self.name, settlements, skip_locked=skip_locked, strict=strict)
 
-    @operation
-    def heartbeat(
-        self, claims: Sequence[models.Claim], extend: int | None, progress: Sequence[str | None] = ()
-    ) -> Steps[list[int | None]]:
-        return settle.heartbeat(self.keyspace, self.name, claims, extend, progress)
-
     # Checkpoints
 
     @operation
@@ -109,21 +133,9 @@ class ValkeyQueue:
         return bool((yield self.keyspace.call("signal", prefix, id=job_id, name=name, value=value.encode())))
 
     @read_operation
-    def checkpoints(self, job_ids: Sequence[int], prefix: str = "") -> Steps[list[models.CheckpointRow]]:
-        return checkpoints.load(self.keyspace, self.name, job_ids, prefix)
-
-    @operation
-    def save_output(self, rows: Sequence[models.OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
-        return checkpoints.save_output(self.keyspace, self.name, rows)
-
-    @read_operation
     def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
         prefix = yield from self._partition_of(job_id)
         return list(map(decode_text, (yield self.keyspace.call("read_output", prefix, id=job_id, names=list(names)))))
-
-    @operation
-    def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:
-        return checkpoints.delete_orphans(self.keyspace, self.name, job_ids)
 
     # Administration
 
@@ -148,11 +160,6 @@ class ValkeyQueue:
         return self.write(lambda prefixes: admin.pause(self.keyspace, self.name, prefixes, group, reason, until))
 
     @operation
-    def resume(self, group: str | None) -> Steps[bool]:
-        prefixes = yield from self._partitions()
-        return (yield from admin.resume(self.keyspace, prefixes, group))
-
-    @operation
     def sweep(self) -> Steps[int]:
         prefixes = yield from self._partitions()
         yield from admin.copy_options(self.keyspace, self.name, prefixes)
@@ -164,11 +171,6 @@ class ValkeyQueue:
     ) -> Steps[list[models.RedriveRow]]:
         prefixes = yield from self._store_options()
         return (yield from admin.redrive(self.keyspace, prefixes, ids, position, times))
-
-    @operation
-    def purge(self, where: models.JobFilter) -> Steps[int]:
-        prefixes = yield from self._partitions()
-        return (yield from admin.purge(self.keyspace, prefixes, where))
 
     @operation
     def configure(self, changes: dict[str, Any]) -> Steps[None]:
@@ -193,38 +195,6 @@ class ValkeyQueue:
         return (yield from queries.get_job(self.keyspace, prefix, job_id, watch=True))
 
     @read_operation
-    def peek(self, n: int) -> Steps[list[models.JobRow]]:
-        prefixes = yield from self._partitions()
-        return (yield from claim.peek(self.keyspace, prefixes, n))
-
-    @read_operation
-    def list_jobs(
-        self, where: models.JobFilter, limit: int, after: int | None, newest_first: bool = False
-    ) -> Steps[tuple[list[models.JobRow], int | None]]:
-        prefixes = yield from self._partitions()
-        return (yield from queries.list_jobs(self.keyspace, prefixes, where, limit, after, newest_first))
-
-    @read_operation
-    def find_key(self, unique_key: str) -> Steps[int | None]:
-        prefixes = yield from self._partitions()
-        return (yield from queries.find_key(self.keyspace, prefixes, unique_key))
-
-    @read_operation
-    def failures(self, where: models.JobFilter, limit: int) -> Steps[list[models.ErrorGroupRow]]:
-        prefixes = yield from self._partitions()
-        return (yield from queries.failures(self.keyspace, prefixes, where, limit))
-
-    @read_operation
-    def groups(self, limit: int, after: str | None, paused: bool = False) -> Steps[list[models.GroupRow]]:
-        prefixes = yield from self._partitions()
-        return (yield from queries.groups(self.keyspace, prefixes, limit, after, paused))
-
-    @read_operation
-    def explain_input(self, job_id: int | None, group: str | None) -> Steps[models.ExplainInput]:
-        prefixes = yield from self._partitions()
-        return (yield from queries.explain_input(self.keyspace, prefixes, job_id, group))
-
-    @read_operation
     def stats(self) -> Steps[models.StatsRow]:
         prefixes = yield from self._partitions()
         return queries.combine_stats((yield from queries.partition_stats(self.keyspace, prefixes)))
@@ -233,8 +203,3 @@ class ValkeyQueue:
     def count_unblocked(self) -> Steps[int]:
         calls = [self.keyspace.call("count_unblocked", prefix) for prefix in (yield from self._partitions())]
         return sum((yield from self.keyspace.read_many(calls)))
-
-    @read_operation
-    def next_due(self, elapsed: int = 0) -> Steps[models.NextDue]:
-        prefixes = yield from self._partitions()
-        return (yield from queries.next_due(self.keyspace, prefixes, elapsed))

@@ -62,11 +62,15 @@ def encode_settlement(settlement: Settlement) -> dict[str, Any] | Literal[False]
 
 
 def heartbeat(
-    keyspace: Keyspace, queue: str, claims: Sequence[Claim], extend: int | None, progress: Sequence[str | None]
+    keyspace: Keyspace,
+    prefixes: list[str],
+    claims: Sequence[Claim],
+    extend: int | None,
+    progress: Sequence[str | None] = (),
 ) -> Steps[list[int | None]]:
     """Renew leases and return their deadlines, with `None` for each lost lease."""
     renewals = encode_renewals(claims, extend, progress)
-    split = partitions.split_ids((yield from keyspace.partitions(queue)), [claim.id for claim in claims])
+    split = partitions.split_ids(prefixes, [claim.id for claim in claims])
     deadlines: list[int | None] = []
     for prefix, indexes in split.items():
         with bulk_step("the heartbeat", has_changes=any(deadlines)):

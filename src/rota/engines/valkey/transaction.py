@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 
 from rota.core import rules
 from rota.core.forks import ProcessLocal
-from rota.core.models import Claim, EnqueueResult, NewBatch, NewJob, OutputRow, ScheduleRow, Settlement
+from rota.core.models import Claim, EnqueueResult, NewBatch, NewJob, ScheduleRow, Settlement
 from rota.engines.base.operations import operation
 from rota.engines.base.statements import Steps
 from rota.engines.base.threads import BackgroundThread
@@ -178,9 +178,6 @@ class ValkeyTransaction:
     async def call_async(self, operation: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         return await self.executor.threads.run_shielded(partial(operation, *args, **kwargs))
 
-    def on_commit(self, action: Callable[[], None]) -> None:
-        """Do nothing, because this engine has no external transactions."""
-
     def call(self, function: str, prefix: str, /, **request: Any) -> Call:
         """Return a call of a Lua function on behalf of this transaction."""
         return self.keyspace.call(function, prefix, transaction=self._id, **request)
@@ -245,6 +242,7 @@ class TransactionQueue:
         self.name = queue.name
         self.get = queue.get
         self.read_output = queue.read_output
+        self.save_output = queue.save_output
         self.options = queue.options
         self._transaction = transaction
         self._queue = queue
@@ -298,10 +296,6 @@ class TransactionQueue:
             entry = _entry("checkpoint", prefix, now, **checkpoints.encode_save(claim, name, value))
             self._transaction.changes.log.append(entry)
         return bool(locked)
-
-    @operation
-    def save_output(self, rows: Sequence[OutputRow], skip_locked: bool = False) -> Steps[list[int]]:
-        return checkpoints.save_output(self._transaction.keyspace, self.name, rows)
 
     @operation
     def signal(self, job_id: int, name: str, value: str) -> Steps[bool]:

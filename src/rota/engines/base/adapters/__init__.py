@@ -3,8 +3,8 @@
 An adapter executes statements through one database library. It never commits or rolls back.
 """
 
-from rota.engines.base.adapters.connection import ApplicationOwned, ConnectionAdapter
+from rota.engines.base.adapters.connection import ConnectionAdapter
 from rota.engines.base.adapters.detect import adapt, wrong_database_error
 from rota.engines.base.adapters.sqlalchemy import AsyncSQLAlchemyAdapter
 
-__all__ = ["ApplicationOwned", "AsyncSQLAlchemyAdapter", "ConnectionAdapter", "adapt", "wrong_database_error"]
+__all__ = ["AsyncSQLAlchemyAdapter", "ConnectionAdapter", "adapt", "wrong_database_error"]

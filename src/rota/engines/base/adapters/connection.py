@@ -1,4 +1,4 @@
-"""Base classes for adapters and external transactions."""
+"""The base class of the adapters."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
@@ -61,13 +61,3 @@ class ConnectionAdapter:
 
     def on_commit(self, action: Callable[[], None]) -> None:
         """Call `action` after the commit. Plain drivers have no such hook, so waiting calls rely on polling."""
-
-
-class ApplicationOwned:
-    """The part of `EngineTransaction` that does not apply when the application owns the transaction."""
-
-    def commit(self, on_success: Callable[[], None]) -> None:
-        raise AssertionError("only the application commits an external transaction")
-
-    def rollback(self) -> None:
-        raise AssertionError("only the application rolls back an external transaction")
