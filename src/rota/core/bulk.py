@@ -1,9 +1,15 @@
-"""Error reporting for bulk operations, which commit in several steps."""
+"""Helpers for bulk operations, which commit in several steps."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from rota.core.rules import CHUNK_SIZE
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
+
+
+def in_chunks(ids: list[int]) -> list[list[int]]:
+    """Split job IDs into lists that are small enough for one transaction."""
+    return [ids[start : start + CHUNK_SIZE] for start in range(0, len(ids), CHUNK_SIZE)]
 
 
 @contextmanager

@@ -2,7 +2,7 @@
 
 Times are integer microseconds since the Unix epoch, and durations are microseconds. Payloads, results, headers and
 failures are encoded text, except that an in-memory transport stores the published objects themselves. Field order
-matters, because engines build rows positionally. `rota.client.records` has the public counterparts.
+matters, because engines build rows positionally. `rota.records` has the public counterparts.
 """
 
 from __future__ import annotations

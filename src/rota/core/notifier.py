@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from contextlib import suppress
-from typing import Protocol
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Protocol, TypeVar
 
 Address = str | int
 """What a call is waiting on: a queue, a channel or a job ID."""
@@ -30,13 +31,14 @@ WORKERS = "w:"
 
 
 class Waiter(Protocol):
-    """A blocked call. The usual loop is: `clear`, check the store, wait."""
+    """A blocked call, or anything else that wants to hear of changes at an address."""
 
     address: Address
 
-    def clear(self) -> None: ...
-
     def wake(self) -> None: ...
+
+
+W = TypeVar("W", bound=Waiter)
 
 
 class ThreadEvent:
@@ -61,7 +63,7 @@ class ThreadEvent:
 
 
 class ThreadWaiter:
-    """Lets a thread wait for a wake-up."""
+    """Lets a thread wait for a wake-up. The usual loop is: `clear`, check the store, `wait`."""
 
     def __init__(self, address: Address) -> None:
         self.address = address
@@ -99,6 +101,15 @@ class Notifier:
             for other in list(self._waiters.pop(waiter.address, ())):
                 self.add(other)
                 other.wake()
+
+    @contextmanager
+    def waiting(self, waiter: W) -> Iterator[W]:
+        """Register a waiter for a block."""
+        self.add(waiter)
+        try:
+            yield waiter
+        finally:
+            self.remove(waiter)
 
     def wake(self, *addresses: Address) -> None:
         """Wake the waiters on these addresses, in every process the engine can reach. Call it after the commit."""

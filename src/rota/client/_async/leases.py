@@ -63,9 +63,7 @@ async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Clai
 
 async def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout: int) -> list[Claim]:
     deadline = monotonic() + units.seconds(timeout)
-    waiter = runtime.Waiter(context.address)
-    context.session.notifier.add(waiter)
-    try:
+    with context.session.notifier.waiting(runtime.Waiter(context.address)) as waiter:
         while True:
             waiter.clear()
             started_at = monotonic()
@@ -80,8 +78,6 @@ async def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout:
                     raise
                 sleep = _BUSY_SLEEP
             await waiter.wait(min(remaining, sleep))
-    finally:
-        context.session.notifier.remove(waiter)
 
 
 async def _time_until_due(context: QueueContext, claim_started_at: float) -> float:

@@ -11,7 +11,7 @@ from rota.client._async import paging, runtime
 from rota.client.context import QueueContext
 from rota.client.session import Session, Tx
 from rota.core import checkpoints, rules
-from rota.core.bulk import bulk_step
+from rota.core.bulk import bulk_step, in_chunks
 from rota.core.checkpoints import ChildBatch, Children
 from rota.core.models import WORKFLOW_STATES, CheckpointRow, JobFilter, JobRow, WorkflowState
 from rota.core.notifier import queue_address
@@ -96,9 +96,8 @@ async def _delete_children(session: Session, batch: ChildBatch) -> bool:
     queue = session.engine.queue(batch.queue, {})
     await runtime.call(session.engine, session.engine.batches.cancel, batch.id)
     children = await list_children(session, batch)
-    ids = [child.id for child in children if child.state != "dead"]
-    for start in range(0, len(ids), rules.CHUNK_SIZE):
-        await runtime.call(session.engine, queue.purge, JobFilter(ids=ids[start : start + rules.CHUNK_SIZE]))
+    for chunk in in_chunks([child.id for child in children if child.state != "dead"]):
+        await runtime.call(session.engine, queue.purge, JobFilter(ids=chunk))
     session.notifier.wake(queue_address(batch.queue))
     return sum(child.state == "done" and not child.releases for child in children) < batch.size
 

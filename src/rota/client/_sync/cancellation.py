@@ -13,8 +13,7 @@ import json
 from rota.client._sync import runtime, workflows
 from rota.client.context import QueueContext
 from rota.client.session import Session
-from rota.core import rules
-from rota.core.bulk import bulk_step
+from rota.core.bulk import bulk_step, in_chunks
 from rota.core.checkpoints import (
     CANCEL,
     CANCEL_RAISED,
@@ -84,8 +83,7 @@ def _delete_unstarted(queue: QueueContext, batch: ChildBatch) -> list[int]:
     """Delete a batch's unfinished members unless they have started as workflows. Return the IDs of those that have."""
     session, started = queue.session, set()
     ids = [child.id for child in workflows.list_children(session, batch) if child.finished_at is None]
-    for start in range(0, len(ids), rules.CHUNK_SIZE):
-        chunk = ids[start : start + rules.CHUNK_SIZE]
+    for chunk in in_chunks(ids):
         started |= {row.job_id for row in runtime.call(session.engine, queue.engine.checkpoints, chunk, STARTED)}
         if others := [job_id for job_id in chunk if job_id not in started]:
             runtime.call(session.engine, queue.engine.purge, JobFilter(ids=others))

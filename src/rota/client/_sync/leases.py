@@ -64,9 +64,7 @@ def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Claim]:
 
 def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout: int) -> list[Claim]:
     deadline = monotonic() + units.seconds(timeout)
-    waiter = runtime.Waiter(context.address)
-    context.session.notifier.add(waiter)
-    try:
+    with context.session.notifier.waiting(runtime.Waiter(context.address)) as waiter:
         while True:
             waiter.clear()
             started_at = monotonic()
@@ -81,8 +79,6 @@ def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout: int) 
                     raise
                 sleep = _BUSY_SLEEP
             waiter.wait(min(remaining, sleep))
-    finally:
-        context.session.notifier.remove(waiter)
 
 
 def _time_until_due(context: QueueContext, claim_started_at: float) -> float:

@@ -43,11 +43,10 @@ def flush(context: QueueContext, outputs: Sequence[Output], tx: Tx = None, *, sk
 
 def stream(context: QueueContext, job_id: int, after: int) -> Iterator[StreamEntry]:
     """Yield a job's entries from the first with an ID above `after`, until the job has finished."""
-    session, waiter = context.session, runtime.Waiter(job_id)
+    session = context.session
     # Poll quickly at first: wake-ups are lost while the listener is still connecting.
     next_chunk, interval = after // IDS_PER_CHUNK, _MIN_POLL_INTERVAL
-    session.notifier.add(waiter)
-    try:
+    with session.notifier.waiting(runtime.Waiter(job_id)) as waiter:
         while True:
             waiter.clear()
             session.check_open()
@@ -66,8 +65,6 @@ def stream(context: QueueContext, job_id: int, after: int) -> Iterator[StreamEnt
                 return
             waiter.wait(interval)
             interval = min(2 * interval, POLL_INTERVAL)
-    finally:
-        session.notifier.remove(waiter)
 
 
 def read_log(context: QueueContext, job_id: int) -> list[str]:

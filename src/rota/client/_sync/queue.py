@@ -17,7 +17,7 @@ from rota.client.context import QueueContext
 from rota.client.options import DeadLetterFilter, JobSpec
 from rota.client.session import Tx
 from rota.core import rules, units, validation
-from rota.core.bulk import bulk_step
+from rota.core.bulk import bulk_step, in_chunks
 from rota.core.checkpoints import NO_VALUE
 from rota.core.clock import monotonic
 from rota.core.codecs import to_text
@@ -496,7 +496,7 @@ class Queue:
             workflows.delete_descendants(self.context, "purge")
             return deleted
         deleted = 0
-        for chunk in _chunks(options.job_ids(ids)):
+        for chunk in in_chunks(options.job_ids(ids)):
             with bulk_step("purge", has_changes=deleted > 0):
                 deleted += self._write(self._engine.purge, selection._replace(ids=chunk))
             workflows.delete_descendants(self.context, "purge", chunk)
@@ -597,7 +597,7 @@ class Queue:
         else:
             selected = self._lookup("dead", options.job_ids(ids))
         dead_ids = [row.id for row in selected]
-        chunks = _chunks(dead_ids[:max_jobs])
+        chunks = in_chunks(dead_ids[:max_jobs])
         if position == "tail":
             self._check_no_checkpoints(chunks)
 
@@ -791,11 +791,9 @@ class Queue:
 
     def _wait_for_change(self, previous: JobRecord, deadline: float) -> JobRecord | None:
         """Return the job once anything but its lease deadline has changed, or when `deadline` passes."""
-        waiter = runtime.Waiter(previous.id)
         # Poll quickly at first: wake-ups are lost while the listener is still connecting.
         interval = _MIN_WATCH_INTERVAL
-        self._session.notifier.add(waiter)
-        try:
+        with self._session.notifier.waiting(runtime.Waiter(previous.id)) as waiter:
             while True:
                 waiter.clear()
                 row = self._read(self._engine.watch, previous.id)
@@ -809,8 +807,6 @@ class Queue:
                     return record
                 waiter.wait(min(remaining, interval))
                 interval = min(2 * interval, _MAX_WATCH_INTERVAL)
-        finally:
-            self._session.notifier.remove(waiter)
 
     # Inspection
 
@@ -946,9 +942,5 @@ class Queue:
 
     def _lookup(self, state: State, ids: list[int]) -> Iterator[JobRow]:
         """Yield those of the jobs that are in a state."""
-        for chunk in _chunks(ids):
+        for chunk in in_chunks(ids):
             yield from paging.scan(self.context, JobFilter(state, ids=chunk), len(chunk))
-
-
-def _chunks(ids: list[int]) -> list[list[int]]:
-    return [ids[start : start + rules.CHUNK_SIZE] for start in range(0, len(ids), rules.CHUNK_SIZE)]

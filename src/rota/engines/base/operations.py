@@ -15,7 +15,8 @@ commits by itself and may use a different connection, so each must leave the sto
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
+from functools import partial
+from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar
 
 from rota.engines.base.statements import Steps
 
@@ -33,44 +34,27 @@ class Executor(Protocol):
         """Run an operation without blocking the event loop."""
 
 
-class HasExecutor(Protocol):
-    """An object with operations."""
+class BoundOperation:
+    """An operation bound to an instance that has an `executor`, like a bound method."""
 
-    @property
-    def executor(self) -> Executor: ...
+    def __init__(self, function: Callable[..., Steps[Any]], instance: Any, read_only: bool) -> None:
+        self.steps = partial(function, instance)
+        """Returns the operation's statements, for a caller that runs them itself."""
+        self.executor: Executor = instance.executor
+        self.read_only = read_only
 
-
-class BoundOperation(Generic[P, T]):
-    """An operation bound to an instance, like a bound method."""
-
-    def __init__(self, function: Callable[..., Steps[T]], instance: HasExecutor, read_only: bool) -> None:
-        self._function = function
-        self._instance = instance
-        self._read_only = read_only
-
-    def steps(self, *args: P.args, **kwargs: P.kwargs) -> Steps[T]:
-        """Return the operation's statements, for a caller that runs them itself."""
-        return self._function(self._instance, *args, **kwargs)
-
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
-        steps = self._function(self._instance, *args, **kwargs)
-        return self._instance.executor.run(steps, read_only=self._read_only)
-
-    async def run_async(self, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run the operation without blocking the event loop."""
-        steps = self._function(self._instance, *args, **kwargs)
-        return await self._instance.executor.run_async(steps, read_only=self._read_only)
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self.executor.run(self.steps(*args, **kwargs), read_only=self.read_only)
 
 
-class Operation(Generic[P, T]):
+class Operation:
     """The descriptor behind `operation` and `read_operation`."""
 
-    def __init__(self, function: Callable[Concatenate[Any, P], Steps[T]], read_only: bool) -> None:
+    def __init__(self, function: Callable[..., Steps[Any]], read_only: bool) -> None:
         self._function = function
         self._read_only = read_only
-        self.__doc__ = function.__doc__
 
-    def __get__(self, instance: Any, owner: type[Any] | None = None) -> Operation[P, T] | BoundOperation[P, T]:
+    def __get__(self, instance: Any, owner: type[Any] | None = None) -> Operation | BoundOperation:
         return self if instance is None else BoundOperation(self._function, instance, self._read_only)
 
 
@@ -90,5 +74,5 @@ def read_operation(function: Callable[Concatenate[Any, P], Steps[T]]) -> Callabl
 async def run_async(method: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run an operation without blocking the event loop."""
     assert isinstance(method, BoundOperation)
-    result: T = await method.run_async(*args, **kwargs)
+    result: T = await method.executor.run_async(method.steps(*args, **kwargs), read_only=method.read_only)
     return result

@@ -7,7 +7,6 @@ import os
 import threading
 import time
 import weakref
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -47,20 +46,12 @@ class TransactionContext:
     now: Callable[[], int | None]
 
 
-class BaseTransaction(ABC):
+class BaseTransaction(Executor):
     """The operations of a transaction, whether Rota or the application owns it."""
 
     def __init__(self, context: TransactionContext) -> None:
         self._context = context
         self._errors = context.errors
-
-    @abstractmethod
-    def run(self, steps: Steps[T], *, read_only: bool) -> T:
-        """Run an operation in this transaction."""
-
-    @abstractmethod
-    async def run_async(self, steps: Steps[T], *, read_only: bool) -> T:
-        """Run an operation in this transaction without blocking the event loop."""
 
     @property
     def executor(self) -> Executor:
