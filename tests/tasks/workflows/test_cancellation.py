@@ -251,6 +251,39 @@ def test_children_end_before_their_parent_compensates(app: rota.App, jobs: Any) 
     assert jobs.store.queue("default").jobs() == []
 
 
+def test_a_redriven_child_finishes_its_compensation_after_its_parent_is_gone(app: rota.App, jobs: Any) -> None:
+    outage, effects = [ConnectionError("down")], []
+    plain = app.task(name="plain")(lambda: None)
+
+    def release() -> None:
+        if outage:
+            raise outage.pop()
+        effects.append("release")
+
+    @app.task(max_attempts=1)
+    def leg() -> None:
+        try:
+            current_job().sleep("wait", 60)
+        except rota.Cancelled:
+            current_job().step("release", release)
+            raise
+
+    @app.task
+    def trip() -> None:
+        current_job().gather("legs", [plain.item(), leg.item()])
+
+    result, queue = trip.enqueue(), jobs.store.queue("default")
+    app.drain()
+    result.cancel()
+    while result.record():
+        assert app.drain_one(raises=False)
+
+    assert queue.redrive(where=rota.DeadLetterFilter()).count == 1
+    queue.sweep_expired()
+    app.drain()
+    assert (effects, jobs.records()) == (["release"], [])
+
+
 def test_no_child_starts_after_a_request(app: rota.App, jobs: Any) -> None:
     effects: list[str] = []
     child = app.task(name="child")(lambda: effects.append("child"))

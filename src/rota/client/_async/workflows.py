@@ -81,8 +81,15 @@ async def clean_up(context: QueueContext) -> None:
             continue
         seen.update(orphans)
         rows = await runtime.call(engine, queue.checkpoints, orphans, "children:")
-        batches = [batch for row in rows for batch in Children.decode(row.value).batches]
-        names = {batch.queue for batch in batches if await _delete_children(context.session, batch)}
+        raised = await runtime.call(engine, queue.checkpoints, orphans, checkpoints.CANCEL_RAISED) if rows else []
+        # A gather raises `Cancelled` only once its children have ended, so any that are unfinished have been redriven.
+        ended = {(row.job_id, row.value.replace("gather:", "children:", 1)) for row in raised}
+        names = {
+            batch.queue
+            for row in rows
+            for batch in Children.decode(row.value).batches
+            if await _delete_children(context.session, batch, only_done=(row.job_id, row.name) in ended)
+        }
         # A busy queue never runs out of orphans, so stop after catching up.
         is_crowded = len(page) >= _CROWDED_PAGE
         own = name, orphans, is_crowded
@@ -91,12 +98,14 @@ async def clean_up(context: QueueContext) -> None:
         stack += [*below, own] if is_crowded else [own, *below]
 
 
-async def _delete_children(session: Session, batch: ChildBatch) -> bool:
-    """Cancel a batch and delete its members, except dead letters. Return whether any may have children."""
+async def _delete_children(session: Session, batch: ChildBatch, *, only_done: bool) -> bool:
+    """Delete a batch's members except dead letters, or only the done ones. Return whether any may have children."""
     queue = session.engine.queue(batch.queue, {})
-    await runtime.call(session.engine, session.engine.batches.cancel, batch.id)
+    if not only_done:
+        await runtime.call(session.engine, session.engine.batches.cancel, batch.id)
     children = await list_children(session, batch)
-    for chunk in in_chunks([child.id for child in children if child.state != "dead"]):
+    ids = [child.id for child in children if (child.state == "done" if only_done else child.state != "dead")]
+    for chunk in in_chunks(ids):
         await runtime.call(session.engine, queue.purge, JobFilter(ids=chunk))
     session.notifier.wake(queue_address(batch.queue))
     return sum(child.state == "done" and not child.releases for child in children) < batch.size

@@ -82,8 +82,15 @@ def clean_up(context: QueueContext) -> None:
             continue
         seen.update(orphans)
         rows = runtime.call(engine, queue.checkpoints, orphans, "children:")
-        batches = [batch for row in rows for batch in Children.decode(row.value).batches]
-        names = {batch.queue for batch in batches if _delete_children(context.session, batch)}
+        raised = runtime.call(engine, queue.checkpoints, orphans, checkpoints.CANCEL_RAISED) if rows else []
+        # A gather raises `Cancelled` only once its children have ended, so any that are unfinished have been redriven.
+        ended = {(row.job_id, row.value.replace("gather:", "children:", 1)) for row in raised}
+        names = {
+            batch.queue
+            for row in rows
+            for batch in Children.decode(row.value).batches
+            if _delete_children(context.session, batch, only_done=(row.job_id, row.name) in ended)
+        }
         # A busy queue never runs out of orphans, so stop after catching up.
         is_crowded = len(page) >= _CROWDED_PAGE
         own = name, orphans, is_crowded
@@ -92,12 +99,14 @@ def clean_up(context: QueueContext) -> None:
         stack += [*below, own] if is_crowded else [own, *below]
 
 
-def _delete_children(session: Session, batch: ChildBatch) -> bool:
-    """Cancel a batch and delete its members, except dead letters. Return whether any may have children."""
+def _delete_children(session: Session, batch: ChildBatch, *, only_done: bool) -> bool:
+    """Delete a batch's members except dead letters, or only the done ones. Return whether any may have children."""
     queue = session.engine.queue(batch.queue, {})
-    runtime.call(session.engine, session.engine.batches.cancel, batch.id)
+    if not only_done:
+        runtime.call(session.engine, session.engine.batches.cancel, batch.id)
     children = list_children(session, batch)
-    for chunk in in_chunks([child.id for child in children if child.state != "dead"]):
+    ids = [child.id for child in children if (child.state == "done" if only_done else child.state != "dead")]
+    for chunk in in_chunks(ids):
         runtime.call(session.engine, queue.purge, JobFilter(ids=chunk))
     session.notifier.wake(queue_address(batch.queue))
     return sum(child.state == "done" and not child.releases for child in children) < batch.size

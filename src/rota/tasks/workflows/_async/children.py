@@ -84,7 +84,9 @@ async def _finish(run: Run, name: str, batches: list[ChildBatch]) -> str:
 
 async def _raise_if_cancelled(run: Run, key: str) -> None:
     if await storage.is_cancel_pending(run) and run.hold_cancellation(key):
-        raise run.release_cancellation(key)
+        error = run.release_cancellation(key)
+        await storage.save_failures(run)  # The sweep needs this even if no step follows, to spare redriven children.
+        raise error
 
 
 async def _start(run: Run, registry: Registry, name: str, items: child_jobs.Items) -> None:

@@ -85,7 +85,9 @@ def _finish(run: Run, name: str, batches: list[ChildBatch]) -> str:
 
 def _raise_if_cancelled(run: Run, key: str) -> None:
     if storage.is_cancel_pending(run) and run.hold_cancellation(key):
-        raise run.release_cancellation(key)
+        error = run.release_cancellation(key)
+        storage.save_failures(run)  # The sweep needs this even if no step follows, to spare redriven children.
+        raise error
 
 
 def _start(run: Run, registry: Registry, name: str, items: child_jobs.Items) -> None:
