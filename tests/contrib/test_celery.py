@@ -301,6 +301,14 @@ def test_bad_calls_name_the_fix(app: rota.App, jobs: Testing, celery: Celery) ->
         celery.control.inspect().active()
 
 
+def test_celerys_own_worker_names_its_replacement(tmp_path: Path) -> None:
+    shop = "import celery, rota.contrib.celery as contrib, rota\napp = celery.Celery()\ncontrib.attach(rota.App(), app)"
+    write_files(tmp_path, {"shop.py": shop})
+
+    with pytest.raises(AssertionError, match=r"NotImplementedError: .* run `rota worker` instead"):
+        run_python(tmp_path, "-m", "celery", "-A", "shop", "worker")
+
+
 DJANGO_SCRIPT = """
 import sys, django, rota
 from django.conf import settings

@@ -143,5 +143,5 @@ def test_importing_the_app_in_the_projects_init_works_or_explains_itself(tmp_pat
     write_files(tmp_path, files)
 
     assert "no issues" in run_python(tmp_path, "-m", "django", "check", "--settings", "site_.settings")
-    with pytest.raises(AssertionError, match=r"needs no import in the project's __init__\.py"):
+    with pytest.raises(AssertionError, match=r"set it, as in .* needs no import in the project's __init__\.py"):
         run_python(tmp_path, "-c", "import site_")

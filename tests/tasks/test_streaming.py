@@ -246,7 +246,9 @@ def test_a_codec_may_log() -> None:
 
 
 @MEMORY
-@pytest.mark.parametrize(("value", "keep_done", "message"), [({1}, 600, "set"), ("x", 0, "keep_done=")])
+@pytest.mark.parametrize(
+    ("value", "keep_done", "message"), [({1}, 600, "emitted value: set .* date, .*UUID"), ("x", 0, "keep_done=")]
+)
 def test_mistakes_are_explained(app: rota.App, value: Any, keep_done: int, message: str) -> None:
     app.task(name="answer", keep_done=keep_done)(lambda: rota.current_job().emit(value)).enqueue()
 

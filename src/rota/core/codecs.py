@@ -62,14 +62,7 @@ class JsonCodec:
         Raises:
             PayloadError: For any other value, such as a tuple or NaN. The message gives its path.
         """
-        if problem := _find_problem(obj, MAX_DEPTH):
-            raise PayloadError(
-                f"payload{problem}. Accepted: dict with str keys, list, str, int, finite float, bool, None"
-            )
-        try:
-            return to_json(obj)
-        except ValueError as error:  # An integer beyond Python's limit on digits.
-            raise PayloadError(f"payload: {error}") from None
+        return to_strict_json(obj, "payload", "dict with str keys, list, str, int, finite float, bool, None")
 
     def decode(self, text: str) -> Any:
         """Deserialize a payload.
@@ -145,6 +138,16 @@ def headers_error(text: str | None) -> PayloadError | None:
     """Return the error that stands in for the payload of a job whose stored headers are corrupt."""
     is_corrupt = text not in (None, "", "{}") and not decode_headers(text)
     return PayloadError("the job's stored headers are corrupt: delete it and enqueue it again") if is_corrupt else None
+
+
+def to_strict_json(obj: Any, label: str, accepted: str) -> str:
+    """Serialize plain JSON data. The error for anything else calls it `label`, and lists the `accepted` types."""
+    if problem := _find_problem(obj, MAX_DEPTH):
+        raise PayloadError(f"{label}{problem}. Accepted: {accepted}")
+    try:
+        return to_json(obj)
+    except ValueError as error:  # An integer beyond Python's limit on digits.
+        raise PayloadError(f"{label}: {error}") from None
 
 
 def _find_problem(value: Any, depth: int) -> str | None:

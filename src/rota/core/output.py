@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, NamedTuple
 
 from rota.core import tags
-from rota.core.codecs import JSON, Codec, to_text
+from rota.core.codecs import JSON, Codec, to_strict_json, to_text
 from rota.core.models import Claim, OutputRow
 from rota.core.rules import OUTPUT_PREFIX
 from rota.errors import PayloadError, PayloadTooLarge
@@ -31,6 +31,7 @@ ENTRY_OVERHEAD = 16
 """Bytes charged for each entry or line, which bounds their number."""
 IDS_PER_CHUNK = 100_000
 TRUNCATED = f"[The log is truncated at {MAX_BYTES >> 20} MiB.]"
+_EMITTED_TYPES = "JSON data, datetime, date, time, UUID, Decimal, bytes, tuple"
 
 
 class Head(NamedTuple):
@@ -105,7 +106,7 @@ class Output:
     def emit(self, value: Any) -> None:
         """Buffer a copy of a value that needs no annotation, or raise `PayloadError`."""
         try:
-            text = JSON.encode(tags.tag(value))
+            text = to_strict_json(tags.tag(value), "emitted value", _EMITTED_TYPES)
         except RecursionError:
             raise PayloadError("the value contains itself, or is nested too deeply") from None
         with self._lock:

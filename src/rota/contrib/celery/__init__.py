@@ -35,8 +35,9 @@ def attach(app: App, celery: Celery, *, atomic: bool = False, lowest_first: bool
 
     Example:
         ```python
-        app = rota.App("postgresql:///shop")
-        attach(app, celery_app)
+        app = Celery("shop")
+        rota_app = rota.App("postgresql:///shop")
+        attach(rota_app, app)
         ```
     """
     if not isinstance(celery, Celery):

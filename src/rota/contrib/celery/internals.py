@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, NoReturn, Protocol
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import Celery, _state, current_app, signals, states
@@ -36,6 +36,7 @@ from rota.errors import EngineBusy, EngineUnavailable
 from rota.worker import django
 
 HOSTNAME = f"rota@{socket.gethostname()}"
+_WRONG_WORKER = "this Celery app is attached to Rota: run `rota worker` instead of `celery worker`"
 
 logger = logging.getLogger("rota.celery")
 
@@ -114,7 +115,7 @@ class Channel(virtual.Channel):
         return self._broker.app.store.queue(queue).purge("pending")
 
     def basic_consume(self, *args: Any, **kwargs: Any) -> None:
-        raise NotImplementedError("this Celery app is attached to Rota: run `rota worker` instead of `celery worker`")
+        raise NotImplementedError(_WRONG_WORKER)
 
     basic_get = basic_consume
 
@@ -149,6 +150,11 @@ class RemoteControl(Control):
 
     def __init__(self, celery: Celery, broker: Broker) -> None:
         self.app, self._broker = celery, broker  # The base class would load the settings, perhaps too early.
+
+    @property
+    def mailbox(self) -> NoReturn:
+        """Celery's worker asks for this when it starts, and so does beat if its remote control is enabled."""
+        raise NotImplementedError(f"{_WRONG_WORKER}, and run beat without remote control")
 
     def broadcast(self, command: str, arguments: Any = None, *args: Any, **kwargs: Any) -> Any:
         if command == "ping":

@@ -46,8 +46,9 @@ def get_app(backend: str | None = None) -> DjangoApp:
     """
     if not settings.configured and not os.environ.get("DJANGO_SETTINGS_MODULE"):
         raise ImproperlyConfigured(
-            "Rota's app is configured from Django's settings, but DJANGO_SETTINGS_MODULE is not set yet: import the "
-            "app in your tasks modules. Unlike Celery's, it needs no import in the project's __init__.py"
+            "Rota's app is configured from Django's settings, but DJANGO_SETTINGS_MODULE is not set: set it, as in "
+            "DJANGO_SETTINGS_MODULE=mysite.settings. If manage.py sets it later, import the app only in your tasks "
+            "modules. Unlike Celery's, it needs no import in the project's __init__.py"
         )
     alias = backend or rota_aliases()[0]
     if alias in _apps:
