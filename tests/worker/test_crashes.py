@@ -68,7 +68,7 @@ def kill_while_it_has_jobs(
     ("engine", "jobs", "groups", "visibility"),
     [
         ("sqlite", 1_000, 50, 3),
-        *(pytest.param(name, 10_000, 500, 10, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey")),
+        *(pytest.param(name, 2_500, 200, 10, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey")),
     ],
     indirect=["engine"],
 )

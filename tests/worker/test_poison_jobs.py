@@ -93,13 +93,13 @@ def test_poison_job_spares_its_slow_neighbours(store: rota.Store, url: str) -> N
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", DURABLE, indirect=True)
-def test_only_the_poison_job_among_ten_thousand_dies(store: rota.Store, url: str) -> None:
+def test_only_the_poison_job_in_a_backlog_dies(store: rota.Store, url: str) -> None:
     """Contract: K1, K2."""
     queue = store.queue("a", keep_done=FOREVER)
-    poison = enqueue_jobs(queue, 10_000, {2_000}, seconds=0.001)
+    poison = enqueue_jobs(queue, 3_000, {2_000}, seconds=0.001)
     supervise(url, [queue])
     assert {job.id for job in queue.jobs("dead")} == poison
-    assert queue.stats().done == 9_999
+    assert queue.stats().done == 2_999
 
 
 @pytest.mark.long

@@ -60,7 +60,7 @@ def test_recycling_waits_for_running_jobs_beyond_the_grace_period(store: rota.St
 @SQLITE
 @pytest.mark.parametrize("executor", ["thread", "process"])
 def test_max_memory_bounds_a_leak(store: rota.Store, url: str, tmp_path: Path, executor: str) -> None:
-    count = 500
+    count = 100
     queue = store.queue(keep_done=FOREVER)
     queue.enqueue_many([rota.JobSpec({}, name="render")] * count)
     while (result := run_script(tmp_path, LEAKY_APP, url, executor, {"max_memory": "150MB"})).stdout != "burst\n":

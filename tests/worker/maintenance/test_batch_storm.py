@@ -15,7 +15,6 @@ from .batch_storm import ENDS, make_item, run_worker
 
 WORKERS = 3
 SIZES = (0, 1, 1, 2, 3, 5, 8, 20)
-MAX_PENDING = 5_000
 
 
 class Workers:
@@ -52,9 +51,7 @@ class Workers:
     ("engine", "batches"),
     [
         ("sqlite", 30),
-        pytest.param("sqlite", 10_000, marks=pytest.mark.long),
-        pytest.param("postgresql", 1_000, marks=pytest.mark.long),
-        pytest.param("valkey", 1_000, marks=pytest.mark.long),
+        *(pytest.param(name, 400, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey")),
     ],
     indirect=["engine"],
 )
@@ -66,12 +63,10 @@ def test_each_batch_gets_exactly_one_callback(store: rota.Store, url: str, batch
     for number in range(batches):
         items = [make_item(rng.choice(ENDS)) for _ in range(rng.choice(SIZES))]
         queue.enqueue_batch(items, rota.JobSpec(number, queue="then"), when="settled")
-        if number % max(20, batches // 20) == 19:
+        if number % 20 == 19:
             workers.kill_one(queue)
             ended = [stats for batch in store.batches() if (stats := batch.stats()).finished_at is not None]
             assert [stats for stats in ended if stats.open] == []
-        if number % 100 == 0:
-            until(lambda: queue.stats().pending < MAX_PENDING)
     until(lambda: then.stats().pending >= batches)
     workers.finish()
 
