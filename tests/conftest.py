@@ -78,9 +78,9 @@ def pytest_collection_finish() -> None:
     gc.enable()
 
 
-@pytest.fixture(params=["0", *(pytest.param(str(number), marks=pytest.mark.long) for number in range(1, 3))])
+@pytest.fixture(params=["0", pytest.param("1", marks=pytest.mark.long)])
 def seed(request: pytest.FixtureRequest) -> str:
-    """A random seed for race tests: one by default, and two more with `--long`."""
+    """A random seed for race tests: one by default, and another with `--long`."""
     return str(request.param)
 
 

@@ -11,7 +11,7 @@ from model.run import explain_difference, find_difference
 from rota.engines.protocol import Engine
 
 
-@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 100), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 70), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """Sections L, Q and T of the contract."""

@@ -39,6 +39,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=60, deadline=None, derandomize=True, database=None)
 @given(VALUES)
 @example({"__unset__": {"": ["a"]}, "__value__": 1})

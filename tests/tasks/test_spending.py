@@ -29,13 +29,16 @@ def llm_app(store: rota.Store, rate: str | rota.Rate, **queue_options: Any) -> r
 def test_four_workers_use_the_quota_without_exceeding_it(url: str) -> None:
     rate, rng = rota.Rate(600_000, per=60, burst=1_000), random.Random(0)
     amounts = [rng.choice([20, 200, 2_000]) for _ in range(80)]
+    asked: list[int] = []
     admitted: list[tuple[float, int]] = []
 
     def ask(amount: int) -> None:
+        asked.append(amount)
         rota.current_job().spend("tokens", amount)
         admitted.append((time.monotonic(), amount))
 
     async def ask_async(amount: int) -> None:
+        asked.append(amount)
         await rota.current_job().aspend("tokens", amount)
         admitted.append((time.monotonic(), amount))
 
@@ -50,7 +53,9 @@ def test_four_workers_use_the_quota_without_exceeding_it(url: str) -> None:
             worker.stop()
         jobs = store.queue().jobs("done")
 
-    assert [(job.attempts, job.releases) for job in jobs] == [(1, 0)] * len(amounts)
+    # A worker may release a job that it prefetched, but none that has started.
+    assert [job.attempts for job in jobs] == [1] * len(amounts)
+    assert sorted(asked) == sorted(amounts)
     # A busy machine delays wake-ups and so bunches them, but nothing is ever admitted early.
     times, sizes = zip(*sorted(admitted), strict=True)
     for at, total in zip(times, itertools.accumulate(sizes), strict=True):

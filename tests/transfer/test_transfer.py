@@ -162,6 +162,7 @@ def test_passing_time_is_not_a_change(open_store: OpenStore, url: str, clock: Ma
     assert target.queues() == source.queues() != []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
 def test_killed_copy_is_replaced_by_a_rerun(open_store: OpenStore, url: str) -> None:
     """Contract: M3."""

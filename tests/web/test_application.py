@@ -23,6 +23,7 @@ def test_every_page_renders_on_every_engine(url: str) -> None:
             assert client.get(page).status_code == 200, page
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", [XSS, "..", "a/../b?c=d#e&f=%2F+g h", "--{{ url }}", "ü" * 255], ids=range(5))
 def test_hostile_text_is_escaped_and_breaks_no_link(store: rota.Store, text: str) -> None:
     client = Client(with_prefix("/ops", rota.web.app(store, authorize=lambda request, action: True)))

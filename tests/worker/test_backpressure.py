@@ -56,6 +56,7 @@ def server() -> Iterator[Server]:
         yield server
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["full", "full, without functions", "missing replica"])
 def test_only_producers_are_refused(server: Server, running: Any, monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
     app.bind(server.url())

@@ -28,6 +28,7 @@ def count_lines(operation: Callable[[], object]) -> int:
     return lines
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{}, {"max_running_per_group": 2}, {"ordered": True}, {"max_running": 5}, "transport"], ids=str
 )

@@ -10,6 +10,7 @@ import rota
 from rota.testing import ManualClock
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("elapsed", [0, 2], ids=["frozen clock", "running clock"])
 def test_memory_use_does_not_grow_with_throughput(store: rota.Store, clock: ManualClock, elapsed: int) -> None:
     queue = store.queue("mail", rate_per_group="10/s burst 5" if elapsed else None, keep_dead=10**6)
