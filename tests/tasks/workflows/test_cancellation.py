@@ -14,6 +14,7 @@ import pytest
 import rota
 from rota import current_job
 from rota.core.clock import monotonic
+from support.faults import Faults
 from support.wait import until
 from support.workers import WorkerThread, logged
 
@@ -358,6 +359,27 @@ def test_parallel_steps_finish_before_cancelled_is_raised(app: rota.App, jobs: A
     assert (effects, result.record()) == (["slow", "undo"], None)
 
 
+def test_cancel_succeeds_if_the_workflow_ends_during_the_call(app: rota.App) -> None:
+    faults, effects = Faults(app.store), list[str]()
+
+    @app.task
+    def book() -> None:
+        with compensated(effects, "room"):
+            current_job().sleep("wait", 3600)
+
+    def run_the_workflow(_: object) -> None:
+        del faults.fails["checkpoints"]
+        app.store.queue().run_now(result.id)
+        app.drain()
+
+    result = book.enqueue()
+    app.drain()
+    faults.fails["checkpoints"] = run_the_workflow
+
+    assert result.cancel()
+    assert (effects, result.record()) == (["undo room"], None)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
 def test_a_racing_request_never_skips_a_compensation(url: str, seed: int) -> None:
@@ -376,7 +398,8 @@ def test_a_racing_request_never_skips_a_compensation(url: str, seed: int) -> Non
         for number in range(25):
             result = book.enqueue(str(number), 1)
             time.sleep(rng.random() ** 2 * 0.06)
-            assert result.cancel()
+            has_started = str(number) in effects
+            assert result.cancel() or not has_started
         until(lambda: not app.store.queue("default").jobs())
     finally:
         worker.stop()

@@ -29,10 +29,13 @@ from rota.core.models import JobFilter
 
 async def request(context: QueueContext, job_id: int) -> bool:
     """Store a request, and return whether the job is a workflow that has started and so will act on it."""
+    # Look beforehand too, because the workflow may act on the request and be deleted before this call looks again.
+    had_started = await runtime.call(context.session.engine, context.engine.read_output, job_id, [STARTED]) != [None]
+    is_stored = await workflows.signal(context, job_id, CANCEL, NO_VALUE)
     batches = await _interrupt(context, job_id)
     with bulk_step("cancel", has_changes=True):
         await cancel_children(context.session, batches or [])
-    return batches is not None
+    return batches is not None or (had_started and is_stored)
 
 
 async def cancel_children(session: Session, batches: list[ChildBatch]) -> None:
@@ -42,12 +45,12 @@ async def cancel_children(session: Session, batches: list[ChildBatch]) -> None:
         batch = stack.pop()
         queue = QueueContext(session, batch.queue)
         for job_id in await _delete_unstarted(queue, batch):
+            await workflows.signal(queue, job_id, CANCEL, NO_VALUE)
             stack += await _interrupt(queue, job_id) or []
 
 
 async def _interrupt(context: QueueContext, job_id: int) -> list[ChildBatch] | None:
-    """Store a request and end the job's wait. Return its unfinished gathers, or `None` if it has not started."""
-    await workflows.signal(context, job_id, CANCEL, NO_VALUE)
+    """End the wait of a job that has a request. Return its unfinished gathers, or `None` if it has not started."""
     with bulk_step("cancel", has_changes=True):
         stored = await workflows.load(context, job_id)
         if CANCEL not in stored or STARTED not in stored:
