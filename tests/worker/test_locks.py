@@ -7,6 +7,7 @@ from typing import Any
 
 import psycopg
 import pytest
+from psycopg.types.json import Json
 
 import rota
 from support.faults import Faults
@@ -59,6 +60,19 @@ def test_skipped_renewal_is_repeated_promptly(store: rota.Store, running: Any, m
 
     until(lambda: record(queue, job_id).progress)
     proceed.set()
+
+
+def test_late_output_does_not_lock_the_next_attempt(postgres_url: str) -> None:
+    """A background flush may still be in flight when its run has been settled. Contract: O4."""
+    with rota.open(postgres_url) as store, psycopg.connect(postgres_url) as late:
+        queue = store.queue("q")
+        queue.enqueue("job")
+        (job,) = queue.claim_batch(n=1)
+        job.retry(delay=0)
+        row = {"id": job.id, "token": job.claim.token, "visibility": 1, "name": "~output", "value": "1"}
+        late.execute("SELECT rota.save_output(NULL, 'q', %s, true)", [Json([row])])
+
+        assert queue.claim_one() is not None
 
 
 def test_claim_does_not_wait_for_a_stuck_claim(postgres_url: str, running: Any) -> None:

@@ -103,8 +103,11 @@ END $$;
 CREATE OR REPLACE FUNCTION save_output(p_now bigint, p_queue text, p_rows json, p_skip_locked boolean) RETURNS bigint[]
 LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
-    v_skipped bigint[] := _try_lock_jobs(
-        p_queue, ARRAY(SELECT DISTINCT id FROM json_to_recordset(p_rows) AS r (id bigint)), p_skip_locked);
+    v_leases lease_renewal[] := ARRAY(SELECT DISTINCT r FROM json_populate_recordset(NULL::lease_renewal, p_rows) r);
+    -- A write may arrive after its run has ended. Locking the job then would hide it from claims.
+    v_skipped bigint[] := _try_lock_jobs(p_queue, ARRAY(
+        SELECT j.id FROM unnest(v_leases) lease, _job(p_queue, lease.id) j
+        WHERE j.token = lease.token AND j.stage = 'running'), p_skip_locked);
     v_now bigint := clock(p_now);
     v_row record;
     v_job jobs;
