@@ -53,7 +53,8 @@ def test_the_same_tests_pass(
     shop.start("celery -A config beat")
 
     assert "10 passed" in shop.run("python -m pytest")
-    assert worker.stop() == 0
+    if library == "rota":  # Celery's worker can miss a SIGTERM that arrives while it is receiving a message.
+        assert worker.stop() == 0
     assert worker.output.count("raised unexpected: ValueError(-1)") == 1
     assert "job_dead" not in worker.output
     assert worker.output.count("worker ignores") == (library == "rota")
