@@ -13,7 +13,6 @@ from rota.cli import main
 from rota.cli.errors import ExitCode
 from rota.core.redaction import redact_url
 from support.cli import Cli, Shell, Terminal, make_dead_letters, states
-from support.wait import until
 
 
 def test_url_precedence(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,7 +157,7 @@ def test_prompt_covers_only_the_jobs_it_counted(
     with shell.open() as store:
         make_dead_letters(store, 3)
         shown = terminal("purge", "q", "--state", "dead")
-        until(lambda: shown.shows(b"[y/N]"))
+        shown.wait_for_prompt(b"[y/N]")
         make_dead_letters(store, 2)
         os.write(shown.master, keys)
 

@@ -124,7 +124,10 @@ def test_python_m_is_equivalent(shell: Shell) -> None:
 
 def test_ctrl_c_prints_no_traceback(shell: Shell) -> None:
     process = shell.start("enqueue", "q", "--jsonl", "-")
-    until((shell.directory / "rota.db").exists)
+    # Python drops a KeyboardInterrupt at some points of an import, so wait until the command is reading its input.
+    # This is more than a pipe holds.
+    assert process.stdin is not None
+    print(" " * 2_000_000, file=process.stdin, flush=True)
 
     process.send_signal(signal.SIGINT)
     _, err = process.communicate(timeout=WAIT_TIMEOUT)

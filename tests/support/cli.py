@@ -140,6 +140,11 @@ class Terminal:
                 self.output += chunk
         return text in self.output
 
+    def wait_for_prompt(self, text: bytes) -> None:
+        """Wait until the command has printed `text` and is blocked. Python misses a signal just before it blocks."""
+        process = psutil.Process(self.process.pid)
+        until(lambda: self.shows(text) and process.status() == psutil.STATUS_SLEEPING)
+
     def finish(self) -> Result:
         """Wait for the command to exit. The result's `out` has both of its streams."""
         until(lambda: self.shows(b"") and self.process.poll() is not None)

@@ -126,7 +126,7 @@ def test_top_restores_the_terminal(shell: Shell, terminal: Callable[..., Termina
     with shell.open() as store:
         store.queue("some-queue").enqueue(1)
     shown = terminal("top", "--interval", "1h")
-    until(lambda: shown.shows(b"some-queue"))
+    shown.wait_for_prompt(b"some-queue")
     assert not termios.tcgetattr(shown.slave)[3] & termios.ICANON
 
     if end == "sigterm":
