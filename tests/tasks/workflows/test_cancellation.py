@@ -380,6 +380,36 @@ def test_cancel_succeeds_if_the_workflow_ends_during_the_call(app: rota.App) -> 
     assert (effects, result.record()) == (["undo room"], None)
 
 
+@pytest.mark.parametrize("is_child", [False, True])
+def test_a_workflow_that_is_deleted_as_it_starts_runs_no_step(app: rota.App, is_child: bool) -> None:
+    """Its canceller looked just before it started, and by the time it looks for the request, that is gone."""
+    effects, queue = list[str](), app.store.queue()
+
+    @app.task
+    def book() -> None:
+        def delete(_: object) -> None:
+            del faults.fails["read_output"]
+            queue.cancel(job.id)
+            if not is_child:  # A job's own request lasts until the sweep.
+                queue.sweep_expired()
+
+        job = current_job()
+        faults.fails["read_output"] = delete
+        job.step("reserve", effects.append, "reserve")
+
+    @app.task
+    def trip() -> None:
+        current_job().gather("parts", [book.item()], errors="return")
+
+    (trip if is_child else book).enqueue()
+    if is_child:
+        app.drain_one()
+    faults = Faults(app.store)
+    app.drain()
+
+    assert (effects, faults.fails) == ([], {})
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
 def test_a_racing_request_never_skips_a_compensation(url: str, seed: int) -> None:

@@ -3,7 +3,8 @@
 
 A job that has not started is deleted instead, which must never happen once its first step may be running. So the
 caller stores the request and then looks for `STARTED`, while the workflow stores `STARTED` and then looks for a
-request, its own or its parent's. At least one of them sees the other.
+request, its own or its parent's. At least one of them sees the other. The request may be gone by the time the
+workflow looks, but only if the job has been deleted, so the workflow checks for that too.
 """
 
 from __future__ import annotations

@@ -68,6 +68,9 @@ async def _report_to_parent(run: Run) -> bool:
     if await call_with_retries(run, queue.read_output, parent.id, [NESTED]) == [None]:
         await call_with_retries(run, queue.signal, parent.id, NESTED, NO_VALUE)
     request, raised = await call_with_retries(run, queue.read_output, parent.id, [CANCEL, CANCEL_RAISED])
+    # A canceller that missed the start has deleted this job, and the parent may have moved on before it was read.
+    if await call_with_retries(run, run.job.context.engine.get, run.job.claim.id) is None:
+        raise run.suspend()
     # Children that a parent starts after it has raised `Cancelled` are part of its compensation.
     return request is not None and raised is None
 
@@ -76,12 +79,16 @@ async def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
     """Ask the store whether there is a cancellation that the workflow has yet to raise."""
     if not run.can_be_cancelled:
         return False
+    context, names = run.job.context, [STARTED, CANCEL]
     if tx is None:
-        return await is_saved(run, CANCEL, NO_VALUE)
-    context = run.job.context
-    scope = context.session.scope(tx, runtime.IS_ASYNC)
-    read = scope.bind(context.engine).read_output
-    return await runtime.call(scope.runner, read, run.job.claim.id, [CANCEL]) == [NO_VALUE]
+        started, request = await call_with_retries(run, context.engine.read_output, run.job.claim.id, names)
+    else:
+        scope = context.session.scope(tx, runtime.IS_ASYNC)
+        read = scope.bind(context.engine).read_output
+        started, request = await runtime.call(scope.runner, read, run.job.claim.id, names)
+    if started is None:  # The job has been deleted and swept, along with any request.
+        raise run.suspend()
+    return request is not None
 
 
 async def save_failures(run: Run) -> None:
