@@ -79,9 +79,11 @@ def test_lost_reply_repeats_no_claim(url: str) -> None:
 
 
 @SERVERS
-def test_all_claims_are_sent_before_any_reply_arrives(url: str) -> None:
+def test_all_claims_are_sent_before_any_reply_arrives(url: str, engine: str) -> None:
     """Contract: K14."""
-    with closing(Proxy(url)) as proxy, rota.open(proxy.url, socket_timeout=20) as store:
+    # The proxy holds all replies, including those to a new connection's set-up and to a background wake-up.
+    options = "?pool_size=1&notify=false" if engine == "postgresql" else ""
+    with closing(Proxy(url)) as proxy, rota.open(proxy.url + options, socket_timeout=20) as store:
         for name in NAMES:
             store.queue(name).enqueue(name)
         proxy.hold_replies_until = NAMES[-1].encode()
