@@ -29,7 +29,8 @@ def fill_pool(store: Any, network: Proxy) -> None:
 
 
 def test_connection_closed_while_idle_is_replaced(network: Proxy, open_store: Callable[..., Any]) -> None:
-    queue = open_store(network.url).queue("mail")
+    # A larger pool may still be opening a spare connection, and would report its failure to the next call.
+    queue = open_store(network.url, pool_size=1).queue("mail")
     queue.stats()
     network.cut()
 

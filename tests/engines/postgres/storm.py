@@ -221,6 +221,8 @@ class Storm:
             problems.append(f"lost: {len(lost)} of {len(self.stored)} jobs, for example {min(lost)}")
         by_job, by_group = defaultdict(list), defaultdict(list)
         for run in sorted(self.runs, key=lambda run: run.started):
+            if run.ended < run.started:
+                continue  # The lease may have expired before the claim returned, so its successor could start first.
             by_job[run.job].append(run)
             by_group[run.group].append(run)
         for runs in by_job.values():
