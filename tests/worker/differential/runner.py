@@ -1,4 +1,4 @@
-"""Runs each program of the scenario in every way that it can run, and prints what was observed, by job key."""
+"""Runs each program of the scenario in every way that it can run, and writes what was observed to `seen.json`."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def main() -> None:
     seen[NEIGHBOUR]["dead"] = [
         job.name for job in app.store.queue("batches").dead_letters(limit=1_000) if job.payload["item"] == NEIGHBOUR
     ]
-    print(json.dumps(seen))
+    Path("seen.json").write_text(json.dumps(seen))
 
 
 if __name__ == "__main__":

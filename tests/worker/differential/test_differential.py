@@ -35,7 +35,8 @@ def observe(folder: Path, **scenario: Any) -> dict[str, Seen]:
     """Run a scenario, and again with a longer timeout if that may have struck anything but a hanging program."""
     for timeout in (0.5, 2, 8):
         write_files(folder / str(timeout), {"scenario.json": json.dumps(scenario | {"timeout": timeout})})
-        seen = json.loads(run_python(folder / str(timeout), "-m", "worker.differential.runner"))
+        run_python(folder / str(timeout), "-m", "worker.differential.runner")
+        seen = json.loads((folder / str(timeout) / "seen.json").read_text())
         hanging = [
             job for key, job in seen.items() if key[0].isdigit() and program_of(key, scenario)["ending"] == "time out"
         ]
