@@ -35,10 +35,10 @@ def handle_stop_signals(listener: Callable[[int], None]) -> Iterator[None]:
 
     Only the main thread may use this. The listener interrupts arbitrary code, so it must not take locks.
     """
-    if not _listeners:
-        _installed.extend(_SignalHandler(number) for number in _stop_signals())
-    _listeners.append(listener)
+    _listeners.append(listener)  # First, because a signal can arrive as soon as its handler is installed.
     try:
+        if len(_listeners) == 1:
+            _installed.extend(_SignalHandler(number) for number in _stop_signals())
         yield
     finally:
         if _listeners == [listener]:
