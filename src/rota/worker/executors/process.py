@@ -11,6 +11,7 @@ import pickle
 import signal
 import sys
 import threading
+import time
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
@@ -133,7 +134,10 @@ class ChildProcess:
         return message
 
     def _describe_exit(self) -> str:
-        self._process.join(CLEANUP_TIMEOUT)
+        # `join` can return before the status is known: a thread that starts a process also reaps exited ones.
+        deadline = monotonic() + CLEANUP_TIMEOUT
+        while self._process.exitcode is None and monotonic() < deadline:
+            time.sleep(0.005)
         status = self._process.exitcode or 0
         with suppress(ValueError):
             return f"killed by {signal.Signals(-status).name}"
