@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import os
 import re
 import subprocess
 import sys
@@ -125,6 +126,12 @@ class WorkerProcess:
         """Return the payloads for which the task logged `kind`, such as "start" or "end"."""
         text = self._log.read_text() if self._log.exists() else ""
         return [line.partition(" ")[2] for line in text.splitlines() if line.split()[0] == kind]
+
+    def has_logged(self, event: str) -> bool:
+        """Return whether the running worker has logged an event."""
+        descriptor = self._stderr.fileno()
+        # The worker shares the file's position, so reading must not move it.
+        return event.encode() in os.pread(descriptor, os.fstat(descriptor).st_size, 0)
 
     def wait(self) -> int:
         """Return the exit status."""

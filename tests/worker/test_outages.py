@@ -118,8 +118,9 @@ def test_worker_can_start_before_its_database(url: str, caplog: pytest.LogCaptur
 
     asyncio.run(give_up())
     assert worker.health().state == "idle"
+    caplog.clear()
     run = WorkerThread(worker)
-    time.sleep(1)
+    until(lambda: any(log.failures >= 4 for log in logged(caplog, "store_unavailable")))
     assert run.is_alive()
     with proxy(url, port=int(urlsplit(address).port or 0)):
         until(lambda: "work" in starts)

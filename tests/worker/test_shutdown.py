@@ -107,6 +107,7 @@ def test_second_signal_ends_the_grace_period(store: rota.Store, start: Callable[
     program = start("async", FOREVER, None)
     until(lambda: len(program.events("start")) == 20)
     program.send(signal.SIGTERM)
+    until(lambda: program.has_logged("worker_stopping"))  # Any earlier, the second signal would count as a duplicate.
     time.sleep(1)
     assert program.process.poll() is None
     program.send(signal.SIGTERM)
