@@ -7,7 +7,7 @@ import random
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -47,9 +47,14 @@ class Gate:
             self.before_call()
         return self._enqueue(jobs)
 
-    def wait_for(self, count: int) -> None:
+    def join(self, enqueue: Callable[..., Any], argument: Any) -> Future[int]:
+        """Enqueue in a thread, and wait until the job is in the commit. Racing threads could each open their own."""
         context = self.queue.context
-        until(lambda: len(context.group_commit.get()._latest[context.engine].jobs) == count)
+        commits = context.group_commit.get()._latest
+        before = len(commits[context.engine].jobs)
+        future = self.threads.submit(enqueue, argument)
+        until(lambda: len(commits[context.engine].jobs) == before + 1)
+        return future
 
     def gather(self, *calls: Awaitable[int], cancel: tuple[int, ...] = ()) -> list[Any]:
         async def main() -> list[Any]:
@@ -92,9 +97,8 @@ def gate(durable: rota.Store, hold: None) -> Gate:
 
 
 def test_threads_and_event_loops_share_one_call(gate: Gate) -> None:
-    futures = [gate.threads.submit(gate.queue.enqueue, n) for n in range(3)]
-    futures += [gate.threads.submit(asyncio.run, gate.async_queue.enqueue(n)) for n in range(3, 6)]
-    gate.wait_for(6)
+    futures = [gate.join(gate.queue.enqueue, n) for n in range(3)]
+    futures += [gate.join(asyncio.run, gate.async_queue.enqueue(n)) for n in range(3, 6)]
     gate.open.set()
 
     assert {future.result(): n for n, future in enumerate(futures)} == gate.stored()
@@ -155,8 +159,7 @@ def test_interrupted_sender_leaves_the_outcome_unknown(gate: Gate) -> None:
         raise KeyboardInterrupt
 
     gate.before_call = interrupt
-    futures = [gate.threads.submit(gate.queue.enqueue, n) for n in range(3)]
-    gate.wait_for(3)
+    futures = [gate.join(gate.queue.enqueue, n) for n in range(3)]
     gate.open.set()
 
     assert sorted(type(f.exception()).__name__ for f in futures) == ["KeyboardInterrupt", *["OutcomeUnknown"] * 2]
@@ -166,8 +169,7 @@ def test_interrupted_sender_leaves_the_outcome_unknown(gate: Gate) -> None:
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_child_does_not_send_its_parents_jobs(gate: Gate) -> None:
-    future = gate.threads.submit(gate.queue.enqueue, "parent")
-    gate.wait_for(1)
+    future = gate.join(gate.queue.enqueue, "parent")
     forks.join(forks.fork(lambda: gate.queue.enqueue("child")))
     gate.open.set()
 
