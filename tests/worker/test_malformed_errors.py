@@ -61,7 +61,7 @@ def test_malformed_retry_fail_and_snooze_still_settle_the_job(
     ids = queue.enqueue_many([1, 2])
     running(worker)
     for job_id in ids:
-        until(lambda job_id=job_id: (record(queue, job_id).state, record(queue, job_id).attempts) == (state, 1))
+        until(lambda job_id=job_id: (job := record(queue, job_id)).state == state and job.attempts == 1)
         assert text in (record(queue, job_id).last_error or "")
 
 
