@@ -67,9 +67,9 @@ def test_route_and_rate_limit_of_a_reusable_task():
 
 
 def test_time_limits(order):
-    assert tasks.export.delay(order, 600).get(**WAIT) == "partial"
+    assert tasks.export.apply_async((order, 600), soft_time_limit=5, time_limit=600).get(**WAIT) == "partial"
     with pytest.raises(TimeLimitExceeded):
-        tasks.export.apply_async((order, 600), soft_time_limit=600, time_limit=1).get(**WAIT)
+        tasks.export.delay(order, 600).get(**WAIT)
 
 
 def test_revoke_and_expiry(order):
@@ -83,7 +83,7 @@ def test_revoke_and_expiry(order):
 
 
 def test_terminate(order):
-    result = tasks.export.apply_async((order, 600), soft_time_limit=600)
+    result = tasks.export.apply_async((order, 600), time_limit=600)
     wait_for(order, "exporting")
     assert result.state == "STARTED"
     result.revoke(terminate=True)

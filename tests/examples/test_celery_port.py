@@ -3,31 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 
+from support.scripts import run_python
+
 from .programs import Example, until
-
-# Kombu's filesystem broker now and then reads a message that is still being written.
-ATOMIC_BROKER = """
-import pathlib, time, uuid
-from kombu.transport import filesystem
-
-def put(channel, queue, payload, **_):
-    draft = pathlib.Path(channel.data_folder_out, f"{time.monotonic_ns()}_{uuid.uuid4()}")
-    draft.write_text(filesystem.dumps(payload))
-    draft.rename(f"{draft}.{queue}.msg")
-
-filesystem.Channel._put = put
-"""
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("database", ["sqlite", "postgresql"])
 @pytest.mark.parametrize("library", ["rota", "celery"])
 def test_the_same_tests_pass(
-    example: Callable[[str], Example], library: str, database: str, request: pytest.FixtureRequest
+    example: Callable[[str], Example], library: str, database: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     shop = example("celery_port")
     shop.environment.pop("PGDATABASE", None)
@@ -39,9 +29,11 @@ def test_the_same_tests_pass(
     if library == "rota":
         shop.environment["DJANGO_SETTINGS_MODULE"] = "config.settings_rota"
     else:
-        shop.run("mkdir broker")
-        with (shop.folder / "config/celery.py").open("a") as module:
-            module.write(ATOMIC_BROKER)
+        broker = urlsplit(request.getfixturevalue("valkey_url"))
+        shop.environment["CELERY_BROKER_URL"] = f"redis://{broker.netloc}{broker.path}"
+        # Celery needs a newer redis-py than arq allows in the test environment.
+        run_python(tmp_path, "-m", "pip", "install", "--target", "packages", "redis>=6.1")
+        shop.environment["PYTHONPATH"] = str(tmp_path / "packages")
 
     shop.run("python manage.py migrate --run-syncdb")
     if library == "rota":
@@ -53,7 +45,7 @@ def test_the_same_tests_pass(
     shop.start("celery -A config beat")
 
     assert "10 passed" in shop.run("python -m pytest")
-    if library == "rota":  # Celery's worker can miss a SIGTERM that arrives while it is receiving a message.
+    if library == "rota":  # How Celery's own worker shuts down is not under test.
         assert worker.stop() == 0
     assert worker.output.count("raised unexpected: ValueError(-1)") == 1
     assert "job_dead" not in worker.output

@@ -19,9 +19,7 @@ else:
         }
     }
 
-# A directory stands in for Redis or RabbitMQ, to keep the example self-contained.
-CELERY_BROKER_URL = "filesystem://"
-CELERY_BROKER_TRANSPORT_OPTIONS = {"data_folder_in": "broker", "data_folder_out": "broker", "polling_interval": 0.1}
+CELERY_BROKER_URL = "redis://localhost"
 CELERY_RESULT_BACKEND = "django-db"
 CELERY_TASK_TRACK_STARTED = True
 CELERY_TASK_ROUTES = {"newsletter.*": {"queue": "mail"}}

@@ -70,7 +70,7 @@ def apologize(request, exc, traceback, order):
     note(order, "apologized")
 
 
-@shared_task(soft_time_limit=5)
+@shared_task(time_limit=1)
 def export(order, seconds):
     try:
         note(order, "exporting")
