@@ -45,8 +45,7 @@ def test_the_same_tests_pass(
     shop.start("celery -A config beat")
 
     assert "10 passed" in shop.run("python -m pytest")
-    if library == "rota":  # How Celery's own worker shuts down is not under test.
-        assert worker.stop() == 0
+    assert worker.stop() == 0
     assert worker.output.count("raised unexpected: ValueError(-1)") == 1
     assert "job_dead" not in worker.output
     assert worker.output.count("worker ignores") == (library == "rota")
