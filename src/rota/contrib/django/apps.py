@@ -5,10 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from django.apps import AppConfig
-from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db.models.signals import post_migrate, pre_migrate
-from django.utils.module_loading import import_string
 
 import rota
 from rota.contrib.django import testing
@@ -29,17 +27,6 @@ class RotaConfig(AppConfig):
         # Before the project's migrations, so that a data migration can enqueue.
         pre_migrate.connect(migrate, sender=self)
         post_migrate.connect(_clear_after_test, sender=self)
-        for alias, backend in getattr(settings, "TASKS", {}).items():
-            if "celery" in backend.get("OPTIONS", ()):
-                _attach_celery(alias)
-
-
-def _attach_celery(alias: str) -> None:
-    from rota.contrib.celery import attach
-    from rota.contrib.django.application import get_app
-
-    if options := dict(load_config(alias).celery):
-        attach(get_app(alias), import_string(options.pop("app").replace(":", ".")), **options)
 
 
 def _clear_after_test(using: str, plan: Any = None, **kwargs: Any) -> None:

@@ -48,8 +48,6 @@ class RotaBackend(BaseTaskBackend):
     - `queues`: options of `App.queue` by queue name, such as `{"mail": {"rate": "10/s"}}`.
     - `modules`: task modules other than each application's `tasks`, such as `["shop.emails"]`.
     - `redact`: the dotted path of a function that hides arguments in the dashboard (see `App`).
-    - `celery`: the dotted path of a Celery app to run on Rota, or a dict with that path as `app` and the options of
-      `rota.contrib.celery.attach`.
     - Any option of `App.task`, such as `max_attempts`: a default for all tasks. Unless set, `django.tasks` tasks get
       one attempt and keep results for a day. They ignore `queue`, `priority` and `processes`.
     """

@@ -22,7 +22,7 @@ from rota.contrib.django.framework import (
 from rota.tasks import hints
 from rota.tasks.options import TaskOptions
 
-_OPTIONS = ("database", "url", "store", "queues", "modules", "redact", "celery", *TaskOptions._fields)
+_OPTIONS = ("database", "url", "store", "queues", "modules", "redact", *TaskOptions._fields)
 # Code written for django.tasks expects no retries, and a result that it can read.
 _DJANGO_TASK_DEFAULTS = TaskOptions(max_attempts=1, keep_done=86_400)
 
@@ -39,7 +39,6 @@ class Config:
         queues: The options of `App.queue` for each queue.
         modules: The task modules to import in addition to each application's `tasks`.
         redact: The `redact` argument of `App`.
-        celery: The dotted path of a Celery app as `app`, and the options of `attach`. Empty if there is none.
         task_defaults: The defaults for Rota tasks.
         django_task_options: The options of all `django.tasks` tasks.
     """
@@ -64,10 +63,6 @@ class Config:
         self.redact: Callable[[Any], Any] | None = (
             (lambda job: import_string(redact)(job)) if isinstance(redact, str) else redact
         )
-        celery = options.get("celery", {})
-        self.celery: dict[str, Any] = {"app": celery} if isinstance(celery, str) else celery
-        if self.celery and not (isinstance(celery, str | dict) and isinstance(self.celery.get("app"), str)):
-            raise InvalidTaskBackend(f'TASKS[{alias!r}]: got celery={celery!r}: write {{"app": "shop.celery.app"}}')
         self._url: str = options.get("url", "")
 
     @property

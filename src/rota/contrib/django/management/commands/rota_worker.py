@@ -14,7 +14,6 @@ from django.utils import autoreload
 from rota.cli.apps import limit_exit_time, worker_exit_code
 from rota.cli.logs import configure_logging
 from rota.contrib.django.application import get_app
-from rota.contrib.django.config import load_config
 from rota.contrib.django.framework import task_backends
 from rota.errors import RotaError
 
@@ -78,8 +77,8 @@ class Command(BaseCommand):
     def _run(self, options: dict[str, Any]) -> None:
         try:
             app = get_app(options["backend"])
-            if not task_backends[app.alias].queues or load_config(app.alias).celery:
-                # An empty QUEUES setting allows any queue name, and so does Celery.
+            if not task_backends[app.alias].queues:
+                # An empty QUEUES setting allows any queue name.
                 app.serve_django_tasks(options["queues"] or ())
             app.run(**{name: options[name] for name in _RUN_OPTIONS})
         except (ImproperlyConfigured, RotaError, RuntimeError, TypeError, ValueError, OSError) as error:
