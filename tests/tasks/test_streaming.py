@@ -81,7 +81,7 @@ def test_resuming_reads_no_earlier_chunk(app: rota.App, monkeypatch: pytest.Monk
     *_, before_last, last = result.stream()
     names: list[str] = []
     faults = Faults(app.store)
-    faults.fails["read_output"] = lambda arguments: names.extend(arguments[1])
+    faults.fails["checkpoint_values"] = lambda arguments: names.extend(arguments[1])
 
     assert list(app.store.queue().stream(result.id, after=before_last.id)) == [last]
     assert len(names) <= 10
@@ -139,7 +139,7 @@ def test_cancelling_a_job_ends_its_stream_and_its_appends(app: rota.App) -> None
     result = answer.enqueue()
     app.drain()
 
-    assert app.store.queue().context.engine.read_output(result.id, ["~output"]) == [None]
+    assert app.store.queue().context.engine.checkpoint_values(result.id, ["~output"]) == [None]
     with pytest.raises(ValueError, match="cancelled"):
         entries(result)
 
@@ -225,7 +225,7 @@ def test_output_uses_the_codec_and_survives_a_copy(url: str) -> None:
         transfer.copy(source.session.engine, target.session.engine)
 
         assert [entry.value for entry in target.queue().stream(job_id)] == ["secret"]
-        assert "terces" in target.queue().context.engine.read_output(job_id, ["~output:0"])[0]
+        assert "terces" in target.queue().context.engine.checkpoint_values(job_id, ["~output:0"])[0]
         assert target.workflows() == []
         transfer.copy(target.session.engine, (back := rota.open("memory://", codec=Reversed())).session.engine)
         assert [entry.value for entry in back.queue().stream(job_id)] == ["secret"]

@@ -51,8 +51,8 @@ class Fleet:
         self._jobs.append(self.now)
         self.notifier.wake(queue_address("q"))
 
-    def poll(self, queues: Sequence[str], only_announced: bool) -> dict[str, NextDue]:
-        self.calls["extra poll" if only_announced else "periodic poll"] += 1
+    def poll(self, queues: Sequence[str], skip_known_empty: bool) -> dict[str, NextDue]:
+        self.calls["extra poll" if skip_known_empty else "periodic poll"] += 1
         return {"q": NextDue(0, 0)} if self._jobs else {}
 
     @property

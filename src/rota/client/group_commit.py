@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from rota.core.models import EnqueueResult, NewJob
 from rota.core.shards import ShardUnavailable
-from rota.core.timeouts import is_burst
+from rota.core.timeouts import needs_own_connection
 from rota.engines.base.mutex import Mutex
 from rota.engines.protocol import TransactionalQueueEngine
 from rota.errors import EngineBusy, OutcomeUnknown, RotaError, is_store_fault
@@ -87,7 +87,7 @@ class Commit:
         for ticket in jobs:
             ticket.outcome = _INTERRUPTED
         outcomes: Sequence[EnqueueResult | Exception | None]
-        token = is_burst.set(len(jobs) > 1 or self._previous is not None)
+        token = needs_own_connection.set(len(jobs) > 1 or self._previous is not None)
         try:
             outcomes = self._queue.enqueue(list(jobs.values()))
         except (RotaError, ValueError) as error:
@@ -95,7 +95,7 @@ class Commit:
             affects_all = is_store_fault(error) and not isinstance(error, ShardUnavailable)
             outcomes = [error if len(jobs) == 1 or affects_all else None] * len(jobs)
         finally:
-            is_burst.reset(token)
+            needs_own_connection.reset(token)
         for ticket, outcome in zip(jobs, outcomes, strict=True):
             ticket.outcome = outcome
 

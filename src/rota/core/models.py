@@ -144,7 +144,7 @@ class ClaimRequest(NamedTuple):
     prefetch: int = 0
     """How many jobs to take beyond `n`, stopping before any that would be on its last attempt."""
     suspects: Suspects = "any"
-    only_announced: bool = False
+    follows_poll: bool = False
     """Whether the claim follows a poll or wake-up, so that the engine need only look where those showed work."""
 
     @property

@@ -10,8 +10,8 @@ from contextvars import ContextVar
 reply_timeout: ContextVar[float] = ContextVar("rota_reply_timeout", default=math.inf)
 """Seconds after which an engine gives up on a reply or a free connection, and replaces its connections."""
 
-is_burst: ContextVar[bool] = ContextVar("rota_is_burst", default=False)
-"""Whether a call serves concurrent producers, so that it must not queue for the one connection of an idle store."""
+needs_own_connection: ContextVar[bool] = ContextVar("rota_needs_own_connection", default=False)
+"""Set while a call serves concurrent producers, so that it does not queue for the one connection of an idle store."""
 
 
 @contextmanager

@@ -51,12 +51,12 @@ class Engine(Protocol):
     def queues(self) -> list[str]:
         """Return the sorted names of the queues that have jobs, options or a pause."""
 
-    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, models.NextDue]:
+    def poll(self, queues: Sequence[str], skip_known_empty: bool = False) -> dict[str, models.NextDue]:
         """Return when each queue may have work, in one read-only round trip. Empty queues are omitted.
 
         `due_at <= now` means that a claim may have work now, which includes expired leases and internal bookkeeping.
-        Occasional false positives are allowed; false negatives are not. The exception is `only_announced`, which lets
-        the engine skip partitions that were empty at the previous poll, unless it has heard of a change since.
+        Occasional false positives are allowed; false negatives are not. The exception is `skip_known_empty`, which
+        lets the engine skip partitions that were empty at the previous poll, unless it has heard of a change since.
         """
 
     def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
@@ -155,7 +155,7 @@ class TransactionalQueueEngine(Protocol):
         Return False and change nothing if the checkpoint exists, or if the job is done or gone.
         """
 
-    def read_output(self, job_id: int, names: Sequence[str]) -> list[str | None]:
+    def checkpoint_values(self, job_id: int, names: Sequence[str]) -> list[str | None]:
         """Return the value of each of these checkpoints of a job, or `None` if it does not exist."""
 
     def options(self) -> models.QueueOptions:

@@ -91,7 +91,7 @@ class Consumer:
                 log(ERROR, "restore_failed", queue=self.name, error=error)
 
     def claim(
-        self, context: Context, n: int, prefetch: int = 0, suspects: Suspects = "any", *, only_announced: bool = False
+        self, context: Context, n: int, prefetch: int = 0, suspects: Suspects = "any", *, follows_poll: bool = False
     ) -> Calls[list[Execution]]:
         """Claim up to `n` jobs, and up to `prefetch` more that are not on their last attempt.
 
@@ -99,7 +99,7 @@ class Consumer:
         """
         config, now = self.config, monotonic()
         request = ClaimRequest(
-            self._worker_id, n, config.visibility, config.min_priority, prefetch, suspects, only_announced
+            self._worker_id, n, config.visibility, config.min_priority, prefetch, suspects, follows_poll
         )
         claims, dead_ids, partitions = yield self.engine.claim, (request,)
         self._unreported_dead += dead_ids
@@ -202,7 +202,7 @@ class Consumer:
                 yield self.engine.cancel, (execution.claim.id,)
                 self._notify([execution])
             elif execution.decision.may_miss_request:
-                (request,) = yield self.engine.read_output, (execution.claim.id, [CANCEL])
+                (request,) = yield self.engine.checkpoint_values, (execution.claim.id, [CANCEL])
                 if request is not None:
                     yield self.engine.run_now, (execution.claim.id,)
                     self._notify([execution])
@@ -220,7 +220,7 @@ class Consumer:
         return []
 
     def _resume(self, output: Output) -> Calls[None]:
-        (head,) = yield self.engine.read_output, (output.claim.id, [HEAD])
+        (head,) = yield self.engine.checkpoint_values, (output.claim.id, [HEAD])
         output.resume(Head.decode(head))
 
     def _find_outcome(self, execution: Execution, maybe_stored: bool) -> Outcome | None:

@@ -13,7 +13,7 @@ def save(queue: Any, job: Any, **rows: str) -> None:
 
 
 def read(queue: Any, job: Any, *names: str) -> list[str | None]:
-    return list(queue.context.engine.read_output(job.id, [f"~{name}" for name in names]))
+    return list(queue.context.engine.checkpoint_values(job.id, [f"~{name}" for name in names]))
 
 
 def test_output_is_fenced_and_only_grows(queue: Any, clock: ManualClock) -> None:

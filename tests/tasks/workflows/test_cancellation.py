@@ -388,13 +388,13 @@ def test_a_workflow_that_is_deleted_as_it_starts_runs_no_step(app: rota.App, is_
     @app.task
     def book() -> None:
         def delete(_: object) -> None:
-            del faults.fails["read_output"]
+            del faults.fails["checkpoint_values"]
             queue.cancel(job.id)
             if not is_child:  # A job's own request lasts until the sweep.
                 queue.sweep_expired()
 
         job = current_job()
-        faults.fails["read_output"] = delete
+        faults.fails["checkpoint_values"] = delete
         job.step("reserve", effects.append, "reserve")
 
     @app.task

@@ -276,7 +276,7 @@ def test_a_step_costs_one_read_and_one_write_and_a_plain_job_none(app: rota.App,
     for steps, reads in [(0, 0), (5, 1)]:
         flow.enqueue(steps)
         app.drain()
-        assert (calls["checkpoints"], calls["read_output"], calls["save_checkpoint"]) == (reads, steps, steps)
+        assert (calls["checkpoints"], calls["checkpoint_values"], calls["save_checkpoint"]) == (reads, steps, steps)
 
 
 def test_a_task_can_be_a_step(app: rota.App, jobs: Any) -> None:

@@ -31,7 +31,9 @@ from rota.core.models import JobFilter
 async def request(context: QueueContext, job_id: int) -> bool:
     """Store a request, and return whether the job is a workflow that has started and so will act on it."""
     # Look beforehand too, because the workflow may act on the request and be deleted before this call looks again.
-    had_started = await runtime.call(context.session.engine, context.engine.read_output, job_id, [STARTED]) != [None]
+    had_started = await runtime.call(context.session.engine, context.engine.checkpoint_values, job_id, [STARTED]) != [
+        None
+    ]
     is_stored = await workflows.signal(context, job_id, CANCEL, NO_VALUE)
     batches = await _interrupt(context, job_id)
     with bulk_step("cancel", has_changes=True):

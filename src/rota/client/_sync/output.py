@@ -23,7 +23,7 @@ _MIN_POLL_INTERVAL = 0.02
 def resume(context: QueueContext, output: Output) -> None:
     """Find out, once, where the output of a job's earlier runs ends."""
     if not output.is_resumed:
-        (head,) = runtime.call(context.session.engine, context.engine.read_output, output.claim.id, [HEAD])
+        (head,) = runtime.call(context.session.engine, context.engine.checkpoint_values, output.claim.id, [HEAD])
         output.resume(Head.decode(head))
 
 
@@ -84,7 +84,7 @@ def _read_chunks(context: QueueContext, job_id: int, start: int) -> Iterator[tup
     session, size = context.session, _MIN_PAGE_SIZE
     while True:
         names = [chunk_name(number) for number in range(start, start + size)]
-        for text in runtime.call(session.engine, context.engine.read_output, job_id, names):
+        for text in runtime.call(session.engine, context.engine.checkpoint_values, job_id, names):
             if text is None:
                 return
             match from_text(session.checkpoint_codec, text):

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rota.core import forks
-from rota.core.timeouts import is_burst
+from rota.core.timeouts import needs_own_connection
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.options import Options
 from rota.engines.base.pipeline import attempt
@@ -72,7 +72,8 @@ class Activity:
     def run(self, call: Callable[[], T]) -> T:
         now = time.monotonic()
         self._start_times.append(now)
-        self.is_idle = now - self._start_times[0] > 1 and len(self.running) < IDLE_CONCURRENCY and not is_burst.get()
+        is_quiet = now - self._start_times[0] > 1 and len(self.running) < IDLE_CONCURRENCY
+        self.is_idle = is_quiet and not needs_own_connection.get()
         try:
             self.running.add(call)
             return self._run_serialized(call) if self.is_idle else call()

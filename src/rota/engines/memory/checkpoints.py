@@ -78,7 +78,7 @@ def save_output(
     for claim, name, value in rows:
         job = queue.jobs.get(claim.id)
         if job is not None and job.claim is not None and _is_valid(job.claim, claim, queue.now):
-            (stored,) = read_output(store, queue, job.id, [name])
+            (stored,) = checkpoint_values(store, queue, job.id, [name])
             queue.put_checkpoint(CheckpointRow(job.id, name, queue.now, max(value, stored or "")))
             writes = WriteSet(store)
             _renew_if_due(writes, queue, claim, job.claim)
@@ -86,7 +86,7 @@ def save_output(
     return []
 
 
-def read_output(store: StoreState, queue: QueueState, job_id: int, names: Sequence[str]) -> list[str | None]:
+def checkpoint_values(store: StoreState, queue: QueueState, job_id: int, names: Sequence[str]) -> list[str | None]:
     rows = queue.checkpoints.get(job_id, {})
     return [rows[name].value if name in rows else None for name in names]
 

@@ -78,7 +78,7 @@ class MemoryEngine(Engine):
     def queues(self) -> list[str]:
         return self._connection.run(lambda store: [queue.name for queue in store.queues_in_use()])
 
-    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, NextDue]:
+    def poll(self, queues: Sequence[str], skip_known_empty: bool = False) -> dict[str, NextDue]:
         return self._connection.run(claim.poll, queues)
 
     def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:

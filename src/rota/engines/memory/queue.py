@@ -58,7 +58,7 @@ class MemoryQueue(QueueEngine):
     save_checkpoint = _staged(checkpoints.save)
     signal = _staged(checkpoints.signal)
     save_output = _writer(checkpoints.save_output)
-    read_output = _reader(checkpoints.read_output)
+    checkpoint_values = _reader(checkpoints.checkpoint_values)
     delete_orphans = _writer(checkpoints.delete_orphans)
     checkpoints = _reader(checkpoints.load)
 

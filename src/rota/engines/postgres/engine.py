@@ -94,7 +94,7 @@ class PostgresEngine(ServerEngine):
         return queries.queue_names(self.injected_now())
 
     @read_operation
-    def poll(self, queues: Sequence[str], only_announced: bool = False) -> Steps[dict[str, NextDue]]:
+    def poll(self, queues: Sequence[str], skip_known_empty: bool = False) -> Steps[dict[str, NextDue]]:
         return claim.poll(self.injected_now(), queues)
 
     @operation

@@ -20,7 +20,7 @@ SAVE_CHECKPOINT = Statement("SELECT {schema}.save_checkpoint(%s, %s, %s, %s, %s,
 SIGNAL = Statement("SELECT {schema}.signal(%s, %s, %s, %s, %s)")
 LIST_CHECKPOINTS = Statement(f"SELECT job_id, name, at, value FROM {{schema}}.list_checkpoints(%s, {BIGINTS}, %s)")
 SAVE_OUTPUT = Statement(f"SELECT {{schema}}.save_output(%s, %s, {JSON}, %s)")
-READ_OUTPUT = Statement(f"SELECT {{schema}}.read_output(%s, %s, {JSON})")
+CHECKPOINT_VALUES = Statement(f"SELECT {{schema}}.checkpoint_values(%s, %s, {JSON})")
 DELETE_ORPHANS = Statement(f"SELECT {{schema}}.delete_orphans(%s, {BIGINTS})")
 CANCEL = Statement(f"SELECT {{schema}}.cancel(%s, %s, {BIGINTS})")
 RUN_NOW = Statement("SELECT {schema}.run_now(%s, %s, %s)")
@@ -154,8 +154,8 @@ class PostgresQueue(QueueEngine):
         return self._limit_idle_time(_scalar(SAVE_OUTPUT, self.now(), self.name, to_json(records), skip_locked))
 
     @read_operation
-    def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
-        return [value for (value,) in (yield READ_OUTPUT, (self.name, job_id, to_json(list(names))))]
+    def checkpoint_values(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
+        return [value for (value,) in (yield CHECKPOINT_VALUES, (self.name, job_id, to_json(list(names))))]
 
     @operation
     def delete_orphans(self, job_ids: Sequence[int]) -> Steps[list[int]]:

@@ -39,7 +39,7 @@ def _renew_if_due(db: Database, claim: Claim, deadline: int) -> None:
         )
 
 
-def read_output(db: Database, queue: StoredQueue, job_id: int, names: Sequence[str]) -> list[str | None]:
+def checkpoint_values(db: Database, queue: StoredQueue, job_id: int, names: Sequence[str]) -> list[str | None]:
     return db.column(
         """SELECT (
             SELECT value FROM rota_checkpoints WHERE job_id = :id AND name = wanted.value AND queue_id = :queue_id)

@@ -60,7 +60,7 @@ class SqliteEngine(Engine):
         return self.connections.read(queries.queue_names)
 
     @read_only
-    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, NextDue]:
+    def poll(self, queues: Sequence[str], skip_known_empty: bool = False) -> dict[str, NextDue]:
         return self.connections.read(queries.poll, queues)
 
     def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:

@@ -56,7 +56,7 @@ class SqliteQueue(QueueEngine):
 
     save_checkpoint = _writer(checkpoints.save)
     signal = _writer(checkpoints.signal)
-    read_output = _reader(checkpoints.read_output)
+    checkpoint_values = _reader(checkpoints.checkpoint_values)
     checkpoints = _reader(checkpoints.load)
 
     cancel = _writer(admin.cancel)
@@ -92,7 +92,7 @@ class SqliteQueue(QueueEngine):
 
     def claim(self, request: models.ClaimRequest) -> models.ClaimResult:
         # Most workers lose the race for a new job. By reading first, they leave the write lock to the others.
-        if request.total <= 0 or (request.only_announced and not self._read(claim.may_have_work)):
+        if request.total <= 0 or (request.follows_poll and not self._read(claim.may_have_work)):
             return models.ClaimResult([])
         claims, dead_ids = self._write(claim.claim, request)
         try:

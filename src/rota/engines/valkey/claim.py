@@ -30,7 +30,7 @@ def claim(keyspace: Keyspace, prefixes: list[str], request: ClaimRequest) -> Ste
     claims: list[Claim] = []
     dead_ids: list[int] = []
     errors: list[Exception] = []
-    slots = keyspace.group_by_slot(filter(hints.is_due, prefixes) if request.only_announced else prefixes)
+    slots = keyspace.group_by_slot(filter(hints.is_due, prefixes) if request.follows_poll else prefixes)
     slot_count, width = len(slots), 1
     while slots and (wanted := min(request.total - len(claims), rules.CHUNK_SIZE)) > 0:
         batch, slots = slots[: min(width, wanted)], slots[min(width, wanted) :]
@@ -57,7 +57,7 @@ def claim(keyspace: Keyspace, prefixes: list[str], request: ClaimRequest) -> Ste
                 slots.insert(0, slot)
         if suspects == "first" and any(claim.is_suspect for claim in claims):
             break
-        width = len(slots) if request.only_announced else 1
+        width = len(slots) if request.follows_poll else 1
     if errors and len(errors) == slot_count and not claims and not dead_ids:
         raise next((error for error in errors if isinstance(error, OutcomeUnknown)), errors[0])
     is_sharded = keyspace.is_cluster and len(prefixes) > 1
@@ -87,15 +87,15 @@ def peek(keyspace: Keyspace, prefixes: list[str], n: int) -> Steps[list[JobRow]]
     return list(islice(heapq.merge(*pages, key=lambda job: (-job.priority, job.run_at)), max(n, 0)))
 
 
-def poll(keyspace: Keyspace, queues: Sequence[str], only_announced: bool) -> Steps[dict[str, NextDue]]:
+def poll(keyspace: Keyspace, queues: Sequence[str], skip_known_empty: bool) -> Steps[dict[str, NextDue]]:
     """Return when each non-empty queue may have work."""
     owners = _owners_by_prefix(keyspace, queues)
-    prefixes = [prefix for prefix in owners if not (only_announced and keyspace.hints.is_empty(prefix))]
+    prefixes = [prefix for prefix in owners if not (skip_known_empty and keyspace.hints.is_empty(prefix))]
     if any(prefix.startswith(keyspace.store_prefix) for prefix in prefixes):
         prefixes.insert(0, keyspace.store_prefix)  # It reveals whether one of those queues is partitioned after all.
     replies = available((yield from gather([_poll_slot(keyspace, slot) for slot in keyspace.group_by_slot(prefixes)])))
     if owners != _owners_by_prefix(keyspace, queues):
-        return (yield from poll(keyspace, queues, only_announced=False))
+        return (yield from poll(keyspace, queues, skip_known_empty=False))
 
     due: dict[str, list[NextDue]] = {}
     for reply in replies:

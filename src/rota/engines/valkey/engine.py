@@ -76,9 +76,9 @@ class ValkeyEngine(ServerEngine):
     def queues(self) -> Steps[list[str]]:
         return self.keyspace.list_queues()
 
-    def poll(self, queues: Sequence[str], only_announced: bool = False) -> dict[str, NextDue]:
+    def poll(self, queues: Sequence[str], skip_known_empty: bool = False) -> dict[str, NextDue]:
         with limit_replies(self._config.shard_timeout):
-            return self.executor.run(claim.poll(self.keyspace, queues, only_announced), read_only=True)
+            return self.executor.run(claim.poll(self.keyspace, queues, skip_known_empty), read_only=True)
 
     def pipeline(self, operations: Sequence[Calls[T]]) -> list[T | Exception]:
         with limit_replies(self._config.shard_timeout):

@@ -133,9 +133,11 @@ class ValkeyQueue(QueueEngine):
         return bool((yield self.keyspace.call("signal", prefix, id=job_id, name=name, value=value.encode())))
 
     @read_operation
-    def read_output(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
+    def checkpoint_values(self, job_id: int, names: Sequence[str]) -> Steps[list[str | None]]:
         prefix = yield from self._partition_of(job_id)
-        return list(map(decode_text, (yield self.keyspace.call("read_output", prefix, id=job_id, names=list(names)))))
+        return list(
+            map(decode_text, (yield self.keyspace.call("checkpoint_values", prefix, id=job_id, names=list(names))))
+        )
 
     # Administration
 

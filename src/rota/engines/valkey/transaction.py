@@ -241,7 +241,7 @@ class TransactionQueue:
         self.executor = transaction.executor
         self.name = queue.name
         self.get = queue.get
-        self.read_output = queue.read_output
+        self.checkpoint_values = queue.checkpoint_values
         self.save_output = queue.save_output
         self.options = queue.options
         self._transaction = transaction

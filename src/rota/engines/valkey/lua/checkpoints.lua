@@ -135,7 +135,7 @@ function api.save_output(queue, request)
 end
 
 -- Request: id, names
-function api.read_output(queue, request)
+function api.checkpoint_values(queue, request)
     return util.map(request.names, function(name)
         return get(queue, request, name) or false
     end)

@@ -65,9 +65,9 @@ async def _report_to_parent(run: Run) -> bool:
     if parent is None:
         return False
     queue = run.job.context.session.engine.queue(parent.queue, {}).for_worker()
-    if await call_with_retries(run, queue.read_output, parent.id, [NESTED]) == [None]:
+    if await call_with_retries(run, queue.checkpoint_values, parent.id, [NESTED]) == [None]:
         await call_with_retries(run, queue.signal, parent.id, NESTED, NO_VALUE)
-    request, raised = await call_with_retries(run, queue.read_output, parent.id, [CANCEL, CANCEL_RAISED])
+    request, raised = await call_with_retries(run, queue.checkpoint_values, parent.id, [CANCEL, CANCEL_RAISED])
     # A canceller that missed the start has deleted this job, and the parent may have moved on before it was read.
     if await call_with_retries(run, run.job.context.engine.get, run.job.claim.id) is None:
         raise run.suspend()
@@ -81,10 +81,10 @@ async def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
         return False
     context, names = run.job.context, [STARTED, CANCEL]
     if tx is None:
-        started, request = await call_with_retries(run, context.engine.read_output, run.job.claim.id, names)
+        started, request = await call_with_retries(run, context.engine.checkpoint_values, run.job.claim.id, names)
     else:
         scope = context.session.scope(tx, runtime.IS_ASYNC)
-        read = scope.bind(context.engine).read_output
+        read = scope.bind(context.engine).checkpoint_values
         started, request = await runtime.call(scope.runner, read, run.job.claim.id, names)
     if started is None:  # The job has been deleted and swept, along with any request.
         raise run.suspend()
@@ -101,7 +101,7 @@ async def save_failures(run: Run) -> None:
 
 async def is_saved(run: Run, key: str, value: str) -> bool:
     """Ask the store whether it has a checkpoint."""
-    return await call_with_retries(run, run.job.context.engine.read_output, run.job.claim.id, [key]) == [value]
+    return await call_with_retries(run, run.job.context.engine.checkpoint_values, run.job.claim.id, [key]) == [value]
 
 
 async def offer(run: Run, key: str, value: str) -> bool:

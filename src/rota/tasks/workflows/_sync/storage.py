@@ -66,9 +66,9 @@ def _report_to_parent(run: Run) -> bool:
     if parent is None:
         return False
     queue = run.job.context.session.engine.queue(parent.queue, {}).for_worker()
-    if call_with_retries(run, queue.read_output, parent.id, [NESTED]) == [None]:
+    if call_with_retries(run, queue.checkpoint_values, parent.id, [NESTED]) == [None]:
         call_with_retries(run, queue.signal, parent.id, NESTED, NO_VALUE)
-    request, raised = call_with_retries(run, queue.read_output, parent.id, [CANCEL, CANCEL_RAISED])
+    request, raised = call_with_retries(run, queue.checkpoint_values, parent.id, [CANCEL, CANCEL_RAISED])
     # A canceller that missed the start has deleted this job, and the parent may have moved on before it was read.
     if call_with_retries(run, run.job.context.engine.get, run.job.claim.id) is None:
         raise run.suspend()
@@ -82,10 +82,10 @@ def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
         return False
     context, names = run.job.context, [STARTED, CANCEL]
     if tx is None:
-        started, request = call_with_retries(run, context.engine.read_output, run.job.claim.id, names)
+        started, request = call_with_retries(run, context.engine.checkpoint_values, run.job.claim.id, names)
     else:
         scope = context.session.scope(tx, runtime.IS_ASYNC)
-        read = scope.bind(context.engine).read_output
+        read = scope.bind(context.engine).checkpoint_values
         started, request = runtime.call(scope.runner, read, run.job.claim.id, names)
     if started is None:  # The job has been deleted and swept, along with any request.
         raise run.suspend()
@@ -102,7 +102,7 @@ def save_failures(run: Run) -> None:
 
 def is_saved(run: Run, key: str, value: str) -> bool:
     """Ask the store whether it has a checkpoint."""
-    return call_with_retries(run, run.job.context.engine.read_output, run.job.claim.id, [key]) == [value]
+    return call_with_retries(run, run.job.context.engine.checkpoint_values, run.job.claim.id, [key]) == [value]
 
 
 def offer(run: Run, key: str, value: str) -> bool:

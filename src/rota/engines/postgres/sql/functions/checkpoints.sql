@@ -130,7 +130,7 @@ BEGIN
     RETURN v_skipped;
 END $$;
 
-CREATE OR REPLACE FUNCTION read_output(p_queue text, p_id bigint, p_names json) RETURNS SETOF text
+CREATE OR REPLACE FUNCTION checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN QUERY
