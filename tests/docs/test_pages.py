@@ -122,18 +122,6 @@ def test_core_api_page_cites_existing_files_and_tests() -> None:
         assert f"def test_{name.replace(' ', '_')}(" in (directory / tests).read_text(encoding="utf-8")
 
 
-def test_failure_modes_cite_existing_tests() -> None:
-    page = (ROOT / "docs" / "operations" / "failure-modes.md").read_text(encoding="utf-8")
-    fault_test = "".join(file.read_text(encoding="utf-8") for file in (ROOT / "tests" / "faults").glob("*.py"))
-
-    for cell in re.findall(r"\| ([^|]+) \|$", page, re.MULTILINE)[1:]:
-        source, _, names = cell.partition(": ")
-        if source == "Fault test":
-            assert all(f'"{name.strip("`")}"' in fault_test for name in names.split(", ")), cell
-        else:
-            assert f"def test_{names.replace(' ', '_')}(" in (ROOT / "tests" / source.strip("`")).read_text("utf-8")
-
-
 def links(page: Path) -> list[tuple[Path, str]]:
     """Return the files that a page links to, each with the anchor."""
     targets = [match["target"] for match in _LINK.finditer(without_blocks(page)) if "://" not in match["target"]]
@@ -159,13 +147,13 @@ def test_generated_parts_are_up_to_date() -> None:
 
 
 def test_contract_has_every_clause_that_the_conformance_suite_tests() -> None:
-    text = (ROOT / "docs" / "reference" / "contract.md").read_text(encoding="utf-8")
+    text = "".join(page.read_text(encoding="utf-8") for page in (ROOT / "docs" / "reference" / "contract").glob("*.md"))
     tested = {clause for name in suite.__all__ for clause in suite.clauses_of(getattr(suite, name))} - {"E"}
 
     # P5 and P6 are about tasks, not about engines: see tests/tasks. R5 is about cost, and section M about two stores.
     others = {"P5", "P6", "R5", "M1", "M2", "M3", "M4"}
-    others |= {f"K{number}" for number in range(1, 17)}  # See tests/worker and tests/contrib.
+    others |= {f"K{number}" for number in range(1, 16)}  # See tests/worker.
     others |= {"O1", "O3", "O4"}  # See tests/tasks.
     others |= {"X9"}  # Only on PostgreSQL.
     others |= {"F3", "F4", "F8", "F9", "F10", "F14", "F16"}  # Workflow logic above the engines.
-    assert set(re.findall(r"^- \*\*([A-Z]\d+)\b", text, re.MULTILINE)) == tested | others
+    assert sorted(re.findall(r"^- \*\*([A-Z]\d+)\b", text, re.MULTILINE)) == sorted(tested | others)

@@ -1,6 +1,6 @@
 """The interface between the client and a storage engine.
 
-`docs/reference/contract.md` specifies the behaviour, and `tests/conformance` verifies it. Throughout this module:
+`docs/reference/contract` specifies the behaviour, and `tests/conformance` verifies it. Throughout this module:
 
 - Times and durations are integer microseconds, and the client has already validated every argument.
 - An operation is atomic unless it says otherwise, and reads the clock once, after taking its locks.
