@@ -118,7 +118,8 @@ def run_command(command: str, output: str, location: str, deadline: float) -> No
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
         printed = read(file)
-    if code:
+    # Celery's worker exits with status 1 after Ctrl-C, even if its shutdown is clean.
+    if code and not (code == 1 and command.startswith("exec celery ")):
         raise ExampleError(f"{location}: {command}\nexited with status {code}:\n{printed}")
     if output:
         compare(above + below, printed, location)
