@@ -467,24 +467,6 @@ class App:
         self._registry.add_resource(middleware)
         return middleware
 
-    def on_startup(self, hook: F, /) -> F:
-        """Register a hook that defines tasks, queues or schedules, for example from a plugin registry.
-
-        It runs once in the worker and once in each child process, after the task modules have been imported and
-        before resources are opened. It must define the same tasks every time. Commands that list tasks run it too.
-
-        Args:
-            hook: A function without parameters. Its exception stops the worker from starting.
-
-        Returns:
-            The hook, unchanged.
-
-        Raises:
-            TypeError: If the hook is async, or not callable.
-        """
-        self._registry.add_startup_hook(hook, sys._getframe(1).f_globals["__name__"])
-        return hook
-
     def on_enqueue(self, hook: EnqueueHook, /) -> EnqueueHook:
         """Register a hook that runs in the producer before each job is stored.
 

@@ -334,7 +334,7 @@ class WorkerRecord:
     busy: int
     """The number of running jobs."""
     running: list[RunningJob]
-    """The 20 oldest running jobs, and any Celery task that has outlived its lease."""
+    """The 20 oldest running jobs."""
     unknown: list[tuple[str, str | None]]
     """`(queue, task name)` of jobs that it keeps releasing because it has no handler for them."""
     unreadable: list[tuple[str, str | None]]

@@ -228,21 +228,3 @@ def test_child_processes_use_store_options_that_cannot_be_pickled(
     )
 
     assert run_python(tmp_path, "-c", "import shop; shop.main()") == "7 first\n"
-
-
-def test_a_startup_hook_defines_tasks_once() -> None:
-    app, events = rota.App("memory://"), []
-
-    @app.on_startup
-    def define() -> None:
-        events.append("defined")
-        app.task(name="late")(lambda: events.append("ran"))
-
-    for _ in range(2):
-        app.by_name("late").enqueue()
-        app.run(burst=True, signals=False)
-    app.close()
-
-    assert events == ["defined", "ran", "ran"]
-    with pytest.raises(TypeError, match="plain function"):
-        app.on_startup(app.arun)

@@ -149,6 +149,31 @@ def test_unrunnable_job_does_not_block_others(store: rota.Store, running: Any, b
 
 
 @ANY_ENGINE
+@pytest.mark.parametrize("name", ["takes_anything", "takes_order", "shop.tasks.other", None])
+def test_celery_message_is_left_for_celery(
+    manual_store: rota.Store, clock: ManualClock, caplog: pytest.LogCaptureFixture, name: str | None
+) -> None:
+    """Contract: K10."""
+    app, queue, calls = HandlerApp(manual_store), manual_store.queue("default", max_attempts=1), list[Any]()
+    app.task(name="takes_anything")(lambda **kwargs: calls.append(kwargs))
+    app.task(name="takes_order")(lambda order: calls.append(order))
+    app.handles("default", concurrency=1)(calls.append)
+    envelope = {"body": "", "content-type": "text/plain", "content-encoding": "utf-8", "headers": {}, "properties": {}}
+    lookalikes = [{"body": "", "content-encoding": "gzip"}, list(envelope)]
+    job_id = queue.enqueue(envelope, name=name)
+    queue.enqueue_many(lookalikes)
+
+    for _ in range(2):
+        app.run(burst=True)
+        clock.advance(2 * 86_400)
+
+    assert calls == lookalikes
+    job = record(queue, job_id)
+    assert (job.state, job.attempts, job.payload) == ("pending", 0, envelope)
+    assert ["Celery message" in log.hint for log in logged(caplog, "unknown_task")] == [True, True]
+
+
+@ANY_ENGINE
 @pytest.mark.usefixtures("releases_waiting_jobs")
 def test_prefetched_jobs_move_to_idle_workers_without_losing_an_attempt(store: rota.Store, running: Any) -> None:
     lock, started = threading.Lock(), list[Any]()

@@ -15,7 +15,7 @@ def without_internals(payload: object) -> object:
     """Drop the members that Rota adds to a task's arguments or result, which mean nothing to a reader."""
     if not isinstance(payload, dict):
         return payload
-    return {name: value for name, value in payload.items() if name not in ("__keywords__", "__unset__", "__message__")}
+    return {name: value for name, value in payload.items() if name not in ("__keywords__", "__unset__")}
 
 
 def format_count(value: float, capped: bool = False) -> str:

@@ -58,9 +58,6 @@ class TaskReference:
 class TaskDefinition(TaskReference):
     """A task together with the function that runs it."""
 
-    is_unrepeatable = False
-    """Whether the task cannot run again, so that neither the end of `grace` nor lease expiry interrupts it."""
-
     def __init__(self, function: Any, name: str | None, aliases: Iterable[str], options: TaskOptions) -> None:
         check_function(function, name, options)
         if isinstance(aliases, str):

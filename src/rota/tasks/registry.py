@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import logging
 import threading
 import weakref
@@ -38,12 +37,9 @@ def registry_of(task: TaskDefinition) -> Registry:
 def import_task(module: str, name: str) -> TaskDefinition:
     """Find a task by its function's module and its name. Raise LookupError if importing does not register it."""
     module = import_module(module).__name__  # A child process has another name for __main__.
-    for runs_hooks in (False, True):
-        for registry in list(_registries):
-            if runs_hooks and registry._startup_hooks:
-                registry.import_modules()
-            if (task := registry.find(name)) and task.function.__module__ == module:
-                return task
+    for registry in list(_registries):
+        if (task := registry.find(name)) and task.function.__module__ == module:
+            return task
     raise LookupError(f"importing {module} did not register the task {name!r}: define it at the top level of a module")
 
 
@@ -61,7 +57,6 @@ class Registry:
         discovery: A web framework's function that imports the project's tasks, until it has run.
         redact: The `redact` argument of `App`.
         scopes: Middleware of integrations, which encloses each run and its verdict, and each call of an outcome hook.
-        is_child: Whether this process is a worker's child.
         version: A counter that changes with every definition.
     """
 
@@ -72,12 +67,10 @@ class Registry:
         self.eager: EagerRunner | None = None
         self.discovery: Callable[[], None] | None = None
         self.redact: Callable[[Any], Any] | None = None
-        self.is_child = False
         self.version = 0
         self._included: list[Registry] = []
         self._modules: list[tuple[str, str | None]] = [(module, None) for module in modules]
         self._setup_modules: list[str] = []
-        self._startup_hooks: list[Callable[[], object]] = []
         self._tasks: dict[str | None, TaskDefinition] = {}
         self._handlers: dict[str, list[JobHandler]] = {}
         self._queue_options: dict[str, dict[str, Any]] = {}
@@ -140,13 +133,6 @@ class Registry:
             self.add_setup_module(module)
         self._record_change()
 
-    def add_startup_hook(self, hook: Callable[[], object], module: str) -> None:
-        """Have `import_modules` call a hook once. Importing `module` registers it in a child process."""
-        if not callable(hook) or inspect.iscoroutinefunction(hook):
-            raise TypeError(f"an on_startup hook must be a plain function without parameters, got {hook!r:.80}")
-        self._startup_hooks.append(hook)
-        self.add_setup_module(module)
-
     def add_setup_module(self, module: str) -> None:
         """Have child processes import a module before they run a task."""
         self._setup_modules.append(module)
@@ -199,7 +185,7 @@ class Registry:
             self.discovery = None
 
     def import_modules(self) -> None:
-        """Import the task modules and run the start-up hooks. Raise ValueError if a package has no such modules."""
+        """Import the listed and discovered task modules. Raise ValueError if discovery finds nothing in a package."""
         self.discover()
         for registry in self.walk():
             for package, module in registry._modules:
@@ -208,10 +194,6 @@ class Registry:
                         f"package {package!r} has no module named {module!r}: pass the name that your task modules "
                         "have to app.discover(..., module=...)"
                     )
-        for registry in self.walk():
-            while registry._startup_hooks:
-                registry._startup_hooks[0]()
-                del registry._startup_hooks[0]  # Only now, so that a failed start cannot succeed without the hook.
 
     def check(self) -> None:
         """Raise one TypeError that lists every parameter and result that cannot be stored."""

@@ -23,7 +23,7 @@ from rota.tasks.registry import Registry
 from rota.worker.config import QueueConfig
 from rota.worker.events import Events
 from rota.worker.execution import Execution
-from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler
+from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler, is_celery_message
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
 from rota.worker.observability.logs import ERROR, WARNING, log
 from rota.worker.policy import shows_outcome
@@ -110,8 +110,15 @@ class Consumer:
         self._events.jobs_claimed.emit(self.name, executions)
         return executions
 
+    def _find_handler(self, claim: Claim) -> Handler:
+        if claim.name == WAKE_TASK:
+            return self._wake
+        if is_celery_message(claim):
+            return self._fallback
+        return self.config.find_handler(claim.name) or self._fallback
+
     def _new_execution(self, claim: Claim, context: Context, now: float) -> Execution:
-        handler = self._wake if claim.name == WAKE_TASK else self.config.find_handler(claim.name) or self._fallback
+        handler = self._find_handler(claim)
         if handler not in self._queue_contexts:
             self._queue_contexts[handler] = QueueContext(self._session, self.name, codec=handler.codec)
         job = (AsyncWorkerJob if handler.is_async else WorkerJob)(self._queue_contexts[handler], claim)

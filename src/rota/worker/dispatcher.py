@@ -96,9 +96,6 @@ class Dispatcher:
 
     def interrupt(self, execution: Execution, reason: Interruption) -> None:
         """Ask a job's handler to stop. A buffered job will never start."""
-        is_expiry = reason == "lease_lost" and self.consumer.is_expired(execution)  # Rather than a cancellation.
-        if is_expiry and execution.is_unrepeatable and execution.started_at is not None:
-            return
         if execution.interruption is None:
             execution.interruption = reason
             if executor := self.running.get(execution):

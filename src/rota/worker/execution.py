@@ -44,11 +44,6 @@ class Execution:
         """Whether the stored outcome dead-lettered the job."""
         return is_fatal(self.outcome, self.claim)
 
-    @property
-    def is_unrepeatable(self) -> bool:
-        """Whether the job's task runs at most once, so that an interrupted attempt would not be retried."""
-        return self.handler.task is not None and self.handler.task.is_unrepeatable
-
     def is_stranded_by(self, error: object) -> bool:
         """Return whether an error may mean that only this job's shard is down."""
         return self.partition is not None and isinstance(error, EngineUnavailable | OutcomeUnknown)
