@@ -8,8 +8,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from support.scripts import run_python
-
 from .programs import Example, until
 
 
@@ -31,9 +29,6 @@ def test_the_same_tests_pass(
     else:
         broker = urlsplit(request.getfixturevalue("valkey_url"))
         shop.environment["CELERY_BROKER_URL"] = f"redis://{broker.netloc}{broker.path}"
-        # Celery needs a newer redis-py than arq allows in the test environment.
-        run_python(tmp_path, "-m", "pip", "install", "--target", "packages", "redis>=6.1")
-        shop.environment["PYTHONPATH"] = str(tmp_path / "packages")
 
     shop.run("python manage.py migrate --run-syncdb")
     if library == "rota":

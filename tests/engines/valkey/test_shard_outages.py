@@ -81,6 +81,15 @@ def test_new_processes_start_without_a_shard(
     app.close()
 
 
+def test_store_opens_without_any_other_shard(cluster: Cluster) -> None:
+    """The client's first command goes to a node of its own choice."""
+    for server in cluster.servers:
+        if server is not cluster.owner(key_slot(b"store")):
+            with down(server), rota.open(cluster.url()) as store:
+                assert store.queue().enqueue("mail")
+            until(lambda: all(b"cluster_state:ok" in node.execute("CLUSTER", "INFO") for node in cluster.servers))
+
+
 def test_outcomes_for_a_dead_shard_wait_aside(cluster: Cluster, victim: ClusterServer, lost: set[int]) -> None:
     """With single attempts, finished jobs otherwise keep their slots until they are settled."""
     app, started, proceed = rota.App(cluster.url()), list[int](), threading.Event()

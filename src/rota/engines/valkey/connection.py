@@ -321,6 +321,10 @@ def _create_cluster_client(hosts: Sequence[tuple[str, int]], tls: dict[str, Any]
         def __init__(self, **kwargs: Any) -> None:
             redis.SSLConnection.__init__(self, **kwargs | tls)
 
+    if redis.VERSION >= (6,):
+        # The constructor sends COMMAND to an arbitrary node, and each retry asks another one. redis-py 5 does that by
+        # default, and would apply `retry` to each connection instead.
+        arguments = arguments | {"retry": Retry(NoBackoff(), 3)}
     host, port = hosts[0]
     # `connection_class` is only honoured together with a URL.
     return RedisCluster.from_url(
