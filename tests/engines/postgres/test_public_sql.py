@@ -14,6 +14,9 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 import rota
+from rota.core.checkpoints import ORDERED_HEADER, PARENT_HEADER
+from rota.core.rules import BATCH_HEADER
+from rota.core.schedules import FIRE_TIME_HEADER
 
 TRIGGER = """
 CREATE TEMP TABLE pages (id integer PRIMARY KEY, version integer DEFAULT 0);
@@ -107,6 +110,7 @@ BAD = [
     ("task", None),
     ("task", ""),
     ("task", "x" * 256),
+    ("task", "rota.wake"),
     ("queue", "a\nb"),
     ("queue", "events"),
     ("group", "\x85"),
@@ -125,6 +129,7 @@ BAD = [
     ("headers", ["a"]),
     ("headers", {"a": 1}),
     ("headers", {"": "a"}),
+    *[("headers", {name: "1"}) for name in (BATCH_HEADER, FIRE_TIME_HEADER, ORDERED_HEADER, PARENT_HEADER)],
     ("headers", {"a": "x" * 2**16}),
 ]
 
@@ -136,6 +141,29 @@ def test_bad_arguments_store_nothing(store: rota.Store, db: psycopg.Connection[A
             enqueue(db, **{name: value})
 
     assert db.execute("SELECT count(*) FROM rota.jobs").fetchall() == [(1,)]
+
+
+def test_producer_cannot_steer_a_workflow(postgres_url: str, db: psycopg.Connection[Any]) -> None:
+    app, steps = rota.App(postgres_url), list[str]()
+
+    @app.task
+    def pay_out() -> None:
+        try:
+            rota.current_job().sleep("cooling off", 86_400)
+        except rota.Cancelled:
+            steps.append("cancelled")
+            raise
+        steps.append("paid")
+
+    job_id = pay_out.enqueue().id
+    app.drain()
+    for key in ("cancel", "sleep:cooling off"):
+        with pytest.raises(psycopg.errors.InvalidParameterValue, match="reserved prefix"):
+            enqueue(db, task="rota.wake", arguments={"id": job_id, "key": key})
+    app.drain()
+    app.close()
+
+    assert steps == []
 
 
 def test_extreme_arguments_do_not_break_claims(store: rota.Store, db: psycopg.Connection[Any]) -> None:

@@ -1,5 +1,8 @@
 -- The public SQL API, for triggers and for programs in other languages. Its signature is covered by the compatibility
 -- policy. No Python has checked these arguments, so the checks mirror rota.core.validation and rota.core.units.
+--
+-- Its callers have fewer privileges than any other client, so they may not use Rota's own task names and headers, which
+-- tell a worker that a job belongs to a workflow, a batch or a schedule.
 
 CREATE OR REPLACE FUNCTION _require(p_is_valid boolean, p_name text, p_rule text, p_value text) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -31,6 +34,7 @@ CREATE OR REPLACE FUNCTION _checked_headers(p_headers jsonb) RETURNS text LANGUA
 BEGIN
     PERFORM _require(jsonb_typeof(p_headers) = 'object', 'headers', 'a JSON object', jsonb_typeof(p_headers));
     PERFORM _checked_name(key, 'a header name'),
+        _require(NOT starts_with(key, 'rota-'), 'a header name', 'free of the reserved prefix "rota-"', key),
         _require(jsonb_typeof(value) = 'string', 'a header value', 'a JSON string', jsonb_typeof(value))
     FROM jsonb_each(p_headers);
     PERFORM _require(sum(octet_length(key || value)) <= {MAX_HEADER_BYTES},
@@ -82,6 +86,7 @@ BEGIN
     v_job.keep_dead := _checked_time(extract(epoch FROM keep_dead), 'keep_dead', false);
 
     PERFORM _require(task IS NOT NULL, 'task', 'the name of a task', task),
+        _require(NOT starts_with(task, 'rota.'), 'task', 'free of the reserved prefix "rota."', task),
         _require(jsonb_typeof(arguments) = 'object', 'arguments', 'a JSON object', jsonb_typeof(arguments)),
         _require(octet_length(v_job.payload) <= {MAX_PAYLOAD_BYTES}, 'arguments', 'at most {MAX_PAYLOAD_BYTES} bytes',
             octet_length(v_job.payload) || ' bytes'),
