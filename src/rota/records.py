@@ -95,6 +95,7 @@ class Group:
     oldest_at: float | None
     """When the oldest job was enqueued."""
     last_claimed_at: float | None
+    """When one of its jobs was last claimed, or `None` if none has been since the group was last empty."""
     paused: bool
     since: float | None
     """When the group was paused."""

@@ -102,7 +102,7 @@ class Adapter:
         return pause._replace(reason=re.sub(r"(?s)^job \d+ .*died: .*", "a job died", pause.reason))
 
     def group(self, row: GroupRow) -> GroupRow:
-        return row._replace(pause=self.normalize_pause(row.pause), last_claimed_at=None, limited_by=None)
+        return row._replace(pause=self.normalize_pause(row.pause), limited_by=None)
 
     # The calls of a trace
 

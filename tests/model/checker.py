@@ -64,7 +64,6 @@ class Checker:
             return None
         if step.call in ("transaction", "savepoint"):
             return getattr(self, f"play_{step.call}")(*step.arguments, **step.options)
-        self.avoid_forgotten_groups(step)
         expected = outcome(self.expected, step)
         actual = outcome(self.actual, step)
         if expected != actual:
@@ -81,8 +80,6 @@ class Checker:
 
     def play_transaction(self, *steps: Step, rollback: bool = False) -> None:
         """Play steps that are committed or rolled back together (X1)."""
-        if self.model.options.transport:
-            self.play(Step("sweep"))  # as in `avoid_forgotten_groups`
         adapters = self.expected, self.actual
         self.expected.transaction, self.actual.transaction = ModelTransaction(self.model), self.engine.begin()
         try:
@@ -108,27 +105,6 @@ class Checker:
             self.play(step)
         for transaction in transactions:
             (transaction.rollback_to if rollback else transaction.release)(name)
-
-    def avoid_forgotten_groups(self, step: Step) -> None:
-        """Advance the clock before calls that depend on when an engine drops a group's state (L8).
-
-        An engine may forget the last claims of a group as soon as all of its jobs are expired or delayed, or when a
-        later claim finds that it has no jobs. This shows only if a transport's group gets a message then, or if an old
-        job becomes ready again in the microsecond of the last claim.
-        """
-        old_jobs_return = step.call in ("redrive", "run_now")
-        groups = []
-        if step.call in ("enqueue", "enqueue_many"):
-            jobs = [values for values in (step.options, *step.arguments) if isinstance(values, dict)]
-            groups = [values.get("group") for values in jobs]
-            old_jobs_return = any(values.get("on_conflict") == "replace" for values in jobs)
-        elif step.call == "redrive":
-            dead = [self.model.table.get(self.expected.id_of(label)) for label in step.arguments]
-            groups = [job.group for job in dead if job is not None]
-        if old_jobs_return or any(self.model.is_idle(group) for group in groups):
-            self.clock.time += 1
-        if self.expected.transaction is None and any(self.model.is_idle(group) for group in groups):
-            self.play(Step("sweep"))
 
     def check_poll(self) -> None:
         """Check that a poll never misses work. False positives are allowed (X7)."""

@@ -32,13 +32,14 @@ class Model(Operations):
 
     def group(self, name: str) -> GroupRow:
         jobs = self.live(name)
+        claimed_at = [at for (group, _), (at, _) in self.last_claims.items() if group == name]
         return GroupRow(
             name=name,
             jobs=len(jobs),
             running=sum(self.is_running(job) for job in jobs),
             priority=max((job.priority for job in jobs), default=0),
             oldest_at=min((job.enqueued_at for job in jobs), default=None),
-            last_claimed_at=None,
+            last_claimed_at=max(claimed_at) if jobs and claimed_at else None,
             pause=self.active_pause(name),
         )
 

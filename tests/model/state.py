@@ -133,12 +133,6 @@ class QueueState:
         running = sum(self.occupies_slot(job) for job in self.live(group))
         return self.active_pause(group) is not None or running >= self.limit_per_group()
 
-    def is_idle(self, group: str | None) -> bool:
-        """Return whether the group has jobs, but all of them have expired or are delayed."""
-        jobs = [] if group is None else self.live(group)
-        waits = [self.is_claimable(job) or (self.options.ordered and not self.is_expired(job)) for job in jobs]
-        return bool(jobs) and not any(waits) and not any(self.occupies_slot(job) for job in jobs)
-
     def rank(self, job: Job) -> tuple[int, ...]:
         """Return the sort key that decides which job of a group is next, unless the queue is ordered (L4)."""
         return -job.priority, job.run_at, job.id

@@ -40,6 +40,36 @@ def test_redriven_message_displaces_the_group_head(transport: Checker) -> None:
     assert jobs(transport.claim("worker")) == [1]
 
 
+@pytest.mark.parametrize("options", [{}, {"ordered": True}, {"transport": True}], ids=str)
+@pytest.mark.parametrize("way_out", ["purge", "cancel", "ack", "fail"])
+def test_emptied_group_forgets_its_claims(engine: Engine, clock: Clock, options: dict[str, bool], way_out: str) -> None:
+    """L8: even if it is paused, and is refilled before the next claim."""
+    queue = Checker(engine, clock, options)
+    queue.enqueue(1, group="a")
+    queue.claim("worker")
+    queue.pause("a")
+    if way_out == "purge":
+        queue.purge(group="a")
+    elif way_out == "cancel":
+        queue.cancel(1)
+    else:
+        queue.settle({"outcome": way_out, "job": 1})
+    queue.enqueue(2, group="a")
+
+    assert [group.last_claimed_at for group in queue.inspect()["groups"]] == [None]
+
+
+def test_group_with_only_delayed_jobs_remembers_its_claims(queue: Checker) -> None:
+    """L8"""
+    queue.enqueue(1, group="a")
+    queue.claim("worker")
+    queue.settle({"outcome": "retry", "job": 1, "delay": 5})
+    queue.claim("worker")
+    queue.enqueue(2, group="a")
+
+    assert [group.last_claimed_at for group in queue.inspect()["groups"]] == [queue.clock.start]
+
+
 def test_publishing_does_not_move_a_group_forward(transport: Checker) -> None:
     """T1: even if the first message of the group has expired."""
     transport.enqueue_many({"job": 1, "group": "a"}, {"job": 2, "group": "a", "expires": 3}, {"job": 3, "group": "a"})

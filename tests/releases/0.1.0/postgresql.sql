@@ -18,6 +18,7 @@ CREATE TABLE rota.groups (
     group_key text NOT NULL COLLATE pg_catalog."C",
     version bigint NOT NULL,
     queue text NOT NULL COLLATE pg_catalog."C",
+    size bigint DEFAULT 0 NOT NULL,
     head_id bigint,
     blocked_from numeric,
     last_claims jsonb,
@@ -151,7 +152,7 @@ CREATE TABLE rota.dirty_groups (
     sort_key numeric DEFAULT nextval('rota.version_sequence'::regclass) NOT NULL,
     blocked_from numeric,
     invalidates_head boolean DEFAULT false NOT NULL,
-    was_empty boolean DEFAULT false NOT NULL,
+    size_change bigint DEFAULT 0 NOT NULL,
     last_claims jsonb,
     claimed_at bigint
 )
@@ -174,7 +175,8 @@ DECLARE
 BEGIN
     FOREACH v_change IN ARRAY p_changes LOOP
         p_state.blocked_from := least(p_state.blocked_from, v_change.blocked_from);
-        IF v_change.was_empty THEN
+        p_state.size := coalesce(p_state.size, 0) + v_change.size_change;
+        IF p_state.size = 0 THEN
             p_state.last_claims := NULL;
         ELSIF v_change.last_claims IS NOT NULL THEN
             p_state.last_claims := coalesce(p_state.last_claims, '{}') || v_change.last_claims;
@@ -657,6 +659,7 @@ $$;
 CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_skip_locked boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
 CREATE FUNCTION rota.count_unblocked(p_now bigint, p_queue text) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
@@ -701,7 +704,6 @@ CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue tex
 CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[]) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
@@ -825,15 +827,15 @@ INSERT INTO rota.audit_log OVERRIDING SYSTEM VALUE VALUES (1, 1800000033000000, 
 INSERT INTO rota.batches VALUES (61, 'ended', 'parts', 'done', 1800000033000000, 1800000033000000, 2, 'parts', 66, NULL);
 INSERT INTO rota.batches VALUES (67, 'open', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
 INSERT INTO rota.batches VALUES (70, 'held up', 'parts', 'done', 1800000033000000, NULL, 2, 'parts', NULL, '{"payload":"\"sum\"","options":{"visibility":300000000,"max_attempts":1,"backoff":5000000,"keep_done":2592000000000,"keep_dead":null},"group":null,"name":null,"delay":null,"run_at":null,"priority":0,"expires":null,"unique_key":null,"unique_for":null,"on_conflict":"return","headers":null}');
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 11, NULL, true, false, '{"0": [1800000033000000, 40]}', 1800000033000000);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 12, NULL, true, false, '{"0": [1800000033000000, 41]}', 1800000033000000);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsc', 13, NULL, true, false, '{"0": [1800000033000000, 42]}', 1800000033000000);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 14, NULL, false, false, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 15, NULL, true, false, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 16, NULL, false, false, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsd', 17, NULL, true, false, NULL, NULL);
-INSERT INTO rota.dirty_groups VALUES ('calls', 'callsx', 22, NULL, true, false, '{"3": [1800000033000000, 51]}', 1800000033000000);
-INSERT INTO rota.dirty_groups VALUES ('events', 'eventsbob', 34, NULL, true, false, '{"0": [1800000033000000, 60]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 11, NULL, true, 0, '{"0": [1800000033000000, 40]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 12, NULL, true, 0, '{"0": [1800000033000000, 41]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsc', 13, NULL, true, 0, '{"0": [1800000033000000, 42]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsa', 14, NULL, false, -1, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 15, NULL, true, 0, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsb', 16, NULL, false, -1, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('steps', 'stepsd', 17, NULL, true, 0, NULL, NULL);
+INSERT INTO rota.dirty_groups VALUES ('calls', 'callsx', 22, NULL, true, 0, '{"3": [1800000033000000, 51]}', 1800000033000000);
+INSERT INTO rota.dirty_groups VALUES ('events', 'eventsbob', 34, NULL, true, 0, '{"0": [1800000033000000, 60]}', 1800000033000000);
 INSERT INTO rota.finished_jobs VALUES (1, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'done', 180259200000000000000000000000000001, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', '{"trace":"1"}', '{"to":"ada","text":"Žluťoučký kůň '' \" \\ \n"}', NULL, NULL, NULL, NULL, '{"sent":true}', NULL);
 INSERT INTO rota.finished_jobs VALUES (3, 1800000000000000, 1800000000000000, 1800000000000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, 'mails', 'dead', 180777600000000000000000000000000003, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, 'send_receipt', NULL, '0', 'Traceback
 OSError: mailbox 0 is full', 'Traceback', '[{"at": 1800000000000000, "error": "Traceback\nOSError: mailbox 0 is full", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
@@ -849,14 +851,14 @@ INSERT INTO rota.finished_jobs VALUES (29, 1800000033000000, 1800000033000000, 1
 INSERT INTO rota.finished_jobs VALUES (62, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000062, NULL, NULL, 1, NULL, 61, NULL, NULL, NULL, NULL, '1', NULL, NULL, NULL, NULL, NULL, NULL);
 INSERT INTO rota.finished_jobs VALUES (63, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'done', 180259203300000000000000000000000063, NULL, NULL, 1, NULL, 61, NULL, NULL, NULL, NULL, '2', NULL, NULL, NULL, NULL, NULL, NULL);
 INSERT INTO rota.finished_jobs VALUES (72, 1800000033000000, 1800000033000000, 1800000033000000, 1, 0, 300000000, 5000000, 2592000000000, 0, false, 'parts', 'dead', NULL, NULL, NULL, 1, NULL, 70, NULL, NULL, NULL, NULL, '6', 'no such part', 'no such part', '[{"at": 1800000033000000, "error": "no such part", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL, NULL, 'failed');
-INSERT INTO rota.groups VALUES ('stepsa', 7, 'steps', 28, 28, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('stepsb', 8, 'steps', 29, 29, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('stepsc', 9, 'steps', 30, 30, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('stepsd', 10, 'steps', 31, 31, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('callsx', 20, 'calls', 46, -29999819999996699999999999999999999999954, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('callsy', 21, 'calls', 50, -29999819999996699999999999999999999999950, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('eventsbob', 30, 'events', 54, 54, NULL, 0, NULL);
-INSERT INTO rota.groups VALUES ('eventsada', 33, 'events', 53, 55, '{"0": [1800000033000000, 59]}', 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsa', 7, 'steps', 3, 28, 28, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsb', 8, 'steps', 3, 29, 29, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsc', 9, 'steps', 3, 30, 30, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('stepsd', 10, 'steps', 3, 31, 31, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('callsx', 20, 'calls', 4, 46, -29999819999996699999999999999999999999954, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('callsy', 21, 'calls', 4, 50, -29999819999996699999999999999999999999950, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('eventsbob', 30, 'events', 3, 54, 54, NULL, 0, NULL);
+INSERT INTO rota.groups VALUES ('eventsada', 33, 'events', 3, 53, 55, '{"0": [1800000033000000, 59]}', 0, NULL);
 INSERT INTO rota.jobs VALUES (11, 1800000331000000, 1800000000000000, 1, 1, 300000000, 60000000, 2592000000000, 0, false, false, false, true, 'mails', 'scheduled', 180000033100000000000000000000000011, NULL, NULL, NULL, 16, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"first lease expired"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (15, 1800000631000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'scheduled', 180000063100000000000000000000000015, NULL, NULL, NULL, 18, 1800000031000000, 1800000331000000, NULL, 2, 7776000000000, NULL, 'retried', 1800086431000000, NULL, NULL, '"retried"', 'Traceback
 TimeoutError: no answer', 'Traceback', '[{"at": 1800000031000000, "error": "Traceback\nTimeoutError: no answer", "attempt": 1, "duration": 0, "worker_id": "worker"}]', NULL);
@@ -898,7 +900,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, 'f61bd31b51219bb2', '2026-12-26 02:51:59.754085+00', false, '2026-12-26 02:51:59.167444+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '5b3801b2388d1511', '2026-12-26 15:10:30.560938+00', false, '2026-12-26 15:10:30.326583+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

@@ -74,12 +74,11 @@ def restore(db: Database, queue: StoredQueue, job: JobRow, unique_until: int | N
 
 
 def join_groups(db: Database, queue: StoredQueue, names: Sequence[str | None], priority: int) -> list[int | None]:
-    """Prepare groups to receive jobs, and return the group ID for each name."""
+    """Create any missing groups, and return the group ID for each name."""
     distinct_names = [name for name in dict.fromkeys(names) if name is not None]
     if not distinct_names:
         return [None] * len(names)
     group_ids = groups.get_or_create(db, queue, distinct_names, priority)
-    groups.reset_idle(db, group_ids.values())
     return [None if name is None else group_ids[name] for name in names]
 
 

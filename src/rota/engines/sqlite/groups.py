@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from rota.core import rules
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
-from rota.engines.sqlite.rows import IDS, NOT_EXPIRED, TIMERS, StoredQueue
+from rota.engines.sqlite.rows import IDS, TIMERS, StoredQueue
 
 GROUP_ORDER = "group_rank, group_time, id"
 # Heads that are claimable or have a timer.
@@ -49,16 +49,6 @@ SELECT_HEAD = f"""
         ON pause.queue_id = g.queue_id AND pause.group_name = g.name AND (pause.until IS NULL OR pause.until > :now)
     WHERE g.id = :group_id"""
 
-SELECT_IDLE = f"""
-    SELECT g.value FROM json_each(:group_ids) AS g
-    WHERE EXISTS (SELECT 1 FROM rota_group_claims WHERE group_id = g.value)
-        AND NOT EXISTS (SELECT 1 FROM rota_jobs
-            WHERE group_id = g.value AND stage = 'active' AND (valid_until >= :now OR {NOT_EXPIRED}))
-        AND NOT EXISTS (SELECT 1 FROM rota_jobs WHERE group_id = g.value AND stage = 'ready' AND {NOT_EXPIRED})
-        AND NOT EXISTS (SELECT 1 FROM rota_jobs
-            WHERE group_id = g.value AND stage = 'delayed' AND group_rank = 0 AND group_time <= :now
-                AND {NOT_EXPIRED})"""
-
 
 def find_id(db: Database, queue: StoredQueue, name: str) -> int | None:
     """Return the ID of a group, or `None` if it has no jobs."""
@@ -83,12 +73,6 @@ def get_or_create(db: Database, queue: StoredQueue, names: Iterable[str], priori
         **params,
     )
     return dict(rows)
-
-
-def reset_idle(db: Database, group_ids: Iterable[int]) -> None:
-    """Forget the claims of groups with no running or runnable job, so they rejoin the round robin as new groups."""
-    for group_id in db.column(SELECT_IDLE, group_ids=to_json(list(group_ids))):
-        db.execute("DELETE FROM rota_group_claims WHERE group_id = :group_id", group_id=group_id)
 
 
 def after_claim(db: Database, queue: StoredQueue, job_ids: list[int]) -> None:

@@ -149,9 +149,9 @@ BEGIN
         f.visibility, f.backoff, f.keep_done, f.keep_dead, f.batch, f.unique_key, f.unique_until, f.failures,
         f.last_error, f.cause, f.has_checkpoints,
         v_group_key, coalesce(v_group_priority, f.priority), f.batch IS NOT NULL, v_stage, v_key);
-    IF v_stage = 'blocked' THEN
-        INSERT INTO dirty_groups (queue, group_key, blocked_from, was_empty)
-        VALUES (f.queue, v_group_key, v_key, p_options.transport AND v_group_priority IS NULL);
+    IF v_group_key IS NOT NULL THEN
+        INSERT INTO dirty_groups (queue, group_key, blocked_from, size_change)
+        VALUES (f.queue, v_group_key, CASE v_stage WHEN 'blocked' THEN v_key END, 1);
     END IF;
 END $$;
 

@@ -66,10 +66,10 @@ BEGIN
     END LOOP;
     INSERT INTO jobs SELECT * FROM unnest(v_live);
     INSERT INTO finished_jobs SELECT * FROM unnest(v_finished);
-    INSERT INTO dirty_groups (queue, group_key, blocked_from, last_claims)
-    SELECT DISTINCT queue, _group_key(queue, "group"), '-Infinity'::numeric, last_claims
+    INSERT INTO dirty_groups (queue, group_key, blocked_from, last_claims, size_change)
+    SELECT queue, _group_key(queue, "group"), '-Infinity', last_claims, count(*)
     FROM json_to_recordset(p_jobs) AS job (queue text, "group" text, finished_at bigint, last_claims jsonb)
-    WHERE "group" IS NOT NULL AND finished_at IS NULL;
+    WHERE "group" IS NOT NULL AND finished_at IS NULL GROUP BY queue, "group", last_claims;
 END $$;
 
 CREATE OR REPLACE FUNCTION load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql AS $$

@@ -14,6 +14,8 @@
 --      however enqueues and settlements interleave.
 --   4. A head cannot be claimed while such a row invalidates it, or announces a job that sorts before it. So order,
 --      pauses and rate limits also hold until the refresh.
+--   5. Every job that is inserted or deleted counts in the size_change of such a row. So a refresh notices that a group
+--      was empty, and forgets its claims, even if it has been refilled since.
 --
 -- Job stages, such as held and parked, are defined in 001_initial.sql. For _ranges, see scans.sql.
 
@@ -113,7 +115,8 @@ DECLARE
 BEGIN
     FOREACH v_change IN ARRAY p_changes LOOP
         p_state.blocked_from := least(p_state.blocked_from, v_change.blocked_from);
-        IF v_change.was_empty THEN
+        p_state.size := coalesce(p_state.size, 0) + v_change.size_change;
+        IF p_state.size = 0 THEN
             p_state.last_claims := NULL;
         ELSIF v_change.last_claims IS NOT NULL THEN
             p_state.last_claims := coalesce(p_state.last_claims, '{}') || v_change.last_claims;
@@ -141,13 +144,13 @@ RETURNS TABLE (head_row tid, next_row tid, next_order numeric, running bigint) L
     SELECT head.ctid,
         CASE WHEN head.group_order < blocked.sort_key OR blocked.ctid IS NULL THEN head.ctid ELSE blocked.ctid END,
         least(head.group_order, blocked.sort_key),
-        -- Running jobs only matter for the group's limit, and for whether it is empty.
-        CASE WHEN p_options.max_running_per_group IS NULL AND coalesce(head.ctid, blocked.ctid) IS NOT NULL THEN 0
+        -- Running jobs only matter for the group's limit.
+        CASE WHEN p_options.max_running_per_group IS NULL THEN 0
         ELSE (SELECT count(*) FROM (
             SELECT FROM unnest(p_ranges) r, LATERAL (
                 SELECT FROM jobs WHERE group_key = p_group_key AND stage = r.kind AND sort_key BETWEEN r.low AND r.high
                 ORDER BY sort_key DESC) j
-            WHERE r.kind <> 'blocked' LIMIT coalesce(p_options.max_running_per_group, 1)) running) END
+            WHERE r.kind <> 'blocked' LIMIT p_options.max_running_per_group) running) END
     FROM (SELECT) AS one_row
     LEFT JOIN (
         SELECT ctid, _group_order(j, p_options.ordered) AS group_order FROM jobs j
@@ -211,9 +214,8 @@ BEGIN
 
         v_plan := NULL;
         v_plan.demote_row := v_group.head_row;
-        IF v_group.next_row IS NULL AND v_group.running = 0 THEN
+        IF v_group.next_row IS NULL AND v_state.size = 0 THEN
             -- The row stays for a while, because looking up a deleted row would walk all of its dead versions.
-            v_state.last_claims := NULL;
             v_state.sort_key := sort_key(0, greatest(p_now, v_state.rate_full_at) + {MINUTE}, 0);
         ELSIF v_group.new_stage IS NOT NULL AND v_group.running IS DISTINCT FROM p_options.max_running_per_group THEN
             v_plan.demote_row := nullif(v_group.head_row, v_group.next_row);

@@ -177,8 +177,7 @@ BEGIN
         FROM (SELECT priority, enqueued_at, _is_leased(j, v_now) AS is_leased
             FROM _group_members(_group_key(p_queue, o_name), NULL) j LIMIT {GROUP_COUNT_LIMIT}) members;
         v_state := _current_group_state(v_options, _group_key(p_queue, o_name));
-        -- The state of an empty group is only cleared by the next refresh.
-        o_last_claimed_at := (SELECT max((value -> 0)::bigint) FROM jsonb_each(v_state.last_claims) WHERE o_jobs > 0);
+        o_last_claimed_at := (SELECT max((value -> 0)::bigint) FROM jsonb_each(v_state.last_claims));
         o_pause := _pause_json(v_now, p_queue, o_name);
         o_starts_at := _group_starts_at(v_now, v_options, v_state);
         RETURN NEXT;

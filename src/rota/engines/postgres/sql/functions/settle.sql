@@ -153,10 +153,11 @@ BEGIN
             AND keep_done = 0 AND progress IS NULL AND NOT is_sentinel AND NOT has_checkpoints
         RETURNING j.token, group_key
     )
-    SELECT array_agg(token), array_agg(DISTINCT group_key) FILTER (WHERE group_key IS NOT NULL)
+    SELECT array_agg(token), array_agg(group_key) FILTER (WHERE group_key IS NOT NULL)
     INTO v_acked, v_groups FROM deleted;
     IF v_groups IS NOT NULL THEN
-        INSERT INTO dirty_groups (queue, group_key) SELECT p_queue, unnest(v_groups);
+        INSERT INTO dirty_groups (queue, group_key, size_change)
+        SELECT p_queue, key, -count(*) FROM unnest(v_groups) AS key GROUP BY key;
     END IF;
     PERFORM _compact_ranges_after_delete(p_queue, cardinality(v_acked));
     IF cardinality(v_acked) = cardinality(p_ids) THEN

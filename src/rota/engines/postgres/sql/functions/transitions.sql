@@ -83,8 +83,8 @@ BEGIN
         INSERT INTO orphans SELECT queue, id FROM deleted
         WHERE has_checkpoints AND (p_state = 'cancelled' OR p_state = 'done' AND keep_done = 0)
     ), marked AS (
-        INSERT INTO dirty_groups (queue, group_key)
-        SELECT DISTINCT queue, group_key FROM deleted WHERE group_key IS NOT NULL
+        INSERT INTO dirty_groups (queue, group_key, size_change)
+        SELECT p_queue, group_key, -count(*) FROM deleted WHERE group_key IS NOT NULL GROUP BY group_key
     )
     SELECT count(*), array_agg(DISTINCT batch) FILTER (WHERE is_sentinel) INTO v_count, v_batches FROM deleted;
     PERFORM _check_batch(p_now, batch, p_in_transaction) FROM unnest(v_batches) AS batch;
