@@ -52,6 +52,7 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
         if database != "SQLite":
             libraries = [library for library in libraries if library in LIBRARIES]
             yield Benchmark("network", database, "all", partial(workloads.network, libraries, rounds))
+            yield Benchmark("network", database, "harel", partial(transport.network_cycles_per_second, rounds))
         yield Benchmark("microbatch", database, "Rota", workloads.microbatch)
         yield Benchmark("stream", database, "Rota", workloads.stream)
     for database in SERVERS:

@@ -25,6 +25,7 @@ NETWORK = {
     "network 64 tasks": "Enqueues/s, 64 tasks",
     "network noop": "No-op jobs/s",
     "network p50": "Latency p50 (ms)",
+    "network transport": "Transport cycles/s",
 }
 FEATURES = {
     "plain": "Plain task (items/s)",
@@ -170,7 +171,12 @@ def render_markdown(results: Results) -> str:
             "Milliseconds from enqueue to job start, with Poisson arrivals. Jobs take 0.5 s, or 50 ms at 200 jobs/s.",
             {name: name for fleet in FLEETS for name in (f"{fleet}: p50", f"{fleet}: p90")},
         ),
-        results.section("Network latency", "With a round trip of 1 ms to the server.", NETWORK),
+        results.section(
+            "Network latency",
+            "With a round trip of 1 ms to the server. A transport cycle is an unbatched publish, claim and ack, at a "
+            "backlog of 10.",
+            NETWORK,
+        ),
         results.section(
             "Event transport",
             "Cycles of publish, claim and ack per second, over up to ten groups.",

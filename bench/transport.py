@@ -10,10 +10,12 @@ from harel.engine.transport import InMemoryTransport, PostgresTransport, RedisTr
 from harel.spec.states import Event
 
 import rota
+from bench.network import delayed
 from bench.servers import Server
 from bench.workloads import Samples
 
 BACKLOGS = {"Backlog of 1": 1, "Backlog of 10": 10, "Backlog of 100": 100, "Backlog of 10,000": 10_000}
+NETWORK_BACKLOGS = {"network transport": 10}
 BATCHES = {"10 groups": 10, "100 groups": 100}
 GROUPS = [f"order-{index}" for index in range(10)]
 BLOCK_SECONDS = 0.12
@@ -39,23 +41,32 @@ def open_harel(stack: ExitStack, url: str) -> Any:
 
 def cycles_per_second(rounds: int, server: Server) -> Samples:
     """Publish, claim and ack one event at a time. The libraries alternate in short blocks."""
-    url = server.reset()
+    return _cycles(server.reset(), BACKLOGS, rounds + 2, BLOCK_SECONDS)
+
+
+def network_cycles_per_second(rounds: int, server: Server) -> Samples:
+    """Run the same cycles with a round trip of 1 ms to the server. They are slower, so the blocks are longer."""
+    with delayed(server.reset()) as url:
+        yield from _cycles(url, NETWORK_BACKLOGS, rounds + 2, 4 * BLOCK_SECONDS)
+
+
+def _cycles(url: str, backlogs: dict[str, int], blocks: int, block_seconds: float) -> Samples:
     with ExitStack() as stack:
         contenders = {
             "Rota": (open_rota(stack, url), EVENT.model_dump(mode="json"), itertools.cycle(GROUPS)),
             "harel": (open_harel(stack, url), EVENT, itertools.cycle(GROUPS)),
         }
         waiting = 0
-        for column, backlog in BACKLOGS.items():
+        for column, backlog in backlogs.items():
             # A cycle's own event is the last of the backlog.
             for transport, event, groups in contenders.values():
                 for _ in range(waiting, backlog - 1):
                     transport.publish(next(groups), event)
             waiting = backlog - 1
-            for _ in range(rounds + 2):
+            for _ in range(blocks):
                 for name, (transport, event, groups) in contenders.items():
                     cycles, started = 0, time.monotonic()
-                    while (elapsed := time.monotonic() - started) < BLOCK_SECONDS:
+                    while (elapsed := time.monotonic() - started) < block_seconds:
                         transport.publish(next(groups), event)
                         transport.ack(transport.claim("worker", 30))
                         cycles += 1
