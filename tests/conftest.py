@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from support.journal import Journal
+
 if TYPE_CHECKING:
     from support.databases import Databases
     from support.postgres import Server
@@ -40,6 +42,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Compile Rota and find the servers once, instead of in every xdist worker."""
     if hasattr(config, "workerinput"):
         return
+    Journal.register(config)
     compileall.compile_dir(Path(__file__).parents[1] / "src", quiet=2)
     # A selection of tests may need no server, but the whole suite would repeat the error thousands of times.
     if config.args_source is not pytest.Config.ArgsSource.ARGS:
