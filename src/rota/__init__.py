@@ -31,16 +31,16 @@ if TYPE_CHECKING:
     from rota.app import App
     from rota.client._async.batch import AsyncBatch
     from rota.client._async.job import AsyncJob, AsyncJobHandle
+    from rota.client._async.protocols import AsyncLease, AsyncTransport
     from rota.client._async.queue import AsyncQueue
     from rota.client._async.store import AsyncStore
     from rota.client._async.transaction import AsyncTransaction
-    from rota.client._async.transport import AsyncLease, AsyncTransport
     from rota.client._sync.batch import Batch
     from rota.client._sync.job import Job, JobHandle
+    from rota.client._sync.protocols import Lease, Transport
     from rota.client._sync.queue import Queue
     from rota.client._sync.store import Store
     from rota.client._sync.transaction import Transaction
-    from rota.client._sync.transport import Lease, Transport
     from rota.client.connect import aopen, open
     from rota.client.in_memory import InMemoryTransport
     from rota.client.options import DeadLetterFilter, JobSpec
@@ -119,13 +119,13 @@ _LAZY_IMPORTS = {
     "rota.client._async.queue": ["AsyncQueue"],
     "rota.client._async.store": ["AsyncStore"],
     "rota.client._async.transaction": ["AsyncTransaction"],
-    "rota.client._async.transport": ["AsyncLease", "AsyncTransport"],
+    "rota.client._async.protocols": ["AsyncLease", "AsyncTransport"],
     "rota.client._sync.batch": ["Batch"],
     "rota.client._sync.job": ["Job", "JobHandle"],
     "rota.client._sync.queue": ["Queue"],
     "rota.client._sync.store": ["Store"],
     "rota.client._sync.transaction": ["Transaction"],
-    "rota.client._sync.transport": ["Lease", "Transport"],
+    "rota.client._sync.protocols": ["Lease", "Transport"],
     "rota.client.connect": ["aopen", "open"],
     "rota.client.in_memory": ["InMemoryTransport"],
     "rota.client.options": ["DeadLetterFilter", "JobSpec"],

@@ -2,8 +2,10 @@
 
 from rota.client._async.listener import AsyncListener
 from rota.client._async.schedules import AsyncSchedules
+from rota.client._async.transport import AsyncStoredLease, AsyncStoredTransport
 from rota.client._sync.listener import Listener
 from rota.client._sync.schedules import Schedules
+from rota.client._sync.transport import StoredLease, StoredTransport
 from rota.client.in_memory import InMemoryLease
 from rota.core.clock import Clock
 from rota.core.codecs import Codec
@@ -15,6 +17,8 @@ from rota.tasks.task import AsyncTask, Enqueuer
 __all__ = [
     "AsyncListener",
     "AsyncSchedules",
+    "AsyncStoredLease",
+    "AsyncStoredTransport",
     "AsyncTask",
     "Clock",
     "Codec",
@@ -26,4 +30,6 @@ __all__ = [
     "Resource",
     "Results",
     "Schedules",
+    "StoredLease",
+    "StoredTransport",
 ]

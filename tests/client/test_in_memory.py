@@ -97,31 +97,51 @@ def test_the_published_object_is_delivered_by_its_own_transport_only(transport: 
     assert not other.ack(lease)
 
 
-def test_features_of_a_store_name_the_alternative(transport: rota.Transport) -> None:
-    transport.publish("a", 1)
-    lease = transport.claim(visibility=None)
+def test_both_transports_follow_the_protocols_and_keep_their_leases_apart(transport: rota.Transport) -> None:
+    with rota.open("memory://") as store:
+        stored = store.transport()
+        for each in (transport, stored):
+            each.publish("a", 1)
+        lease, stored_lease = transport.claim(visibility=None), stored.claim()
 
-    with pytest.raises(AttributeError, match=r'has only seq.*rota.open\("memory://"\).transport\(\)'):
-        lease.fail()
-    with pytest.raises(TypeError, match="cannot join a transaction"):
-        transport.ack(lease, tx=object())
-    with pytest.raises(TypeError, match="cannot join a transaction"):
-        transport.ack_batch([], tx=object())
-    assert transport.ack(lease)
+        assert all(isinstance(each, rota.Transport) for each in (transport, stored))
+        assert all(isinstance(each, rota.Lease) for each in (lease, stored_lease))
+        assert not transport.ack(stored_lease)
+        with pytest.raises(TypeError, match="must be a claimed job"):
+            stored.ack(lease)
+        with pytest.raises(TypeError, match="tx"):
+            transport.ack(lease, tx=object())
+        assert transport.ack(lease)
+        assert stored.ack(stored_lease)
 
 
-@pytest.mark.parametrize("cause", ["publish", "nack", "expiry"])
+@pytest.mark.parametrize("cause", ["publish", "ack", "nack", "expiry"])
 def test_a_waiting_claim_is_woken(transport: Any, clock: ManualClock, cause: str, monkeypatch: Any) -> None:
     monkeypatch.setattr("rota.client.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
     transport.publish("a", "first")
+    transport.publish("a", "second")
     lease = transport.claim(visibility=10**6)
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(transport.claim, wait=2 * WAIT_TIMEOUT)
         until(lambda: transport._waiting)
         causes = {"publish": lambda: transport.publish("b", "second"), "nack": lambda: transport.nack(lease)}
-        causes.get(cause, lambda: clock.advance(10**7))()
+        causes |= {"ack": lambda: transport.ack(lease), "expiry": lambda: clock.advance(10**7)}
+        causes[cause]()
 
-        assert waiting.result(WAIT_TIMEOUT).event == ("second" if cause == "publish" else "first")
+        assert waiting.result(WAIT_TIMEOUT).event == ("second" if cause in ("publish", "ack") else "first")
+
+
+def test_a_waiting_claim_notices_a_shortened_lease(monkeypatch: Any) -> None:
+    monkeypatch.setattr("rota.client.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
+    transport: Any = rota.InMemoryTransport()
+    transport.publish("a", "first")
+    lease = transport.claim(visibility=10**6)
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(transport.claim, wait=2 * WAIT_TIMEOUT)
+        until(lambda: transport._waiting)
+        assert lease.heartbeat(0.001)
+
+        assert waiting.result(WAIT_TIMEOUT).attempts == 2
 
 
 def test_threads_handle_each_group_in_order() -> None:

@@ -15,7 +15,7 @@ from rota.client._async.listener import AsyncListener
 from rota.client._async.queue import AsyncQueue
 from rota.client._async.schedules import AsyncSchedules
 from rota.client._async.transaction import AsyncTransaction
-from rota.client._async.transport import AsyncTransport
+from rota.client._async.transport import AsyncStoredTransport
 from rota.client.context import QueueContext
 from rota.client.views import StoreView
 from rota.core import metrics, rules, units, validation
@@ -142,7 +142,7 @@ class AsyncStore(StoreView):
         on_dead: OnDead | None = None,
         keep_dead: Duration | None = None,
         codec: Codec | None = None,
-    ) -> AsyncTransport:
+    ) -> AsyncStoredTransport:
         """Get a handle on an event transport, which delivers each group's events in order. This does no I/O.
 
         Args:
@@ -158,7 +158,7 @@ class AsyncStore(StoreView):
         defaults = options.job_options(rules.TRANSPORT_JOB_OPTIONS, max_attempts=max_attempts, keep_dead=keep_dead)
         queue_options = options.queue_options(on_dead=on_dead) | {"transport": True}
         context = QueueContext(self.session, name, defaults, queue_options=queue_options, codec=codec)
-        return AsyncTransport(AsyncQueue(context))
+        return AsyncStoredTransport(AsyncQueue(context))
 
     def outbox(self, name: str, *, codec: Codec | None = None) -> AsyncQueue:
         """Get a transactional outbox: a queue for side effects, such as webhooks, that must follow a commit.

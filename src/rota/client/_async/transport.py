@@ -1,14 +1,16 @@
-"""The ordered event transport."""
+"""The event transport in a store."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, cast
 
 from rota.client import options
 from rota.client._async import leases
 from rota.client._async.job import AsyncJob
+from rota.client._async.protocols import AsyncLease, AsyncTransport
 from rota.client._async.queue import AsyncQueue
+from rota.client.claims import check_job
 from rota.client.options import JobSpec
 from rota.client.session import Tx
 from rota.core import units, validation
@@ -16,9 +18,9 @@ from rota.core.exports import public
 from rota.core.units import Duration
 
 
-@public()
-class AsyncLease(AsyncJob):
-    """A claimed event. While the lease is valid, no other consumer gets an event from its group."""
+@public("rota.types")
+class AsyncStoredLease(AsyncJob):
+    """A lease on an event in a store. It is also a claimed job, so it can `fail`, report progress and so on."""
 
     @property
     def seq(self) -> int:
@@ -41,21 +43,12 @@ class AsyncLease(AsyncJob):
         return self
 
 
-@public()
-class AsyncTransport:
-    """An event transport with FIFO order per group, created with `store.transport()`.
+@public("rota.types")
+class AsyncStoredTransport(AsyncTransport):
+    """A transport in a store, created with `store.transport()`. Its writes can join a transaction.
 
-    Each group has at most one event in flight, and groups are served round robin. A transport is stored as an ordered
-    queue, so `store.queue()` with the same name gives access to its statistics and dead letters.
-
-    Examples:
-        >>> transport = store.transport("orders")
-        >>> seq = await transport.publish("order-42", "paid")
-        >>> lease = await transport.claim("worker-1")
-        >>> lease.group_id, lease.event
-        ('order-42', 'paid')
-        >>> await transport.ack(lease)
-        True
+    It is stored as an ordered queue, so `store.queue()` with the same name gives access to its statistics and dead
+    letters.
     """
 
     def __init__(self, queue: AsyncQueue) -> None:
@@ -101,7 +94,7 @@ class AsyncTransport:
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> AsyncLease | None:
+    ) -> AsyncStoredLease | None:
         """Lease the oldest event of the least recently served group that has no event in flight.
 
         Args:
@@ -124,7 +117,7 @@ class AsyncTransport:
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> list[AsyncLease]:
+    ) -> list[AsyncStoredLease]:
         """Lease the oldest events of several groups, in one operation.
 
         Args:
@@ -144,10 +137,10 @@ class AsyncTransport:
 
     async def _claim(
         self, worker_id: str | None, n: int, visibility: Duration, min_priority: int | None, wait: Duration
-    ) -> list[AsyncLease]:
+    ) -> list[AsyncStoredLease]:
         context = self._queue.context
         claimed = await leases.claim(context, worker_id, n, visibility, min_priority, wait)
-        return [AsyncLease(context, claim) for claim in claimed]
+        return [AsyncStoredLease(context, claim) for claim in claimed]
 
     async def ack(self, lease: AsyncLease, *, tx: Tx = None) -> bool:
         """Remove a handled event and unblock its group.
@@ -162,7 +155,7 @@ class AsyncTransport:
         Raises:
             LeaseLost: Instead of returning False, if `tx` is given.
         """
-        return await self._queue.ack(lease, tx=tx)
+        return await self._queue.ack(_as_job(lease), tx=tx)
 
     async def ack_batch(self, leases: Iterable[AsyncLease], *, tx: Tx = None) -> int:
         """Remove several handled events in one operation, skipping those whose lease is no longer valid.
@@ -177,7 +170,7 @@ class AsyncTransport:
         Raises:
             LeaseLost: If `tx` is given and any lease is invalid. Nothing changes.
         """
-        return await self._queue.ack_batch(leases, tx=tx)
+        return await self._queue.ack_batch(map(_as_job, leases), tx=tx)
 
     async def nack(self, lease: AsyncLease, delay: Duration = 0, *, tx: Tx = None) -> bool:
         """Return an event to the head of its group for redelivery.
@@ -195,7 +188,11 @@ class AsyncTransport:
         """
         if delay is not None:
             units.not_negative(delay, "delay")
-        return await self._queue.retry(lease, delay=delay or 0, tx=tx)
+        return await self._queue.retry(_as_job(lease), delay=delay or 0, tx=tx)
 
     def close(self) -> None:
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""
+
+
+def _as_job(lease: AsyncLease) -> AsyncJob:
+    return cast(AsyncJob, check_job(lease))

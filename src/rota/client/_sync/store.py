@@ -16,7 +16,7 @@ from rota.client._sync.listener import Listener
 from rota.client._sync.queue import Queue
 from rota.client._sync.schedules import Schedules
 from rota.client._sync.transaction import Transaction
-from rota.client._sync.transport import Transport
+from rota.client._sync.transport import StoredTransport
 from rota.client.context import QueueContext
 from rota.client.views import StoreView
 from rota.core import metrics, rules, units, validation
@@ -143,7 +143,7 @@ class Store(StoreView):
         on_dead: OnDead | None = None,
         keep_dead: Duration | None = None,
         codec: Codec | None = None,
-    ) -> Transport:
+    ) -> StoredTransport:
         """Get a handle on an event transport, which delivers each group's events in order. This does no I/O.
 
         Args:
@@ -159,7 +159,7 @@ class Store(StoreView):
         defaults = options.job_options(rules.TRANSPORT_JOB_OPTIONS, max_attempts=max_attempts, keep_dead=keep_dead)
         queue_options = options.queue_options(on_dead=on_dead) | {"transport": True}
         context = QueueContext(self.session, name, defaults, queue_options=queue_options, codec=codec)
-        return Transport(Queue(context))
+        return StoredTransport(Queue(context))
 
     def outbox(self, name: str, *, codec: Codec | None = None) -> Queue:
         """Get a transactional outbox: a queue for side effects, such as webhooks, that must follow a commit.

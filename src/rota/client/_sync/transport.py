@@ -1,15 +1,17 @@
 # Generated from _async/transport.py by tools/make_sync.py. Do not edit.
-"""The ordered event transport."""
+"""The event transport in a store."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, cast
 
 from rota.client import options
 from rota.client._sync import leases
 from rota.client._sync.job import Job
+from rota.client._sync.protocols import Lease, Transport
 from rota.client._sync.queue import Queue
+from rota.client.claims import check_job
 from rota.client.options import JobSpec
 from rota.client.session import Tx
 from rota.core import units, validation
@@ -17,9 +19,9 @@ from rota.core.exports import public
 from rota.core.units import Duration
 
 
-@public()
-class Lease(Job):
-    """A claimed event. While the lease is valid, no other consumer gets an event from its group."""
+@public("rota.types")
+class StoredLease(Job):
+    """A lease on an event in a store. It is also a claimed job, so it can `fail`, report progress and so on."""
 
     @property
     def seq(self) -> int:
@@ -42,21 +44,12 @@ class Lease(Job):
         return self
 
 
-@public()
-class Transport:
-    """An event transport with FIFO order per group, created with `store.transport()`.
+@public("rota.types")
+class StoredTransport(Transport):
+    """A transport in a store, created with `store.transport()`. Its writes can join a transaction.
 
-    Each group has at most one event in flight, and groups are served round robin. A transport is stored as an ordered
-    queue, so `store.queue()` with the same name gives access to its statistics and dead letters.
-
-    Examples:
-        >>> transport = store.transport("orders")
-        >>> seq = transport.publish("order-42", "paid")
-        >>> lease = transport.claim("worker-1")
-        >>> lease.group_id, lease.event
-        ('order-42', 'paid')
-        >>> transport.ack(lease)
-        True
+    It is stored as an ordered queue, so `store.queue()` with the same name gives access to its statistics and dead
+    letters.
     """
 
     def __init__(self, queue: Queue) -> None:
@@ -102,7 +95,7 @@ class Transport:
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> Lease | None:
+    ) -> StoredLease | None:
         """Lease the oldest event of the least recently served group that has no event in flight.
 
         Args:
@@ -125,7 +118,7 @@ class Transport:
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> list[Lease]:
+    ) -> list[StoredLease]:
         """Lease the oldest events of several groups, in one operation.
 
         Args:
@@ -145,10 +138,10 @@ class Transport:
 
     def _claim(
         self, worker_id: str | None, n: int, visibility: Duration, min_priority: int | None, wait: Duration
-    ) -> list[Lease]:
+    ) -> list[StoredLease]:
         context = self._queue.context
         claimed = leases.claim(context, worker_id, n, visibility, min_priority, wait)
-        return [Lease(context, claim) for claim in claimed]
+        return [StoredLease(context, claim) for claim in claimed]
 
     def ack(self, lease: Lease, *, tx: Tx = None) -> bool:
         """Remove a handled event and unblock its group.
@@ -163,7 +156,7 @@ class Transport:
         Raises:
             LeaseLost: Instead of returning False, if `tx` is given.
         """
-        return self._queue.ack(lease, tx=tx)
+        return self._queue.ack(_as_job(lease), tx=tx)
 
     def ack_batch(self, leases: Iterable[Lease], *, tx: Tx = None) -> int:
         """Remove several handled events in one operation, skipping those whose lease is no longer valid.
@@ -178,7 +171,7 @@ class Transport:
         Raises:
             LeaseLost: If `tx` is given and any lease is invalid. Nothing changes.
         """
-        return self._queue.ack_batch(leases, tx=tx)
+        return self._queue.ack_batch(map(_as_job, leases), tx=tx)
 
     def nack(self, lease: Lease, delay: Duration = 0, *, tx: Tx = None) -> bool:
         """Return an event to the head of its group for redelivery.
@@ -196,7 +189,11 @@ class Transport:
         """
         if delay is not None:
             units.not_negative(delay, "delay")
-        return self._queue.retry(lease, delay=delay or 0, tx=tx)
+        return self._queue.retry(_as_job(lease), delay=delay or 0, tx=tx)
 
     def close(self) -> None:
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""
+
+
+def _as_job(lease: Lease) -> Job:
+    return cast(Job, check_job(lease))

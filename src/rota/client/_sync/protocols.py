@@ -1,0 +1,191 @@
+# Generated from _async/protocols.py by tools/make_sync.py. Do not edit.
+"""What all event transports have in common, with or without a store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Protocol, runtime_checkable
+
+from rota.client import options
+from rota.core.exports import public
+from rota.core.units import Duration
+
+
+@public()
+@runtime_checkable
+class Lease(Protocol):
+    """A claimed event. While the lease is valid, no other consumer gets an event from its group."""
+
+    @property
+    def seq(self) -> int:
+        """The event's sequence number. Later events have higher numbers."""
+        ...
+
+    @property
+    def group_id(self) -> str:
+        """The event's group."""
+        ...
+
+    @property
+    def event(self) -> Any:
+        """The published event."""
+        ...
+
+    @property
+    def attempts(self) -> int:
+        """The number of this delivery, starting at 1."""
+        ...
+
+    @property
+    def worker_id(self) -> str:
+        """The consumer that holds the lease."""
+        ...
+
+    @property
+    def claim_expires_at(self) -> float:
+        """When the lease expires, in POSIX seconds, as of the last heartbeat."""
+        ...
+
+    def heartbeat(self, extend: Duration | None = None) -> bool:
+        """Renew the lease.
+
+        Args:
+            extend: Seconds from now until the lease expires. Defaults to the claim's visibility timeout.
+
+        Returns:
+            True, or False if the lease has expired or was settled, in which case nothing changes.
+        """
+        ...
+
+
+@public()
+@runtime_checkable
+class Transport(Protocol):
+    """An event transport with FIFO order per group. Use this protocol in annotations, to accept any transport.
+
+    Each group has at most one event in flight, and groups are served round robin.
+
+    Examples:
+        >>> transport = store.transport("orders")
+        >>> seq = transport.publish("order-42", "paid")
+        >>> lease = transport.claim("worker-1")
+        >>> lease.group_id, lease.event
+        ('order-42', 'paid')
+        >>> transport.ack(lease)
+        True
+    """
+
+    def publish(self, group_id: str, event: Any, priority: int = 0) -> int:
+        """Append an event to a group.
+
+        Args:
+            group_id: The ordering key, such as an order or account ID.
+            event: Any value that the store's codec can encode. Without a codec, the object itself is delivered.
+            priority: The group's priority, which `claim` can filter on. It only applies if the group is empty.
+
+        Returns:
+            The event's sequence number.
+
+        Raises:
+            PayloadError: If the event cannot be encoded or is too large.
+        """
+        ...
+
+    def publish_many(self, events: Iterable[options.Event]) -> list[int]:
+        """Append several events atomically, in one operation.
+
+        Args:
+            events: Tuples of the arguments of `publish`: `(group_id, event)` or `(group_id, event, priority)`.
+
+        Returns:
+            The events' sequence numbers, in order.
+
+        Raises:
+            PayloadError: If any event cannot be encoded or is too large. Nothing is stored.
+        """
+        ...
+
+    def claim(
+        self,
+        worker_id: str | None = None,
+        visibility: Duration = 30,
+        min_priority: int | None = None,
+        *,
+        wait: Duration = 0,
+    ) -> Lease | None:
+        """Lease the oldest event of the least recently served group that has no event in flight.
+
+        Args:
+            worker_id: Identifies the consumer. Defaults to an ID generated for this process.
+            visibility: Lease duration in seconds, after which the event is redelivered.
+            min_priority: Ignore groups with a lower priority.
+            wait: Maximum number of seconds to wait for an event.
+
+        Returns:
+            The lease, or `None` if no event became available in time.
+        """
+        ...
+
+    def claim_batch(
+        self,
+        worker_id: str | None = None,
+        n: int | None = None,
+        visibility: Duration = 30,
+        min_priority: int | None = None,
+        *,
+        wait: Duration = 0,
+    ) -> Sequence[Lease]:
+        """Lease the oldest events of several groups, in one operation.
+
+        Args:
+            worker_id: Identifies the consumer. Defaults to an ID generated for this process.
+            n: Maximum number of events, which is required.
+            visibility: Lease duration in seconds, after which an event is redelivered.
+            min_priority: Ignore groups with a lower priority.
+            wait: Maximum number of seconds to wait for the first event.
+
+        Returns:
+            Up to `n` leases in round-robin order, with at most one for each group.
+
+        Raises:
+            TypeError: If `n` is missing.
+        """
+        ...
+
+    def ack(self, lease: Lease) -> bool:
+        """Remove a handled event and unblock its group.
+
+        Args:
+            lease: The event's lease. An expired lease still works until its group is claimed again.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+        """
+        ...
+
+    def ack_batch(self, leases: Iterable[Lease]) -> int:
+        """Remove several handled events in one operation, skipping those whose lease is no longer valid.
+
+        Args:
+            leases: The events' leases.
+
+        Returns:
+            The number of distinct events acknowledged.
+        """
+        ...
+
+    def nack(self, lease: Lease, delay: Duration = 0) -> bool:
+        """Return an event to the head of its group for redelivery.
+
+        Args:
+            lease: The event's lease. An expired lease still works until its group is claimed again.
+            delay: Seconds to hold back the whole group.
+
+        Returns:
+            True, or False if the lease is no longer valid, in which case nothing changes.
+        """
+        ...
+
+    def close(self) -> None:
+        """Do nothing. A transport owns no resources, so it stays usable."""
+        ...
