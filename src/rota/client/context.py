@@ -33,13 +33,15 @@ class QueueContext:
         queue_options: dict[str, Any] | None = None,
         unique_for: Duration | None = None,
         codec: Codec | None = None,
+        for_worker: bool = False,
     ) -> None:
         session.check_open()
         self.session = session
         self.name = validation.name(name, "queue")
         self.address = queue_address(self.name)
         self.queue_options = queue_options or {}
-        self.engine = session.engine.queue(self.name, self.queue_options)
+        engine = session.engine.queue(self.name, self.queue_options)
+        self.engine = engine.for_worker() if for_worker else engine
         self.group_commit = ProcessLocal(GroupCommit)
         codec = check_codec(codec) or session.codec
         self.codec = codec or JSON

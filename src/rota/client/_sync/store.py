@@ -260,7 +260,8 @@ class Store(StoreView):
         Returns:
             The sorted names of the queues that have jobs, options, a pause, a live worker or recent activity.
         """
-        return sorted({*self._read(self.session.engine.queues), *self._active_queues()})
+        names = {*self._read(self.session.engine.queues), *self._active_queues()}
+        return sorted(names - {rules.BINDINGS_QUEUE})
 
     def overview(self) -> list[QueueOverview]:
         """Summarize every queue. This is cheaper than calling `stats` on each.
@@ -274,7 +275,7 @@ class Store(StoreView):
         if backlogs and (share := _READY_COUNT_BUDGET // backlogs // limit * limit) > limit:
             limit = min(share, rules.COUNT_LIMIT)
             now, rows = self._read(monitoring.overview, limit)
-        by_name = {row.name: row for row in rows}
+        by_name = {row.name: row for row in rows if row.name != rules.BINDINGS_QUEUE}
         for name in self._active_queues() - by_name.keys():
             by_name[name] = OverviewRow(
                 name, ready=0, running=0, oldest_ready_at=None, has_dead=False, has_paused_groups=False, pause=None

@@ -43,7 +43,7 @@ class DjangoTransactions:
     def joinable_connection(self, store: Store) -> Any:
         """Return Django's connection to the store's database if it is in a transaction, otherwise None."""
         config = load_config(self._alias)
-        if config.database is None or not _in_transaction(connection := connections[config.database]):
+        if config.database is None or (connection := connection_in_transaction(config.database)) is None:
             return None
         # `app.testing()` and `app.bind()` replace the configured store.
         target, _ = store.session.address
@@ -63,6 +63,11 @@ def atomic_connection() -> Any:
         if testing.in_own_atomic(connection):
             return connection
     return None
+
+
+def connection_in_transaction(alias: str) -> Any:
+    """Return Django's connection to a database if it is in a transaction, otherwise None."""
+    return connection if _in_transaction(connection := connections[alias]) else None
 
 
 def _in_transaction(connection: Any) -> bool:

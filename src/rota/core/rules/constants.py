@@ -18,6 +18,8 @@ WAITING_CHECKPOINT = "waiting"
 OUTPUT_PREFIX = "~"
 """Starts the names of a job's output among its checkpoints, and sorts after all their names."""
 BATCH_HEADER = "rota-batch"
+BINDINGS_QUEUE = "rota.bindings"
+"""Where the Celery broker stores its routes. It is left out of lists of queues."""
 
 DEFAULT_JOB_OPTIONS = JobOptions(
     visibility=300 * MICROSECONDS, max_attempts=3, backoff=5 * MICROSECONDS, keep_done=0, keep_dead=None

@@ -1,0 +1,72 @@
+"""The routes from exchanges to queues, which every sender must know."""
+
+from __future__ import annotations
+
+import json
+from fnmatch import fnmatchcase
+from hashlib import sha256
+from typing import NamedTuple
+
+from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
+
+from rota.client._sync.store import Store
+from rota.core.rules import BINDINGS_QUEUE
+from rota.core.units import MAX_INT32
+
+# Bindings never become ready, so they appear in no backlog.
+_NEVER = 100 * 365 * 86_400
+
+
+class Binding(NamedTuple):
+    """A route to a queue. As in AMQP, every queue is also bound to the nameless exchange under its own name."""
+
+    exchange: str
+    type: str
+    routing_key: str
+    queue: str
+
+    @classmethod
+    def default(cls, queue: str) -> Binding:
+        return cls("", "direct", queue, queue)
+
+    def matches(self, routing_key: str) -> bool:
+        if self.type == "fanout":
+            # Like the Redis transport, filter by key. Event receivers rely on that.
+            return not (routing_key and self.routing_key) or fnmatchcase(
+                routing_key, self.routing_key.replace("#", "*")
+            )
+        rules = STANDARD_EXCHANGE_TYPES[self.type](channel=None)
+        table = [rules.prepare_bind(self.queue, self.exchange, self.routing_key, None)]
+        return bool(rules.lookup(table, self.exchange, routing_key, None))
+
+
+class StoredBindings:
+    """The bindings of durable queues, kept as delayed jobs in an internal queue."""
+
+    def __init__(self, store: Store) -> None:
+        self._queue = store.queue(BINDINGS_QUEUE)
+
+    def __contains__(self, binding: Binding) -> bool:
+        return self._queue.find_key(_digest(binding)) is not None
+
+    def add(self, binding: Binding) -> None:
+        # Reading first spares a full store, and a SQLite file that the caller has locked.
+        if binding not in self:
+            group, name = _digest(binding.exchange), _digest(binding.queue)
+            self._queue.enqueue(list(binding), group=group, name=name, unique_key=_digest(binding), delay=_NEVER)
+
+    def remove(self, binding: Binding) -> None:
+        if (job_id := self._queue.find_key(_digest(binding))) is not None:
+            self._queue.cancel(job_id)
+
+    def remove_queue(self, queue: str) -> None:
+        for job in self._queue.jobs("pending", name=_digest(queue), limit=MAX_INT32):
+            self._queue.cancel(job.id)
+
+    def of(self, exchange: str) -> list[Binding]:
+        """Return an exchange's bindings."""
+        return [Binding(*job.payload) for job in self._queue.jobs("pending", group=_digest(exchange), limit=MAX_INT32)]
+
+
+def _digest(value: object) -> str:
+    return sha256(json.dumps(value).encode()).hexdigest()[:32]

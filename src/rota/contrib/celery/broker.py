@@ -1,0 +1,106 @@
+"""What all of a process's connections to one store share."""
+
+from __future__ import annotations
+
+import itertools
+import random
+import threading
+import time
+from collections.abc import Callable
+from functools import cache, lru_cache
+from typing import Generic, TypeVar
+
+from kombu.exceptions import ConnectionError, OperationalError
+
+from rota.client._sync.queue import Queue
+from rota.client._sync.store import Store
+from rota.client.connect import open as open_store
+from rota.client.context import QueueContext
+from rota.client.session import StoreUrl
+from rota.contrib.celery.bindings import StoredBindings
+from rota.contrib.celery.leases import Leases
+from rota.contrib.celery.mailboxes import Mailboxes
+from rota.contrib.celery.messages import EnvelopeCodec
+from rota.contrib.celery.reporter import Reporter
+from rota.core.clock import monotonic
+from rota.core.forks import ProcessLocal
+from rota.core.redaction import hides_locals
+from rota.errors import RotaError, is_store_fault
+from rota.worker.policy import outage_backoff
+
+T = TypeVar("T")
+
+# Redis's own limit. A large chain or chord exceeds Rota's default.
+MAX_MESSAGE_BYTES = 512 * 1024 * 1024
+MAX_OUTAGE_WAIT = 60.0
+
+
+class _Lazy(Generic[T]):
+    """A value that is created once, on first use, even if threads race for it."""
+
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+        self._lock = threading.RLock()
+        self._value: T | None = None
+
+    def __call__(self) -> T:
+        if self._value is None:
+            with self._lock:
+                self._value = self._create() if self._value is None else self._value
+        return self._value
+
+
+class Broker:
+    """A store and the services around it. Each is started on first use, so a sender needs no threads of its own."""
+
+    def __init__(self, url: StoreUrl, lease: float) -> None:
+        self.store = _Lazy(lambda: _open(url))
+        self.bindings = _Lazy(lambda: StoredBindings(self.store()))
+        self.mailboxes = _Lazy(lambda: Mailboxes(self.store()))
+        self.leases = _Lazy(lambda: Leases(lease))
+        self.reporter = _Lazy(lambda: Reporter(self.store(), self.leases().timeout))
+        self.queue = lru_cache(maxsize=1024)(self._queue)
+
+    def _queue(self, name: str, *, for_worker: bool = False) -> Queue:
+        return Queue(QueueContext(self.store().session, name, codec=EnvelopeCodec(), for_worker=for_worker))
+
+
+@cache
+def brokers(url: str, lease: float) -> ProcessLocal[Broker]:
+    """Return the brokers for a URL. A forked child gets its own, and leaves its parent's leases and threads alone."""
+    location = StoreUrl(url)
+    return ProcessLocal(lambda: Broker(location, lease))
+
+
+def call_store(operation: Callable[[], T], *, wait: bool) -> T:
+    """Run an operation on the store, and report an outage in kombu's terms.
+
+    Args:
+        operation: A function that is safe to repeat.
+        wait: Wait up to a minute for the store, instead of leaving that to the caller's retry policy.
+    """
+    deadline = monotonic() + MAX_OUTAGE_WAIT
+    for failures in itertools.count(1):
+        try:
+            return operation()
+        except RotaError as error:
+            if not is_store_fault(error):
+                raise
+            if not wait:
+                raise ConnectionError(str(error)) from error
+            if monotonic() > deadline:
+                raise OperationalError(str(error)) from error
+        time.sleep(outage_backoff(failures, random.random()))
+    raise AssertionError("unreachable")
+
+
+@hides_locals
+def _open(url: StoreUrl) -> Store:
+    store = open_store(url.resolve(), max_payload_bytes=MAX_MESSAGE_BYTES)
+    if store.url.startswith("memory:"):
+        store.close()
+        raise ValueError(
+            f"{store.url} cannot be shared with a worker: use a durable store, such as rota+sqlite:///broker.db, "
+            "or Celery's own memory:// in tests"
+        )
+    return store

@@ -1,0 +1,322 @@
+"""The kombu channel: declaring, routing, publishing and consuming."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from amqp.protocol import queue_declare_ok_t
+from kombu.exceptions import ChannelError
+from kombu.transport import virtual
+from kombu.transport.base import to_rabbitmq_queue_arguments
+from kombu.utils import json
+from kombu.utils.uuid import uuid
+
+from rota.contrib.celery import messages, worker
+from rota.contrib.celery.bindings import Binding
+from rota.contrib.celery.broker import Broker, call_store
+from rota.contrib.celery.consumer import Consumer
+from rota.contrib.celery.mailboxes import Mailbox
+from rota.contrib.celery.messages import Envelope
+from rota.contrib.celery.options import Options
+from rota.core.models import Outcome
+from rota.errors import TransactionError
+
+T = TypeVar("T")
+
+MAX_ATTEMPTS = 20
+
+
+class _Subscription(NamedTuple):
+    queue: str
+    no_ack: bool
+    callback: Callable[[virtual.Message], object]
+    mailbox: Mailbox | None
+
+
+class Channel(virtual.Channel):
+    """Stores messages as jobs, except those for fanout exchanges and temporary queues, which are notifications.
+
+    A *temporary* queue is one that is declared `exclusive` or `auto_delete`. Tasks that are sent to it are jobs too.
+    """
+
+    def __init__(self, connection: Any, **kwargs: Any) -> None:
+        super().__init__(connection, **kwargs)
+        self._transport = connection
+        self._options: Options = connection.options
+        self._subscriptions: dict[str, _Subscription] = {}
+        self._consumer: Consumer | None = None
+        self._from_mailbox: dict[str, tuple[Mailbox, str]] = {}
+        """Unacknowledged notifications, in case they are requeued."""
+
+    @property
+    def _broker(self) -> Broker:
+        broker: Broker = self._transport.brokers.get()
+        return broker
+
+    def _call(self, operation: Callable[[], T]) -> T:
+        return call_store(operation, wait=worker.running_task() is not None)
+
+    # Declaring
+
+    def prepare_queue_arguments(self, arguments: Any, **kwargs: Any) -> Any:
+        return to_rabbitmq_queue_arguments(arguments, **kwargs)
+
+    def queue_declare(self, queue: str | None = None, passive: bool = False, **kwargs: Any) -> Any:
+        name = queue or f"amq.gen-{uuid()}"
+        if passive:
+            pass
+        elif kwargs.get("auto_delete") or kwargs.get("exclusive"):
+            expires = (kwargs.get("arguments") or {}).get("x-expires", math.inf) / 1000
+            self._call(lambda: self._broker.mailboxes().open(name, expires=expires))
+        else:
+            self._call(lambda: self._broker.bindings().add(Binding.default(name)))
+        return queue_declare_ok_t(name, self._size(name), 0)
+
+    def queue_bind(self, queue: str, exchange: str | None = None, routing_key: str = "", *args: Any, **kw: Any) -> None:
+        super().queue_bind(queue, exchange, routing_key, *args, **kw)
+        binding = self._binding(queue, exchange or "amq.direct", routing_key)
+        if binding.type == "fanout":
+            # Senders only need the exchange's type. The queue itself receives broadcasts while it is consumed.
+            self._call(lambda: self._broker.bindings().add(binding._replace(routing_key="", queue="")))
+        elif (mailbox := self._mailbox(queue)) and mailbox.is_temporary:
+            mailbox.bindings.add(binding)
+        else:
+            self._call(lambda: self._broker.bindings().add(binding))
+
+    def queue_unbind(self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **kwargs: Any) -> None:
+        binding = self._binding(queue, exchange, routing_key)
+        if self.state.has_binding(queue, exchange, routing_key):
+            super().queue_unbind(queue, exchange, routing_key, *args, **kwargs)
+        if mailbox := self._mailbox(queue):
+            mailbox.bindings.discard(binding)
+        self._call(lambda: self._broker.bindings().remove(binding))
+
+    def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **kwargs: Any) -> None:
+        if if_empty and self._size(queue):
+            return
+        self._purge(queue)
+        self._call(lambda: self._broker.bindings().remove_queue(queue))
+        self._forget(queue)
+
+    def after_reply_message_received(self, queue: str) -> None:
+        if self._broker.mailboxes().is_temporary(queue):
+            self._forget(queue)
+        else:
+            self.queue_delete(queue)
+
+    def _forget(self, queue: str) -> None:
+        for exchange, routing_key, arguments in list(self.state.queue_bindings(queue)):
+            super().queue_unbind(queue, exchange, routing_key, arguments)
+        self.state.queue_bindings_delete(queue)
+        self._broker.mailboxes().delete(queue)
+
+    def _binding(self, queue: str, exchange: str, routing_key: str | None) -> Binding:
+        return Binding(exchange, self.typeof(exchange).type, routing_key or "", queue)
+
+    def _mailbox(self, queue: str) -> Mailbox | None:
+        return self._call(self._broker.mailboxes).get(queue)
+
+    def _size(self, queue: str) -> int:
+        mailbox = self._mailbox(queue)
+        return self._call(lambda: self._broker.queue(queue).stats().ready) + (len(mailbox.messages) if mailbox else 0)
+
+    def _purge(self, queue: str) -> int:
+        count = self._call(lambda: self._broker.queue(queue).purge("pending"))
+        while (mailbox := self._mailbox(queue)) and mailbox.take():
+            count += 1
+        return count
+
+    # Publishing
+
+    def basic_publish(self, message: Envelope, exchange: str | None, routing_key: str | None, **kwargs: Any) -> None:
+        exchange, routing_key = exchange or "", routing_key or ""
+        self._inplace_augment_message(message, exchange, routing_key)
+        is_task = messages.is_task(message)
+        # Chains and chords break if a worker cannot send their next task.
+        call = partial(call_store, wait=worker.is_worker()) if is_task else self._call
+        if is_task and worker.awaits_own_reply(reply_to := message["properties"].get("reply_to")):
+            call(lambda: self._broker.mailboxes().open(reply_to))
+        queues, is_broadcast = call(partial(self._route if exchange else self._route_by_name, message))
+        for queue in queues:
+            if (connection := self._open_transaction() if is_task else None) is None:
+                call(partial(self._enqueue, queue, message))
+            else:
+                self._enqueue_in_transaction(queue, message, connection)
+        if is_broadcast:
+            call(lambda: self._broker.mailboxes().send(exchange, routing_key, json.dumps(message)))
+
+    def _route_by_name(self, message: Envelope) -> tuple[list[str], bool]:
+        """Return the queues that get a job, and whether to notify the mailboxes."""
+        queue = message["properties"]["delivery_info"]["routing_key"]
+        is_for_mailbox = not messages.is_task(message) and (
+            self._broker.mailboxes().is_temporary(queue)
+            or (messages.may_be_reply(message) and Binding.default(queue) not in self._broker.bindings())
+        )
+        return ([], True) if is_for_mailbox else ([queue], False)
+
+    def _route(self, message: Envelope) -> tuple[list[str], bool]:
+        """Like `_route_by_name`, for a message to an exchange."""
+        exchange, routing_key = (message["properties"]["delivery_info"][name] for name in ("exchange", "routing_key"))
+        if self.typeof(exchange).type == "fanout":
+            return [], True
+        bindings = self._broker.bindings().of(exchange)
+        if exchange not in self.state.exchanges and any(binding.type == "fanout" for binding in bindings):
+            return [], True
+        queues = {binding.queue for binding in bindings if binding.type != "fanout" and binding.matches(routing_key)}
+        if not messages.is_task(message):
+            return sorted(queues), True
+        if queues := queues | set(self._lookup(exchange, routing_key)):
+            return sorted(queues), False
+        if worker.is_broadcast(exchange):
+            return [], True
+        raise ChannelError(
+            f"no queue is bound to the exchange {exchange!r} with a key that matches {routing_key!r}, so the task was "
+            "not sent: check its route, or start a worker for its queue once, which stores the binding"
+        )
+
+    def _enqueue(self, queue: str, message: Envelope, tx: Any = None) -> None:
+        options = self._options
+        self._broker.queue(queue, for_worker=worker.is_worker()).enqueue(
+            message,
+            name=messages.task_name(message),
+            run_at=messages.eta(message),
+            priority=messages.priority(message, highest_first=options.highest_first),
+            max_attempts=MAX_ATTEMPTS,
+            visibility=options.lease,
+            keep_done=options.keep_done,
+            keep_dead=options.keep_dead,
+            tx=tx,
+        )
+
+    def _open_transaction(self) -> Any:
+        """Return Django's connection if a task that is sent now should join its transaction."""
+        # A task's retry or replacement would be rolled back by the very exception that announces it.
+        if not self._options.atomic or worker.running_task() is not None:
+            return None
+        from rota.contrib.django.transactions import connection_in_transaction
+
+        return connection_in_transaction("default" if self._options.atomic is True else self._options.atomic)
+
+    def _enqueue_in_transaction(self, queue: str, message: Envelope, connection: Any) -> None:
+        try:
+            self._enqueue(queue, message, connection)
+        except (TransactionError, TypeError) as error:
+            error.add_note(f"The `atomic` option needs a broker URL that names Django's database {connection.alias!r}.")
+            raise
+
+    # Consuming
+
+    def basic_consume(self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **kwargs: Any) -> None:
+        bindings = [self._binding(queue, each.exchange, each.routing_key) for each in self.state.queue_bindings(queue)]
+        fanouts = {binding for binding in bindings if binding.type == "fanout"}
+        if fanouts or self._mailbox(queue):
+            mailbox = self._call(lambda: self._broker.mailboxes().open(queue, is_temporary=False, expires=0))
+            mailbox.consumers[consumer_tag] = self._transport.wake
+            mailbox.bindings |= fanouts
+        else:
+            mailbox = None
+        self._subscriptions[consumer_tag] = _Subscription(queue, no_ack, callback, mailbox)
+        # The temporary queues for control messages, events and replies never hold jobs.
+        if not (mailbox and mailbox.is_temporary and (no_ack or fanouts)):
+            self._jobs().add(queue)
+        self._transport.wake()
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        if (subscription := self._subscriptions.pop(consumer_tag, None)) is None:
+            return
+        if mailbox := subscription.mailbox:
+            mailbox.consumers.pop(consumer_tag, None)
+            if not mailbox.consumers:
+                mailbox.bindings -= {binding for binding in mailbox.bindings if binding.type == "fanout"}
+        if self._consumer is not None and self._subscription_to(subscription.queue) is None:
+            self._consumer.remove(subscription.queue)
+
+    def basic_get(self, queue: str, no_ack: bool = False, **kwargs: Any) -> virtual.Message | None:
+        if (mailbox := self._mailbox(queue)) and (message := self._take_from(mailbox, no_ack)):
+            return message
+        # Polling for an `rpc://` result should not start the threads that leases need.
+        if self._consumer is None and not self._call(lambda: self._broker.store().session.engine.poll([queue])):
+            return None
+        message = self._call(lambda: self._jobs().get(queue))
+        if message is not None and no_ack:
+            self.basic_ack(message.delivery_tag)
+        return message
+
+    def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
+        super().basic_qos(prefetch_size, prefetch_count, apply_global)
+        if self._consumer is not None:
+            self._consumer.refill()
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
+        self._settle(delivery_tag, "ack")
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        if requeue and delivery_tag in self._from_mailbox:
+            mailbox, text = self._from_mailbox[delivery_tag]
+            mailbox.put(text)
+        # As on Redis, a requeued message goes to the back.
+        self._settle(delivery_tag, "release" if requeue else "fail", delay=0 if requeue else None)
+
+    def basic_recover(self, requeue: bool = False) -> None:
+        for tag in list(self._from_mailbox):
+            self.basic_reject(tag, requeue=True)
+        if self._consumer is not None:
+            self._consumer.requeue_all()
+
+    def deliver(self) -> bool:
+        """Pass the next message to its consumer, notifications first. Return whether there was one."""
+        for subscription in list(self._subscriptions.values()):
+            if subscription.mailbox and (message := self._take_from(subscription.mailbox, subscription.no_ack)):
+                subscription.callback(message)
+                return True
+        if self._consumer is None or (taken := self._consumer.take()) is None:
+            return False
+        queue, message = taken
+        if (recipient := self._subscription_to(queue)) is None:
+            self._settle(message.delivery_tag, "release")
+            return True
+        if recipient.no_ack:
+            self.basic_ack(message.delivery_tag)
+        recipient.callback(message)
+        return True
+
+    def on_tick(self) -> None:
+        """Run before each turn of the consumer's loop."""
+        if self._consumer is not None:
+            self._consumer.check_prefetched()
+            self._consumer.refill()
+
+    def close(self) -> None:
+        # A forked child closes the connections that it inherits, but their messages belong to its parent.
+        if not self.closed and self._transport.is_own:
+            for tag in list(self._subscriptions):
+                self.basic_cancel(tag)
+            if self._consumer is not None:
+                self._consumer.close()
+        super().close()
+
+    def _jobs(self) -> Consumer:
+        if self._consumer is None:
+            self._consumer = Consumer(self, self._broker, self._options, self._transport.wake)
+        return self._consumer
+
+    def _subscription_to(self, queue: str) -> _Subscription | None:
+        return next((each for each in self._subscriptions.values() if each.queue == queue), None)
+
+    def _take_from(self, mailbox: Mailbox, no_ack: bool) -> virtual.Message | None:
+        if (text := mailbox.take()) is None:
+            return None
+        message = self.Message(json.loads(text), channel=self)
+        if not no_ack:
+            self._from_mailbox[message.delivery_tag] = mailbox, text
+        return message
+
+    def _settle(self, tag: str, outcome: Outcome, delay: int | None = None) -> None:
+        if self._from_mailbox.pop(tag, None) is None and self._consumer is not None:
+            self._consumer.settle(tag, outcome, delay)
+            # An event loop must not wait. Without one, the task is about to start, and may not yield to the thread.
+            if not self._transport.has_event_loop:
+                self._broker.leases().flush()

@@ -1,0 +1,166 @@
+"""Renews the leases of unacknowledged messages, and stores their outcomes."""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+
+from rota.client._sync.job import Job
+from rota.client._sync.leases import renew, settle_many
+from rota.client._sync.queue import Queue
+from rota.contrib.celery import worker
+from rota.core.clock import monotonic
+from rota.core.models import Outcome, Settlement
+from rota.core.timeouts import limit_replies
+from rota.engines.base.pipeline import attempt, raise_first
+from rota.errors import RotaError
+from rota.worker.service import Service
+
+# As a fraction of the lease: how often it is renewed, how long a call may take, and the least that a task starts with.
+INTERVAL_FRACTION = 1 / 6
+MIN_TIMEOUT = 1.0
+REJECTED = "Celery rejected the message without requeueing it"
+
+
+@dataclass(eq=False)
+class Delivery:
+    """A message that is leased to this process."""
+
+    tag: str
+    job: Job
+    renewed_at: float
+    """The monotonic time at which the last successful claim or renewal was sent."""
+    on_settled: Callable[[Delivery], None]
+    outcome: Outcome | None = None
+    delay: int | None = None
+    """For a release, in microseconds."""
+    is_lost: bool = False
+    is_orphan: bool = False
+    """Whether its channel has closed, so that its lease is only renewed while its task runs."""
+
+    @property
+    def key(self) -> tuple[str, int]:
+        return self.job.queue, self.job.id
+
+
+class Leases(Service):
+    """The leases of one process. They outlive channels, because Celery reconnects while its tasks keep running."""
+
+    name = "celery-leases"
+
+    def __init__(self, lease: float) -> None:
+        super().__init__()
+        self.lease = lease
+        self.timeout = max(lease * INTERVAL_FRACTION, MIN_TIMEOUT)
+        self._held: dict[tuple[str, int], Delivery] = {}
+        self._decided: dict[Delivery, None] = {}
+        self._renewed_at = monotonic()
+        self._flushing = threading.RLock()
+        self.start()
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether the store cannot be reached. A single failure may only have found a broken connection."""
+        return self._failures > 1
+
+    @property
+    def is_current(self) -> bool:
+        """Whether this process has caught up with the store after any outage or freeze."""
+        return not self.is_failing and self._is_recent(self._renewed_at)
+
+    def may_start(self, delivery: Delivery) -> bool:
+        """Return whether a task could start now without another worker getting its message too."""
+        return not (delivery.is_lost or self.is_failing) and self._is_recent(delivery.renewed_at)
+
+    def has_suspect(self) -> bool:
+        return any(delivery.job.claim.is_suspect for delivery in list(self._held.values()))
+
+    def hold(self, delivery: Delivery) -> bool:
+        """Start renewing a lease. Return False if it replaces a lost one, whose message must not be delivered again."""
+        earlier = self._held.get(delivery.key)
+        if earlier is not None and earlier.outcome in (None, "ack"):
+            earlier.job, earlier.renewed_at, earlier.is_lost = delivery.job, delivery.renewed_at, False
+            return False
+        self._held[delivery.key] = delivery
+        return True
+
+    def settle(self, delivery: Delivery, outcome: Outcome, delay: int | None = None) -> None:
+        """Have the thread store an outcome."""
+        delivery.outcome, delivery.delay = outcome, delay
+        self._decided[delivery] = None
+        self.wake()
+
+    def flush(self) -> None:
+        """Store the outcomes now. If that fails, the thread keeps trying."""
+        if not self.is_failing:
+            with suppress(RotaError):
+                self._store_outcomes()
+
+    def verify(self) -> None:
+        """Renew the leases at once, to find out whether the store is down."""
+        self._renewed_at = min(self._renewed_at, monotonic() - self.lease * INTERVAL_FRACTION)
+        self.wake()
+
+    def step(self) -> float:
+        interval = self.lease * INTERVAL_FRACTION
+        errors = [attempt(self._store_outcomes)]
+        if (now := monotonic()) >= self._renewed_at + interval:
+            self._renew_all()
+            self._renewed_at = now
+        raise_first(errors)
+        return max(self._renewed_at + interval - monotonic(), 0)
+
+    def _is_recent(self, renewed_at: float) -> bool:
+        return monotonic() < renewed_at + self.lease * (1 - INTERVAL_FRACTION)
+
+    def _store_outcomes(self) -> None:
+        with self._flushing:
+            self._for_each_queue(self._store, list(self._decided))
+
+    def _store(self, deliveries: list[Delivery]) -> None:
+        context = deliveries[0].job.context
+        if settle_many(context, [(each.job, _settlement(each)) for each in deliveries], None) < len(deliveries):
+            # A message that Celery has acknowledged must not run again, even if its lease expired meanwhile.
+            for delivery in deliveries:
+                if delivery.outcome == "ack":
+                    Queue(context).cancel(delivery.job.id)
+        for delivery in deliveries:
+            del self._decided[delivery]
+            self._forget(delivery)
+            delivery.on_settled(delivery)
+
+    def _renew_all(self) -> None:
+        if orphans := [each for each in list(self._held.values()) if each.is_orphan and each.outcome is None]:
+            running = worker.running_tags()
+            for orphan in orphans:
+                if orphan.tag not in running:
+                    self._forget(orphan)
+        self._for_each_queue(self._renew, [each for each in list(self._held.values()) if not each.is_lost])
+
+    def _renew(self, deliveries: list[Delivery]) -> None:
+        now, jobs = monotonic(), [delivery.job for delivery in deliveries]
+        renewed = renew(jobs[0].context, jobs, None, None)
+        for delivery, job in zip(deliveries, jobs, strict=True):
+            if delivery.job is job:
+                delivery.renewed_at, delivery.is_lost = now, job not in renewed
+
+    def _forget(self, delivery: Delivery) -> None:
+        if self._held.get(delivery.key) is delivery:
+            self._held.pop(delivery.key, None)
+
+    def _for_each_queue(self, operation: Callable[[list[Delivery]], None], deliveries: Iterable[Delivery]) -> None:
+        """Run an operation on each queue's deliveries. A failing queue does not block the others."""
+        queues: defaultdict[str, list[Delivery]] = defaultdict(list)
+        for delivery in deliveries:
+            queues[delivery.job.queue].append(delivery)
+        with limit_replies(self.timeout):
+            raise_first([attempt(operation, batch) for batch in queues.values()])
+
+
+def _settlement(delivery: Delivery) -> Settlement:
+    assert delivery.outcome is not None
+    error = REJECTED if delivery.outcome == "fail" else None
+    return Settlement(delivery.job.claim, delivery.outcome, delivery.delay, error)

@@ -1,0 +1,144 @@
+"""Queues that live in one process, and receive their messages as notifications."""
+
+from __future__ import annotations
+
+import json
+import math
+import threading
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from uuid import uuid4
+
+from rota.client._sync.store import Store
+from rota.contrib.celery.bindings import Binding
+from rota.core.clock import monotonic
+from rota.worker.service import Service
+
+CHANNEL = "rota.celery"
+# A notification holds 7,000 bytes, and a chunk starts with its message's ID and its position.
+CHUNK_BYTES = 6_900
+CHUNK_TIMEOUT = 60.0
+MAX_MESSAGES = 100_000
+CLEANUP_INTERVAL = 1.0
+
+
+@dataclass
+class Mailbox:
+    """The messages that wait for a consumer in this process, as JSON. When it is full, the oldest are dropped."""
+
+    is_temporary: bool
+    """False if the queue is a durable one, whose mailbox only receives broadcasts."""
+    expires: float
+    """Seconds for which it is kept without a consumer."""
+    used_at: float = field(default_factory=monotonic)
+    messages: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_MESSAGES))
+    bindings: set[Binding] = field(default_factory=set)
+    consumers: dict[str, Callable[[], None]] = field(default_factory=dict)
+    """What wakes each consumer, by consumer tag."""
+
+    def put(self, text: str) -> None:
+        self.messages.append(text)
+        for wake in list(self.consumers.values()):
+            wake()
+
+    def take(self) -> str | None:
+        try:
+            return self.messages.popleft()
+        except IndexError:
+            return None
+
+
+class Mailboxes:
+    """A process's mailboxes. It listens for notifications while there are any."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._mailboxes: dict[str, Mailbox] = {}
+        self._receiver: _Receiver | None = None
+        self._lock = threading.Lock()
+
+    def get(self, queue: str) -> Mailbox | None:
+        return self._mailboxes.get(queue)
+
+    def is_temporary(self, queue: str) -> bool:
+        return (mailbox := self.get(queue)) is not None and mailbox.is_temporary
+
+    def open(self, queue: str, *, is_temporary: bool = True, expires: float = math.inf) -> Mailbox:
+        """Return a queue's mailbox, which receives whatever is sent from now on."""
+        with self._lock:
+            if self._receiver is None:
+                self._receiver = _Receiver(self._store, self._route, self._clean_up)
+                self._receiver.start()
+            mailbox = self._mailboxes.setdefault(queue, Mailbox(is_temporary, expires))
+            mailbox.used_at = monotonic()
+            return mailbox
+
+    def delete(self, queue: str) -> None:
+        self._mailboxes.pop(queue, None)
+
+    def send(self, exchange: str, routing_key: str, text: str) -> None:
+        """Send a message, as ASCII JSON, to the matching mailboxes of all processes."""
+        text, message_id = f"{json.dumps([exchange, routing_key])}\n{text}", uuid4().hex
+        starts = range(0, len(text), CHUNK_BYTES)
+        for index, start in enumerate(starts):
+            self._store.notify(CHANNEL, f"{message_id} {index} {len(starts)} {text[start : start + CHUNK_BYTES]}")
+
+    def _route(self, text: str) -> None:
+        address, _, text = text.partition("\n")
+        exchange, routing_key = json.loads(address)
+        if not exchange:
+            if mailbox := self.get(routing_key):
+                mailbox.put(text)
+            return
+        for mailbox in list(self._mailboxes.values()):
+            if any(each.exchange == exchange and each.matches(routing_key) for each in mailbox.bindings.copy()):
+                mailbox.put(text)
+
+    def _clean_up(self) -> bool:
+        """Delete the expired mailboxes. Return whether the receiver is still needed."""
+        with self._lock:
+            for queue, mailbox in list(self._mailboxes.items()):
+                if mailbox.consumers:
+                    mailbox.used_at = monotonic()
+                elif monotonic() > mailbox.used_at + mailbox.expires:
+                    self.delete(queue)
+            if not self._mailboxes:
+                self._receiver = None
+            return self._receiver is not None
+
+
+class _Receiver(Service):
+    """Reassembles messages from their chunks."""
+
+    name = "celery-receiver"
+
+    def __init__(self, store: Store, deliver: Callable[[str], None], clean_up: Callable[[], bool]) -> None:
+        super().__init__()
+        self._listener = store.listen(CHANNEL, timeout=CLEANUP_INTERVAL)
+        self._deliver = deliver
+        self._clean_up = clean_up
+        self._incomplete: dict[str, tuple[float, list[str]]] = {}
+        self._cleaned_at = monotonic()
+
+    def step(self) -> float:
+        if (notification := next(self._listener, None)) is not None:
+            self._receive(notification)
+        if (now := monotonic()) > self._cleaned_at + CLEANUP_INTERVAL:
+            self._cleaned_at = now
+            self._incomplete = {key: entry for key, entry in self._incomplete.items() if now < entry[0] + CHUNK_TIMEOUT}
+            if not self._clean_up():
+                self._listener.close()
+                self.stop()
+        return 0
+
+    def _receive(self, notification: str) -> None:
+        message_id, index, count, chunk = notification.split(" ", 3)
+        _, chunks = self._incomplete.pop(message_id, (0.0, []))
+        if int(index) != len(chunks):
+            return  # An earlier chunk was lost while the connection was down.
+        chunks.append(chunk)
+        if len(chunks) == int(count):
+            self._deliver("".join(chunks))
+        else:
+            self._incomplete[message_id] = monotonic(), chunks
