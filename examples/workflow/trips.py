@@ -25,10 +25,8 @@ def charge(card: str) -> None:
 
 def undo(bookings: list[str]) -> None:
     job = rota.current_job()
-    for booking in reversed(bookings):
-        try:
-            job.step(f"release {booking}", release, booking)
-        except rota.Cancelled:  # The order was cancelled while it was already being undone.
+    with job.shield():
+        for booking in reversed(bookings):
             job.step(f"release {booking}", release, booking)
 
 

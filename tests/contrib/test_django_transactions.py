@@ -242,3 +242,11 @@ def test_signals_and_atomic_steps_join_the_transaction(site: Project) -> None:
 
     assert site.drain(advance=True) == 2
     assert site.notes() == ["ada"]
+
+    kept, cancelled = flow.enqueue(), flow.enqueue()
+    site.drain()
+    assert rolled_back(site, kept.cancel)
+    with transaction.atomic(using=site.alias):
+        assert cancelled.cancel()
+    site.drain()
+    assert (kept.record().state, cancelled.record()) == ("pending", None)

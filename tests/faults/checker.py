@@ -57,7 +57,9 @@ def no_phantom(history: History) -> Iterator[str]:
         if count > 1:
             yield f"{key} exists {count} times"
     stored = {(job.queue, job.id, job.key) for job in history.jobs}
-    yield from (f"{event} has no job" for event in history.events if event[2:5] not in stored)
+    for event in history.events:
+        if event[2:5] not in stored and "/leg-" not in event.key:  # A cancelled child leaves no record.
+            yield f"{event} has no job"
 
 
 def atomic_writes(history: History) -> Iterator[str]:
@@ -71,6 +73,24 @@ def atomic_writes(history: History) -> Iterator[str]:
             yield f"{job} is done without its write"
         elif job.name == "book" and job.state != "done" and job.key in booked:
             yield f"{job} wrote without being done"
+
+
+def sagas_clean_up(history: History) -> Iterator[str]:
+    """A cancelled saga and its children undo their steps, the saga last. Only a run without a lease can be later."""
+    steps = defaultdict(list)
+    for event in sorted(history.events, key=lambda event: event.at):
+        if event.kind == "step":
+            steps[event.key.partition("/")[0]].append((event.key, event.step))
+    kept = {job.key for job in history.jobs}
+    for job in history.jobs:
+        if job.name == "saga" and job.state == "done" and "/" not in job.key:
+            seen, child = steps[job.key], f"{job.key}/leg-0"
+            if (job.key, "undo") not in seen or (
+                (child, "hold") in seen and (child, "undo") not in seen and child not in kept
+            ):
+                yield f"{job} skipped a compensation: {seen}"
+            elif seen[-1] != (job.key, "undo") and not _leases_at_risk(history, job, job.enqueued_at, job.finished_at):
+                yield f"{job} compensated too early: {seen}"
 
 
 def group_order(history: History) -> Iterator[str]:
@@ -281,6 +301,7 @@ CHECKS: list[Callable[[History], Iterator[str]]] = [
     nothing_lost,
     no_phantom,
     atomic_writes,
+    sagas_clean_up,
     group_order,
     limits,
     one_outcome,

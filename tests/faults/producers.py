@@ -117,7 +117,7 @@ class Producers:
             lambda: enqueue("concurrency-limit", work, seconds=3 * short),
             lambda: enqueue("rate-limit", work),
             lambda: enqueue("transactions", workload.book),
-            lambda: enqueue("workflows", workload.flow),
+            lambda: enqueue("workflows", workload.flow) and enqueue("workflows", workload.saga),
             lambda: enqueue("releases", new_task) and enqueue("releases", new_argument, release=self.release),
             lambda: enqueue("micro-batches", workload.work_in_batch, parameter="item"),
             lambda: enqueue("streams", workload.answer),

@@ -41,7 +41,7 @@ QUEUES: dict[str, dict[str, Any]] = {
     "partitioned": {"partitions": 8},
     "cron": {},
 }
-STORE_USERS = ("book", "flow", "chain", "work_in_process", "answer")
+STORE_USERS = ("book", "flow", "saga", "reserve", "chain", "work_in_process", "answer")
 """The tasks whose own code calls the store, so that an outage can cost them an attempt."""
 STREAMERS = ("answer", "work_in_process")
 
@@ -149,6 +149,36 @@ def flow(key: str) -> str:
     job.sleep("rest", 0.1)
     children = job.gather("children", [work.using(queue="workflows").item(f"{key}/{n}") for n in range(2)])
     return job.step("join", join_step, children[0])
+
+
+def saga_step(step: str) -> None:
+    record("step", rota.current_job(), step)
+
+
+@app.task(queue="workflows")
+def reserve(key: str, parent: int) -> None:
+    """A plain child that is still running when its parent is cancelled."""
+    saga.get_result(parent).cancel()
+    time.sleep(0.2)
+    saga_step("reserve")
+
+
+@app.task(queue="workflows")
+def saga(key: str) -> str:
+    """A workflow whose child cancels it. It returns to keep its record, unless it is a child itself."""
+    job = rota.current_job()
+    try:
+        job.step("hold", saga_step, "hold")
+        if "/" in key:
+            job.sleep("rest", LEASE)
+        else:
+            job.gather("legs", [saga.item(f"{key}/leg-0"), reserve.item(f"{key}/leg-1", job.id)])
+    except (rota.Cancelled, rota.ChildFailed):
+        with job.shield():
+            job.step("undo", saga_step, "undo")
+        if "/" in key:
+            raise
+    return key
 
 
 @app.microbatch(size=5, wait=0.3, queue="micro-batches", backoff=lambda attempt, error: 0.1 * attempt)

@@ -6,6 +6,7 @@ import json
 import re
 from typing import Any
 
+from rota.core.checkpoints import STARTED
 from rota.core.models import (
     Claim,
     ClaimRequest,
@@ -154,6 +155,12 @@ class Adapter:
 
     def cancel(self, job: int) -> bool:
         return self.queue.cancel(self.id_of(job))
+
+    def start_workflow(self, job: int) -> bool:
+        return self.queue.signal(self.id_of(job), STARTED, "")
+
+    def request_cancel(self, job: int, force: bool = False) -> bool:
+        return self.queue.request_cancel(self.id_of(job), force)
 
     def run_now(self, job: int) -> bool:
         return self.queue.run_now(self.id_of(job))

@@ -7,7 +7,17 @@ from typing import Any, Self
 
 from model.queries import Model
 from model.state import Job
-from rota.core.models import Claim, ClaimRequest, ClaimResult, JobRow, Position, RedriveRow, Settlement
+from rota.core.models import (
+    Claim,
+    ClaimRequest,
+    ClaimResult,
+    EnqueueResult,
+    JobRow,
+    NewJob,
+    Position,
+    RedriveRow,
+    Settlement,
+)
 
 SortKey = tuple[int, int, int, int]
 
@@ -281,6 +291,46 @@ class RollbackKeepsKeys(Model):
         other = super().copy()
         other.keys = self.keys
         return other
+
+
+class DeadWorkflowsAreNotCancelled(Model):
+    """F16"""
+
+    def request_cancel(self, job_id: int, force: bool = False) -> bool:
+        return not self.is_dead(job_id) and super().request_cancel(job_id, force)
+
+
+class CompensationExpires(Model):
+    """F16"""
+
+    def request_cancel(self, job_id: int, force: bool = False) -> bool:
+        expiries = [(job, job.expires_at) for job in self.live()]
+        is_cancelled = super().request_cancel(job_id, force)
+        for job, expires_at in expiries:
+            job.expires_at = expires_at
+        return is_cancelled
+
+
+class CancelledWorkflowAbsorbsDuplicates(Model):
+    """F16"""
+
+    def resolve_conflict(self, new: NewJob, holder: int, run_at: int) -> EnqueueResult:
+        if new.on_conflict == "return":
+            return EnqueueResult(holder, is_duplicate=True)
+        return super().resolve_conflict(new, holder, run_at)
+
+
+class RollbackKeepsRequests(Model):
+    """X1"""
+
+    def copy(self) -> Self:
+        self.original = super().copy()
+        return self.original
+
+    def request_cancel(self, job_id: int, force: bool = False) -> bool:
+        if "original" in vars(self):
+            Model.request_cancel(self.original, job_id, force)
+        return super().request_cancel(job_id, force)
 
 
 FAULTS = [fault for fault in Model.__subclasses__() if fault.__module__ == __name__]

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from model.state import Job, QueueState
+from rota.core.checkpoints import CANCEL, STARTED
 from rota.core.models import (
     Claim,
     ClaimRequest,
@@ -74,15 +75,17 @@ class Operations(QueueState):
         return job_id if is_live or (until is not None and until > self.clock()) else None
 
     def resolve_conflict(self, new: NewJob, holder: int, run_at: int) -> EnqueueResult:
-        if new.on_conflict == "return":
-            return EnqueueResult(holder, is_duplicate=True)
         job = self.table.get(holder)
+        is_cancelling = job in self.live() and CANCEL in job.checkpoints
+        if new.on_conflict == "return" and not is_cancelling:
+            return EnqueueResult(holder, is_duplicate=True)
         if (
             new.on_conflict == "raise"
             or job is None
             or job.state != "pending"
             or self.is_expired(job)
             or job.name != new.name
+            or job.checkpoints
         ):
             raise DuplicateJob("the queue of the model", new.unique_key or "", holder)
         job.payload, job.run_at = new.payload, run_at
@@ -181,7 +184,11 @@ class Operations(QueueState):
             self.finish(job, settlement.result)
         elif settlement.outcome == "release":
             job.attempts, job.releases = job.attempts - 1, job.releases + 1
-            self.requeue(job, settlement.delay)
+            is_over = False
+            if settlement.wake_on is not None:
+                is_over, job.is_interrupted = job.is_interrupted, False
+                job.checkpoints |= {"waiting"}
+            self.requeue(job, 0 if is_over else settlement.delay)
         else:
             self.record_failure(job, settlement.error)
             if settlement.outcome == "fail":
@@ -263,7 +270,7 @@ class Operations(QueueState):
     def redrive_job(self, job: Job, position: Position) -> RedriveRow:
         old_id = job.id
         if position == "tail":
-            job.id = self.next_id()
+            job.id, job.checkpoints, job.is_interrupted = self.next_id(), frozenset(), False
         if job.unique_key is not None and self.holder(job.unique_key) in (None, old_id):
             self.keys[job.unique_key] = job.id, job.unique_until
         else:
@@ -278,6 +285,31 @@ class Operations(QueueState):
 
     def cancel(self, job_id: int) -> bool:
         return self.purge_jobs([job for job in self.live() if job.id == job_id]) > 0
+
+    def signal(self, job_id: int, name: str, value: str) -> bool:
+        """Traces never send a signal that a job waits for."""
+        job = self.table.get(job_id)
+        if job is None or job.state == "done" or name in job.checkpoints:
+            return False
+        job.checkpoints |= {name}
+        return True
+
+    def request_cancel(self, job_id: int, force: bool = False) -> bool:
+        """F16"""
+        job = self.table.get(job_id)
+        if job is None or job.state == "done" or force or STARTED not in job.checkpoints:
+            return self.cancel(job_id)
+        if job.state == "dead":
+            self.redrive([job_id], "original")
+        elif CANCEL in job.checkpoints:
+            return True
+        elif self.is_running(job):
+            job.is_interrupted = True
+        else:
+            self.requeue(job, None)
+            job.attempts, job.run_at, job.parked_until = 0, min(job.run_at, self.clock()), None
+        job.checkpoints, job.expires_at = job.checkpoints | {CANCEL}, None
+        return True
 
     def purge(self, where: JobFilter) -> int:
         return self.purge_jobs(self.select(where))

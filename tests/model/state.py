@@ -58,6 +58,10 @@ class Job:
     finished_at: int | None = None
     batch: int | None = None
     """The model has no batches."""
+    checkpoints: frozenset[str] = frozenset()
+    """Only their names."""
+    is_interrupted: bool = False
+    """F16: a request to cancel has come during a run, and ends the next wait."""
 
     @property
     def failures(self) -> str | None:

@@ -29,6 +29,7 @@ RARE = {
     "inspect": 4,
     "find": 3,
 }
+WORKFLOWS = {"start_workflow": 20, "request_cancel": 15}
 TRANSACTIONS = {"transaction": 30, "inspect": 15}
 
 
@@ -49,6 +50,8 @@ class Trace:
         if transactions:
             self.weights |= TRANSACTIONS
         self.features = {name for name in ("expires", "run_at", "delay", "unique_key", "keep") if rng.random() < 0.4}
+        if seed % 3 == 0:
+            self.weights |= WORKFLOWS
         self.options = self.queue_options()
         self.length = 150 if self.chance(0.05) else rng.randint(10, 60)
         self.steps: list[Step] = []
@@ -180,6 +183,8 @@ class Trace:
         settlement: dict[str, Any] = {"outcome": outcome, "job": job}
         if outcome == "retry" or (outcome == "release" and self.chance(0.5)):
             settlement["delay"] = self.rng.choice([0, self.duration()])
+        if outcome == "release" and "request_cancel" in self.weights and self.chance(0.7):
+            settlement |= {"delay": self.duration(), "wake_on": "signal:go"}
         if outcome in ("retry", "fail") and self.chance(0.5):
             settlement["error"] = f"error {self.rng.randint(1, 9)}"
         if outcome == "ack" and self.chance(0.3):
@@ -213,6 +218,15 @@ class Trace:
     def cancel(self) -> Step | None:
         job = self.pick(lambda job: job.finished_at is None)
         return None if job is None else Step("cancel", (job,))
+
+    def start_workflow(self) -> Step | None:
+        job = self.claimed()
+        return None if job is None else Step("start_workflow", (job,))
+
+    def request_cancel(self) -> Step | None:
+        is_any = self.chance(0.25)
+        job = self.pick(lambda job: is_any or bool(job.checkpoints))
+        return None if job is None else Step("request_cancel", (job,), {"force": True} if self.chance(0.1) else {})
 
     def run_now(self) -> Step | None:
         job = self.pick(lambda job: job.state == "pending" and job.run_at > self.checker.clock())
@@ -277,6 +291,8 @@ class Trace:
     def steps_of_transaction(self) -> tuple[Step, ...]:
         """Return calls that accept `tx=`, where settlements that are not valid raise `LeaseLost` (X3)."""
         calls = [self.enqueue, self.enqueue, self.enqueue_many, self.settle, self.settle, self.settle, self.heartbeat]
+        if "request_cancel" in self.weights:
+            calls += [self.request_cancel] * 2
         steps = [self.rng.choice([*calls, self.savepoint])() for _ in range(self.rng.randint(1, 5))]
         strict = {"strict": True}
         return tuple(

@@ -30,7 +30,7 @@ def describe_failures(stored: Mapping[str, CheckpointRow]) -> list[Step]:
 
 
 def describe(session: Session, row: CheckpointRow, stored: Mapping[str, CheckpointRow]) -> Step | None:
-    at = seconds(row.at)
+    at, row = seconds(row.at), row._replace(value=row.value.removeprefix(checkpoints.LATE))
     match row.name.split(":", 1):
         case ["step", name]:
             return Step("step", name, "done", at, decode_value(session, checkpoints.split_digest(row.value)[1]))
@@ -42,7 +42,7 @@ def describe(session: Session, row: CheckpointRow, stored: Mapping[str, Checkpoi
             return Step("signal", name, "cancelled" if row.value == CANCELLED else "timed out", at)
         case ["signal", name]:
             return Step("signal", name, "done", at, decode_value(session, row.value))
-        case ["loop", name] if raised_cancelled(row.name, stored):
+        case ["loop", name] if _raised_cancelled(row.name, stored):
             return Step("loop", name, "cancelled", at)
         case ["loop", name]:
             cursor, resume_at = LoopState(*json.loads(row.value))
@@ -50,12 +50,19 @@ def describe(session: Session, row: CheckpointRow, stored: Mapping[str, Checkpoi
                 return Step("loop", name, "done", at)
             return Step("loop", name, "in progress", at, decode_value(session, cursor), optional_seconds(resume_at))
         case ["deadline", key] if key not in stored:
-            kind, _, name = key.partition(":")
-            return Step("sleep" if kind == "sleep" else "signal", name, "waiting", at, until=seconds(int(row.value)))
+            return _describe_wait(key, row, stored)
     return None
 
 
-def raised_cancelled(key: str, stored: Mapping[str, CheckpointRow]) -> bool:
+def _describe_wait(key: str, deadline: CheckpointRow, stored: Mapping[str, CheckpointRow]) -> Step:
+    kind: Any
+    kind, _, name = key.partition(":")
+    if checkpoints.CANCEL in stored and f"shielded:{key}" not in stored:
+        return Step(kind, name, "cancelled", seconds(deadline.at))
+    return Step(kind, name, "waiting", seconds(deadline.at), until=seconds(int(deadline.value)))
+
+
+def _raised_cancelled(key: str, stored: Mapping[str, CheckpointRow]) -> bool:
     return checkpoints.CANCEL_RAISED in stored and stored[checkpoints.CANCEL_RAISED].value == key
 
 

@@ -3,7 +3,6 @@
 | Checkpoint         | Value                                                                            |
 |--------------------|----------------------------------------------------------------------------------|
 | `workflow`         | `NO_VALUE`, from the moment the job enters its first step or wait                |
-| `nested`           | `NO_VALUE`, signalled by the first child that does so                            |
 | `step:NAME`        | The encoded return value                                                         |
 | `loop:NAME`        | A `LoopState`                                                                    |
 | `signal:NAME`      | The encoded signal, or `NO_VALUE` after the timeout                              |
@@ -15,12 +14,14 @@
 | `failed:KEY`       | The `StepError` or `ChildOutcome`s of `KEY`, once the workflow has acted on them |
 | `error:N:KEY`      | A `StepError` without frames. Only the timeline reads it.                        |
 | `cancel`           | `NO_VALUE`, once a cancellation has been requested                               |
-| `failed:cancel`    | The `KEY` that raised `Cancelled`, once the workflow has acted on that           |
+| `failed:cancel`    | The first `KEY` that raised `Cancelled`, once the workflow has acted on that     |
+| `cancelled:KEY`    | The `ChildOutcome`s of the gather `KEY`, once it has raised `Cancelled`          |
+| `shielded:KEY`     | `NO_VALUE`, which tells other processes that a wait is shielded                  |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
 
 A job that only waits for a time names a checkpoint that is never written: `pause:NAME` between the rounds of a loop,
-or `redriven:NAME:N` while it polls a redriven child. A cancellation ends a signal, sleep or pause by storing
-`CANCELLED` as its value.
+or `redriven:NAME:N` while it polls a redriven child. A signal or sleep that raises `Cancelled` stores `CANCELLED` as
+its value, and one that is sent after the request starts with `LATE`.
 
 Application data is encoded with the store's codec. The structures around it are JSON arrays. The value or
 failure of a step may follow a line with the digest of its arguments.
@@ -34,8 +35,8 @@ from typing import NamedTuple
 
 NO_VALUE = ""
 CANCELLED = "#cancelled"
+LATE = "#late\n"
 STARTED = "workflow"
-NESTED = "nested"
 CANCEL = "cancel"
 CANCEL_RAISED = f"failed:{CANCEL}"
 WAKE_TASK = "rota.wake"

@@ -111,7 +111,10 @@ class TransactionalQueueEngine(Protocol):
     """The operations on one queue that can also join a transaction."""
 
     def enqueue(self, jobs: Sequence[models.NewJob]) -> list[models.EnqueueResult]:
-        """Store all of the jobs or none of them."""
+        """Store all of the jobs or none of them.
+
+        A unique key whose holder is live and has a request to cancel raises `DuplicateJob`, whatever `on_conflict` is.
+        """
 
     def enqueue_batch(self, jobs: Sequence[models.NewJob], batch: models.NewBatch) -> int:
         """Store a batch with its jobs and return its ID. The callback gets the ID in the `rules.BATCH_HEADER` header.
@@ -153,6 +156,19 @@ class TransactionalQueueEngine(Protocol):
         """Insert a checkpoint, and make the job ready if it was released with `wake_on=name`.
 
         Return False and change nothing if the checkpoint exists, or if the job is done or gone.
+        """
+
+    def request_cancel(self, job_id: int, force: bool = False) -> bool:
+        """Delete a job or ask it to stop, as `rules.cancel_action` decides. Return False if it stays finished.
+
+        To ask is to add the checkpoint `CANCEL` and remove the job's expiry. In addition:
+
+        - `"notify"` sets the checkpoint `rules.WAITING_CHECKPOINT` to `CANCEL`. The job's next release with `wake_on`
+          finds that and has no delay, so a run that is just about to wait cannot miss the request.
+        - `"restart"` makes the job pending and due, with no attempts used.
+        - `"redrive"` is `redrive` in the original position.
+
+        `"keep"` changes nothing. With `force`, the job counts as not started.
         """
 
     def checkpoint_values(self, job_id: int, names: Sequence[str]) -> list[str | None]:
@@ -199,6 +215,12 @@ class QueueEngine(TransactionalQueueEngine, Protocol):
 
     def cancel(self, job_id: int) -> bool:
         """Delete a pending or processing job. Return whether there was one."""
+
+    def cancel_children(self, batch_id: int) -> list[int]:
+        """Apply `request_cancel` to a batch's members as children, and return the IDs of those that are still live.
+
+        This is atomic for each member.
+        """
 
     def run_now(self, job_id: int) -> bool:
         """Make a delayed or retrying job ready. Return whether there was one."""

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from rota.client._sync import cancellation
 from rota.client._sync.queue import Queue
 from rota.client.await_guard import AwaitGuard
 from rota.core import units
 from rota.core.exports import public
 from rota.core.models import EnqueueResult
 from rota.core.units import Duration
+from rota.errors import RotaError
 from rota.records import JobRecord, StreamEntry
 from rota.tasks import hints
 from rota.tasks.context import running_job
@@ -160,29 +163,47 @@ class Result(AwaitGuard, Generic[R]):
         async for entry in queue.stream(self.id, after=after):
             yield entry
 
-    def cancel(self, *, force: bool = False) -> bool:
+    def cancel(self, *, force: bool = False, tx: object = None) -> bool:
         """Cancel the job if it is waiting or running.
 
-        A plain task is deleted. A workflow that has started is asked to stop instead: its next unfinished step or wait
-        raises `rota.Cancelled`, so that it can undo its work. Its children are cancelled in the same way.
+        A plain task is deleted. A workflow that has started is asked to stop instead: its unfinished steps and waits
+        raise `rota.Cancelled`, so that it can undo its work. Its children are cancelled too. If the workflow is a dead
+        letter, it is redriven to run its cleanup.
+
+        Like an enqueue, this joins Django's open transaction if the app comes from `rota.contrib.django`.
 
         Args:
             force: Delete a workflow and its descendants at once, which skips their cleanup.
+            tx: An open transaction in the store's database. The job stays locked until it commits.
 
         Returns:
-            False if the job has finished or does not exist.
+            False if the job does not exist, or has finished and is not redriven.
         """
-        if not self._is_trusted and self.record() is None:
-            return False
-        queue = self._queue()
-        return queue.cancel(self.id) if force else queue.request_cancel(self.id)
+        if tx is None and (ambient := self._registry.transactions):
+            return ambient.submit(self._registry.binding.store, partial(self._cancel, force))
+        return self._cancel(force, tx)
 
-    async def acancel(self, *, force: bool = False) -> bool:
+    async def acancel(self, *, force: bool = False, tx: object = None) -> bool:
         """Async version of `cancel`."""
-        if not self._is_trusted and await self.arecord() is None:
-            return False
         queue = await self._async_queue()
-        return await (queue.cancel(self.id) if force else queue.request_cancel(self.id))
+        if tx is None and (ambient := self._registry.transactions):
+            return await ambient.asubmit(self._registry.binding.store, partial(self._cancel, force))
+        if not self._is_trusted and self._is_foreign(await queue.get_job(self.id, tx=tx)):
+            return False
+        return await queue.request_cancel(self.id, force=force, tx=tx)
+
+    def _cancel(self, force: bool, tx: object) -> bool:
+        queue = self._queue()
+        if not self._is_trusted and self._is_foreign(queue.get_job(self.id, tx=tx)):
+            return False
+        is_cancelled = queue.request_cancel(self.id, force=force, tx=tx)
+        if is_cancelled and tx is not None:
+            queue.context.session.on_commit(tx, partial(self._cancel_descendants, force), is_async=False)
+        return is_cancelled
+
+    def _cancel_descendants(self, force: bool) -> None:
+        with suppress(RotaError):  # The transaction has committed, and workers finish the rest.
+            cancellation.pass_on(self._queue().context, self.id, force=force)
 
     def send(self, signal: Signal[T], value: T, *, tx: object = None) -> bool:
         """Send a signal to the job's workflow, before or during its wait. The first value of a signal wins.

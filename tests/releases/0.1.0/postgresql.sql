@@ -188,6 +188,7 @@ BEGIN
     END LOOP;
     RETURN p_state;
 END $$;
+CREATE FUNCTION rota._ask_to_stop(p_now bigint, j rota.jobs) RETURNS void LANGUAGE plpgsql AS '';
 CREATE TABLE rota.limits (
     key text NOT NULL COLLATE pg_catalog."C",
     max_running integer,
@@ -318,6 +319,7 @@ CREATE FUNCTION rota._group_starts_at(p_now bigint, p_options rota.queues, p_sta
         p_now, coalesce(p_state.rate_full_at, 0), p_options.group_rate_interval, p_options.group_rate_burst)), p_now)
 $$;
 CREATE FUNCTION rota._group_state(p_group_key text) RETURNS SETOF rota.groups LANGUAGE sql STABLE AS '';
+CREATE FUNCTION rota._has_checkpoint(p_queue text, p_id bigint, p_name text) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._head_order(j rota.jobs, p_transport boolean, p_last_claims jsonb) RETURNS numeric LANGUAGE sql IMMUTABLE
     AS $$
     SELECT CASE
@@ -615,6 +617,7 @@ EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
     RETURN '[]';
 END $$;
 CREATE FUNCTION rota._record_save(p_now bigint, p_job rota.jobs, p_visibility bigint, p_attempts bigint) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._redrive_to_stop(p_now bigint, p_queue text, p_id bigint, p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._release_dead_members(p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
@@ -657,8 +660,9 @@ CREATE FUNCTION rota._waiting_stage(p_now bigint, p_ordered boolean, p_group tex
     END
 $$;
 CREATE FUNCTION rota.ack(p_now bigint, p_queue text, p_ids bigint[], p_tokens bigint[], p_skip_locked boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.cancel(p_now bigint, p_queue text, p_ids bigint[], p_in_transaction boolean DEFAULT false) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.cancel_batch(p_now bigint, p_batch bigint) RETURNS bigint LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.cancel_children(p_now bigint, p_queue text, p_batch bigint) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.checkpoint_values(p_queue text, p_id bigint, p_names json) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.claim(p_now bigint, p_queue text, p_worker_id text, p_n bigint, p_prefetch bigint, p_visibility bigint, p_min_priority bigint, p_suspects text, p_wait boolean) RETURNS SETOF rota.jobs LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.clock(p_now bigint) RETURNS bigint LANGUAGE sql AS '';
@@ -706,7 +710,7 @@ CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state t
 CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[]) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[], p_in_transaction boolean DEFAULT false) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.replace_schedule(p_now bigint, p_name text, p_version bigint, p_schedule json, p_jobs json, p_payloads bytea, p_wait boolean) RETURNS SETOF rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE TABLE rota.ready_samples (
     resolution text NOT NULL COLLATE pg_catalog."C",
@@ -715,6 +719,7 @@ CREATE TABLE rota.ready_samples (
     ready bigint NOT NULL
 );
 CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues json, p_metrics json) RETURNS SETOF rota.ready_samples LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.request_cancel(p_now bigint, p_queue text, p_id bigint, p_force boolean, p_in_transaction boolean) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -900,7 +905,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '5b3801b2388d1511', '2026-12-26 15:10:30.560938+00', false, '2026-12-26 15:10:30.326583+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '6671ba452ae5e27d', '2026-12-26 15:24:15.904192+00', false, '2026-12-26 15:24:15.557445+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

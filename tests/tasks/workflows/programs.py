@@ -10,10 +10,11 @@ import asyncio
 import contextvars
 import itertools
 import random
+import sys
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
 import rota
@@ -34,8 +35,8 @@ class Action(NamedTuple):
 class Cancellation(NamedTuple):
     """When a program is cancelled."""
 
-    raised_at: str
-    """The step or wait that must raise `Cancelled`."""
+    seen_at: str
+    """The first step or wait that comes too late. From there on, all raise `Cancelled` unless they are shielded."""
     moment: str
     """The moment of the request: `"before NAME"` is entered, while it is `"running NAME"`, or `"waiting at NAME"`."""
 
@@ -61,7 +62,7 @@ def generate(seed: int) -> Block:
         return [statement(depth) for _ in range(rng.randint(minimum, 2))]
 
     def statement(depth: int) -> tuple[Any, ...]:
-        choices = weights | ({"try": 12, "if": 2, "for": 2, "gather": 2} if depth else {})
+        choices = weights | ({"try": 12, "shield": 3, "if": 2, "for": 2, "gather": 2} if depth else {})
         (kind,) = rng.choices(list(choices), list(choices.values()))
         name = f"{kind}{next(numbers)}"
         match kind:
@@ -72,11 +73,11 @@ def generate(seed: int) -> Block:
                 return kind, name, [Action(each) for each in fails]
             case "try":
                 handler = block(depth - 1, 0) + ([("reraise",)] if rng.random() < 0.3 else [])
-                (caught,) = rng.choices(list(CAUGHT), [3, 1, 1, 3, 1])
+                (caught,) = rng.choices(list(CAUGHT), [3, 1, 3, 3, 1])
                 return kind, block(depth - 1), caught, handler, block(depth - 1, 0), block(depth - 1, 0)
             case "if":
                 return kind, block(depth - 1), block(depth - 1)
-            case "for":
+            case "for" | "shield":
                 return kind, block(depth - 1)
             case "gather":
                 return kind, name, [block(depth - 1) for _ in range(2)], rng.choice(["raise", "raise", "return"])
@@ -92,10 +93,10 @@ def choose_cancellation(program: Block, seed: int) -> Cancellation | None:
         complete(direct.run(program))
     choices = []
     for previous, name in itertools.pairwise(direct.operations):
-        # Any of several parallel steps may be the next, and a signal that has been sent is a finished wait.
-        if name.startswith("parallel") or (name.startswith("signal") and len(name) % 2):
-            continue
         choices.append(Cancellation(name, f"before {name}"))
+        if name.startswith("signal") and len(name) % 2:
+            choices.append(Cancellation(f"sent {name}", f"sent {name}"))
+            continue
         if name.startswith(("sleep", "signal")):
             choices.append(Cancellation(name, f"waiting at {name}"))
         if (previous, "done") in direct.world.effects:
@@ -174,7 +175,7 @@ class Interpreter:
             await self._block(program, "", None)
         return self.seen
 
-    async def _block(self, block: Block, suffix: str, handled: Exception | None) -> None:
+    async def _block(self, block: Block, suffix: str, handled: BaseException | None) -> None:
         for statement in block:
             match statement:
                 case "try", body, caught, handler, otherwise, cleanup:
@@ -192,6 +193,9 @@ class Interpreter:
                 case "for", body:
                     for index in range(2):
                         await self._block(body, f"{suffix}.{index}", None)
+                case "shield", body:
+                    with self.shield():
+                        await self._block(body, suffix, None)
                 case ("reraise",):
                     raise handled
                 case "raise", name:
@@ -203,6 +207,14 @@ class Interpreter:
 
     async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
         return await getattr(self, kind)(name, *arguments)
+
+
+def is_compensating() -> bool:
+    """Return whether the caller is inside the handler of an error that shields it."""
+    error = sys.exception()
+    while error is not None and not isinstance(error, rota.Cancelled | rota.StepFailed | rota.ChildFailed):
+        error = error.__context__
+    return error is not None
 
 
 def describe(error: BaseException) -> str:
@@ -217,7 +229,7 @@ class Direct(Interpreter):
 
     Args:
         redrive_at: The step at whose failure an operator repairs the world and redrives the job.
-        cancel_at: The step or wait that raises `Cancelled` instead of running.
+        cancel_at: See `Cancellation.seen_at`.
     """
 
     def __init__(
@@ -226,11 +238,23 @@ class Direct(Interpreter):
         super().__init__(world, prefix)
         self.operations: list[str] = []
         self._redrive_at, self._cancel_at = redrive_at, cancel_at
+        self._is_requested = False
+        self._shields = 0
+
+    @contextmanager
+    def shield(self) -> Iterator[None]:
+        self._shields += 1
+        try:
+            yield
+        finally:
+            self._shields -= 1
 
     async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
         self.operations.append(name)
-        if name == self._cancel_at:
+        self._is_requested |= name == self._cancel_at
+        if self._is_requested and not self._shields and not is_compensating():
             raise rota.Cancelled
+        self._is_requested |= f"sent {name}" == self._cancel_at
         return await super().perform(kind, name, *arguments)
 
     def _retry(self, step: str, effect: str, action: Action) -> str:
@@ -294,6 +318,7 @@ class Workflow(Interpreter):
         super().__init__(world, prefix)
         self._job, self._store, self._child, self._is_async = rota.current_job(), store, child, is_async
         self._is_unwinding = False
+        self.shield = self._job.shield
 
     async def perform(self, kind: str, name: str, *arguments: Any) -> Any:
         if not self._is_unwinding:  # A suspended run still passes through its `finally` blocks.
@@ -307,7 +332,7 @@ class Workflow(Interpreter):
             return getattr(self._job, method)(*args, **kwargs)
         except BaseException as error:
             # Note this in the branch itself, because a sibling's failure may hide it from the parallel statement.
-            self._is_unwinding |= not isinstance(error, Exception | asyncio.CancelledError)
+            self._is_unwinding |= not isinstance(error, Exception | rota.Cancelled | asyncio.CancelledError)
             raise
 
     def _function(self, effect: Callable[[Any], tuple[str, Action]], result: Callable[..., Any], atomic: bool) -> Any:
@@ -346,9 +371,16 @@ class Workflow(Interpreter):
     async def signal(self, name: str) -> str | None:
         if len(name) % 2:
             self._store.queue("default").signal(self._job.id, name, name)
+            if not self._is_unwinding:
+                self.world.reach(f"sent {name}")
         return await self._call("receive", rota.Signal(name, str), timeout=1)
 
     async def parallel(self, name: str, actions: list[Action]) -> list[str]:
+        # The safety net does not reach other threads and tasks.
+        with self.shield() if is_compensating() else nullcontext():
+            return await self._run_parallel(name, actions)
+
+    async def _run_parallel(self, name: str, actions: list[Action]) -> list[str]:
         steps = [self.step(f"{name}/{index}", action) for index, action in enumerate(actions)]
         if not self._is_async:
             with ThreadPoolExecutor() as pool:
@@ -359,7 +391,7 @@ class Workflow(Interpreter):
         try:
             async with asyncio.TaskGroup() as group:
                 tasks = [group.create_task(step) for step in steps]
-        except ExceptionGroup as failures:
+        except BaseExceptionGroup as failures:
             first = failures.exceptions[0]
         else:
             return [task.result() for task in tasks]

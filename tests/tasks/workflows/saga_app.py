@@ -37,15 +37,6 @@ def perform(number: int, step: str) -> None:
     time.sleep(0.003)
 
 
-def undo(number: int, step: str) -> None:
-    job = rota.current_job()
-    try:
-        job.step(f"undo {step}", perform, number, f"undo {step}")
-        job.sleep(f"after undo {step}", 0.01)
-    except rota.Cancelled:
-        job.step(f"undo {step} again", perform, number, f"undo {step}")
-
-
 @app.task(backoff=0, keep_done=3600)
 def saga(number: int) -> str:
     job, begun = rota.current_job(), []
@@ -55,8 +46,10 @@ def saga(number: int) -> str:
             job.step(step, perform, number, step)
             job.sleep(f"after {step}", 0.05)
     except (rota.StepFailed, rota.Cancelled) as error:
-        for step in reversed(begun):
-            undo(number, step)
+        with job.shield():
+            for step in reversed(begun):
+                job.step(f"undo {step}", perform, number, f"undo {step}")
+                job.sleep(f"after undo {step}", 0.01)
         if isinstance(error, rota.Cancelled):
             raise
         return "compensated"

@@ -1,11 +1,11 @@
-"""Cancelling workflows. `test_programs.py` covers where `Cancelled` is raised in ordinary code. Contract: F16."""
+"""Cancelling workflows. `test_programs.py` and `test_sagas.py` cover ordinary code. Contract: F16."""
 
 import asyncio
 import logging
 import random
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 from unittest.mock import patch
 
@@ -181,7 +181,7 @@ def test_a_request_ends_only_one_delay_between_steps(app: rota.App, jobs: Any) -
     assert [app.drain_one() for _ in range(3)] == [True, True, False]
 
 
-def test_an_interrupted_compensation_can_be_repeated_and_redriven(app: rota.App, jobs: Any) -> None:
+def test_a_failed_compensation_continues_when_cancelled_again(app: rota.App, jobs: Any) -> None:
     attempts: list[str] = []
 
     def release() -> None:
@@ -194,7 +194,7 @@ def test_an_interrupted_compensation_can_be_repeated_and_redriven(app: rota.App,
         job = current_job()
         job.step("cancel", result.cancel)
         try:
-            job.step("release", release)
+            job.step("ship", attempts.append, "ship")
         except rota.Cancelled:
             job.step("release", release)
             job.sleep("confirm", 1)
@@ -203,9 +203,8 @@ def test_an_interrupted_compensation_can_be_repeated_and_redriven(app: rota.App,
     result = book.enqueue()
     app.drain(raises=False)
     assert result.record().last_error.startswith("step 'release' failed with ConnectionError")
-    assert not result.cancel()
 
-    jobs.store.queue("default").redrive([result.id])
+    assert result.cancel()
     app.drain()
     jobs.clock.advance(1)
     app.drain()
@@ -369,7 +368,6 @@ def test_cancel_succeeds_if_the_workflow_ends_during_the_call(app: rota.App) -> 
 
     def run_the_workflow(_: object) -> None:
         del faults.fails["checkpoints"]
-        app.store.queue().run_now(result.id)
         app.drain()
 
     result = book.enqueue()
@@ -380,34 +378,236 @@ def test_cancel_succeeds_if_the_workflow_ends_during_the_call(app: rota.App) -> 
     assert (effects, result.record()) == (["undo room"], None)
 
 
-@pytest.mark.parametrize("is_child", [False, True])
-def test_a_workflow_that_is_deleted_as_it_starts_runs_no_step(app: rota.App, is_child: bool) -> None:
-    """Its canceller looked just before it started, and by the time it looks for the request, that is gone."""
+def test_a_workflow_that_is_deleted_as_it_starts_runs_no_step(app: rota.App) -> None:
+    """By the time it looks for a request, that is gone too."""
     effects, queue = list[str](), app.store.queue()
+
+    def delete(_: object) -> None:
+        del faults.fails["checkpoint_values"]
+        queue.cancel(result.id)
+        queue.sweep_expired()
 
     @app.task
     def book() -> None:
-        def delete(_: object) -> None:
-            del faults.fails["checkpoint_values"]
-            queue.cancel(job.id)
-            if not is_child:  # A job's own request lasts until the sweep.
-                queue.sweep_expired()
-
-        job = current_job()
         faults.fails["checkpoint_values"] = delete
-        job.step("reserve", effects.append, "reserve")
+        current_job().step("reserve", effects.append, "reserve")
 
-    @app.task
-    def trip() -> None:
-        current_job().gather("parts", [book.item()], errors="return")
-
-    (trip if is_child else book).enqueue()
-    if is_child:
-        app.drain_one()
-    faults = Faults(app.store)
+    result, faults = book.enqueue(), Faults(app.store)
     app.drain()
 
     assert (effects, faults.fails) == ([], {})
+
+
+def test_only_a_shielded_wait_receives_a_late_signal(app: rota.App, jobs: Any) -> None:
+    received, early, late, cleanup = [], *(rota.Signal(name, str) for name in ("early", "late", "cleanup"))
+
+    @app.task
+    def book() -> None:
+        job = current_job()
+        received.clear()
+        for signal in (paid, early, late):
+            try:
+                received.append(job.receive(signal, timeout=3600))
+            except rota.Cancelled:
+                received.append("cancelled")
+        with job.shield():
+            received.append(job.receive(cleanup, timeout=3600))
+
+    result = book.enqueue()
+    app.drain()
+    assert result.send(early, "early")
+    result.cancel()
+    result.send(late, "late")
+    app.drain()
+    assert not result.send(paid, True)
+    assert result.send(cleanup, "cleanup")
+    app.drain()
+
+    assert received == ["cancelled", "early", "cancelled", "cleanup"]
+
+
+def test_cancelled_has_the_outcome_of_each_child(app: rota.App, jobs: Any) -> None:
+    outcomes, calls = [], []
+
+    @app.task(backoff=3600)
+    def reserve(item: str) -> str:
+        calls.append(item)
+        if item == "hotel":
+            result.cancel()
+            raise ConnectionError
+        return item
+
+    @app.task
+    def trip() -> None:
+        try:
+            current_job().gather("all", [reserve.item(item) for item in ("flight", "hotel", "car")])
+        except rota.Cancelled as cancelled:
+            outcomes.append([isinstance(each, rota.ChildFailed) or each for each in cancelled.outcomes])
+            current_job().sleep("replay", 1)
+            raise
+
+    result = trip.enqueue()
+    app.drain(raises=False)
+    jobs.clock.advance(1)
+    app.drain()
+
+    assert (calls, outcomes, result.record()) == (["flight", "hotel"], [["flight", True, True]] * 2, None)
+
+
+@pytest.mark.parametrize("ending", ["expired", "unswept", "crashed", "failed", "about to expire"])
+@pytest.mark.parametrize("is_child", [False, True])
+def test_a_dead_or_expiring_workflow_cleans_up(app: rota.App, jobs: Any, ending: str, is_child: bool) -> None:
+    effects, queue = list[str](), jobs.store.queue("default")
+
+    def charge() -> None:
+        if ending == "failed":
+            raise rota.Fail("declined")
+        if ending == "crashed":
+            jobs.clock.advance(3600)
+
+    @app.task(max_attempts=1, expires=None if ending in ("crashed", "failed") else 60)
+    def book() -> None:
+        job = current_job()
+        try:
+            job.step("charge", charge)
+            job.sleep("wait", 7200)
+            job.step("ship", effects.append, "ship")
+        except rota.Cancelled:
+            job.sleep("slowly", 100)
+            job.step("refund", effects.append, "refund")
+            raise
+
+    @app.task
+    def trip() -> None:
+        with compensated(effects, "trip"):
+            current_job().gather("all", [book.item()])
+
+    result = (trip if is_child else book).enqueue()
+    app.drain(raises=False)
+    jobs.clock.advance(59 if ending == "about to expire" else 60)
+    if ending == "expired":
+        queue.sweep_expired()
+
+    assert result.cancel()
+    for _ in range(4):
+        app.drain()
+        jobs.clock.advance(100)
+        queue.sweep_expired()
+    assert (effects, queue.jobs()) == (["refund", *["undo trip"] * is_child], [])
+
+
+def test_a_key_is_refused_until_the_cleanup_has_ended(app: rota.App, jobs: Any) -> None:
+    @app.task
+    def remind() -> None:
+        current_job().sleep("wait", 3600)
+
+    reminder = remind.using(unique_key="7", unique_for=0)
+    first = reminder.enqueue()
+    app.drain()
+    first.cancel()
+
+    with pytest.raises(rota.DuplicateJob, match="is being cancelled"):
+        reminder.enqueue()
+    app.drain()
+    assert reminder.enqueue().new
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_cancel_commits_with_its_transaction(app: rota.App, jobs: Any, force: bool) -> None:
+    effects, unserved = list[str](), jobs.store.queue("unserved")
+
+    @app.task
+    def trip() -> None:
+        with compensated(effects, "trip"):
+            current_job().gather("all", [rota.JobSpec(None, queue="unserved")])
+
+    result = trip.enqueue()
+    app.drain()
+    with jobs.store.transaction() as tx:
+        assert result.cancel(force=force, tx=tx)
+        tx.rollback()
+    app.drain()
+    assert (effects, len(unserved.jobs())) == ([], 1)
+
+    with jobs.store.transaction() as tx:
+        assert result.cancel(force=force, tx=tx)
+    assert unserved.jobs() == []
+    app.drain()
+    assert (effects, result.record()) == ([] if force else ["undo trip"], None)
+
+
+def test_a_shield_may_wait_for_a_cancelled_branch(app: rota.App) -> None:
+    effects: list[str] = []
+
+    @app.task
+    async def book() -> None:
+        job, lock = current_job(), asyncio.Lock()
+
+        async def record(effect: str) -> None:
+            effects.append(effect)
+
+        async def branch(name: str) -> None:
+            with job.shield() if name == "shielded" else nullcontext():
+                async with lock:
+                    await job.astep(name, record, name)
+
+        await job.astep("cancel", result.acancel)
+        await asyncio.gather(branch("unshielded"), branch("shielded"), return_exceptions=True)
+
+    result = book.enqueue()
+    app.drain()
+
+    assert effects == ["shielded"]
+
+
+def test_a_task_group_waits_for_a_shield_between_its_steps(app: rota.App) -> None:
+    effects: list[str] = []
+
+    @app.task
+    async def book() -> None:
+        job = current_job()
+
+        async def record(effect: str) -> None:
+            effects.append(effect)
+
+        async def branch(name: str) -> None:
+            try:
+                await job.astep(name, record, name)
+            finally:
+                with job.shield():
+                    await asyncio.sleep(0.03 if name == "slow" else 0)
+                    await job.astep(f"undo {name}", record, f"undo {name}")
+
+        await job.astep("cancel", result.acancel)
+        async with asyncio.TaskGroup() as group:
+            for name in ("slow", "fast"):
+                group.create_task(branch(name))
+
+    result = book.enqueue()
+    app.drain()
+
+    assert (sorted(effects), result.record()) == (["undo fast", "undo slow"], None)
+
+
+@pytest.mark.parametrize(
+    "forged", [{"key": "cancel"}, {"key": "sleep:wait"}, {"gather": "all", "index": 0}, {"id": []}]
+)
+def test_a_forged_wake_job_does_nothing(app: rota.App, jobs: Any, forged: dict[str, Any]) -> None:
+    queue = jobs.store.queue("default")
+
+    @app.task
+    def trip() -> None:
+        current_job().gather("all", [rota.JobSpec(None, queue="unserved")])
+
+    result = trip.enqueue()
+    app.drain()
+    before = queue.context.engine.checkpoints([result.id])
+    job = queue.context.new_job(rota.JobSpec({"id": result.id} | forged))
+    queue.context.engine.enqueue([job._replace(name="rota.wake")])
+    app.drain()
+
+    assert sorted(queue.context.engine.checkpoints([result.id])) == sorted(before)
+    assert [job.id for job in queue.jobs()] == [result.id]
 
 
 @pytest.mark.long

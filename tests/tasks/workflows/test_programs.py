@@ -6,11 +6,14 @@
 import logging
 import os
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
 import rota
+from rota.core import checkpoints
+from rota.tasks.workflows import run as run_module
 from rota.tasks.workflows._async import storage as async_storage
 from rota.tasks.workflows._sync import storage
 from rota.tasks.workflows.run import Run
@@ -79,7 +82,8 @@ def compare(
         caplog.clear()
         (result,) = app.enqueue_many([item(program, "")])
         cancel_at, moment = (seed % 2 and programs.choose_cancellation(program, seed)) or (None, None)
-        world.reach = lambda reached: reached == moment and result.cancel()
+        moments = {moment}  # A replay comes here again, and a second call would redrive a dead letter.
+        world.reach = lambda reached: reached in moments and (moments.clear() or result.cancel())
 
         outcome, expected, last_operation = run_directly(program, cancel_at)
         assert (finish(result.id), in_order(world.effects)) == (outcome, in_order(expected.effects)), seed
@@ -128,8 +132,11 @@ FAULTS = {
     "no error is final": (Handler, "_is_final", lambda *args: False),
     "handlers see retried errors": (Run, "abort", lambda run, error: error),
     "parallel steps are not awaited": (Run, "must_hold", lambda run, key: False),
-    "cancellations are ignored": (Run, "can_be_cancelled", False),
-    "cancellations move in replays": (Run, "find_failure", lambda run, key: run.stored.get(f"failed:{key}")),
+    "cancellations are ignored": (Run, "is_shielded", lambda run: True),
+    "Cancelled is raised once": (Run, "is_shielded", lambda run, real=Run.is_shielded: run.is_cancelled or real(run)),
+    "shields are ignored": (Run, "shield", lambda run: nullcontext()),
+    "there is no safety net": (run_module, "_handled_errors", list),
+    "late signals are received": (checkpoints, "LATE", ""),
     "atomic steps have no checkpoint": (storage, "stage", lambda *args: None),
 }
 

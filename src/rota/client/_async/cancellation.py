@@ -1,96 +1,60 @@
-"""Asking a workflow to cancel itself, so that it can compensate for its steps.
-
-A job that has not started is deleted instead, which must never happen once its first step may be running. So the
-caller stores the request and then looks for `STARTED`, while the workflow stores `STARTED` and then looks for a
-request, its own or its parent's. At least one of them sees the other. The request may be gone by the time the
-workflow looks, but only if the job has been deleted, so the workflow checks for that too.
-"""
+"""Cancelling a job together with its descendants. For each of them, the engine deletes it or asks it to stop."""
 
 from __future__ import annotations
 
-import json
+from collections import defaultdict
 
 from rota.client._async import runtime, workflows
 from rota.client.context import QueueContext
-from rota.client.session import Session
+from rota.client.session import Session, Tx
 from rota.core.bulk import bulk_step, in_chunks
-from rota.core.checkpoints import (
-    CANCEL,
-    CANCEL_RAISED,
-    CANCELLED,
-    NESTED,
-    NO_VALUE,
-    STARTED,
-    ChildBatch,
-    Children,
-    LoopState,
-)
-from rota.core.models import JobFilter
+from rota.core.checkpoints import ChildBatch, Children
+
+# With any of these checkpoints, a gather is over or shielded.
+_SPARING_PREFIXES = ("gather:", "failed:gather:", "cancelled:gather:", "shielded:gather:")
 
 
-async def request(context: QueueContext, job_id: int) -> bool:
-    """Store a request, and return whether the job is a workflow that has started and so will act on it."""
-    # Look beforehand too, because the workflow may act on the request and be deleted before this call looks again.
-    had_started = await runtime.call(context.session.engine, context.engine.checkpoint_values, job_id, [STARTED]) != [
-        None
-    ]
-    is_stored = await workflows.signal(context, job_id, CANCEL, NO_VALUE)
-    batches = await _interrupt(context, job_id)
-    with bulk_step("cancel", has_changes=True):
-        await cancel_children(context.session, batches or [])
-    return batches is not None or (had_started and is_stored)
+async def request(context: QueueContext, job_id: int, *, force: bool, tx: Tx) -> bool:
+    """Cancel a job, and return False if it stays finished. In a transaction, leave its descendants for `pass_on`."""
+    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    is_cancelled = await runtime.call(scope.runner, scope.bind(context.engine).request_cancel, job_id, force)
+    if is_cancelled:
+        scope.wake(context.address, job_id)
+    if tx is None and (is_cancelled or force):
+        await pass_on(context, job_id, force=force)
+    return is_cancelled
+
+
+async def pass_on(context: QueueContext, job_id: int, *, force: bool) -> None:
+    """Cancel the descendants of a cancelled job. Otherwise its next run does, or with `force` the sweep."""
+    if force:
+        await workflows.delete_descendants(context, "cancel", [job_id])
+    else:
+        with bulk_step("cancel", has_changes=True):
+            await cancel_children(context.session, await _open_batches(context, [job_id]))
 
 
 async def cancel_children(session: Session, batches: list[ChildBatch]) -> None:
-    """Pass a request on to the descendants that have started as workflows, and delete the other unfinished ones."""
+    """Cancel the members of these batches, and their descendants."""
     stack = list(batches)
     while stack:
         batch = stack.pop()
         queue = QueueContext(session, batch.queue)
-        for job_id in await _delete_unstarted(queue, batch):
-            await workflows.signal(queue, job_id, CANCEL, NO_VALUE)
-            stack += await _interrupt(queue, job_id) or []
+        live = await runtime.call(session.engine, queue.engine.cancel_children, batch.id)
+        session.notifier.wake(queue.address)
+        for chunk in in_chunks(live):
+            stack += await _open_batches(queue, chunk)
 
 
-async def _interrupt(context: QueueContext, job_id: int) -> list[ChildBatch] | None:
-    """End the wait of a job that has a request. Return its unfinished gathers, or `None` if it has not started."""
-    with bulk_step("cancel", has_changes=True):
-        stored = await workflows.load(context, job_id)
-        if CANCEL not in stored or STARTED not in stored:
-            return None
-        if CANCEL_RAISED in stored:
-            return []
-        batches = []
-        for row in stored.values():
-            # Unlike `run_now`, a signal also reaches a job that is just about to be released.
-            match row.name.split(":", 1):
-                case ["deadline", key] if key not in stored:
-                    await workflows.signal(context, job_id, key, CANCELLED)
-                case ["loop", name] if LoopState(*json.loads(row.value)).resume_at is not None:
-                    await workflows.signal(context, job_id, f"pause:{name}", CANCELLED)
-                case ["children", name] if f"gather:{name}" not in stored:
-                    batches += (gathered := Children.decode(row.value).batches)
-                    if NESTED not in stored:
-                        await _cancel_plain_children(context, job_id, name, gathered)
-        if await runtime.call(context.session.engine, context.engine.run_now, job_id):
-            context.session.notifier.wake(context.address)
+async def _open_batches(queue: QueueContext, job_ids: list[int]) -> list[ChildBatch]:
+    """Return the batches of these jobs' gathers that are unfinished and unshielded."""
+    engine, batches = queue.session.engine, []
+    gathers: defaultdict[int, dict[str, str]] = defaultdict(dict)
+    for row in await runtime.call(engine, queue.engine.checkpoints, job_ids, "children:"):
+        gathers[row.job_id][row.name.removeprefix("children:")] = row.value
+    for job_id, children in gathers.items():
+        marks = {prefix + name: name for name in children for prefix in _SPARING_PREFIXES}
+        values = await runtime.call(engine, queue.engine.checkpoint_values, job_id, list(marks))
+        spared = {name for name, value in zip(marks.values(), values, strict=True) if value is not None}
+        batches += [batch for name in children.keys() - spared for batch in Children.decode(children[name]).batches]
     return batches
-
-
-async def _cancel_plain_children(context: QueueContext, job_id: int, name: str, batches: list[ChildBatch]) -> None:
-    """Delete the pending children of a gather in bulk. That deletes their callbacks too, so signal in their place."""
-    for index, batch in enumerate(batches):
-        await runtime.call(context.session.engine, context.session.engine.batches.cancel, batch.id)
-        await workflows.signal(context, job_id, f"settled:{name}:{index}", NO_VALUE)
-
-
-async def _delete_unstarted(queue: QueueContext, batch: ChildBatch) -> list[int]:
-    """Delete a batch's unfinished members unless they have started as workflows. Return the IDs of those that have."""
-    session, started = queue.session, set()
-    ids = [child.id for child in await workflows.list_children(session, batch) if child.finished_at is None]
-    for chunk in in_chunks(ids):
-        started |= {row.job_id for row in await runtime.call(session.engine, queue.engine.checkpoints, chunk, STARTED)}
-        if others := [job_id for job_id in chunk if job_id not in started]:
-            await runtime.call(session.engine, queue.engine.purge, JobFilter(ids=others))
-    session.notifier.wake(queue.address)
-    return sorted(started)

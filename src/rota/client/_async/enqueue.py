@@ -12,6 +12,7 @@ from rota.client.group_commit import can_share
 from rota.client.session import Scope, Tx
 from rota.core.models import EnqueueResult, NewBatch, NewJob
 from rota.core.notifier import WORKERS
+from rota.errors import DuplicateJob
 
 
 async def store_jobs(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> list[EnqueueResult]:
@@ -23,7 +24,12 @@ async def store_jobs(context: QueueContext, jobs: Sequence[NewJob], tx: Tx) -> l
         if tx is None and len(jobs) == 1 and (result := await _store_in_group_commit(context, scope, span.jobs[0])):
             results = [result]
         else:
-            results = await runtime.call(scope.runner, scope.bind(context.engine).enqueue, span.jobs)
+            try:
+                results = await runtime.call(scope.runner, scope.bind(context.engine).enqueue, span.jobs)
+            except DuplicateJob as error:
+                if jobs[0].on_conflict == "return":  # This is refused for only one reason.
+                    error.args = (f"{error}: that workflow is being cancelled, so try again once it has ended",)
+                raise
         span.record_results(results)
     scope.wake(context.address)
     return results

@@ -634,22 +634,22 @@ class AsyncQueue:
 
     # Workflows
 
-    async def request_cancel(self, id: int) -> bool:
+    async def request_cancel(self, id: int, *, force: bool = False, tx: Tx = None) -> bool:
         """Cancel a job, letting a workflow run its compensation. Applications normally use `Result.cancel`.
 
-        If the job has entered a step or wait, its next unfinished one raises `rota.Cancelled`, and its children are
-        cancelled in the same way. Any other job is deleted, as by `cancel`.
+        If the job has entered a step or wait, its unfinished ones raise `rota.Cancelled`, and its children are
+        cancelled too. If it is a dead letter, it is redriven for that. Any other job is deleted, as by `cancel`.
 
         Args:
             id: The job ID.
+            force: Delete a workflow too, as `cancel` does.
+            tx: A store transaction or your own database connection to commit with. The children are then cancelled
+                when the workflow next runs, or with `force` by the next sweep.
 
         Returns:
-            False if the job has finished or does not exist.
+            False if the job does not exist, or has finished and is not redriven.
         """
-        job = await self._read(self._engine.get, options.job_id(id))
-        if job is not None and job.state in _UNFINISHED and await cancellation.request(self.context, job.id):
-            return True
-        return await self.cancel(id)
+        return await cancellation.request(self.context, options.job_id(id), force=force, tx=tx)
 
     async def signal(self, id: int, name: str, value: Any, *, tx: Tx = None) -> bool:
         """Send a signal to a workflow without checking its type. Applications normally use `Result.send`.
@@ -668,7 +668,7 @@ class AsyncQueue:
         """
         key = f"signal:{validation.name(name, 'name')}"
         text = to_text(self._session.checkpoint_codec, value, self._session.max_payload_bytes)
-        return await workflows.signal(self.context, options.job_id(id), key, text, tx)
+        return await workflows.end_wait(self.context, options.job_id(id), key, text, tx)
 
     async def end_wait(self, id: int, name: str) -> bool:
         """End a workflow's `sleep` early, or make its `receive` time out now.
@@ -683,7 +683,7 @@ class AsyncQueue:
         job_id, name = options.job_id(id), validation.name(name, "name")
         deadlines = await workflows.load(self.context, job_id, "deadline:")
         for key in (f"sleep:{name}", f"signal:{name}"):
-            if f"deadline:{key}" in deadlines and await workflows.signal(self.context, job_id, key, NO_VALUE):
+            if f"deadline:{key}" in deadlines and await workflows.end_wait(self.context, job_id, key, NO_VALUE):
                 return True
         return False
 

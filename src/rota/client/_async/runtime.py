@@ -61,6 +61,27 @@ def begin(engine: Engine) -> Awaitable[EngineTransaction]:
     return engine.begin_async()
 
 
+async def run_protected(function: Callable[[], Awaitable[T]], must_stop: Callable[[], bool]) -> T:
+    """Await a function in a task of its own, which ignores the caller's cancellation unless `must_stop` says so."""
+
+    async def capture() -> tuple[T] | BaseException:
+        try:
+            return (await function(),)
+        except BaseException as error:  # An asyncio task would pass `SystemExit` to the loop.
+            return error
+
+    task = asyncio.create_task(capture())
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            if must_stop():
+                task.cancel()
+    if isinstance(outcome := task.result(), BaseException):
+        raise outcome
+    return outcome[0]
+
+
 async def run_blocking(function: Callable[[], T]) -> T:
     """Run a blocking function in a thread, except under WebAssembly, which has none."""
     return function() if sys.platform in ("emscripten", "wasi") else await asyncio.to_thread(function)

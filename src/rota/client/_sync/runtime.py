@@ -44,6 +44,11 @@ def begin(engine: Engine) -> EngineTransaction:
     return engine.begin()
 
 
+def run_protected(function: Callable[[], T], must_stop: Callable[[], bool]) -> T:
+    """Call a function. Nothing cancels a thread."""
+    return function()
+
+
 def run_blocking(function: Callable[[], T]) -> T:
     """Run a blocking function."""
     return function()

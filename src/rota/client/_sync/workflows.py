@@ -32,6 +32,20 @@ def signal(context: QueueContext, job_id: int, key: str, value: str, tx: Tx = No
     return is_stored
 
 
+def end_wait(context: QueueContext, job_id: int, key: str, value: str, tx: Tx = None) -> bool:
+    """Give a signal or sleep its value. After a request to cancel, only a shielded wait may return that."""
+    scope = context.session.scope(tx, runtime.IS_ASYNC)
+    read, names = (
+        scope.bind(context.engine).checkpoint_values,
+        [checkpoints.CANCEL, f"deadline:{key}", f"shielded:{key}"],
+    )
+    request, deadline, shielded = runtime.call(scope.runner, read, job_id, names)
+    if request is None:
+        return signal(context, job_id, key, value, tx)
+    is_over = deadline is not None and shielded is None
+    return not is_over and signal(context, job_id, key, checkpoints.LATE + value, tx)
+
+
 def load(context: QueueContext, job_id: int, prefix: str = "") -> dict[str, CheckpointRow]:
     """Return a job's checkpoints by name."""
     context.session.check_open()
@@ -55,6 +69,18 @@ def list_children(session: Session, batch: ChildBatch, *, with_results: bool = F
     # A batch gets its ID before its members do.
     rows = paging.scan(QueueContext(session, batch.queue), JobFilter(batch=batch.id), batch.size, batch.id)
     return [row._replace(payload="", result=row.result if with_results else None) for row in rows]
+
+
+def wake_parent(context: QueueContext, callback_id: int, payload: object) -> None:
+    """Tell a workflow that a batch of its children has settled. Any producer can enqueue a payload, so verify it."""
+    engine = context.session.engine
+    match payload:
+        case {"id": int(parent_id), "gather": str(name), "index": int(index)} if 0 < parent_id < 2**63:
+            stored = (load(context, parent_id, "children:")).get(f"children:{name}")
+            for position, batch in enumerate(Children.decode(stored.value).batches if stored else []):
+                row = runtime.call(engine, engine.batches.get, batch.id) if position == index else None
+                if row is not None and row.callback_id == callback_id:
+                    signal(context, parent_id, f"settled:{name}:{position}", checkpoints.NO_VALUE)
 
 
 def delete_descendants(context: QueueContext, operation: str, job_ids: list[int] | None = None) -> None:
@@ -82,9 +108,9 @@ def clean_up(context: QueueContext) -> None:
             continue
         seen.update(orphans)
         rows = runtime.call(engine, queue.checkpoints, orphans, "children:")
-        raised = runtime.call(engine, queue.checkpoints, orphans, checkpoints.CANCEL_RAISED) if rows else []
+        raised = runtime.call(engine, queue.checkpoints, orphans, "cancelled:gather:") if rows else []
         # A gather raises `Cancelled` only once its children have ended, so any that are unfinished have been redriven.
-        ended = {(row.job_id, row.value.replace("gather:", "children:", 1)) for row in raised}
+        ended = {(row.job_id, row.name.replace("cancelled:gather:", "children:", 1)) for row in raised}
         names = {
             batch.queue
             for row in rows
@@ -166,7 +192,7 @@ def _describe_gather(session: Session, name: str, stored: Mapping[str, Checkpoin
     states = Counter([child.state for batch in batches for child in list_children(session, batch)])
     unfinished = states["pending"] + states["processing"]
     counts = ChildCounts(states["done"], total - states["done"] - unfinished, unfinished, links)
-    if timelines.raised_cancelled(f"gather:{name}", stored):
+    if f"cancelled:gather:{name}" in stored:
         return Step("gather", name, "cancelled", seconds(started.at), children=counts)
     has_failed = counts.failed and not unfinished
     return Step("gather", name, "failed" if has_failed else "waiting", seconds(started.at), children=counts)

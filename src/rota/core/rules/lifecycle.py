@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 from typing import Any, Literal
 
-from rota.core.models import JobRow, Pause, Settlement
+from rota.core.models import JobRow, Pause, Settlement, State
 from rota.core.rates import Rate
 from rota.core.rules.constants import DEAD_JOB_PAUSE_PATTERN, FAILED, MAX_ATTEMPTS, MAX_BACKOFF, MAX_FAILURES
 from rota.core.tracebacks import clean_error, error_cause
 from rota.core.units import MAX_TIME, MICROSECONDS
+
+CancelAction = Literal["delete", "notify", "restart", "redrive", "keep"]
 
 
 def ready_time(now: int, delay: int | None, run_at: int | None) -> int:
@@ -42,6 +44,33 @@ def is_exhausted(attempts: int, max_attempts: int | None) -> bool:
 def is_worker_lost(job: JobRow) -> bool:
     """Return whether a job died because its last lease expired, rather than because a worker reported a failure."""
     return job.reason == MAX_ATTEMPTS and last_failure_time(job) != job.finished_at
+
+
+def cancel_action(
+    state: State, *, is_running: bool, has_started: bool, is_requested: bool, is_child: bool
+) -> CancelAction | None:
+    """Decide what cancelling does to a job. `QueueEngine.request_cancel` describes the actions.
+
+    Args:
+        state: The job's state.
+        is_running: Whether it has a valid lease.
+        has_started: Whether it has entered a step or wait.
+        is_requested: Whether it has a request already.
+        is_child: Whether it is cancelled along with its parent, which then waits for it.
+
+    Returns:
+        `None` if the job stays finished.
+    """
+    if state == "done":
+        return None
+    if state == "dead":
+        # A parent repeats its request in every run, which must not revive a child whose compensation has failed.
+        return "redrive" if has_started and not (is_child and is_requested) else None
+    if not has_started and not (is_child and is_running):
+        return "delete"
+    if is_requested:
+        return "keep"
+    return "notify" if is_running else "restart"
 
 
 def backoff(base: int, attempts: int, random: float) -> int:

@@ -19,18 +19,19 @@ def cancel(store: StoreState, queue: QueueState, job_id: int) -> bool:
     job = queue.jobs.get(job_id)
     if job is None or job.finished_at is not None:
         return False
-    _delete(store, queue, [job])
+    delete(store, queue, [job])
     return True
 
 
 def purge(store: StoreState, queue: QueueState, where: JobFilter) -> int:
     """Delete the matching jobs, even running ones."""
     jobs = [job for job in queries.scan(queue, where) if queries.matches(job, where)]
-    _delete(store, queue, jobs)
+    delete(store, queue, jobs)
     return len(jobs)
 
 
-def _delete(store: StoreState, queue: QueueState, jobs: list[Job]) -> None:
+def delete(store: StoreState, queue: QueueState, jobs: list[Job]) -> None:
+    """Delete jobs in any state."""
     for job in jobs:
         check_unlocked(store, ("job", queue.name, job.id))
     for job in jobs:
@@ -89,10 +90,11 @@ def redrive(
     for job, _ in dead:
         if job.unique_key is not None:
             check_unlocked(store, ("unique key", queue.name, job.unique_key))
-    return [_redrive_job(queue, job, store.next_id() if position == "tail" else job.id, run_at) for job, run_at in dead]
+    return [redrive_job(queue, job, store.next_id() if position == "tail" else job.id, run_at) for job, run_at in dead]
 
 
-def _redrive_job(queue: QueueState, job: Job, new_id: int, run_at: int) -> RedriveRow:
+def redrive_job(queue: QueueState, job: Job, new_id: int, run_at: int) -> RedriveRow:
+    """Make a dead job pending."""
     row = RedriveRow(
         id=new_id,
         old_id=job.id,

@@ -8,7 +8,7 @@ from itertools import islice
 from rota.core import rules
 from rota.core.models import CheckpointRow, Claim, OutputRow
 from rota.engines.memory import admin, settle
-from rota.engines.memory.models import Job, Resource
+from rota.engines.memory.models import Job
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet
 
@@ -49,10 +49,9 @@ def signal(writes: WriteSet, queue: QueueState, job_id: int, name: str, value: s
     if job is None or job.state == "done":
         return False
     version = writes.read_job(queue, job)
-    resource: Resource = ("signal", queue.name, f"{job_id} {name}")
-    if writes.read(resource, name in queue.checkpoints.get(job_id, ())):
+    if version.is_deleted or writes.has_signal(queue, job_id, name):
         return False
-    writes.versions[resource] = True
+    writes.write_signal(queue, job_id, name)
     writes.write_job(queue, job, version)
     writes.defer(_apply_signal, writes.store, queue, CheckpointRow(job_id, name, queue.now, value))
     return True

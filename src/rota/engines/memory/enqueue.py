@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from rota.core import rules
+from rota.core.checkpoints import CANCEL
 from rota.core.models import EnqueueResult, NewJob
 from rota.engines.memory.models import Job, KeyHolder
 from rota.engines.memory.state import QueueState
-from rota.engines.memory.writes import WriteSet
+from rota.engines.memory.writes import JobVersion, WriteSet
 from rota.errors import DuplicateJob
 
 
@@ -62,8 +63,11 @@ def _deduplicate(writes: WriteSet, queue: QueueState, new: NewJob, key: str) -> 
     else:
         return None
 
-    if job is None or (version := writes.read_job(queue, job)).is_finished or job.is_expired(queue.now):
-        if not holder.is_retained(queue.now):
+    version = JobVersion(None, is_finished=True) if job is None else writes.read_job(queue, job)
+    if job is not None and not version.is_finished and writes.has_signal(queue, job.id, CANCEL):
+        raise DuplicateJob(queue.name, key, job.id)
+    if job is None or version.is_finished or job.is_expired(queue.now):
+        if version.is_deleted or not holder.is_retained(queue.now):
             return None
     elif version.claim is None:
         # Lock the pending job, so that it runs after the commit and sees the transaction's other writes.

@@ -6,7 +6,18 @@ from collections.abc import Callable, Sequence
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rota.core import models
-from rota.engines.memory import admin, batches, checkpoints, claim, enqueue, limits, options, queries, settle
+from rota.engines.memory import (
+    admin,
+    batches,
+    cancellation,
+    checkpoints,
+    claim,
+    enqueue,
+    limits,
+    options,
+    queries,
+    settle,
+)
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet
@@ -63,6 +74,8 @@ class MemoryQueue(QueueEngine):
     checkpoints = _reader(checkpoints.load)
 
     cancel = _writer(admin.cancel)
+    request_cancel = _staged(cancellation.request_cancel)
+    cancel_children = _staged(cancellation.cancel_children)
     run_now = _writer(admin.run_now)
     pause = _writer(admin.pause)
     resume = _writer(admin.resume)

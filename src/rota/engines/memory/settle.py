@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 
 from rota.core import rules, tracebacks
+from rota.core.checkpoints import CANCEL
 from rota.core.models import CheckpointRow, Claim, Reason, Settlement
 from rota.engines.memory import batches
 from rota.engines.memory.models import Job
@@ -99,10 +100,15 @@ def _record_failure(job: Job, settlement: Settlement, at: int) -> None:
 def _release(queue: QueueState, job: Job, settlement: Settlement, at: int) -> None:
     job.attempts -= 1
     job.releases += 1
-    if settlement.wake_on is not None:
-        queue.put_checkpoint(CheckpointRow(job.id, rules.WAITING_CHECKPOINT, at, settlement.wake_on))
-    is_signalled = settlement.wake_on in queue.checkpoints.get(job.id, ())
-    _requeue(queue, job, 0 if is_signalled else settlement.delay, at)
+    must_wait = settlement.wake_on is None or _start_wait(queue, job, settlement.wake_on, at)
+    _requeue(queue, job, settlement.delay if must_wait else 0, at)
+
+
+def _start_wait(queue: QueueState, job: Job, name: str, at: int) -> bool:
+    """Record the checkpoint that a job waits for. Return False if it exists, or a request to cancel has come."""
+    previous = queue.checkpoints.get(job.id, {}).get(rules.WAITING_CHECKPOINT)
+    queue.put_checkpoint(CheckpointRow(job.id, rules.WAITING_CHECKPOINT, at, name))
+    return name not in queue.checkpoints[job.id] and (previous is None or previous.value != CANCEL)
 
 
 def _requeue(queue: QueueState, job: Job, delay: int | None, at: int) -> None:

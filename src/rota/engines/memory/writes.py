@@ -26,6 +26,7 @@ class JobVersion:
 
     claim: Claim | None
     is_finished: bool = False
+    is_deleted: bool = False
 
 
 @dataclass(slots=True)
@@ -71,6 +72,14 @@ class WriteSet:
     def write_job(self, queue: QueueState, job: Job, version: JobVersion) -> None:
         """Stage a new version of a job."""
         self.versions["job", queue.name, job.id] = version
+
+    def has_signal(self, queue: QueueState, job_id: int, name: str) -> bool:
+        """Return whether a job has a checkpoint, counting those that `write_signal` has recorded."""
+        return self.read(("signal", queue.name, f"{job_id} {name}"), name in queue.checkpoints.get(job_id, ()))
+
+    def write_signal(self, queue: QueueState, job_id: int, name: str) -> None:
+        """Record that a checkpoint has been staged."""
+        self.versions["signal", queue.name, f"{job_id} {name}"] = True
 
     def commit(self) -> None:
         """Merge the changes into the parent, or apply them if there is none."""

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import psycopg
 from psycopg import sql
 
-from rota.core import codecs, metrics, rules, units, validation
+from rota.core import checkpoints, codecs, metrics, rules, units, validation
 from rota.errors import EngineUnavailable, SchemaMismatch
 
 COMPATIBLE_FROM = 1
@@ -71,6 +71,7 @@ def functions_script() -> str:
     """Return the SQL that creates all functions, with each `{CONSTANT}` replaced by its value in `rota.core`."""
     text = "\n".join([*_read_directory("functions"), (_SQL / "settings.sql").read_text(encoding="utf-8")])
     constants = {
+        **vars(checkpoints),
         **vars(codecs),
         **vars(rules),
         **vars(units),

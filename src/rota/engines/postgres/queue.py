@@ -23,6 +23,8 @@ SAVE_OUTPUT = Statement(f"SELECT {{schema}}.save_output(%s, %s, {JSON}, %s)")
 CHECKPOINT_VALUES = Statement(f"SELECT {{schema}}.checkpoint_values(%s, %s, {JSON})")
 DELETE_ORPHANS = Statement(f"SELECT {{schema}}.delete_orphans(%s, {BIGINTS})")
 CANCEL = Statement(f"SELECT {{schema}}.cancel(%s, %s, {BIGINTS})")
+REQUEST_CANCEL = Statement("SELECT {schema}.request_cancel(%s, %s, %s, %s, %s)")
+CANCEL_CHILDREN = Statement("SELECT {schema}.cancel_children(%s, %s, %s)", slow=True)
 RUN_NOW = Statement("SELECT {schema}.run_now(%s, %s, %s)")
 PAUSE = Statement("SELECT {schema}.pause(%s, %s, %s, %s, %s)")
 RESUME = Statement("SELECT {schema}.resume(%s, %s, %s)")
@@ -164,6 +166,14 @@ class PostgresQueue(QueueEngine):
     @operation
     def cancel(self, job_id: int) -> Steps[bool]:
         return bool((yield from _scalar(CANCEL, self.now(), self.name, to_bigints([job_id]))))
+
+    @operation
+    def request_cancel(self, job_id: int, force: bool = False) -> Steps[bool]:
+        return _scalar(REQUEST_CANCEL, self.now(), self.name, job_id, force, self.in_transaction)
+
+    @operation
+    def cancel_children(self, batch_id: int) -> Steps[list[int]]:
+        return _scalar(CANCEL_CHILDREN, self.now(), self.name, batch_id)
 
     @operation
     def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[models.Charge | None]:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from rota.core import rules
+from rota.core.checkpoints import CANCEL
 from rota.core.models import CheckpointRow, Claim, OutputRow
 from rota.engines.sqlite import placement
 from rota.engines.sqlite.database import Database, to_json
@@ -29,7 +30,7 @@ def save_output(db: Database, queue: StoredQueue, rows: Sequence[OutputRow]) -> 
     for claim, name, value in rows:
         if lease := _find_lease(db, queue, claim):
             _renew_if_due(db, claim, deadline=lease[1])
-            put(db, queue, CheckpointRow(claim.id, name, db.now, max(value, _get(db, claim.id, name) or "")))
+            put(db, queue, CheckpointRow(claim.id, name, db.now, max(value, get(db, claim.id, name) or "")))
 
 
 def _renew_if_due(db: Database, claim: Claim, deadline: int) -> None:
@@ -53,19 +54,20 @@ def checkpoint_values(db: Database, queue: StoredQueue, job_id: int, names: Sequ
 def signal(db: Database, queue: StoredQueue, job_id: int, name: str, value: str) -> bool:
     """Store a checkpoint unless it exists or its job is done or gone, and wake the job if it waits for it."""
     row = get_job(db, queue, job_id)
-    if row is None or row.state == "done" or _get(db, job_id, name) is not None:
+    if row is None or row.state == "done" or get(db, job_id, name) is not None:
         return False
     put(db, queue, CheckpointRow(job_id, name, db.now, value))
     is_delayed = row.state == "pending" and row.run_at > db.now
-    if is_delayed and _get(db, job_id, rules.WAITING_CHECKPOINT) == name and (job := get_live_job(db, queue, job_id)):
+    if is_delayed and get(db, job_id, rules.WAITING_CHECKPOINT) == name and (job := get_live_job(db, queue, job_id)):
         placement.requeue(db, queue, job, db.now)
     return True
 
 
 def start_wait(db: Database, queue: StoredQueue, job_id: int, name: str) -> bool:
-    """Record the checkpoint that a job waits for, and return whether it is still missing."""
+    """Record the checkpoint that a job waits for. Return False if it exists, or a request to cancel has come."""
+    is_interrupted = get(db, job_id, rules.WAITING_CHECKPOINT) == CANCEL
     put(db, queue, CheckpointRow(job_id, rules.WAITING_CHECKPOINT, db.now, name))
-    return _get(db, job_id, name) is None
+    return not is_interrupted and get(db, job_id, name) is None
 
 
 def put(db: Database, queue: StoredQueue, checkpoint: CheckpointRow) -> None:
@@ -132,7 +134,8 @@ def _find_lease(db: Database, queue: StoredQueue, claim: Claim) -> tuple[int, in
     return lease
 
 
-def _get(db: Database, job_id: int, name: str) -> str | None:
+def get(db: Database, job_id: int, name: str) -> str | None:
+    """Return a checkpoint's value."""
     value: str | None = db.scalar(
         "SELECT value FROM rota_checkpoints WHERE job_id = :job_id AND name = :name", job_id=job_id, name=name
     )

@@ -90,7 +90,7 @@ def _enqueue_unique(
         (job_id,) = _insert_new(db, queue, [job], batch_id)
         unique_keys.acquire(db, queue, unique_key, job_id, _deadline(db.now, job.unique_for))
         return EnqueueResult(job_id)
-    if batch_id is not None or job.on_conflict == "raise":
+    if batch_id is not None or job.on_conflict == "raise" or holder.is_cancelling:
         raise DuplicateJob(queue.name, unique_key, holder.id)
     if job.on_conflict == "replace" and not (holder.is_pending and _replace(db, queue, holder.id, job)):
         raise DuplicateJob(queue.name, unique_key, holder.id)

@@ -10,6 +10,7 @@ from rota.engines.protocol import QueueEngine
 from rota.engines.sqlite import (
     admin,
     batches,
+    cancellation,
     checkpoints,
     claim,
     enqueue,
@@ -60,6 +61,7 @@ class SqliteQueue(QueueEngine):
     checkpoints = _reader(checkpoints.load)
 
     cancel = _writer(admin.cancel)
+    request_cancel = _writer(cancellation.request_cancel)
     run_now = _writer(admin.run_now)
     redrive = _writer(admin.redrive)
     pause = _writer(pauses.pause)
@@ -118,6 +120,15 @@ class SqliteQueue(QueueEngine):
         if job_ids:
             self._write(checkpoints.delete, job_ids)
         return self._read(checkpoints.list_orphans)
+
+    def cancel_children(self, batch_id: int) -> list[int]:
+        live: list[int] = []
+        cursor: int | None = 0
+        while cursor is not None:
+            with bulk_step("cancel", has_changes=cursor > 0):
+                page, cursor = self._write(cancellation.cancel_children, batch_id, cursor)
+            live += page
+        return live
 
     def sweep(self) -> int:
         expired = write_in_chunks(self._executor, lambda db: admin.dead_letter_expired(db, self._handle.open(db)))

@@ -6,6 +6,7 @@ Claims and acks never touch `rota_unique_keys`. Whether a key is taken is derive
 from typing import NamedTuple
 
 from rota.core import rules
+from rota.core.checkpoints import CANCEL
 from rota.engines.sqlite.database import Database, to_json
 from rota.engines.sqlite.rows import HELD_KEY, IDS, NOT_EXPIRED, StoredQueue
 
@@ -19,14 +20,16 @@ class KeyHolder(NamedTuple):
 
     id: int
     is_pending: bool
+    is_cancelling: bool
 
 
 def find_holder(db: Database, queue: StoredQueue, unique_key: str) -> KeyHolder | None:
     """Return the holder of a key, or `None` if the key is free."""
     # A job that can never be claimed again counts as finished, even before it is dead-lettered.
     row = db.first(
-        f"""SELECT job_id, is_live AND token IS NULL FROM (
+        f"""SELECT job_id, is_live AND token IS NULL, is_cancelling FROM (
             SELECT job_id, until, token,
+                EXISTS (SELECT 1 FROM rota_checkpoints c WHERE c.job_id = id AND c.name = '{CANCEL}') AS is_cancelling,
                 id IS NOT NULL AND {NOT_EXPIRED}
                     AND (token IS NOT NULL AND attempts >= max_attempts AND valid_until < :now) IS NOT true AS is_live
             FROM {KEYS_WITH_JOBS} WHERE k.queue_id = :queue_id AND k.unique_key = :unique_key)

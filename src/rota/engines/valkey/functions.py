@@ -27,7 +27,8 @@ DENY_OOM = frozenset({"enqueue", "enqueue_batch", "replace_schedule", "fire_sche
 CONFIRMED = frozenset(
     {"enqueue", "enqueue_batch", "signal", "commit"}
     | {"set_options", "define_limit", "replace_schedule", "pause", "resume", "run_now", "redrive"}
-    | {"cancel", "cancel_batch", "purge", "load", "advance_sequence", "clear_queue", "clear_store"}
+    | {"cancel", "request_cancel", "cancel_children", "cancel_batch", "purge"}
+    | {"load", "advance_sequence", "clear_queue", "clear_store"}
 )
 # Workers call the confirmed functions under a second name, which is in neither set.
 BY_WORKER = "_by_worker"

@@ -9,6 +9,7 @@ from itertools import count
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rota.core import models
+from rota.core.bulk import bulk_step
 from rota.core.rules import MAX_PARTITIONS
 from rota.engines.base.operations import Executor, operation, read_operation
 from rota.engines.base.statements import Steps
@@ -145,6 +146,22 @@ class ValkeyQueue(QueueEngine):
     def cancel(self, job_id: int) -> Steps[bool]:
         prefix = yield from self._partition_of(job_id)
         return bool((yield self.keyspace.call("cancel", prefix, id=job_id)))
+
+    @operation
+    def request_cancel(self, job_id: int, force: bool = False) -> Steps[bool]:
+        prefix = yield from self._partition_of(job_id)
+        return bool((yield self.keyspace.call("request_cancel", prefix, id=job_id, force=force)))
+
+    @operation
+    def cancel_children(self, batch_id: int) -> Steps[list[int]]:
+        prefix = yield from self._partition_of(batch_id)  # A batch gets its ID from the partition of its members.
+        live: list[int] = []
+        cursor: int | None = 0
+        while cursor is not None:
+            with bulk_step("cancel", has_changes=cursor > 0):
+                page, cursor = yield self.keyspace.call("cancel_children", prefix, batch=batch_id, after=cursor)
+            live += page
+        return live
 
     @operation
     def spend(self, limit: str, amount: int, max_wait: int | None) -> Steps[models.Charge | None]:

@@ -48,6 +48,7 @@ class KeyHolder(NamedTuple):
     id: int
     name: str | None
     is_replaceable: bool
+    is_cancelling: bool = False
 
 
 @dataclass
@@ -62,6 +63,8 @@ class Changes:
     """The new jobs with a unique key, by prefix and key."""
     settled: dict[tuple[str, int], bool] = field(default_factory=dict)
     """Whether each settled job is finished rather than pending again, by prefix and ID."""
+    cancelled: dict[tuple[str, int], bool] = field(default_factory=dict)
+    """Whether each cancelled job is deleted rather than asked to stop, by prefix and ID."""
     deadlines: dict[tuple[str, int], int] = field(default_factory=dict)
     """The deadlines of renewed leases, by prefix and ID."""
     schedules: dict[str, ScheduleRow | None] = field(default_factory=dict)
@@ -73,6 +76,7 @@ class Changes:
             locks={prefix: names.copy() for prefix, names in self.locks.items()},
             keys=self.keys.copy(),
             settled=self.settled.copy(),
+            cancelled=self.cancelled.copy(),
             deadlines=self.deadlines.copy(),
             schedules=self.schedules.copy(),
         )
@@ -303,7 +307,7 @@ class TransactionQueue:
         prefix = partitions.for_id((yield from transaction.keyspace.partitions(self.name)), job_id)
         transaction.touch(prefix)
         earlier = [entry for entry in log if entry.get("id") == job_id and entry["prefix"] == prefix]
-        if any(entry.get("name") == name for entry in earlier):
+        if transaction.changes.cancelled.get((prefix, job_id)) or any(entry.get("name") == name for entry in earlier):
             return False
         now, lock = yield transaction.call("prepare_signal", prefix, id=job_id, name=name)
         if lock:
@@ -311,6 +315,29 @@ class TransactionQueue:
         elif not any(entry["kind"] == "enqueue" for entry in earlier):
             return False
         log.append(_entry("signal", prefix, now, id=job_id, name=name, value=value.encode()))
+        return True
+
+    @operation
+    def request_cancel(self, job_id: int, force: bool = False) -> Steps[bool]:
+        transaction, changes = self._transaction, self._transaction.changes
+        prefix = partitions.for_id((yield from transaction.keyspace.partitions(self.name)), job_id)
+        transaction.touch(prefix)
+        if changes.settled.get((prefix, job_id)):
+            return False
+        now, action, lock, key = yield transaction.call("prepare_cancel", prefix, id=job_id, force=force)
+        earlier = {entry["kind"] for entry in changes.log if entry.get("id") == job_id and entry["prefix"] == prefix}
+        if lock:
+            transaction.record_locks(prefix, [lock.decode()])
+        elif earlier & {"enqueue", "cancel"}:  # It is new, or redriven.
+            action = b"delete"
+        else:
+            return False
+        changes.log.append(_entry("cancel", prefix, now, id=job_id, force=force))
+        changes.cancelled[prefix, job_id] = action == b"delete"
+        if action in (b"delete", b"restart"):  # Both end the job's lease.
+            changes.settled[prefix, job_id] = action == b"delete"
+        if key:
+            changes.keys.setdefault((prefix, key.decode()), KeyHolder(job_id, None, False, is_cancelling=True))
         return True
 
     def stage_jobs(self, jobs: Sequence[NewJob]) -> Steps[list[EnqueueResult]]:
@@ -363,12 +390,12 @@ class TransactionQueue:
 
         state = reservation.keys[key]
         holder = keys.get((prefix, key)) or self._committed_holder(prefix, state)
-        if holder is None:
+        if holder is None or self._transaction.changes.cancelled.get((prefix, holder.id)):
             is_expired = job.expires is not None and job.expires <= 0
             if not is_expired or job.unique_for:
                 keys[prefix, key] = KeyHolder(job_id, job.name, is_replaceable=not is_expired and batch_id is None)
             return EnqueueResult(job_id), entry("enqueue", id=job_id, previous_holder=state.get("holder"))
-        if job.on_conflict == "return":
+        if job.on_conflict == "return" and not holder.is_cancelling:
             return EnqueueResult(holder.id, is_duplicate=True), None
         if job.on_conflict == "replace" and holder.is_replaceable and holder.name == job.name:
             return EnqueueResult(holder.id, is_duplicate=True), entry("replace", id=holder.id)
@@ -382,7 +409,8 @@ class TransactionQueue:
         if is_finished and not state["outlives_job"]:
             return None
         is_waiting = state["is_waiting"] or is_finished is False
-        return KeyHolder(state["holder"], state["name"], is_replaceable=is_waiting and bool(state["allows_replace"]))
+        is_cancelling = not is_finished and bool(state["is_cancelling"])
+        return KeyHolder(state["holder"], state["name"], is_waiting and bool(state["allows_replace"]), is_cancelling)
 
     def _lock_leases(
         self, claims: Sequence[Claim], *, strict: bool = False, is_renewal: bool = False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AbstractContextManager
 from typing import Any, Literal, ParamSpec, TypeVar, overload
 
 from rota.client.options import JobSpec
@@ -18,7 +19,7 @@ T = TypeVar("T")
 class WorkflowMethods:
     """Steps and waits. After a crash, a retry or a wait, the task runs again from the top and skips finished ones.
 
-    After `Result.cancel`, the next unfinished one raises `rota.Cancelled`.
+    After `Result.cancel`, every unfinished one raises `rota.Cancelled`, except inside `shield`.
 
     A mistake, such as using a name twice in one run, bypasses `except Exception` and dead-letters the job with advice.
     """
@@ -155,6 +156,7 @@ class WorkflowMethods:
 
         Raises:
             ChildFailed: If a child was dead-lettered, cancelled or purged, and `errors` is `"raise"`.
+            Cancelled: If this job was cancelled, once all of the children have ended. It has their `outcomes`.
 
         Example:
             ```python
@@ -178,6 +180,31 @@ class WorkflowMethods:
         from rota.tasks.workflows._async import children
 
         return await children.gather(Run.of(self._job), name, items, errors)
+
+    def shield(self) -> AbstractContextManager[None]:
+        """Protect a block from cancellation: its steps, waits and children run normally, whenever the request comes.
+
+        The shield covers the calling branch and the asyncio tasks that the block starts. Use plain `with`, in async
+        tasks too.
+
+        Returns:
+            A context manager.
+
+        Raises:
+            RuntimeError: If no job is running.
+
+        Example:
+            ```python
+            try:
+                job.step("charge", charge, order)
+                job.sleep("packing", 3600)
+            except (rota.Cancelled, rota.StepFailed):
+                with job.shield():
+                    job.step("refund", refund, order)
+                raise
+            ```
+        """
+        return Run.of(self._job).shield()
 
     def _sync_run(self) -> Run:
         run = Run.of(self._job)

@@ -68,8 +68,8 @@ def next_check(now: int, expiries: list[int]) -> int:
     return min(max(expiries, default=regular), regular)
 
 
-def wake_job(parent_id: int, key: str) -> JobSpec[None]:
-    payload = {"id": parent_id, "key": key}
+def wake_job(parent_id: int, name: str, index: int) -> JobSpec[None]:
+    payload = {"id": parent_id, "gather": name, "index": index}
     return JobSpec(payload, name=checkpoints.WAKE_TASK, priority=units.MAX_PRIORITY, max_attempts=math.inf)
 
 
@@ -80,7 +80,16 @@ def outcome_of(name: str, queue: str, child: JobRow) -> ChildOutcome:
     return ChildOutcome(None, f"a child of gather {name!r} is dead, job {child.id} of queue {queue!r}: {message:.200}")
 
 
-def load_result(run: Run, registry: Registry, item: JobSpec[Any], outcome: ChildOutcome) -> Any:
+def missing_outcomes(name: str, count: int) -> list[ChildOutcome]:
+    """Return the outcomes of children that left no record."""
+    return [ChildOutcome(None, f"item {index} of gather {name!r} was cancelled or purged") for index in range(count)]
+
+
+def load_results(run: Run, registry: Registry, items: Items, outcomes: list[ChildOutcome]) -> list[Any]:
+    return [_load_result(run, registry, item, outcome) for item, outcome in zip(items, outcomes, strict=True)]
+
+
+def _load_result(run: Run, registry: Registry, item: JobSpec[Any], outcome: ChildOutcome) -> Any:
     if outcome.error is not None:
         return ChildFailed(outcome.error)
     if outcome.result is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
@@ -58,12 +58,21 @@ class ChildFailed(Fail):
 
 
 @public()
-class Cancelled(Exception):
+class Cancelled(BaseException):
     """The workflow was asked to stop, for example by `Result.cancel`.
 
-    Its next unfinished step or wait raises this once, and later ones run normally. Catch it to compensate, and then
-    re-raise it: once it escapes, the job is deleted without a dead letter.
+    From then on, every unfinished step or wait raises this, except inside `CurrentJob.shield`. Catch it to compensate,
+    and then re-raise it: once it escapes, the job is deleted without a dead letter. Like `asyncio.CancelledError`, it
+    bypasses `except Exception`.
+
+    Attributes:
+        outcomes: If a `gather` raised this, the result of each of its items, or a `ChildFailed` for one that did not
+            succeed. Otherwise empty.
     """
+
+    def __init__(self, message: str = "the workflow was cancelled", outcomes: Iterable[Any] = ()) -> None:
+        super().__init__(message)
+        self.outcomes = list(outcomes)
 
 
 @public()

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Protocol
 
 from rota.client.context import QueueContext
 from rota.core import validation
-from rota.core.checkpoints import CANCEL, CANCEL_RAISED, CANCELLED, StepError, label
+from rota.core.checkpoints import CANCEL, CANCEL_RAISED, StepError, label
 from rota.core.clock import monotonic
 from rota.core.models import CheckpointRow, Claim
 from rota.core.output import Output
@@ -22,9 +22,14 @@ from rota.tasks.workflows.definitions import Cancelled, ChildFailed, StepFailed,
 
 MAX_NAMES = 10_000
 MAX_BYTES = 16 * 1024 * 1024
+# Seconds in which parallel branches get to start their next step, or to be cancelled.
+BRANCH_INTERVAL = 0.01
+# Seconds for which a shield without a running step holds back `Cancelled`. It may be waiting for a held branch.
+SHIELD_INTERVAL = 1.0
 
 is_worker_stopping: ContextVar[Callable[[], bool]] = ContextVar("rota_is_worker_stopping", default=lambda: False)
 _current_step: ContextVar[tuple[Run, str] | None] = ContextVar("rota_current_step", default=None)
+_shielded_run: ContextVar[Run | None] = ContextVar("rota_shielded_run", default=None)
 _creation_lock = threading.Lock()
 
 
@@ -33,7 +38,7 @@ class WorkflowJob(Protocol):
 
     claim: Claim
     workflow: Run | None
-    """Created by the first step or wait, so other jobs never have one."""
+    """Created by the first step or wait, or because the job is a child. Other jobs never have one."""
     output: Output | None
     """Created by the first entry or log line."""
     has_ended: bool
@@ -88,7 +93,9 @@ class Run:
         unsaved: The failures that the workflow has seen, by checkpoint name. The next step or wait stores them. If
             there is none, nothing depends on them, and a redrive can try again.
         causes: The original exceptions of the steps that failed in this run.
-        cancellation: The `Cancelled` that this run has raised, or is about to.
+        is_requested: Whether this run has seen a request to cancel.
+        is_cancelled: Whether it has raised `Cancelled`.
+        has_branches: Whether a thread or asyncio task of the workflow has entered a step.
     """
 
     def __init__(self, job: WorkflowJob) -> None:
@@ -100,7 +107,13 @@ class Run:
         self.failing: dict[str, str] = {}
         self.unsaved: dict[str, str] = {}
         self.causes: dict[str, BaseException] = {}
-        self.cancellation: Cancelled | None = None
+        self.is_requested = False
+        self.is_cancelled = False
+        self.has_branches = False
+        self._began_with_request = False
+        self._shields: set[object] = set()
+        self._idle_since = 0.0
+        self._inherited_errors = _handled_errors()  # An inline drain can run inside another workflow's handler.
         self._raised: list[tuple[str, Fail]] = []
         self._step_errors: list[BaseException] = []
         self._lock = threading.Lock()
@@ -134,6 +147,9 @@ class Run:
             for row in rows:
                 self.stored.setdefault(row.name, row.value)
             self._size = sum(len(value.encode()) for value in self.stored.values())
+        if not self.is_loaded:
+            self._began_with_request = CANCEL in self.stored
+        self.is_requested |= CANCEL in self.stored
 
     def check_size(self, key: str, value: str) -> None:
         """Refuse a checkpoint that would make the job too expensive to resume."""
@@ -185,7 +201,7 @@ class Run:
     @property
     def has_failures(self) -> bool:
         """Whether this run has raised a failure in the workflow."""
-        return bool(self._raised) or self.cancellation is not None
+        return bool(self._raised) or self.is_cancelled
 
     def is_outage(self, error: BaseException) -> bool:
         """Return whether the store failed one of Rota's own calls, as opposed to one that a step's function made."""
@@ -199,25 +215,19 @@ class Run:
     def hold(self, key: str, value: str) -> None:
         """Keep a failure from the workflow until `release`."""
         with self._lock:
-            if value != CANCELLED:  # See `hold_cancellation`.
-                self.failing[key] = value
+            self.failing[key] = value
 
     def find_failure(self, key: str) -> str | None:
-        """Return the failure that an earlier run has acted on, which may be `CANCELLED`."""
-        if self.stored.get(CANCEL_RAISED) == key and self.hold_cancellation(key):
-            return CANCELLED
+        """Return the failure that an earlier run has acted on."""
         return self.stored.get(f"failed:{key}")
 
     def release(self, key: str, failure: Fail) -> Fail:
         """Return a failure to raise. It may hide the others that were held, so those are stored with it."""
-        self._release_held()
-        self._raised.append((key, failure))
-        return failure
-
-    def _release_held(self) -> None:
         with self._lock:
             self.unsaved |= {f"failed:{name}": value for name, value in self.failing.items()}
             self.failing.clear()
+            self._raised.append((key, failure))
+        return failure
 
     def final_error(self, raised: BaseException) -> BaseException:
         """Return the error that the job ends with, given what its function raised."""
@@ -237,37 +247,62 @@ class Run:
 
     # Cancellation
 
-    @property
-    def can_be_cancelled(self) -> bool:
-        """Whether no step or wait has raised `Cancelled` yet, in this run or an earlier one."""
-        return self.cancellation is None and CANCEL_RAISED not in self.stored
+    @contextmanager
+    def shield(self) -> Iterator[None]:
+        """Enclose a block whose steps and waits ignore a request to cancel."""
+        token, shield = _shielded_run.set(self), object()
+        self._shields.add(shield)
+        try:
+            yield
+        finally:
+            self._idle_since = monotonic()
+            self._shields.discard(shield)
+            _shielded_run.reset(token)
+
+    def is_shielded(self) -> bool:
+        """Return whether the caller is inside `shield`, or is handling an error that calls for compensation."""
+        return _shielded_run.get() is self or any(
+            BaseExceptionGroup("", [error]).subgroup((Cancelled, StepFailed, ChildFailed))
+            for error in _handled_errors()
+            if error not in self._inherited_errors
+        )
 
     @property
     def may_miss_request(self) -> bool:
-        """Whether this run has seen no cancellation request. One that arrives now cannot end the job's next delay."""
-        return self.can_be_cancelled and CANCEL not in self.stored
+        """Whether a request may have come during this run without effect, so that it must end the job's next delay."""
+        return not self._began_with_request and not self.is_cancelled
 
-    def hold_cancellation(self, key: str) -> bool:
-        """Choose the step or wait that raises `Cancelled`. Return False if this run has chosen another."""
-        with self._lock:
-            if self.cancellation is not None:
-                return False
-            self.cancellation = Cancelled(f"job {self.job.claim.id} was cancelled at {label(key)}")
-            # It is held and stored like the failure of a step, and sorts before all of those.
-            self.failing[CANCEL] = key
-        return True
+    def must_hold_cancellation(self, *, is_interrupted: bool) -> bool:
+        """Return whether a branch has to wait before it raises `Cancelled`.
 
-    def release_cancellation(self, key: str) -> Cancelled:
-        """Return the exception to raise. A step that it interrupts has not run, and may be called again."""
-        assert self.cancellation is not None
-        self._release_held()
-        if key.startswith("step:"):
-            self._used.discard(key)
-        return self.cancellation
+        It waits for running steps, so that no compensation overtakes them, and for other shields, which a TaskGroup
+        would interrupt. Failures go first, because an earlier run may have raised them before the request came.
+
+        Args:
+            is_interrupted: Whether asyncio has cancelled the branch. A TaskGroup does that only once.
+        """
+        if is_interrupted and self.is_cancelled:
+            return False
+        patience = SHIELD_INTERVAL if self._shields else BRANCH_INTERVAL if self.has_branches else 0
+        return bool(self._active or self.failing) or monotonic() < self._idle_since + patience
+
+    def cancel(self, key: str | None = None, outcomes: Iterable[Any] = ()) -> Cancelled:
+        """Return the exception that a step or wait raises, or without `key` a child that must not run again."""
+        if key is not None and not self.is_cancelled:
+            self.unsaved[CANCEL_RAISED] = key  # Saving this gives the compensation attempts of its own.
+        self.is_cancelled = True
+        return Cancelled(f"job {self.job.claim.id} was cancelled" + (f" at {label(key)}" if key else ""), outcomes)
+
+    def must_interrupt(self) -> bool:
+        """Return whether asyncio's cancellation of a shielded step may come from the worker, and so must reach it."""
+        if is_worker_stopping.get()():
+            self.suspend()  # If it came from a TaskGroup after all, the job must not end without the step.
+            return True
+        return bool(self.job.lost.is_set())
 
     def is_cancellation(self, error: BaseException) -> bool:
         """Return whether an error that has escaped from the workflow ends it as cancelled."""
-        return self.cancellation is not None and BaseExceptionGroup("", [error]).split(Cancelled)[1] is None
+        return self.is_cancelled and BaseExceptionGroup("", [error]).split(Cancelled)[1] is None
 
     # Rules
 
@@ -282,16 +317,18 @@ class Run:
         self.check_not_suspended()
         key = f"{kind}:{validation.name(name, 'name')}"
         self._active.add(key)
+        self.has_branches |= self.is_branch
         try:
             with self._lock:
                 self._check_rules(key, waits)
                 self._used.add(key)
             yield key
         except (Exception, SystemExit) as error:
-            if isinstance(error, StepFailed | ChildFailed) or error is self.cancellation:
+            if isinstance(error, StepFailed | ChildFailed):
                 raise
             raise self.abort(defer_if_outage(error) if self.is_outage(error) else error) from None
         finally:
+            self._idle_since = monotonic()
             self._active.discard(key)
 
     def record_cancelled(self, key: str) -> None:
@@ -347,8 +384,18 @@ class Run:
         return len(self._active) == 1 and not self.is_branch
 
 
+def _handled_errors() -> list[BaseException]:
+    """Return the exception that the caller is handling, and those during whose handling it was raised."""
+    handled: list[BaseException] = []
+    error = sys.exception()
+    while error is not None and error not in handled:
+        handled.append(error)
+        error = error.__context__
+    return handled
+
+
 def _is_failure_group(error: BaseException, member: Fail) -> bool:
     """Return whether an error is a group of nothing but failed steps, which a retry would not help."""
-    if not isinstance(error, ExceptionGroup) or error.split((StepFailed, Cancelled))[1] is not None:
+    if not isinstance(error, BaseExceptionGroup) or error.split((StepFailed, Cancelled))[1] is not None:
         return False
     return error.subgroup(lambda other: other is member) is not None

@@ -165,7 +165,7 @@ local function assign_new_id(queue, job)
 end
 
 -- Returns the fields of a RedriveRow.
-local function redrive(queue, job, to_tail, run_at)
+function lifecycle.redrive(queue, job, to_tail, run_at)
     local old_id, key = job.id, job.unique_key or false
     local holder_id = key and unique.holder(queue, key)
     local is_key_taken = holder_id and holder_id ~= old_id
@@ -200,7 +200,7 @@ function api.redrive(queue, request)
     end
     for i, job in ipairs(selected) do
         if job and jobs.is_dead(job) then
-            rows[#rows + 1] = redrive(queue, job, request.to_tail, request.times[i] or now)
+            rows[#rows + 1] = lifecycle.redrive(queue, job, request.to_tail, request.times[i] or now)
         end
     end
     return rows

@@ -1,6 +1,6 @@
 -- Workflow checkpoints and signals. Each job that has any keeps them in a hash of its own, as {time, value} by name.
 
-local WAITING = 'waiting'
+local WAITING, STARTED, CANCEL = 'waiting', 'workflow', 'cancel'
 -- Starts the names of a job's output, which does not make it a workflow.
 local OUTPUT_PREFIX = '~'
 
@@ -50,10 +50,29 @@ function checkpoints.delete(queue, id)
     db.write('ZREM', queue.keys.orphans, util.to_ref(id))
 end
 
--- Records the checkpoint that a job waits for, and returns whether it is still missing.
+-- Records the checkpoint that a job waits for. Returns false if it exists, or a request to cancel has come.
 function checkpoints.start_wait(queue, job, name)
+    local is_interrupted = get(queue, job, WAITING) == CANCEL
     checkpoints.put(queue, job.id, WAITING, now, name)
-    return not get(queue, job, name)
+    return not is_interrupted and not get(queue, job, name)
+end
+
+function checkpoints.has_started(queue, job)
+    return job.has_checkpoints and get(queue, job, STARTED) and true or false
+end
+
+function checkpoints.has_request(queue, job)
+    return job.has_checkpoints and get(queue, job, CANCEL) and true or false
+end
+
+-- Stores a request to cancel a job. If it is running, its next wait ends at once.
+function checkpoints.put_request(queue, job, is_running)
+    if not checkpoints.has_request(queue, job) then
+        checkpoints.put(queue, job.id, CANCEL, now, '')
+    end
+    if is_running then
+        checkpoints.put(queue, job.id, WAITING, now, CANCEL)
+    end
 end
 
 -- Saves a job, and renews its lease if a third of that has passed.

@@ -54,6 +54,10 @@ function enqueue.allows_replace(job)
     return not job.options.batch and not job.has_checkpoints
 end
 
+function enqueue.is_cancelling(queue, job)
+    return job and jobs.is_live(job) and checkpoints.has_request(queue, job)
+end
+
 -- Returns a rejection if a spec's unique key is taken and its on_conflict does not allow that. "earlier" has the jobs
 -- of the same request that will hold a key.
 local function check_unique_key(queue, spec, earlier)
@@ -64,10 +68,11 @@ local function check_unique_key(queue, spec, earlier)
         local job = enqueue.build_job(spec, 0)
         earlier[key] = (not jobs.is_expired(job) or job.unique_until > now) and job
         return nil
-    elseif spec.on_conflict == 'return' then
-        return nil
     end
     local holder = earlier[key] or jobs.find(queue, holder_id)
+    if spec.on_conflict == 'return' and not enqueue.is_cancelling(queue, holder) then
+        return nil
+    end
     local is_replaceable = enqueue.is_waiting(holder) and enqueue.allows_replace(holder)
         and holder.options.name == spec.name
     if spec.on_conflict == 'raise' or not is_replaceable then

@@ -7,7 +7,7 @@
 -- util.format_int), and "<" compares strings by the server's locale (compare numbers instead).
 
 local api = {}
-local batches, checkpoints, db, enqueue, groups, jobs, lifecycle = {}, {}, {}, {}, {}, {}, {}
+local batches, cancellation, checkpoints, db, enqueue, groups, jobs, lifecycle = {}, {}, {}, {}, {}, {}, {}, {}
 local limits, locks, monitoring, pauses, queries, queues = {}, {}, {}, {}, {}, {}
 local ready, schedules, settle, timers, unique, util = {}, {}, {}, {}, {}, {}
 

@@ -42,6 +42,7 @@ local function reserve_key(queue, key)
         holder = id,
         name = job and job.options.name or false,
         is_waiting = is_waiting,
+        is_cancelling = enqueue.is_cancelling(queue, job),
         allows_replace = job and enqueue.allows_replace(job),
         outlives_job = not job or job.unique_until > now,
         lock = is_waiting and locks.lock_job(queue, job),
@@ -126,6 +127,10 @@ end
 
 function APPLY.signal(queue, entry)
     checkpoints.signal(queue, entry)
+end
+
+function APPLY.cancel(queue, entry)
+    cancellation.commit(queue, entry)
 end
 
 function APPLY.schedule(_, entry)

@@ -7,26 +7,26 @@ import inspect
 import json
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
 
 from rota.client._async import runtime
 from rota.client.session import Tx
 from rota.core import units
-from rota.core.checkpoints import CANCEL, CANCELLED, NO_VALUE, LoopState, StepError, add_digest, label
+from rota.core.checkpoints import CANCELLED, LATE, NO_VALUE, LoopState, StepError, add_digest, label
 from rota.core.units import Duration
 from rota.errors import TransactionError
 from rota.tasks.workflows import checks, errors
 from rota.tasks.workflows._async import storage
 from rota.tasks.workflows.definitions import AtomicFunction, Signal, StepFailed, UsageError
-from rota.tasks.workflows.run import Run
+from rota.tasks.workflows.run import BRANCH_INTERVAL, Run
 from rota.tasks.workflows.values import ValueCodec, check_signal, digest_arguments
 
-# Seconds in which parallel branches get to start their next step, or to be cancelled.
-BRANCH_INTERVAL = 0.01
+T = TypeVar("T")
 
 
 async def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Return a step's stored value, calling its function first if there is none."""
+    await reveal_handlers(run)
     with run.enter("step", name, waits=False) as key:
         codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
         digest = digest_arguments(args, kwargs)
@@ -39,13 +39,15 @@ async def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any,
         if failure is None:
             # Decoding in the first run too means that every run sees the same value.
             return codec.decode(checks.check_arguments(run, key, digest, run.stored[key]))
-        run.hold(key, failure)
-    await _raise_failure(run, key, failure)
+        if failure != CANCELLED:
+            run.hold(key, failure)
+    await (_raise_cancelled(run, key) if failure == CANCELLED else _raise_failure(run, key, failure))
 
 
 async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, pause: Duration) -> None:
     """Call a function with its previous return value until that is `None`."""
     interval = units.not_negative(pause, "pause")
+    await reveal_handlers(run)
     with run.enter("loop", name, waits=interval > 0) as key:
         codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
 
@@ -61,57 +63,98 @@ async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, 
             state = LoopState(*json.loads(run.stored[key]))
             if state.cursor is None:
                 return
-            if state.resume_at is not None and run.now() < state.resume_at and not await storage.is_cancel_pending(run):
+            if state.resume_at is not None and run.now() < state.resume_at and not await _must_stop(run):
                 raise run.suspend(f"pause:{name}", state.resume_at)
             failure = await _execute(run, key, functools.partial(function, codec.decode(state.cursor)), encode)
-        run.hold(key, failure)
-    await _raise_failure(run, key, failure)
+        if failure != CANCELLED:
+            run.hold(key, failure)
+    await (_raise_cancelled(run, key) if failure == CANCELLED else _raise_failure(run, key, failure))
 
 
 async def sleep(run: Run, name: str, duration: Duration) -> None:
     """Suspend the run until a deadline. A sleep is a wait for a signal that only an operator would send."""
+    await reveal_handlers(run)
     with run.enter("sleep", name, waits=True) as key:
         await _wait(run, key, units.duration(duration, "duration"))
 
 
 async def receive(run: Run, signal: Signal[Any], timeout: Duration) -> Any:
     """Return a signal's value or `None` after the timeout, suspending the run until then."""
+    await reveal_handlers(run)
     with run.enter("signal", check_signal(signal).name, waits=True) as key:
         codec = ValueCodec(run.job.context.session, key, signal)
-        await _wait(run, key, units.duration(timeout, "timeout"))
-        return None if run.stored[key] == NO_VALUE else codec.decode(run.stored[key])
+        value = await _wait(run, key, units.duration(timeout, "timeout"))
+        return None if value == NO_VALUE else codec.decode(value)
 
 
-async def _wait(run: Run, key: str, timeout: int) -> None:
-    """Return once the checkpoint `key` exists, unless a cancellation has written it."""
+async def reveal_handlers(run: Run) -> None:
+    """Let `Run.is_shielded` see every `except` block that the caller is in.
+
+    After asyncio has thrown an exception into a task, Python hides those of outer coroutines until it next yields.
+    """
+    if run.has_failures and not run.is_shielded():
+        try:
+            await runtime.sleep(0)
+        except runtime.CANCELLATIONS:
+            if not run.is_requested:  # Otherwise, `Cancelled` takes its place.
+                raise
+
+
+async def _wait(run: Run, key: str, timeout: int) -> str:
+    """Return the value of the checkpoint `key` once it exists, unless a request to cancel came first."""
     await storage.load(run)
     await storage.save_failures(run)
     if key not in run.stored:
+        if run.is_shielded():
+            await storage.mark_shielded(run, key)
         deadline_key = f"deadline:{key}"
         if deadline_key not in run.stored:
             await storage.save(run, deadline_key, str(run.now() + timeout))
-        # A later request finds the deadline, and signals this wait.
-        is_cancelled = await storage.is_cancel_pending(run)
+        is_cancelled = await _must_stop(run)
         if not is_cancelled and run.now() < (deadline := int(run.stored[deadline_key])):
             raise run.suspend(key, deadline)
         # Both endings are signals too, so that the store decides whether they or a sender came first.
         await storage.decide(run, key, CANCELLED if is_cancelled else NO_VALUE)
-    if run.stored[key] == CANCELLED:
-        run.hold_cancellation(key)
-        raise run.release_cancellation(key)
+    value = run.stored[key]
+    if value == CANCELLED or (value.startswith(LATE) and not run.is_shielded()):
+        raise run.cancel(key)
+    return value.removeprefix(LATE)
+
+
+async def _must_stop(run: Run) -> bool:
+    return not run.is_shielded() and await storage.is_cancel_requested(run)
 
 
 async def _execute(
     run: Run, key: str, call: functools.partial[Any], encode: Callable[[Any], str], digest: str | None = None
 ) -> str | None:
     """Make a call and commit its return value as a checkpoint. Otherwise return its `StepError`, or `CANCELLED`."""
+    run.job.context.session.check_outside_transaction()
+    if run.is_shielded():
+        await _protect(run, lambda: storage.save_failures(run))
+        run.yield_if_due()
+        return await _protect(run, lambda: _perform(run, key, call, encode, digest))
+    if run.is_requested:
+        return CANCELLED
     if run.has_failures and run.is_branch:
         await runtime.sleep(BRANCH_INTERVAL)  # A TaskGroup may be about to cancel this branch.
-    run.job.context.session.check_outside_transaction()
     await storage.save_failures(run)
-    if await storage.is_cancel_pending(run) and run.hold_cancellation(key):
+    if await storage.is_cancel_requested(run):
         return CANCELLED
     run.yield_if_due()
+    return await _perform(run, key, call, encode, digest)
+
+
+async def _protect(run: Run, function: Callable[[], runtime.Pending[T]]) -> T:
+    """Do shielded work. Once a branch has seen an error, it may end and have a TaskGroup cancel the others."""
+    if run.has_failures and run.has_branches:
+        return await runtime.run_protected(function, run.must_interrupt)
+    return await function()
+
+
+async def _perform(
+    run: Run, key: str, call: functools.partial[Any], encode: Callable[[Any], str], digest: str | None
+) -> str | None:
     staged = None
     try:
         try:
@@ -150,20 +193,30 @@ async def _raise_failure(run: Run, key: str, failure: str) -> NoReturn:
 
     Any sooner, a TaskGroup would cancel them, and the next run would start them again after the compensation.
     """
-    held = CANCEL if failure == CANCELLED else key
     # Later runs have no way to repeat asyncio's cancellation, so it must not replace the failure.
     with suppress(*runtime.CANCELLATIONS):
         await runtime.sleep(BRANCH_INTERVAL if run.is_branch else 0)
-        while run.must_hold(held) and not run.job.lost.is_set():
+        while run.must_hold(key) and not run.job.lost.is_set():
             run.check_not_suspended()
             await runtime.sleep(BRANCH_INTERVAL)
     run.check_not_suspended()
     if run.job.lost.is_set():
         raise run.suspend()
-    if failure == CANCELLED:
-        raise run.release_cancellation(key)
     error = StepError.decode(failure)
     raise run.release(key, StepFailed(key.partition(":")[2], error.error_type, error.message))
+
+
+async def _raise_cancelled(run: Run, key: str) -> NoReturn:
+    """Raise `Cancelled` once the other branches allow it, even if asyncio cancels this one meanwhile."""
+    is_interrupted = False
+    while run.must_hold_cancellation(is_interrupted=is_interrupted) and not run.job.lost.is_set():
+        run.check_not_suspended()
+        try:
+            await runtime.sleep(BRANCH_INTERVAL)
+        except runtime.CANCELLATIONS:
+            is_interrupted = True
+    run.check_not_suspended()
+    raise run.suspend() if run.job.lost.is_set() else run.cancel(key)
 
 
 async def _call(run: Run, key: str, call: Callable[[], Any]) -> Any:

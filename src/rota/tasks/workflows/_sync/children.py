@@ -7,6 +7,7 @@ signals the parent, which then reads the children's results itself.
 
 from __future__ import annotations
 
+import functools
 import json
 from collections.abc import Iterable
 from dataclasses import replace
@@ -19,16 +20,16 @@ from rota.client._sync.queue import Queue
 from rota.client._sync.transaction import Transaction
 from rota.client.context import QueueContext
 from rota.client.options import JobSpec
-from rota.client.session import Session
+from rota.client.session import Session, Tx
 from rota.core import checkpoints, rules, units, validation
-from rota.core.checkpoints import CANCELLED, ChildBatch, ChildOutcome, Children, Parent
+from rota.core.checkpoints import ChildBatch, ChildOutcome, Children, Parent
 from rota.core.codecs import decode_headers
 from rota.core.models import JobRow, NewJob, QueueOptions
 from rota.errors import PayloadError, TransactionError
 from rota.tasks.outcomes import Fail
 from rota.tasks.registry import Registry, running_app
 from rota.tasks.workflows import child_jobs
-from rota.tasks.workflows._sync import storage
+from rota.tasks.workflows._sync import steps, storage
 from rota.tasks.workflows.definitions import ChildFailed
 from rota.tasks.workflows.run import Run
 
@@ -36,7 +37,7 @@ from rota.tasks.workflows.run import Run
 KEEP_RESULTS = timedelta(days=50 * 365)
 # A batch's callback runs only once, so nothing announces the end of a redriven child.
 REDRIVE_CHECK_INTERVAL = units.MINUTE
-# Nor does anything announce the end of a child that started as a workflow just as its batch was cancelled.
+# A dead child that is redriven only to clean up is usually quick.
 CANCEL_CHECK_INTERVAL = units.MICROSECONDS  # One second.
 
 
@@ -49,45 +50,47 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
     specs = list(items)
     registry = running_app.get()
     assert registry is not None
+    steps.reveal_handlers(run)
     with run.enter("gather", name, waits=True) as key:
         child_jobs.check_items(name, specs)
         storage.load(run)
         storage.save_failures(run)
-        if run.find_failure(key) == CANCELLED:
-            raise run.release_cancellation(key)
+        load_results = functools.partial(child_jobs.load_results, run, registry, specs)
         if f"children:{name}" not in run.stored:
-            _raise_if_cancelled(run, key)
+            if run.is_shielded():
+                storage.mark_shielded(run, key)
+            elif storage.is_cancel_requested(run):
+                raise run.cancel(key, load_results(child_jobs.missing_outcomes(name, len(specs))))
             _start(run, registry, name, specs)
         children = Children.decode(run.stored[f"children:{name}"])
         child_jobs.check_unchanged(name, specs, children)
 
-        stored = run.stored.get(key) or run.stored.get(f"failed:{key}")
+        stored = run.stored.get(key) or run.stored.get(f"failed:{key}") or run.stored.get(f"cancelled:{key}")
         text = stored or _finish(run, name, children.batches)
         outcomes = checkpoints.decode_outcomes(text)
+        if f"cancelled:{key}" in run.stored:
+            raise run.cancel(key, load_results(outcomes))
         if errors == "raise" and (error := next(filter(None, (outcome.error for outcome in outcomes)), None)):
             run.hold(key, text)  # Unless the workflow goes on, a redriven child still counts.
             raise run.release(key, ChildFailed(error))
         if stored is None:
             storage.save(run, key, text)
-        return [
-            child_jobs.load_result(run, registry, spec, outcome) for spec, outcome in zip(specs, outcomes, strict=True)
-        ]
+        return load_results(outcomes)
 
 
 def _finish(run: Run, name: str, batches: list[ChildBatch]) -> str:
     """Return the children's encoded outcomes. Even a cancelled workflow waits until all of them have ended."""
-    if storage.is_cancel_pending(run):  # Its canceller may have crashed halfway.
+    is_cancelled = _must_stop(run, name)
+    if is_cancelled:  # Its canceller may have been in a transaction, or have crashed halfway.
         cancellation.cancel_children(run.job.context.session, batches)
-    outcomes = _collect(run, name, batches)
-    _raise_if_cancelled(run, f"gather:{name}")
-    return json.dumps(outcomes, ensure_ascii=False)
+    text = json.dumps(_collect(run, name, batches), ensure_ascii=False)
+    if is_cancelled:
+        storage.save(run, f"cancelled:gather:{name}", text)
+    return text
 
 
-def _raise_if_cancelled(run: Run, key: str) -> None:
-    if storage.is_cancel_pending(run) and run.hold_cancellation(key):
-        error = run.release_cancellation(key)
-        storage.save_failures(run)  # The sweep needs this even if no step follows, to spare redriven children.
-        raise error
+def _must_stop(run: Run, name: str, tx: Tx = None) -> bool:
+    return f"shielded:gather:{name}" not in run.stored and storage.is_cancel_requested(run, tx)
 
 
 def _start(run: Run, registry: Registry, name: str, items: child_jobs.Items) -> None:
@@ -103,12 +106,12 @@ def _start(run: Run, registry: Registry, name: str, items: child_jobs.Items) -> 
         planned = _plan_batches(run, registry, name, items)
         with Transaction(session) as tx:
             for index, (queue, jobs) in enumerate(planned):
-                callback = child_jobs.wake_job(run.job.claim.id, f"settled:{name}:{index}")
+                callback = child_jobs.wake_job(run.job.claim.id, name, index)
                 batch = store_batch(queue, jobs, parent_queue.new_batch(callback, "settled", name), tx)
                 children.batches.append(ChildBatch(queue.name, batch.id, len(jobs)))
             storage.stage(run, key, json.dumps(children), tx)
             # The job is locked now, so a cancellation is either visible here or will find the children.
-            if storage.is_cancel_pending(run, tx):
+            if _must_stop(run, name, tx):
                 raise run.suspend()
     except (PayloadError, TransactionError) as error:
         raise Fail(f"the children of gather {name!r} cannot be enqueued: {error}") from error
@@ -155,18 +158,17 @@ def _options(queue: QueueContext) -> QueueOptions:
 
 def _collect(run: Run, name: str, batches: list[ChildBatch]) -> list[ChildOutcome]:
     """Return how each child ended, or suspend the run if one of them has not."""
-    outcomes = [
-        ChildOutcome(None, f"item {position} of gather {name!r} was cancelled or purged")
-        for position in range(sum(batch.size for batch in batches))
-    ]
+    outcomes = child_jobs.missing_outcomes(name, sum(batch.size for batch in batches))
     # Start with the batches that are probably unfinished, to avoid reading the others in vain.
     for index in sorted(range(len(batches)), key=lambda index: f"settled:{name}:{index}" in run.stored):
         now = run.now()
         children = _read_children(run.job.context.session, batches[index], now)
         if any(child.finished_at is None for child in children):
             if f"settled:{name}:{index}" in run.stored:
-                interval = CANCEL_CHECK_INTERVAL if storage.is_cancel_pending(run) else REDRIVE_CHECK_INTERVAL
-                raise run.suspend(f"redriven:{name}:{index}", now + interval)
+                until = now + REDRIVE_CHECK_INTERVAL
+                if run.is_requested:
+                    until = min(until, max(now, *(child.run_at for child in children)) + CANCEL_CHECK_INTERVAL)
+                raise run.suspend(f"redriven:{name}:{index}", until)
             expiries = [child.expires_at for child in children if child.expires_at and rules.is_live(child, now)]
             raise run.suspend(f"settled:{name}:{index}", child_jobs.next_check(now, expiries))
         for child in children:

@@ -8,10 +8,10 @@ from typing import TypeVar, TypeVarTuple
 
 from rota.client._sync import output, runtime
 from rota.client.session import Tx
-from rota.core.checkpoints import CANCEL, CANCEL_RAISED, NESTED, NO_VALUE, STARTED, parent_of
+from rota.core.checkpoints import CANCEL, NO_VALUE, STARTED
 from rota.core.clock import monotonic
-from rota.core.codecs import decode_headers
-from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown
+from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, RotaError
+from rota.tasks.outcomes import defer_if_outage
 from rota.tasks.workflows.run import Run, WorkflowJob
 
 T = TypeVar("T")
@@ -51,8 +51,6 @@ def load(run: Run) -> None:
     _read(run)
     if STARTED not in run.stored:
         decide(run, STARTED, NO_VALUE)
-    if _report_to_parent(run):  # Its canceller may have missed that this job has started.
-        decide(run, CANCEL, NO_VALUE)
     run.is_loaded = True
 
 
@@ -60,26 +58,24 @@ def _read(run: Run) -> None:
     run.record_loaded(call_with_retries(run, run.job.context.engine.checkpoints, [run.job.claim.id]))
 
 
-def _report_to_parent(run: Run) -> bool:
-    """Tell the job's parent that a child has started as a workflow. Return whether the parent is being cancelled."""
-    parent = parent_of(decode_headers(run.job.claim.headers))
-    if parent is None:
-        return False
-    queue = run.job.context.session.engine.queue(parent.queue, {}).for_worker()
-    if call_with_retries(run, queue.checkpoint_values, parent.id, [NESTED]) == [None]:
-        call_with_retries(run, queue.signal, parent.id, NESTED, NO_VALUE)
-    request, raised = call_with_retries(run, queue.checkpoint_values, parent.id, [CANCEL, CANCEL_RAISED])
-    # A canceller that missed the start has deleted this job, and the parent may have moved on before it was read.
-    if call_with_retries(run, run.job.context.engine.get, run.job.claim.id) is None:
-        raise run.suspend()
-    # Children that a parent starts after it has raised `Cancelled` are part of its compensation.
-    return request is not None and raised is None
+def admit_child(job: WorkflowJob) -> None:
+    """Raise `Cancelled` in a child without steps that was cancelled during an earlier delivery."""
+    run = Run.of(job)
+    if job.claim.attempts == 1 and not job.claim.releases:
+        return
+    try:
+        _read(run)
+    except RotaError as error:
+        raise run.abort(defer_if_outage(error)) from None
+    run.is_loaded = STARTED in run.stored
+    if run.is_requested and not run.is_loaded:
+        raise run.cancel()
 
 
-def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
-    """Ask the store whether there is a cancellation that the workflow has yet to raise."""
-    if not run.can_be_cancelled:
-        return False
+def is_cancel_requested(run: Run, tx: Tx = None) -> bool:
+    """Return whether the job has a request to cancel, asking the store unless this run has seen one."""
+    if run.is_requested:
+        return True
     context, names = run.job.context, [STARTED, CANCEL]
     if tx is None:
         started, request = call_with_retries(run, context.engine.checkpoint_values, run.job.claim.id, names)
@@ -89,7 +85,15 @@ def is_cancel_pending(run: Run, tx: Tx = None) -> bool:
         started, request = runtime.call(scope.runner, read, run.job.claim.id, names)
     if started is None:  # The job has been deleted and swept, along with any request.
         raise run.suspend()
-    return request is not None
+    if request is not None:
+        run.is_requested = True
+    return run.is_requested  # A parallel branch may have seen it meanwhile.
+
+
+def mark_shielded(run: Run, key: str) -> None:
+    """Tell cancellers and senders that a wait goes on after a request. Call this before they can find the wait."""
+    if f"shielded:{key}" not in run.stored:
+        save(run, f"shielded:{key}", NO_VALUE)
 
 
 def save_failures(run: Run) -> None:

@@ -40,8 +40,8 @@ BEGIN
 END $$;
 
 -- Deletes pending and processing jobs, frees their unique keys, and returns how many there were.
-CREATE OR REPLACE FUNCTION cancel(p_now bigint, p_queue text, p_ids bigint[]) RETURNS bigint
-LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+CREATE OR REPLACE FUNCTION cancel(p_now bigint, p_queue text, p_ids bigint[], p_in_transaction boolean DEFAULT false)
+RETURNS bigint LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
     v_now bigint;
     v_job record;
@@ -53,7 +53,7 @@ BEGIN
         DELETE FROM unique_keys WHERE queue = p_queue AND unique_key = v_job.unique_key AND job_id = v_job.id;
     END LOOP;
     PERFORM _abandon_batches(v_now, array_agg(DISTINCT batch)) FROM unnest(p_ids) AS job_id, _job(p_queue, job_id);
-    RETURN _finish_jobs(v_now, p_queue, p_ids, 'cancelled', NULL);
+    RETURN _finish_jobs(v_now, p_queue, p_ids, 'cancelled', NULL, p_in_transaction);
 END $$;
 
 -- Deletes those of the jobs that are still in p_state, or in any state if it is NULL. Returns how many there were.
@@ -98,8 +98,10 @@ BEGIN
 END $$;
 
 -- Makes dead jobs pending again, at p_times or now. With p_new_ids they go to the back of an ordered group.
-CREATE OR REPLACE FUNCTION redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[])
-RETURNS TABLE (o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean)
+CREATE OR REPLACE FUNCTION redrive(
+    p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[],
+    p_in_transaction boolean DEFAULT false
+) RETURNS TABLE (o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean)
 LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
     v_options queues := _queue_options(p_queue);
@@ -129,7 +131,7 @@ BEGIN
         PERFORM _insert_redriven(v_now, v_options, v_job);
         RETURN NEXT;
     END LOOP;
-    PERFORM _refresh_after_insert(p_now, p_queue, cardinality(p_ids));
+    PERFORM _refresh_after_insert(p_now, p_queue, cardinality(p_ids)) WHERE NOT p_in_transaction;
 END $$;
 
 CREATE OR REPLACE FUNCTION _insert_redriven(p_now bigint, p_options queues, f finished_jobs) RETURNS void

@@ -50,12 +50,16 @@ BEGIN
     RETURN true;
 END $$;
 
--- Records what a released job waits for. Returns the release's delay, or 0 if that checkpoint exists already.
+-- Records what a released job waits for. Returns the release's delay, or 0 if that checkpoint exists already or a
+-- request to cancel has come.
 CREATE OR REPLACE FUNCTION _start_wait(p_now bigint, p_queue text, s settlement) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    v_is_over boolean := _has_checkpoint(p_queue, s.id, s.wake_on) OR EXISTS (
+        SELECT FROM checkpoints
+        WHERE job_id = s.id AND queue = p_queue AND name = {WAITING_CHECKPOINT} AND value = {CANCEL});
 BEGIN
     PERFORM _put_checkpoint(p_now, p_queue, s.id, {WAITING_CHECKPOINT}, s.wake_on);
-    PERFORM FROM checkpoints WHERE job_id = s.id AND queue = p_queue AND name = s.wake_on;
-    RETURN CASE WHEN FOUND THEN 0 ELSE s.delay END;
+    RETURN CASE WHEN v_is_over THEN 0 ELSE s.delay END;
 END $$;
 
 -- Locks a live or dead job, and returns whether there is one.

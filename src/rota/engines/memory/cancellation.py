@@ -1,0 +1,71 @@
+"""Deleting a job, or asking it to stop."""
+
+from __future__ import annotations
+
+from rota.core import rules
+from rota.core.checkpoints import CANCEL, NO_VALUE, STARTED
+from rota.core.models import CheckpointRow
+from rota.engines.memory import admin
+from rota.engines.memory.models import Job
+from rota.engines.memory.state import QueueState
+from rota.engines.memory.writes import JobVersion, WriteSet
+
+
+def request_cancel(writes: WriteSet, queue: QueueState, job_id: int, force: bool = False) -> bool:
+    """Stage the cancellation of a job."""
+    job = queue.jobs.get(job_id) or writes.find_new_job(queue, job_id)
+    return job is not None and _stage(writes, queue, job, force=force) is not None
+
+
+def cancel_children(writes: WriteSet, queue: QueueState, batch_id: int) -> list[int]:
+    """Stage the cancellation of a batch's members, and return the IDs of those that remain live."""
+    members = [job for is_dead in (False, True) for job in queue.by_batch.get((batch_id, is_dead), ())]
+    return sorted(job.id for job in members if _stage(writes, queue, job, is_child=True) not in (None, "delete"))
+
+
+def _stage(
+    writes: WriteSet, queue: QueueState, job: Job, *, force: bool = False, is_child: bool = False
+) -> rules.CancelAction | None:
+    version = writes.read_job(queue, job)
+    if version.is_deleted or (version.is_finished and job.finished_at is None):  # This transaction has ended it.
+        return None
+    action = rules.cancel_action(
+        job.state if version.is_finished else "pending",
+        is_running=version.claim is not None and not rules.is_lease_expired(version.claim.claim_expires_at, queue.now),
+        has_started=not force and STARTED in queue.checkpoints.get(job.id, ()),
+        is_requested=writes.has_signal(queue, job.id, CANCEL),
+        is_child=is_child,
+    )
+    if action in (None, "keep"):
+        return action
+    if action in ("redrive", "restart") and job.unique_key is not None:
+        _stage_key(writes, queue, job, job.unique_key)
+    if action == "delete":
+        writes.write_job(queue, job, JobVersion(None, is_finished=True, is_deleted=True))
+        writes.defer(admin.delete, writes.store, queue, [job])
+    else:
+        writes.write_job(queue, job, version if action == "notify" else JobVersion(None))
+        writes.write_signal(queue, job.id, CANCEL)
+        writes.defer(_store_request, queue, job, action, queue.now)
+    return action
+
+
+def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str) -> None:
+    """Let the rest of the transaction see that a dead or expired job holds its key again."""
+    if writes.read(("unique key", queue.name, key), None) is None and queue.key_holder(key) in (None, job.id):
+        writes.versions["unique key", queue.name, key] = job
+
+
+def _store_request(queue: QueueState, job: Job, action: rules.CancelAction | None, at: int) -> None:
+    if CANCEL not in queue.checkpoints.get(job.id, ()):
+        queue.put_checkpoint(CheckpointRow(job.id, CANCEL, at, NO_VALUE))
+    if action == "redrive":
+        admin.redrive_job(queue, job, job.id, at)
+        return
+    if action == "notify":
+        queue.put_checkpoint(CheckpointRow(job.id, rules.WAITING_CHECKPOINT, at, CANCEL))
+    else:
+        job.state, job.claim, job.parked_until = "pending", None, None
+        job.attempts, job.run_at = 0, min(job.run_at, at)
+    job.expires_at = None
+    queue.reindex(job)

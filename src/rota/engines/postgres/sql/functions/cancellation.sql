@@ -1,0 +1,75 @@
+-- Deleting a job, or asking it to stop. Storing a checkpoint needs the job's lock, so no workflow starts meanwhile.
+
+CREATE OR REPLACE FUNCTION _has_checkpoint(p_queue text, p_id bigint, p_name text) RETURNS boolean
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM checkpoints WHERE job_id = p_id AND queue = p_queue AND name = p_name);
+END $$;
+
+-- Stores the request of a live job that the caller has locked, unless it has one.
+CREATE OR REPLACE FUNCTION _ask_to_stop(p_now bigint, j jobs) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO checkpoints VALUES (j.id, p_now, j.queue, {CANCEL}, '') ON CONFLICT DO NOTHING;
+    IF NOT FOUND THEN
+        RETURN;
+    ELSIF _is_leased(j, p_now) THEN
+        PERFORM _put_checkpoint(p_now, j.queue, j.id, {WAITING_CHECKPOINT}, {CANCEL});
+        UPDATE jobs SET expires_at = NULL, has_checkpoints = true WHERE queue = j.queue AND id = j.id;
+    ELSE
+        UPDATE jobs SET expires_at = NULL, worker_id = NULL, attempts = 0, run_at = least(run_at, p_now)
+        WHERE queue = j.queue AND id = j.id;
+        PERFORM _requeue(p_now, j.queue, ARRAY[j.id]);
+    END IF;
+END $$;
+
+-- Redrives a dead workflow that the caller has locked, with a request.
+CREATE OR REPLACE FUNCTION _redrive_to_stop(p_now bigint, p_queue text, p_id bigint, p_in_transaction boolean)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO checkpoints VALUES (p_id, p_now, p_queue, {CANCEL}, '') ON CONFLICT DO NOTHING;
+    PERFORM redrive(p_now, p_queue, ARRAY[p_id], false, '{}', p_in_transaction);
+END $$;
+
+-- Returns false if the job stays finished.
+CREATE OR REPLACE FUNCTION request_cancel(
+    p_now bigint, p_queue text, p_id bigint, p_force boolean, p_in_transaction boolean
+) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+DECLARE
+    v_job jobs;
+BEGIN
+    IF NOT _lock_resumable_job(p_queue, p_id) THEN
+        RETURN false;
+    ELSIF p_force OR NOT _has_checkpoint(p_queue, p_id, {STARTED}) THEN
+        RETURN cancel(p_now, p_queue, ARRAY[p_id], p_in_transaction) > 0;
+    END IF;
+    SELECT * INTO v_job FROM _job(p_queue, p_id);
+    IF FOUND THEN
+        PERFORM _ask_to_stop(clock(p_now), v_job);
+    ELSE
+        PERFORM _redrive_to_stop(clock(p_now), p_queue, p_id, p_in_transaction);
+    END IF;
+    RETURN true;
+END $$;
+
+-- Cancels a batch's members as children, and returns the IDs of those that remain live.
+CREATE OR REPLACE FUNCTION cancel_children(p_now bigint, p_queue text, p_batch bigint) RETURNS bigint[]
+LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+DECLARE
+    v_locked bigint[] := ARRAY(SELECT id FROM jobs WHERE batch = p_batch ORDER BY id FOR UPDATE);
+    v_dead bigint[] := ARRAY(
+        SELECT id FROM finished_jobs WHERE batch = p_batch AND state = 'dead' AND has_checkpoints ORDER BY id FOR UPDATE);
+    v_now bigint := clock(p_now);
+    v_live bigint[];
+    v_unstarted bigint[];
+BEGIN
+    SELECT array_agg(id) FILTER (WHERE stays), array_agg(id) FILTER (WHERE NOT stays) INTO v_live, v_unstarted FROM (
+        SELECT id, _is_leased(j, v_now) OR has_checkpoints AND _has_checkpoint(p_queue, id, {STARTED}) AS stays
+        FROM unnest(v_locked) AS job_id, _job(p_queue, job_id) j OFFSET 0) member;
+    PERFORM _ask_to_stop(v_now, j) FROM unnest(v_live) AS job_id, _job(p_queue, job_id) j;
+    v_dead := ARRAY(SELECT id FROM unnest(v_dead) AS id
+        WHERE _has_checkpoint(p_queue, id, {STARTED}) AND NOT _has_checkpoint(p_queue, id, {CANCEL}));
+    PERFORM _redrive_to_stop(v_now, p_queue, id, false) FROM unnest(v_dead) AS id;
+    -- Last, so that the batch does not finish before its dead members are redriven.
+    PERFORM cancel(v_now, p_queue, v_unstarted) WHERE v_unstarted IS NOT NULL;
+    RETURN v_live || v_dead;
+END $$;

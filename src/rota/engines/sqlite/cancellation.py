@@ -1,0 +1,76 @@
+"""Deleting a job, or asking it to stop."""
+
+from rota.core import rules
+from rota.core.checkpoints import CANCEL, NO_VALUE, STARTED
+from rota.core.models import CheckpointRow
+from rota.engines.sqlite import admin, checkpoints, finish, placement
+from rota.engines.sqlite.database import Database
+from rota.engines.sqlite.rows import HAS_VALID_LEASE, StoredQueue, get_live_job
+
+_HAS = "EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id = id AND name = '{}')"
+_FACTS = f"{_HAS.format(STARTED)}, {_HAS.format(CANCEL)}"
+_SELECT = f"""
+    SELECT id, iif(token IS NULL, 'pending', 'processing'), {HAS_VALID_LEASE}, {_FACTS}
+    FROM rota_jobs WHERE {{where}} AND +queue_id = :queue_id
+    UNION ALL
+    SELECT id, state, false, {_FACTS}
+    FROM rota_finished_jobs WHERE {{where}} AND +queue_id = :queue_id AND state = 'dead'
+    ORDER BY id LIMIT {rules.CHUNK_SIZE}"""
+
+
+def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = False) -> bool:
+    """Cancel a job, and return False if it stays finished."""
+    row = db.first(_SELECT.format(where="id = :id"), id=job_id, queue_id=queue.id)
+    if row is None:
+        return False
+    _, state, is_running, has_started, is_requested = row
+    action = rules.cancel_action(
+        state, is_running=is_running, has_started=has_started and not force, is_requested=is_requested, is_child=False
+    )
+    _apply(db, queue, {job_id: action})
+    return action is not None
+
+
+def cancel_children(db: Database, queue: StoredQueue, batch_id: int, after: int) -> tuple[list[int], int | None]:
+    """Cancel one page of a batch's members. Returns the IDs of those that remain live, and the next page's cursor."""
+    select = _SELECT.format(where="batch_id = :batch_id AND id > :after")
+    actions = {
+        job_id: rules.cancel_action(
+            state, is_running=is_running, has_started=has_started, is_requested=is_requested, is_child=True
+        )
+        for job_id, state, is_running, has_started, is_requested in db.all(
+            select, batch_id=batch_id, after=after, queue_id=queue.id
+        )
+    }
+    _apply(db, queue, actions)
+    live = [job_id for job_id, action in actions.items() if action not in (None, "delete")]
+    return live, max(actions) if len(actions) == rules.CHUNK_SIZE else None
+
+
+def _apply(db: Database, queue: StoredQueue, actions: dict[int, rules.CancelAction | None]) -> None:
+    for job_id, action in actions.items():
+        if action in ("notify", "restart", "redrive"):
+            _store_request(db, queue, job_id, action)
+    # Last, so that the batch does not finish before its dead members are redriven.
+    if deleted := [job_id for job_id, action in actions.items() if action == "delete"]:
+        finish.discard(db, queue, deleted)
+
+
+def _store_request(db: Database, queue: StoredQueue, job_id: int, action: rules.CancelAction) -> None:
+    if checkpoints.get(db, job_id, CANCEL) is None:
+        checkpoints.put(db, queue, CheckpointRow(job_id, CANCEL, db.now, NO_VALUE))
+    if action == "redrive":
+        admin.redrive(db, queue, [job_id], "original")
+    elif action == "notify":
+        checkpoints.put(db, queue, CheckpointRow(job_id, rules.WAITING_CHECKPOINT, db.now, CANCEL))
+        db.execute("UPDATE rota_jobs SET expires_at = NULL WHERE id = :id", id=job_id)
+    else:
+        db.execute(
+            """UPDATE rota_jobs SET expires_at = NULL, attempts = 0, token = NULL, worker_id = NULL,
+                lease_expired_at = NULL
+            WHERE id = :id""",
+            id=job_id,
+        )
+        job = get_live_job(db, queue, job_id)
+        assert job is not None
+        placement.requeue(db, queue, job, min(job.run_at, db.now))

@@ -1,0 +1,104 @@
+-- Deleting a job, or asking it to stop.
+
+-- Returns what cancelling does to a job, or false if it stays finished. This mirrors rules.cancel_action.
+local function decide(queue, job, force, is_child)
+    if not job or job.state == DONE then
+        return false
+    end
+    local has_started = not force and checkpoints.has_started(queue, job)
+    local is_running = job.state == PROCESSING and job.holds_slot and job.deadline >= now
+    if jobs.is_dead(job) then
+        return has_started and not (is_child and checkpoints.has_request(queue, job)) and 'redrive'
+    elseif not has_started and not (is_child and is_running) then
+        return 'delete'
+    elseif checkpoints.has_request(queue, job) then
+        return 'keep'
+    end
+    return is_running and 'notify' or 'restart'
+end
+
+-- Like decide(), but aborts the call if a transaction has locked what the action changes.
+local function prepare(queue, job, force, is_child)
+    local action = decide(queue, job, force, is_child)
+    if action then
+        locks.check_job(queue, job)
+    end
+    if action == 'redrive' and job.unique_key then
+        locks.check_key(queue, job.unique_key)
+    end
+    return action
+end
+
+local function remove_expiry(queue, job)
+    timers.cancel(queue, 'expire', job.ref)
+    db.write('ZREM', queue.keys.expired, job.ref)
+    job.expires_at = NEVER
+end
+
+local function apply(queue, job, action)
+    if action == 'delete' then
+        lifecycle.delete(queue, job)
+    elseif action == 'redrive' then
+        checkpoints.put_request(queue, job)
+        lifecycle.redrive(queue, job, false, now)
+    elseif action == 'notify' then
+        checkpoints.put_request(queue, job, true)
+        remove_expiry(queue, job)
+        jobs.save(queue, job)
+    elseif action == 'restart' then
+        checkpoints.put_request(queue, job)
+        lifecycle.detach(queue, job)
+        remove_expiry(queue, job)
+        db.write('ZREM', queue.keys.retrying, job.ref)
+        job.state, job.worker, job.attempts, job.run_at = PENDING, '', 0, math.min(job.run_at, now)
+        lifecycle.requeue(queue, job)
+    end
+end
+
+-- Request: id, force
+function api.request_cancel(queue, request)
+    local job = jobs.find(queue, request.id)
+    local action = prepare(queue, job, request.force, false)
+    apply(queue, job, action)
+    return action and true
+end
+
+-- Locks the job that a transaction cancels. Returns the time, the action, the name of the lock, and the unique key that
+-- the job will hold.
+-- Request: id, force
+function api.prepare_cancel(queue, request)
+    local job = jobs.find(queue, request.id)
+    local action = prepare(queue, job, request.force, false)
+    local key = action and job.unique_key or false
+    local holds_key = key and (unique.holder(queue, key) or job.id) == job.id
+    return {now, action, action and locks.lock_job(queue, job), holds_key and key}
+end
+
+-- Applies a transaction's request. Its earlier entries may have changed the job.
+function cancellation.commit(queue, request)
+    local job = jobs.find(queue, request.id)
+    apply(queue, job, decide(queue, job, request.force, false))
+end
+
+-- Cancels one page of a batch's members. Returns the IDs of those that remain live, and the next page's cursor.
+-- Request: batch, after
+function api.cancel_children(queue, request)
+    local batch_ref, live = util.to_ref(request.batch), {}
+    local entries = db.call('ZRANGEBYLEX', queue.keys.batch_members, '(' .. batch_ref .. util.to_ref(request.after),
+        '(' .. batch_ref .. '\255', 'LIMIT', 0, SCAN_LIMIT)
+    local members = jobs.load_many(queue, util.map(entries, function(entry) return entry:sub(#batch_ref + 1) end))
+    local actions = util.map(members, function(job) return prepare(queue, job, false, true) end)
+    for i, job in ipairs(members) do
+        if actions[i] and actions[i] ~= 'delete' then
+            apply(queue, job, actions[i])
+            live[#live + 1] = job.id
+        end
+    end
+    -- Last, so that the batch does not finish before its dead members are redriven.
+    for i, job in ipairs(members) do
+        if actions[i] == 'delete' then
+            apply(queue, job, 'delete')
+        end
+    end
+    return {live, #members == SCAN_LIMIT and members[#members].id}
+end

@@ -1,0 +1,96 @@
+"""The operations that delete a job or ask it to stop. The model covers their effect on claim order and unique keys."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+import rota
+from rota.core.models import Settlement
+from rota.core.rules import CHUNK_SIZE
+from rota.core.units import HOUR
+from rota.testing.clock import ManualClock
+
+STATES = ["waiting", "running", "lease expired", "expired", "dead", "done"]
+
+
+def prepare(queue: Any, clock: ManualClock, state: str, has_started: bool) -> tuple[int, Any]:
+    """Return a batch and its only member, in a state."""
+    member = rota.JobSpec("x", expires=60, max_attempts=1, keep_done=3600)
+    batch = queue.enqueue_batch([member], then=rota.JobSpec("then", queue="callbacks"), when="settled")
+    job = queue.claim_one(visibility=30)
+    if has_started:
+        assert job.context.engine.signal(job.id, "workflow", "")
+    if state in ("waiting", "expired"):
+        wait(job)
+    elif state in ("dead", "done"):
+        job.fail() if state == "dead" else job.ack()
+    clock.advance({"running": 30, "lease expired": 30.000001, "expired": 60}.get(state, 0))
+    return batch.id, job
+
+
+def wait(job: Any) -> None:
+    assert job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on="signal:go")]) == [True]
+
+
+@pytest.mark.parametrize("is_child", [False, True])
+@pytest.mark.parametrize("has_started", [False, True])
+@pytest.mark.parametrize("state", STATES)
+def test_a_job_is_deleted_or_asked_to_stop(
+    queue: Any, clock: ManualClock, state: str, has_started: bool, is_child: bool
+) -> None:
+    """Contract: F16."""
+    batch, job = prepare(queue, clock, state, has_started)
+    engine = job.context.engine
+    stays_finished = state == "done" or (state == "dead" and not has_started)
+    is_asked = not stays_finished and (has_started or (is_child and state == "running"))
+
+    if is_child:
+        assert engine.cancel_children(batch) == [job.id] * is_asked
+    else:
+        assert engine.request_cancel(job.id) == (not stays_finished)
+
+    record = queue.get_job(job.id)
+    assert engine.checkpoint_values(job.id, ["cancel"]) == ["" if is_asked else None]
+    if not is_asked:
+        assert (record and record.state) == (state if stays_finished else None)
+    elif state == "running":
+        assert (record.state, record.expires_at) == ("processing", None)
+    else:
+        clock.advance(60)
+        assert queue.sweep_expired() == 0
+        assert queue.claim_one().attempts == 1
+
+
+def test_a_request_ends_one_wait_of_a_running_job(queue: Any, clock: ManualClock) -> None:
+    """Contract: F16."""
+    _, job = prepare(queue, clock, "running", has_started=True)
+    assert job.context.engine.request_cancel(job.id)
+
+    wait(job)
+    wait(queue.claim_one())
+    assert job.context.engine.request_cancel(job.id)
+    assert queue.claim_one() is None
+
+
+def test_a_parent_redrives_a_dead_child_only_once(queue: Any, clock: ManualClock) -> None:
+    """Contract: F16."""
+    batch, job = prepare(queue, clock, "dead", has_started=True)
+    assert job.context.engine.cancel_children(batch) == [job.id]
+    queue.claim_one().fail()
+
+    assert job.context.engine.cancel_children(batch) == []
+    assert job.context.engine.request_cancel(job.id)
+    assert queue.claim_one().id == job.id
+
+
+def test_deleting_the_children_settles_their_batch(store: Any, queue: Any) -> None:
+    """Contract: B1, F16."""
+    members = [rota.JobSpec(number) for number in range(CHUNK_SIZE + 1)]
+    batch = queue.enqueue_batch(members, then=rota.JobSpec("then"), when="settled")
+    other = queue.enqueue("other")
+
+    assert queue.context.engine.cancel_children(batch.id) == []
+    assert [job.payload for job in queue.jobs()] == ["other", "then"]
+    assert queue.request_cancel(other)
