@@ -314,6 +314,14 @@ def create_client(config: Config, errors: ValkeyErrors) -> Any:
     return Redis(host=host, port=port, db=endpoint.database, **common, **login)
 
 
+class _TopologyClient(RedisCluster):
+    """A cluster client that only maps keys to nodes, and so needs no table of commands."""
+
+    def command(self, **kwargs: Any) -> Any:
+        """The constructor would send `COMMAND` to one particular node, and fail whenever that node is down."""
+        return {}
+
+
 def _create_cluster_client(hosts: Sequence[tuple[str, int]], tls: dict[str, Any], arguments: dict[str, Any]) -> Any:
     class TLSConnection(redis.SSLConnection):
         """Carries the TLS options, because `RedisCluster` silently drops some, such as the host name check."""
@@ -321,13 +329,9 @@ def _create_cluster_client(hosts: Sequence[tuple[str, int]], tls: dict[str, Any]
         def __init__(self, **kwargs: Any) -> None:
             redis.SSLConnection.__init__(self, **kwargs | tls)
 
-    if redis.VERSION >= (6,):
-        # The constructor sends COMMAND to an arbitrary node, and each retry asks another one. redis-py 5 does that by
-        # default, and would apply `retry` to each connection instead.
-        arguments = arguments | {"retry": Retry(NoBackoff(), 3)}
     host, port = hosts[0]
     # `connection_class` is only honoured together with a URL.
-    return RedisCluster.from_url(
+    return _TopologyClient.from_url(
         f"redis://[{host}]:{port}" if ":" in host else f"redis://{host}:{port}",
         startup_nodes=[ClusterNode(*address) for address in hosts],
         connection_class=TLSConnection if tls else Connection,
