@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.engines.postgres import pool
 from support.proxy import Proxy, proxy
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 
@@ -29,14 +30,33 @@ def fill_pool(store: Any, network: Proxy) -> None:
 
 
 def test_connection_closed_while_idle_is_replaced(network: Proxy, open_store: Callable[..., Any]) -> None:
-    # A larger pool may still be opening a spare connection, and would report its failure to the next call.
-    queue = open_store(network.url, pool_size=1).queue("mail")
+    queue = open_store(network.url).queue("mail")
     queue.stats()
     network.cut()
 
     queue.enqueue("job")
 
     assert payloads(queue) == ["job"]
+
+
+@pytest.mark.parametrize("url", ["postgres"], indirect=True)
+def test_call_is_not_blamed_for_an_earlier_connection_attempt(network: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    attempts, connect = list[None](), pool.connect
+
+    def connect_slowly(*args: Any) -> Any:
+        attempts.append(None)
+        time.sleep(0.5)
+        if len(attempts) == 1:
+            raise rota.EngineUnavailable("the outage has just ended")
+        return connect(*args)
+
+    with rota.open(network.url, pool_size=1) as store, ThreadPoolExecutor() as threads:
+        monkeypatch.setattr(pool, "connect", connect_slowly)
+        network.cut()
+        threads.submit(store.queues)
+        until(lambda: attempts)
+
+        assert store.queue("mail").enqueue("job")
 
 
 def test_write_is_not_repeated_after_a_lost_reply(network: Proxy, open_store: Callable[..., Any]) -> None:

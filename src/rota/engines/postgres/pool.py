@@ -49,15 +49,18 @@ class Connector:
         self._connections = ConnectionSet()
         self._failure: EngineUnavailable | None = None
         self._failed_at = 0.0
+        self._attempted_at = 0.0
+        """When the attempt that failed began. It says nothing about the server to a call that came later."""
 
     def connect(self, _conninfo: str) -> Connection:
         """Open a connection. Runs in the pool's worker thread."""
-        if time.monotonic() < self._failed_at + RECONNECT_DELAY_AT_LIMIT and self.has_connections():
+        started_at = time.monotonic()
+        if started_at < self._failed_at + RECONNECT_DELAY_AT_LIMIT and self.has_connections():
             raise psycopg.OperationalError("the server has just refused an additional connection")
         try:
             connection = connect(self._config.parameters, self._config.schema, self._errors)
         except EngineUnavailable as error:
-            self._failure, self._failed_at = error, time.monotonic()
+            self._failure, self._attempted_at, self._failed_at = error, started_at, time.monotonic()
             raise
         self._connections.add(connection)
         return connection
@@ -69,7 +72,7 @@ class Connector:
             # They are worth waiting for even after a failure, as at the server's connection limit.
             if waited > limits.busy_timeout:
                 raise self._errors.pool_exhausted(limits.busy_timeout)
-        elif self._failure is not None and self._failed_at >= requested_at:
+        elif self._failure is not None and self._attempted_at >= requested_at:
             raise EngineUnavailable(str(self._failure), permanent=self._failure.permanent) from self._failure.__cause__
         elif waited > limits.connect_timeout + limits.socket_timeout:
             # libpq's timeout covers neither DNS nor the password function.
