@@ -79,12 +79,6 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """Resume garbage collection, exempting the collected tests."""
     gc.freeze()
     gc.enable()
-    # A worker in the main thread would unfreeze them when it stops. Each full collection would then stall all threads
-    # of some later test for up to several seconds.
-    patch = pytest.MonkeyPatch()
-    session.config.add_cleanup(patch.undo)
-    for name in ("freeze", "unfreeze"):
-        patch.setattr(gc, name, lambda: None)
 
 
 @pytest.fixture(params=["0", pytest.param("1", marks=pytest.mark.long)])

@@ -75,16 +75,10 @@ def collect_garbage() -> Iterator[None]:
 
 
 @pytest.fixture
-def releases_waiting_jobs() -> None:
-    """Opt out of `keep_waiting_jobs`."""
-
-
-@pytest.fixture(autouse=True)
-def keep_waiting_jobs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def keep_waiting_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers release claimed jobs that do not start promptly. On a busy machine, that would change their counters."""
-    if "releases_waiting_jobs" not in request.fixturenames:
-        monkeypatch.setattr(watchdog, "MAX_BUFFER_WAIT", FOREVER)
-        monkeypatch.setattr(watchdog, "MAX_START_WAIT", FOREVER)
+    monkeypatch.setattr(watchdog, "MAX_BUFFER_WAIT", FOREVER)
+    monkeypatch.setattr(watchdog, "MAX_START_WAIT", FOREVER)
 
 
 @pytest.fixture

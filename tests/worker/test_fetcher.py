@@ -174,7 +174,6 @@ def test_celery_message_is_left_for_celery(
 
 
 @ANY_ENGINE
-@pytest.mark.usefixtures("releases_waiting_jobs")
 def test_prefetched_jobs_move_to_idle_workers_without_losing_an_attempt(store: rota.Store, running: Any) -> None:
     lock, started = threading.Lock(), list[Any]()
 
@@ -204,7 +203,6 @@ def test_prefetched_jobs_move_to_idle_workers_without_losing_an_attempt(store: r
 
 
 @MEMORY
-@pytest.mark.usefixtures("releases_waiting_jobs")
 def test_jobs_behind_a_blocked_event_loop_move_to_idle_workers(store: rota.Store, running: Any) -> None:
     worker, proceed, done = HandlerApp(store), threading.Event(), list[Any]()
 

@@ -6,6 +6,7 @@ import asyncio
 import multiprocessing
 import os
 import signal
+import subprocess
 import threading
 import time
 from collections.abc import AsyncIterator, Callable
@@ -518,3 +519,41 @@ def test_subprocess_terminated_with_the_worker_costs_no_attempt(tmp_path: Path, 
     """Contract: K6."""
     result = run_script(tmp_path, GROUP_SIGNAL_APP, target)
     assert result.stdout == f"{dead}\n", result.stderr
+
+
+@MEMORY
+@pytest.mark.parametrize("place", ["task", "step"])
+def test_stop_signal_may_arrive_after_the_subprocess_has_died(
+    store: rota.Store, monkeypatch: pytest.MonkeyPatch, style: str, place: str
+) -> None:
+    """The signal comes from the event loop, which must therefore run meanwhile. Contract: K6."""
+    for module in ("worker.handlers", "tasks.workflows._async.steps", "tasks.workflows._sync.steps"):
+        monkeypatch.setattr(f"rota.{module}.DELIVERY_WINDOW", 0.5)
+    app, loops, compensations = rota.App(store), list[asyncio.AbstractEventLoop](), list[int]()
+
+    def convert() -> None:
+        loops[0].call_soon_threadsafe(loops[0].call_later, 0.01, signal.raise_signal, signal.SIGTERM)
+        raise subprocess.CalledProcessError(255, "ffmpeg")
+
+    async def aconvert() -> None:
+        convert()
+
+    def in_thread() -> None:
+        try:
+            rota.current_job().step("convert", convert) if place == "step" else convert()
+        except rota.StepFailed:
+            compensations.append(1)
+
+    async def on_loop() -> None:
+        try:
+            await (rota.current_job().astep("convert", aconvert) if place == "step" else aconvert())
+        except rota.StepFailed:
+            compensations.append(1)
+
+    async def main() -> None:
+        loops.append(asyncio.get_running_loop())
+        await app.arun()
+
+    result = app.task(max_attempts=1)(in_thread if style == "sync" else on_loop).enqueue()
+    asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
+    assert (result.record().state, result.record().attempts, compensations) == ("pending", 0, [])

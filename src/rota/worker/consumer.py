@@ -22,7 +22,7 @@ from rota.errors import RotaError, WorkerLost
 from rota.tasks.registry import Registry
 from rota.worker.config import QueueConfig
 from rota.worker.events import Events
-from rota.worker.execution import Execution
+from rota.worker.execution import Execution, Ledger
 from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler, is_celery_message
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
 from rota.worker.observability.logs import ERROR, WARNING, log
@@ -45,10 +45,7 @@ class Consumer:
         self.name = config.name
         self.visibility = units.seconds(config.visibility)
         self.engine = session.engine.queue(config.name, config.fixed_options).for_worker()
-        self.leases: set[Execution] = set()
-        """Jobs that are claimed and not yet settled. Several threads change this, so iterate over a copy."""
-        self.stranded: set[Execution] = set()
-        """The leases whose outcome is waiting for an unreachable shard or a transaction's lock."""
+        self.ledger = Ledger()
         self.conflict: str | None = None
         """Why the declared options cannot be stored, and the fix. Meanwhile the queue is not served."""
         self._session = session
@@ -106,8 +103,8 @@ class Consumer:
         executions = [self._new_execution(claim, context, now) for claim in claims]
         for execution, partition in zip(executions, partitions, strict=False):
             execution.partition = partition
-        self.leases.update(executions)
         self._events.jobs_claimed.emit(self.name, executions)
+        self.ledger.add(executions)
         return executions
 
     def _find_handler(self, claim: Claim) -> Handler:
@@ -123,7 +120,7 @@ class Consumer:
             self._queue_contexts[handler] = QueueContext(self._session, self.name, codec=handler.codec)
         job = (AsyncWorkerJob if handler.is_async else WorkerJob)(self._queue_contexts[handler], claim)
         job.task = handler.task
-        return Execution(self.name, handler, job, context.copy(), now)
+        return Execution(self.name, self.ledger, handler, job, context.copy(), now)
 
     def report_dead(self, context: Context) -> Calls[None]:
         """Emit events for the jobs that claims dead-lettered, since their own worker is gone."""
@@ -134,9 +131,11 @@ class Consumer:
                 log(ERROR, "job_dead", error, queue=self.name, job_id=job_id, error=error)
                 continue
             execution = self._new_execution(_expired_claim(row), context, monotonic())
-            execution.finish(Decision("fail", exception=error))
+            with self.ledger.lock:
+                self.ledger.add([execution])
+                execution.finish(Decision("fail", exception=error))
             execution.outcome = "fail"
-            self._events.jobs_settled.emit(self.name, [execution])
+            self.untrack([execution])
 
     def renew(self, executions: Sequence[Execution]) -> Calls[list[Execution]]:
         """Renew leases and store reported progress. Return the jobs whose lease is gone."""
@@ -252,8 +251,7 @@ class Consumer:
     def untrack(self, executions: Sequence[Execution]) -> None:
         """Emit the final event for these jobs and stop tracking their leases."""
         self._events.jobs_settled.emit(self.name, executions)
-        self.leases.difference_update(executions)
-        self.stranded.difference_update(executions)
+        self.ledger.remove(executions)
         for execution in executions:
             # The traceback refers back to the execution. Breaking the cycle frees the handler's locals at once.
             execution.decision.exception = execution.decision.raised = None

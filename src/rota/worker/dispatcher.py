@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
 
 from rota.core.clock import monotonic
 from rota.worker.consumer import Consumer
@@ -20,11 +18,7 @@ YIELD_SECONDS = 0.3
 
 
 class Dispatcher:
-    """One queue's prefetch buffer and slots, which all executors share.
-
-    A slot passes directly from a finished job to the next buffered one. That hand-over uses only atomic deque and dict
-    operations, because a lock taken for every job would make the threads convoy behind the GIL. The thread that pops
-    a job from `buffer`, `running` or `overdue` is responsible for completing it.
+    """Moves one queue's jobs from the prefetch buffer through its slots, which all executors share, to the completer.
 
     Args:
         consumer: The queue.
@@ -43,121 +37,119 @@ class Dispatcher:
         self.consumer = consumer
         self.concurrency = consumer.config.concurrency
         self.prefetch = Prefetch(self.concurrency)
-        self.free_slots = self.concurrency
+        self.ledger = consumer.ledger
         self.on_slot_freed: Callable[[], None] = lambda: None
-        self.buffer: deque[Execution] = deque()
-        self.running: dict[Execution, Executor] = {}
         self.abandoned: set[Execution] = set()
-        """Handlers that could not be stopped. They no longer occupy a slot."""
-        self.overdue: dict[Execution, float] = {}
-        """Abandoned handlers that still hold their lease, with the time at which each was abandoned."""
+        """Jobs whose handler could not be stopped and is still running, even if they have been settled since."""
         self.yields_until = 0.0
         """Unless 0, the time until which the worker claims nothing from this queue, so that other workers can."""
         self._executors = executors
         self._admit = admit
         self._complete = complete
-        self._lock = threading.Lock()
+        self._buffer: deque[Execution] = deque()
+        self._blocked_slots: set[Execution] = set()
+        """Withdrawn async jobs. Each keeps its slot empty until the event loop runs again."""
 
     @property
-    def unsettled(self) -> int:
-        """The approximate number of finished jobs whose outcome is not stored yet."""
-        return max(len(self.consumer.leases) - len(self.buffer) - len(self.running) - len(self.overdue), 0)
+    def free_slots(self) -> int:
+        """The number of jobs that could start now."""
+        with self.ledger.lock:
+            return self.concurrency - self.ledger.count("assigned", "running") - len(self._blocked_slots)
 
-    def submit(self, executions: Iterable[Execution]) -> None:
+    def submit(self, executions: Sequence[Execution]) -> None:
         """Start as many jobs as there are free slots, and buffer the rest."""
-        with self._lock:
-            self.buffer.extend(executions)
-            slots = min(self.free_slots, len(self.buffer))
-            self.free_slots -= slots
-        for _ in range(slots):
-            self._fill_slot()
-
-    def release(self, execution: Execution) -> None:
-        """Return a job to its queue without consuming an attempt."""
-        execution.finish(Decision("release"))
-        self._complete(execution, False)
+        with self.ledger.lock:
+            self._buffer.extend(executions)
+        self._fill_slots()
 
     def release_buffer(self) -> None:
         """Release all jobs that are waiting for a slot."""
         self.prefetch.reset()
-        with suppress(IndexError):
-            while True:
-                self.release(self.buffer.pop())
+        with self.ledger.lock:
+            while self._buffer:
+                self._release(self._buffer.pop())
 
     def withdraw(self, execution: Execution) -> None:
-        """Release a job that its executor has been unable to start. A blocked event loop keeps the slot."""
-        executor = self.running.get(execution)
-        if executor is not None and executor.withdraw(execution) and self.running.pop(execution, None) is not None:
-            if execution.handler.executor == "process":
+        """Release a job that its executor has been unable to start."""
+        with self.ledger.lock:
+            if execution.stage != "assigned" or not self._executors[execution.handler.executor].withdraw(execution):
+                return
+            if execution.handler.is_async:
+                self._blocked_slots.add(execution)
+            else:
                 # The slot is needed for thread and async jobs, but must not take the same job back at once.
                 self.yields_until = monotonic() + YIELD_SECONDS
-                self._fill_slot()
-            self.release(execution)
-
-    def interrupt(self, execution: Execution, reason: Interruption) -> None:
-        """Ask a job's handler to stop. A buffered job will never start."""
-        if execution.interruption is None:
-            execution.interruption = reason
-            if executor := self.running.get(execution):
-                executor.interrupt(execution)
+            self._release(execution)
+        self._fill_slots()
 
     def abandon(self, execution: Execution, reason: Interruption) -> bool:
-        """Reuse a handler's slot. After a timeout, keep its lease until it ends. Return False if it already has."""
-        with self._lock:
-            executor = self.running.pop(execution, None)
-            if executor is None:
-                return False
-            execution.interruption = execution.interruption or reason
-            execution.stop_timer()
-            self.abandoned.add(execution)
-            self.overdue[execution] = monotonic()
-        executor.interrupt(execution)
-        if execution.interruption != "timeout":
-            self.settle_overdue(execution)
-        self._fill_slot()
-        return True
+        """Interrupt a job and take its slot without waiting. Return whether that leaves its handler running.
 
-    def settle_overdue(self, execution: Execution) -> None:
-        """Stop holding the lease of an abandoned handler."""
-        if self.overdue.pop(execution, None) is not None:
-            self.release(execution)  # `Execution.finish` turns this into a retry after a timeout.
+        After a timeout the job keeps its lease, so that no retry runs beside the handler.
+        """
+        with self.ledger.lock:
+            if execution.stage not in ("assigned", "running"):
+                return False
+            execution.interrupt(reason, insist=True)
+            if is_running := execution.stage == "running":
+                self.abandoned.add(execution)
+            if execution.interruption == "timeout":
+                execution.stop_timer()
+                execution.move_to("overdue")
+            else:
+                self._release(execution)
+        self._fill_slots()
+        self.on_slot_freed()
+        return is_running
+
+    def finish_overdue(self, execution: Execution) -> None:
+        """Stop holding the lease of an overdue job, and store its timeout."""
+        with self.ledger.lock:
+            if execution.stage == "overdue":
+                self._release(execution)  # `Execution.finish` turns this into a retry.
 
     def _on_done(self, execution: Execution, decision: Decision) -> Execution | None:
-        if self.running.pop(execution, None):
-            execution.finish(decision)
-            # A crash in the meantime would dead-letter a last attempt.
-            self._complete(execution, bool(self.buffer) and execution.claim.attempts != execution.claim.max_attempts)
+        """Pass a job's slot straight to the next one, and return that if the calling executor can run it."""
+        with self.ledger.lock:
+            if execution.stage in ("running", "assigned"):
+                execution.finish(decision)
+                # A crash in the meantime would dead-letter a last attempt.
+                can_linger = bool(self._buffer) and execution.claim.attempts != execution.claim.max_attempts
+                self._complete(execution, can_linger)
+            elif execution in self._blocked_slots:
+                self._blocked_slots.remove(execution)
+            else:
+                self.abandoned.discard(execution)
+                self.finish_overdue(execution)
+                return None
+            successor = self._assign()
+        if successor is None:
+            self.on_slot_freed()
+        elif successor.handler.executor == execution.handler.executor:
+            return successor
         else:
-            with self._lock:
-                if execution in self.abandoned:
-                    self.abandoned.remove(execution)
-                    self.settle_overdue(execution)
-                    return None
-        return self._fill_slot(execution.handler.executor)
-
-    def _fill_slot(self, caller: ExecutorKind | None = None) -> Execution | None:
-        """Start the next job in a slot, or return it if it belongs to the calling executor."""
-        while execution := self._next_or_free_slot():
-            kind = execution.handler.executor
-            executor = self.running[execution] = self._executors[kind]
-            has_lease = not execution.interruption and monotonic() - execution.renewed_at < self.consumer.visibility
-            if has_lease and self._admit(execution):
-                if kind == caller:
-                    return execution
-                executor.submit(execution, self._on_done)
-                break
-            if self.running.pop(execution, None):
-                self.release(execution)
+            self._executors[successor.handler.executor].submit(successor, self._on_done)
         return None
 
-    def _next_or_free_slot(self) -> Execution | None:
-        while True:
-            try:
-                return self.buffer.popleft()
-            except IndexError:
-                with self._lock:
-                    if self.buffer:
-                        continue
-                    self.free_slots += 1
-                self.on_slot_freed()
-                return None
+    def _fill_slots(self) -> None:
+        with self.ledger.lock:
+            slots = min(self.free_slots, len(self._buffer))
+            executions = [execution for _ in range(slots) if (execution := self._assign())]
+        for execution in executions:
+            self._executors[execution.handler.executor].submit(execution, self._on_done)
+
+    def _assign(self) -> Execution | None:
+        """Give a free slot to the first buffered job that may start."""
+        while self._buffer:
+            execution = self._buffer.popleft()
+            has_lease = not execution.interruption and monotonic() - execution.renewed_at < self.consumer.visibility
+            if has_lease and self._admit(execution):
+                execution.move_to("assigned")
+                return execution
+            self._release(execution)
+        return None
+
+    def _release(self, execution: Execution) -> None:
+        """Return a job to its queue without consuming an attempt."""
+        execution.finish(Decision("release"))
+        self._complete(execution, False)

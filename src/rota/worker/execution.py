@@ -1,18 +1,70 @@
-"""The state of one attempt at a job."""
+"""One attempt at a job, and the stages that it passes through in the worker."""
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
 from contextvars import Context
-from typing import Literal
+from typing import Any, Literal
 
 from rota.core.clock import monotonic
 from rota.core.models import Outcome
 from rota.errors import EngineUnavailable, OutcomeUnknown
 from rota.worker.handlers import Handler
 from rota.worker.jobs import TrackedJob
+from rota.worker.runtime import event_loop
+from rota.worker.runtime.threads import SpinLock
 from rota.worker.verdict import Decision, decide_timeout, is_fatal
 
 Interruption = Literal["timeout", "lease_lost", "shutdown"]
+Stage = Literal["buffered", "assigned", "running", "overdue", "finished", "stranded", "settled"]
+
+TRANSITIONS: dict[Stage, set[Stage]] = {
+    "buffered": {"assigned", "finished"},  # Waiting for a slot.
+    "assigned": {"running", "finished"},  # In a slot, waiting for a thread, the event loop or a child process.
+    "running": {"overdue", "finished"},  # In a slot, and its handler has started.
+    "overdue": {"finished"},  # Timed out, but its handler cannot be stopped. It has given up its slot.
+    "finished": {"stranded", "settled"},  # Waiting for its decision to be stored.
+    "stranded": {"settled"},  # Likewise, but its shard is down or a transaction has locked it.
+    "settled": set(),  # Its outcome is stored, or its lease is lost.
+}
+
+
+class Ledger:
+    """The jobs of one queue whose leases the worker holds, and how many are in each stage. Thread-safe."""
+
+    def __init__(self) -> None:
+        self.lock = SpinLock()
+        """Guards the stage and interruption of every job. Hold it to act on what you have read."""
+        self.counts = dict.fromkeys(TRANSITIONS, 0)
+        self._executions: set[Execution] = set()
+
+    def __len__(self) -> int:
+        return len(self._executions)
+
+    def add(self, executions: Sequence[Execution]) -> None:
+        """Add newly claimed jobs."""
+        with self.lock:
+            self._executions.update(executions)
+            self.counts["buffered"] += len(executions)
+
+    def remove(self, executions: Sequence[Execution]) -> None:
+        """Mark jobs as settled, and forget them."""
+        with self.lock:
+            for execution in executions:
+                execution.move_to("settled")
+            self._executions.difference_update(executions)
+
+    def count(self, *stages: Stage) -> int:
+        """Return the number of jobs in these stages."""
+        with self.lock:
+            return sum([self.counts[stage] for stage in stages])
+
+    def jobs(self, *stages: Stage) -> list[Execution]:
+        """Return the jobs in these stages, or by default in any."""
+        with self.lock:
+            return [execution for execution in self._executions if not stages or execution.stage in stages]
 
 
 class Execution:
@@ -21,8 +73,12 @@ class Execution:
     decision: Decision
     """How the worker intends to settle the job. Set by `finish`."""
 
-    def __init__(self, queue: str, handler: Handler, job: TrackedJob, context: Context, claimed_at: float) -> None:
+    def __init__(
+        self, queue: str, ledger: Ledger, handler: Handler, job: TrackedJob, context: Context, claimed_at: float
+    ) -> None:
         self.queue = queue
+        self.ledger = ledger
+        self.stage: Stage = "buffered"
         self.handler = handler
         self.job = job
         self.claim = job.claim
@@ -35,6 +91,8 @@ class Execution:
         self.started_at: float | None = None
         self.duration: float | None = None
         """Seconds that the handler ran. `None` if it has not finished, or never started."""
+        self.asyncio_task: asyncio.Task[Any] | None = None
+        """Set while an async handler runs."""
         self.interruption: Interruption | None = None
         self.outcome: Outcome | None = None
         """What was stored. Remains `None` if the lease was lost."""
@@ -48,13 +106,31 @@ class Execution:
         """Return whether an error may mean that only this job's shard is down."""
         return self.partition is not None and isinstance(error, EngineUnavailable | OutcomeUnknown)
 
+    def move_to(self, stage: Stage) -> None:
+        """Change the job's stage. The caller holds the ledger's lock."""
+        if stage not in TRANSITIONS[self.stage]:
+            raise RuntimeError(f"job {self.claim.id} cannot go from {self.stage} to {stage}")
+        counts = self.ledger.counts
+        counts[self.stage] -= 1
+        counts[stage] += 1
+        self.stage = stage
+
+    def start(self, asyncio_task: asyncio.Task[Any] | None = None) -> bool:
+        """Record that the handler starts. Return False if it must not, because the job was released or interrupted."""
+        with self.ledger.lock:
+            if self.stage != "assigned" or self.interruption is not None:
+                return False
+            self.started_at, self.asyncio_task = monotonic(), asyncio_task
+            self.move_to("running")
+            return True
+
     def stop_timer(self) -> None:
-        """Fix the duration. From here on, the job can no longer time out."""
+        """Fix the duration. From here on, the job can no longer be interrupted."""
         if self.started_at is not None and self.duration is None:
             self.duration = monotonic() - self.started_at
 
     def finish(self, decision: Decision) -> None:
-        """Record the handler's decision, unless an interruption overrides it."""
+        """Record the handler's decision, unless an interruption overrides it. The caller holds the ledger's lock."""
         self.stop_timer()
         self.claim = self.job.claim  # A checkpoint resets `attempts`.
         if self.interruption == "timeout":
@@ -65,3 +141,36 @@ class Execution:
         elif self.interruption == "shutdown" and decision.outcome != "ack":
             decision = Decision("release")
         self.decision = decision
+        self.move_to("finished")
+
+    def interrupt(self, reason: Interruption, *, insist: bool = False) -> None:
+        """Ask the handler to stop, or keep it from starting. The first reason determines the job's outcome.
+
+        An async handler is cancelled. A thread cannot be, and has to check `job.lost`. A child process is told by
+        the thread that supervises it.
+
+        Args:
+            reason: Why the job should stop.
+            insist: Ask again even if the handler has been interrupted before.
+        """
+        with self.ledger.lock:
+            if self.duration is not None or (self.interruption is not None and not insist):
+                return
+            self.interruption = self.interruption or reason
+        with suppress(RuntimeError):  # The event loop is closed.
+            if (task := self.asyncio_task) is None:
+                self.job.lost.set()
+                if cancel := self.job.cancel:
+                    cancel()
+            elif event_loop.is_running():
+                self._cancel(reason)
+            else:
+                task.get_loop().call_soon_threadsafe(self._cancel, reason)
+
+    def _cancel(self, reason: Interruption) -> None:
+        if self.asyncio_task is None:
+            return
+        if reason != "shutdown":  # The handler may still ack while it cleans up.
+            self.job.lost.set()
+        if reason != "lease_lost" or self.handler.cancel_on_lost:
+            self.asyncio_task.cancel()

@@ -11,7 +11,7 @@ from rota.core.timeouts import limit_replies
 from rota.engines.base.pipeline import raise_first
 from rota.engines.protocol import Calls, Engine
 from rota.errors import RotaError
-from rota.worker.dispatcher import Dispatcher
+from rota.worker.consumer import Consumer
 from rota.worker.execution import Execution
 from rota.worker.service import Service
 
@@ -31,41 +31,41 @@ class Heartbeat(Service):
 
     name = "heartbeat"
 
-    def __init__(self, engine: Engine, dispatchers: Collection[Dispatcher]) -> None:
+    def __init__(self, engine: Engine, consumers: Collection[Consumer]) -> None:
         super().__init__()
         self._engine = engine
-        self._dispatchers = dispatchers
-        shortest_lease = min(dispatcher.consumer.visibility for dispatcher in dispatchers)
+        self._consumers = consumers
+        shortest_lease = min(consumer.visibility for consumer in consumers)
         self._interval = self.max_backoff = min(shortest_lease * RENEWAL_FRACTION / 4, PROGRESS_INTERVAL)
         self._timeout = max(shortest_lease * TIMEOUT_FRACTION, MIN_TIMEOUT)
 
     def step(self) -> float:
         """Renew the leases that are due. A failing queue or partition does not block the others."""
-        renewals = [_renew(dispatcher, due) for dispatcher in self._dispatchers for due in _due_leases(dispatcher)]
+        renewals = [_renew(consumer, due) for consumer in self._consumers for due in _due_leases(consumer)]
         with limit_replies(self._timeout):
             raise_first(self._engine.pipeline(renewals))
         return self._interval
 
 
-def _due_leases(dispatcher: Dispatcher) -> Iterable[list[Execution]]:
+def _due_leases(consumer: Consumer) -> Iterable[list[Execution]]:
     """Return the jobs that need a heartbeat, by partition."""
-    threshold = monotonic() - dispatcher.consumer.visibility * RENEWAL_FRACTION
+    threshold = monotonic() - consumer.visibility * RENEWAL_FRACTION
     partitions: defaultdict[int | None, list[Execution]] = defaultdict(list)
-    for execution in list(dispatcher.consumer.leases):
+    for execution in consumer.ledger.jobs():
         is_due = execution.renewed_at <= threshold or unsaved_progress(execution.job)
         if is_due and execution.interruption != "lease_lost":
             partitions[execution.partition].append(execution)
     return partitions.values()
 
 
-def _renew(dispatcher: Dispatcher, executions: list[Execution]) -> Calls[None]:
+def _renew(consumer: Consumer, executions: list[Execution]) -> Calls[None]:
     try:
-        lost = yield from dispatcher.consumer.renew(executions)
+        lost = yield from consumer.renew(executions)
     except RotaError as error:
         if executions[0].is_stranded_by(error):
             return
         raise
     for execution in lost:
-        # The lease is also gone if the completer or the handler itself has just settled the job.
-        if execution.duration is None and execution.job.settled_as is None:
-            dispatcher.interrupt(execution, "lease_lost")
+        # The lease is also gone if the handler itself has just settled the job.
+        if execution.job.settled_as is None:
+            execution.interrupt("lease_lost")

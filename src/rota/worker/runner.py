@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import multiprocessing
 import random
 import threading
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 
 from rota.client._sync.store import Store
 from rota.core import validation
@@ -103,14 +102,15 @@ class Runner:
     async def _run(self, options: WorkerOptions) -> None:
         _check_not_spawning()
         handles_signals = options.signals and threading.current_thread() is threading.main_thread()
-        with self._exclusive_run(options), ExitStack() as stack:
+        async with AsyncExitStack() as stack:
+            stack.enter_context(self._exclusive_run(options))
             queues = configure_queues(self._registry, options)
             if not queues:
                 raise RuntimeError("this app has no tasks: decorate functions with @app.task, or name their modules")
             if handles_signals:
                 stack.enter_context(signals.handle_stop_signals(self._on_signal))
             if options.health is not None:
-                stack.enter_context(self._serve_health(options.health, queues))
+                await stack.enter_async_context(self._serve_health(options.health, queues))
             scope = _CancelScope()
             try:
                 async with scope.timeout:
@@ -134,9 +134,7 @@ class Runner:
             if self._is_stop_requested:
                 worker.state = "idle"
             else:
-                # A worker that handles the signals is the process's main program, so it may tune the collector.
-                with _frozen_heap() if handles_signals else nullcontext():
-                    await worker.run()
+                await worker.run()
 
     @contextmanager
     def _exclusive_run(self, options: WorkerOptions) -> Iterator[None]:
@@ -156,14 +154,17 @@ class Runner:
             self._worker = self._scope = self.health_address = None
             self.is_running = False
 
-    @contextmanager
-    def _serve_health(self, address: tuple[str, int], queues: list[QueueConfig]) -> Iterator[None]:
+    @asynccontextmanager
+    async def _serve_health(self, address: tuple[str, int], queues: list[QueueConfig]) -> AsyncIterator[None]:
         from rota.worker.observability.health_server import HealthServer, StatsCache
 
         stats = StatsCache(self._registry.binding, [queue.name for queue in queues])
-        with closing(HealthServer(address, stats, self.health, self._task_metrics)) as server:
-            self.health_address = server.address
+        server = HealthServer(address, stats, self.health, self._task_metrics)
+        self.health_address = server.address
+        try:
             yield
+        finally:
+            await asyncio.to_thread(server.close)  # It waits for up to half a second.
 
     def _task_metrics(self) -> Mapping[TaskKey, TaskMetrics]:
         worker = self._worker
@@ -219,16 +220,6 @@ async def _open_store(binding: Binding) -> Store:
             if failures:
                 log(INFO, "store_recovered")
             return store
-
-
-@contextmanager
-def _frozen_heap() -> Iterator[None]:
-    """Keep the garbage collector from rescanning the imported application, which stalls every thread."""
-    gc.freeze()
-    try:
-        yield
-    finally:
-        gc.unfreeze()
 
 
 def _check_not_spawning() -> None:

@@ -77,7 +77,7 @@ class Watchdog(Service):
             if dispatcher.yields_until and now >= dispatcher.yields_until:
                 dispatcher.yields_until = 0
                 dispatcher.on_slot_freed()
-            if dispatcher.running or dispatcher.buffer:
+            if len(dispatcher.ledger):
                 self._check_queue(dispatcher, now)
             if self._collectors[dispatcher]:
                 self._check_hung(dispatcher)
@@ -92,7 +92,7 @@ class Watchdog(Service):
             self._finished_during_stall.update(_started_tasks(executions))
 
     def _log_stall(self, seconds: float) -> None:
-        leases = [execution for dispatcher in self._dispatchers for execution in list(dispatcher.consumer.leases)]
+        leases = [execution for dispatcher in self._dispatchers for execution in dispatcher.ledger.jobs()]
         tasks = sorted(_started_tasks(leases) | self._finished_during_stall)
         self._finished_during_stall.clear()
         log(WARNING, "worker_stalled", seconds=round(seconds, 1), tasks=tasks, hint=STALL_HINT)
@@ -112,35 +112,33 @@ class Watchdog(Service):
             self._on_fatal(RuntimeError(message))
 
     def _check_overdue(self, dispatcher: Dispatcher, now: float) -> None:
-        for execution, abandoned_at in dispatcher.overdue.copy().items():
-            if now - abandoned_at > policy.MAX_OVERRUN:
-                dispatcher.settle_overdue(execution)
+        for execution in dispatcher.ledger.jobs("overdue"):
+            if _overrun(execution, now) > policy.MAX_OVERRUN:
+                dispatcher.finish_overdue(execution)
 
     def _check_event_loop(self, dispatcher: Dispatcher, now: float) -> None:
         """Unlike a hung thread, a blocked event loop cannot be replaced."""
         for execution in list(dispatcher.abandoned):
             # The loop sets `lost` as soon as it runs again.
-            if execution.handler.is_async and execution.interruption == "timeout" and not execution.job.lost.is_set():
-                abandoned_at = (execution.started_at or now) + (execution.duration or math.inf)
-                if now - abandoned_at > BLOCKED_LOOP_TIMEOUT:
-                    message = (
-                        f"the event loop is still blocked after {execution.handler.label} timed out, so the worker "
-                        "must be restarted: move blocking calls out of async tasks"
-                    )
-                    self._on_fatal(RuntimeError(message))
+            is_blocking = execution.handler.is_async and not execution.job.lost.is_set()
+            if is_blocking and execution.interruption == "timeout" and _overrun(execution, now) > BLOCKED_LOOP_TIMEOUT:
+                message = (
+                    f"the event loop is still blocked after {execution.handler.label} timed out, so the worker "
+                    "must be restarted: move blocking calls out of async tasks"
+                )
+                self._on_fatal(RuntimeError(message))
 
     def _check_queue(self, dispatcher: Dispatcher, now: float) -> None:
         # Give jobs that are stuck behind slow ones, a blocked event loop or busy child processes to other workers.
-        buffered = list(dispatcher.buffer)
-        if buffered and now - buffered[0].claimed_at > MAX_BUFFER_WAIT:
+        if any(now - execution.claimed_at > MAX_BUFFER_WAIT for execution in dispatcher.ledger.jobs("buffered")):
             dispatcher.release_buffer()
-        for execution in list(dispatcher.running):
-            if execution.duration is None and dispatcher.consumer.is_expired(execution):
-                dispatcher.interrupt(execution, "lease_lost")
+        for execution in dispatcher.ledger.jobs("assigned", "running"):
+            if dispatcher.consumer.is_expired(execution):
+                execution.interrupt("lease_lost")
             if execution.started_at is None:
                 if now - execution.claimed_at > MAX_START_WAIT:
                     dispatcher.withdraw(execution)
-            elif execution.handler.timeout is not None and execution.duration is None:
+            elif execution.handler.timeout is not None:
                 self._check_timeout(dispatcher, execution, execution.started_at + execution.handler.timeout - now)
 
     def _check_timeout(self, dispatcher: Dispatcher, execution: Execution, remaining: float) -> None:
@@ -150,7 +148,7 @@ class Watchdog(Service):
         if remaining > 0:
             self._next_check = min(self._next_check, monotonic() + remaining)
         elif execution.handler.executor == "process":
-            dispatcher.interrupt(execution, "timeout")
+            execution.interrupt("timeout")
         elif dispatcher.abandon(execution, "timeout"):
             log_job(WARNING, "handler_hung", execution, hint="only tasks with processes=True can be killed")
             self._check_hung(dispatcher)
@@ -163,6 +161,11 @@ class Watchdog(Service):
                 "worker must be restarted: add timeouts to their blocking calls, or use processes=True"
             )
             self._on_fatal(RuntimeError(message))
+
+
+def _overrun(execution: Execution, now: float) -> float:
+    """Return the seconds since a handler was abandoned, which stopped its timer."""
+    return now - (execution.started_at or now) - (execution.duration or 0)
 
 
 def _started_tasks(executions: Sequence[Execution]) -> set[str]:

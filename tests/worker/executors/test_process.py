@@ -105,7 +105,6 @@ def test_children_start_with_a_worker_that_has_process_tasks(running: Callable[.
         worker.stop()
 
 
-@pytest.mark.usefixtures("releases_waiting_jobs")
 def test_job_without_a_child_is_left_to_other_workers(
     running: Callable[..., WorkerThread], monkeypatch: pytest.MonkeyPatch
 ) -> None:

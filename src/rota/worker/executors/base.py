@@ -6,10 +6,10 @@ import asyncio
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from rota.core import forks
-from rota.core.clock import monotonic
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.observability.logs import ERROR, log_job
@@ -28,19 +28,16 @@ class Executor(ABC):
     def submit(self, execution: Execution, on_done: DoneCallback) -> None:
         """Run a job's handler, then call `on_done`."""
 
-    @abstractmethod
-    def interrupt(self, execution: Execution) -> None:
-        """Stop a handler if possible. `execution.interruption` holds the reason."""
-
     def withdraw(self, execution: Execution) -> bool:
-        """Prevent a submitted job from starting, and return whether that succeeded."""
+        """Return whether a job that has not started is stuck in this executor, which then forgets it."""
         return False
 
 
 def execute(execution: Execution, events: Events, run: Callable[[Any], Decision]) -> Decision:
-    """Call `run` with the job. The caller must have entered `execution.context`."""
+    """Call `run` with the job, unless it must no longer start. The caller must have entered `execution.context`."""
+    if not execution.start():
+        return Decision("release")
     depth = _fork_depth
-    execution.started_at = monotonic()
     events.job_started.emit(execution)
     decision = run(execution.job)
     if depth != _fork_depth:
@@ -51,25 +48,22 @@ def execute(execution: Execution, events: Events, run: Callable[[Any], Decision]
 
 async def execute_async(execution: Execution, events: Events) -> Decision:
     """Await a handler, cancelling it at its timeout. The current task must use `execution.context`."""
+    if not execution.start(asyncio.current_task()):
+        return Decision("release")
     depth, handler = _fork_depth, execution.handler
-    execution.started_at = monotonic()
     events.job_started.emit(execution)
     if handler.timeout is None:
         decision = await handler.arun(execution.job)
     else:
-        timer = asyncio.get_running_loop().call_later(handler.timeout, _time_out, execution, asyncio.current_task())
+        time_out = partial(execution.interrupt, "timeout", insist=True)
+        timer = asyncio.get_running_loop().call_later(handler.timeout, time_out)
         decision = await handler.arun(execution.job)
         timer.cancel()
+    execution.asyncio_task = None
     if depth != _fork_depth:
         _exit_forked_child(execution)
     events.job_returned.emit(execution, decision)
     return decision
-
-
-def _time_out(execution: Execution, task: Any) -> None:
-    execution.interruption = execution.interruption or "timeout"
-    execution.job.lost.set()
-    task.cancel()
 
 
 def _exit_forked_child(execution: Execution) -> None:

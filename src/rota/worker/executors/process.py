@@ -292,7 +292,6 @@ class ProcessExecutor(Executor):
         self._events = events
         self._on_fatal = on_fatal
         self._admit = admit
-        # Popping a job from here is the atomic step that decides between starting and withdrawing it.
         self._waiting: OrderedDict[Execution, DoneCallback] = OrderedDict()
 
     def submit(self, execution: Execution, on_done: DoneCallback) -> None:
@@ -303,12 +302,8 @@ class ProcessExecutor(Executor):
         except RuntimeError as error:
             self._on_fatal(error)
 
-    def interrupt(self, execution: Execution) -> None:
-        """Set `job.lost`. The supervising thread passes the interruption on to the child."""
-        execution.job.lost.set()
-
     def withdraw(self, execution: Execution) -> bool:
-        """Take back a job that is waiting for a child."""
+        """A job is stuck if all children are busy, but not while its own child is starting."""
         return self._waiting.pop(execution, None) is not None
 
     def _run_next(self) -> None:

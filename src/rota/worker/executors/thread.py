@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 
 from rota.worker.events import Events
@@ -29,18 +28,7 @@ class ThreadExecutor(Executor):
             self._on_fatal(error)
             on_done(execution, Decision("release"))
 
-    def interrupt(self, execution: Execution) -> None:
-        """Set `job.lost`. Threads cannot be killed, so the handler has to check it."""
-        execution.job.lost.set()
-        if cancel := execution.job.cancel:
-            with suppress(RuntimeError):  # The loop is closed.
-                cancel()
-
     def _work(self, execution: Execution | None, on_done: DoneCallback) -> None:
         while execution is not None:
-            execution = on_done(execution, self._run(execution))
-
-    def _run(self, execution: Execution) -> Decision:
-        if execution.interruption is not None:
-            return Decision("release")
-        return execution.context.run(execute, execution, self._events, execution.handler.run)
+            decision = execution.context.run(execute, execution, self._events, execution.handler.run)
+            execution = on_done(execution, decision)

@@ -7,7 +7,7 @@ import sys
 import threading
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from rota.core import units
 from rota.core.clock import monotonic
@@ -16,7 +16,7 @@ from rota.core.models import Outcome
 from rota.records import QueueHealth
 from rota.worker.config import QueueConfig
 from rota.worker.events import Events
-from rota.worker.execution import Execution
+from rota.worker.execution import Execution, Ledger
 
 DURATION_BOUNDS = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 3600)
 """Upper bounds of the histogram buckets, in seconds."""
@@ -121,14 +121,12 @@ class Metrics:
             return self._snapshot
 
     def queue_health(
-        self,
-        config: QueueConfig,
-        running: Sequence[Execution] = (),
-        overdue: int = 0,
-        buffered: int = 0,
-        conflict: str | None = None,
+        self, config: QueueConfig, ledger: Ledger, abandoned: Collection[Execution] = (), conflict: str | None = None
     ) -> QueueHealth:
-        """Combine a queue's totals with its current jobs."""
+        """Combine a queue's totals with its current jobs, and with the handlers that could not be stopped."""
+        with ledger.lock:
+            running, overdue = [*ledger.jobs("running"), *abandoned], len(abandoned)
+            waiting = ledger.count("buffered", "assigned")
         tasks = [task for (queue, _), task in self.snapshot().items() if queue == config.name]
         outcomes = sum((task.outcomes for task in tasks), Counter[Outcome | None]())
         durations = sum((task.durations.counts for task in tasks), Counter[int]())
@@ -139,7 +137,7 @@ class Metrics:
             running=len(start_times),
             conflict=conflict,
             overdue=overdue,
-            waiting=buffered + len(running) - len(start_times),
+            waiting=waiting,
             longest_running=monotonic() - min(start_times) if start_times else 0.0,
             claimed=self._claimed[config.name],
             acked=outcomes["ack"],

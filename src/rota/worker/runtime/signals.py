@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import signal
-import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import BrokenExecutor
 from contextlib import contextmanager
 from types import FrameType
 from typing import Any
@@ -18,10 +16,6 @@ from rota.worker.errors import Interrupted
 
 # An init process such as dumb-init may repeat a signal that the worker also received directly.
 DUPLICATE_WINDOW = 0.05
-# A task may see its subprocess die before the main thread has handled the same signal.
-DELIVERY_WINDOW = 0.2
-# Shells report a signal as 128 plus its number. ffmpeg and ssh exit with 255.
-_TERMINATED_STATUSES = (-signal.SIGINT, -signal.SIGTERM, 128 + signal.SIGINT, 128 + signal.SIGTERM, 255)
 
 # Several apps can run on one event loop. Only the main thread changes these lists.
 _listeners: list[Callable[[int], None]] = []
@@ -52,13 +46,6 @@ def interrupt_main_thread() -> None:
     if sys.platform != "win32" and isinstance(signal.getsignal(signal.SIGTERM), _SignalHandler):
         _interrupt_requested.set()
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
-
-
-def is_terminated_subprocess(error: BaseException) -> bool:
-    """Return whether a task's error suggests that a stop signal ended one of its subprocesses."""
-    if isinstance(error, subprocess.CalledProcessError):
-        return getattr(error, "returncode", None) in _TERMINATED_STATUSES
-    return isinstance(error, BrokenExecutor)
 
 
 def forward_to_host(number: int) -> None:
