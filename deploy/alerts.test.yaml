@@ -29,6 +29,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="RotaNoWorker", alertstate="firing", severity="critical"}', value: 1}
 
+  - name: only Celery workers, which then stop
+    interval: 1m
+    input_series:
+      - {series: 'rota_queue_workers{instance="web", queue="celery"}', values: 1x20 0x20}
+    promql_expr_test:
+      - {eval_time: 20m, expr: ALERTS}
+      - eval_time: 30m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RotaNoWorker", alertstate="firing", severity="critical"}', value: 1}
+
   - name: one worker cannot reach the store
     interval: 1m
     input_series:

@@ -3,13 +3,14 @@
 groups:
   - name: rota
     rules:
+      # Celery's workers have no metrics endpoint, but the dashboard counts them.
       - alert: RotaNoWorker
-        expr: absent(rota_worker_info)
+        expr: absent(rota_worker_info) unless on () rota_queue_workers > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: No workers are running
-          description: No worker has been scraped for 5 minutes. Check `rota workers`.
+          description: No worker has been seen for 5 minutes. Check `rota workers`.
 
       - alert: RotaStoreDown
         expr: rota_worker_store_up == 0

@@ -112,7 +112,7 @@ class QueueStats:
     pending: int
     processing: int
     done: int
-    """Successful jobs still retained by `keep_done`. For throughput, see `Store.metrics`."""
+    """Done jobs still retained by `keep_done`. For throughput, see `Store.metrics`."""
     dead: int
     capped: tuple[State, ...]
     """The states whose counts were capped."""
@@ -346,6 +346,8 @@ class WorkerRecord:
     seen_at: float
     lost: bool
     """Whether it has been silent for more than 30 seconds."""
+    celery_node: str | None = None
+    """A Celery worker's name, such as `celery@host`. Empty for other kombu consumers, `None` for Rota's workers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,12 +360,13 @@ class MetricPoint:
     name: str | None
     """The task name. `None` stands for the whole queue or, with `by_task`, for jobs without a name."""
     done: int
+    """Jobs that were acknowledged. Celery also acknowledges tasks that fail."""
     failed: int
     """Jobs that were dead-lettered."""
     retried: int
     """Failed attempts that led to a retry."""
     seconds: float
-    """The total duration of all attempts."""
+    """The total duration of all attempts. It is 0 for Celery's tasks, which Rota does not time."""
     ready: int | None = None
     """The peak sampled backlog, capped at 10,000. Only in a queue's time series, and only while a worker runs."""
     p50: float | None = None

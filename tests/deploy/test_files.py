@@ -17,7 +17,7 @@ from support.wait import until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json", "keda.yaml")
-DASHBOARD_ONLY = {"rota_queue_runnable_jobs"}
+DASHBOARD_ONLY = {"rota_queue_runnable_jobs", "rota_queue_workers"}
 
 
 @pytest.fixture(scope="module")

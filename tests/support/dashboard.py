@@ -37,7 +37,8 @@ def report(
         "running": [],
     }
     duration, attempts = round(seconds * 1e6), done + retried
-    metric = NewMetric(queue, task, done, 0, retried, duration * attempts, {bucket_of(duration): attempts})
+    histogram = {bucket_of(duration): attempts} if duration else {}
+    metric = NewMetric(queue, task, done, 0, retried, duration * attempts, histogram)
     store.session.engine.monitoring.report(WorkerReport(queue, json.dumps(defaults | about), [queue], [metric]))
 
 

@@ -22,7 +22,7 @@ def test_empty_store_shows_how_to_start(read: Callable[[str], str]) -> None:
 def test_busy_queue_is_listed_while_empty(read: Callable[[str], str], store: rota.Store) -> None:
     report(store, "mails", 6_325)
 
-    assert "No alerts Succeeded 6,325" in read("/")
+    assert "No alerts Done 6,325" in read("/")
     for url in ("/", "/queues", "/jobs", "/failures"):
         assert "mails" in read(url)
 

@@ -23,7 +23,7 @@ def test_task_metrics(read: Callable[[str], str], store: rota.Store) -> None:
     assert "deliver mails 1.5 90 10 0 10% 89ms 8.7s" in read("/tasks")
     assert re.findall("deliver|greet", read("/tasks")) == ["greet", "deliver"]
     assert re.findall("deliver|greet", read("/tasks?sort=p95")) == ["deliver", "greet"]
-    assert "90 succeeded 10 retried" in read("/tasks/detail?queue=mails&name=deliver")
+    assert "90 done 10 retried" in read("/tasks/detail?queue=mails&name=deliver")
 
 
 @pytest.mark.parametrize(("time_range", "total"), [("1h", 100), ("1d", 120), ("7d", 123)])
@@ -35,7 +35,7 @@ def test_range_selector(
         clock.advance(hours * 3_600)
 
     for path in ("/", "/queues/detail", "/tasks/detail"):
-        assert f" {total} succeeded" in read(f"{path}?queue=mails&range={time_range}")
+        assert f" {total} done" in read(f"{path}?queue=mails&range={time_range}")
     assert f" {total} 0 0 0%" in read(f"/tasks?range={time_range}")
 
 

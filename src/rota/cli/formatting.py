@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 
-from rota.cli.output import Colored, json_default
+from rota.cli.output import Colored, Row, json_default
 from rota.client.conversions import count_old_failures
 from rota.core import tracebacks
+from rota.core.envelopes import read_message
 from rota.core.formatting import format_relative, format_time, without_internals
 from rota.records import Group, JobRecord, QueueStats
 
@@ -22,6 +23,8 @@ def format_state(job: JobRecord, now: float) -> Colored:
         state = "retrying"
     elif state == "pending" and job.run_at > max(now, job.enqueued_at):
         state = "scheduled"
+    elif state == "done" and read_message(job.payload):
+        return Colored(state, None)  # Its task may have failed.
     return Colored(state, _STATE_COLORS.get(state))
 
 
@@ -40,6 +43,13 @@ def format_error(job: JobRecord) -> str:
         # A workflow's attempts also start over at each checkpoint.
         return f"earlier: {summary}" if job.releases else f"redriven after {summary}"
     return summary
+
+
+def payload_columns(job: JobRecord) -> Row:
+    """Return the table cells that describe a job's payload."""
+    if message := read_message(job.payload):
+        return {"celery id": message.id, "payload": message.arguments}
+    return {"celery id": None, "payload": format_payload(job.payload)}
 
 
 def format_payload(payload: object) -> str:

@@ -11,6 +11,7 @@ from rota import records
 from rota.client.options import JobSpec
 from rota.core import explain, metrics, models, rules, tracebacks
 from rota.core.codecs import JSON, Codec, decode_headers, decode_payload, from_text, headers_error
+from rota.core.envelopes import is_celery_message
 from rota.core.schedules import read_spec
 from rota.core.units import optional_seconds, seconds
 
@@ -30,6 +31,8 @@ def is_late(schedule: records.Schedule, now: float) -> bool:
 
 def job_record(row: models.JobRow, queue: str, codec: Codec, result_codec: Codec) -> records.JobRecord:
     progress = rules.read_progress(row.progress)
+    if codec is not JSON and is_celery_message(row.payload):
+        codec = JSON  # The broker does not use the codec of the app that shares its store.
     return records.JobRecord(
         id=row.id,
         queue=queue,
@@ -213,6 +216,7 @@ def worker(row: models.WorkerRow, now: int) -> records.WorkerRecord:
         started_at=seconds(row.started_at),
         seen_at=seconds(row.seen_at),
         lost=now - row.seen_at > rules.LOST_AFTER,
+        celery_node=about.get("celery_node"),
     )
 
 

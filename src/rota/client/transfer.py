@@ -119,12 +119,17 @@ def load(target: Engine, contents: Dump, progress: Progress = lambda counts: Non
             # An edited export can have values that are valid one by one, but that the engine cannot represent.
             raise ValueError(f"{target.url} cannot store one of the {page.kind} records: {error!r}") from error
         loaded.add(page)
-        counts[page.kind] += len(page.records)
+        counts[page.kind] += _count(page.records)
         progress(counts)
     if not loaded.matches(_fingerprint(target), target.now()):
         raise ValueError(f"{target.url} differs from what was loaded into it: {_STOP_FIRST}")
     target.transfer.set_incomplete(False)
     return counts
+
+
+def _count(records: list[Any]) -> int:
+    """Count records, leaving out the Celery broker's routes, which users do not know as jobs."""
+    return sum(not (isinstance(record, DumpedJob) and record.queue == rules.BINDINGS_QUEUE) for record in records)
 
 
 def _check_source(source: Engine) -> None:
@@ -329,7 +334,7 @@ def write_export(
             if kind == "job":
                 fields["row"] = record.row._asdict()
             write_line({kind: fields})
-        counts[kind] += len(records)
+        counts[kind] += _count(records)
         progress(counts)
     write_line({"end": checksum.hexdigest()})
     return counts

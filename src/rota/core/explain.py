@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from rota.core import rules
+from rota.core.envelopes import is_celery_message
 from rota.core.models import ExplainInput, ExplanationRow, JobRow, LimitRow, Pause, QueueOptions
 
 
@@ -75,7 +76,10 @@ def _explain_delay(job: JobRow, now: int) -> ExplanationRow | None:
     if job.state == "pending" and job.run_at > now:
         reason = "it is waiting for its next attempt" if job.attempts else "it is delayed"
         advice = f"start it now with run_now({job.id})"
-        if job.releases and job.name and not job.attempts:
+        if job.releases and not job.attempts and is_celery_message(job.payload):
+            reason = "a worker returned this Celery message to the queue"
+            advice += "; if `rota worker` serves this queue, give Celery's tasks a queue of their own"
+        elif job.releases and job.name and not job.attempts:
             reason = "its task snoozed it, or the workers could not run it"
             advice += f"; if the task {job.name!r} is new, restart the workers or list its module in App(modules=…)"
         return ExplanationRow(False, reason, since=job.enqueued_at, until=job.run_at, advice=advice)

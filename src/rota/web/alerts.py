@@ -40,6 +40,7 @@ async def load_alerts(store: AsyncStore, health: StoreSnapshot, now: float) -> l
         *_missing_workers(health),
         *_conflicts(health),
         *_unknown_tasks(health),
+        *_misplaced_jobs(health),
         *_unreadable_jobs(health),
         *_lost_workers(health, now),
         *_collapse(list(_pauses(health, now)), "{} queues have paused jobs", "/queues"),
@@ -137,7 +138,7 @@ def _conflicts(health: StoreSnapshot) -> list[Alert]:
 
 
 def _unknown_tasks(health: StoreSnapshot) -> list[Alert]:
-    tasks = {(queue, name or "") for worker in health.workers for queue, name in worker.unknown}
+    tasks = {(queue, name or "") for worker in health.native_workers for queue, name in worker.unknown}
     alerts = [
         Alert(
             "danger",
@@ -149,6 +150,21 @@ def _unknown_tasks(health: StoreSnapshot) -> list[Alert]:
         for queue, name in sorted(tasks)
     ]
     return _collapse(alerts, "{} unregistered tasks", "/workers")
+
+
+def _misplaced_jobs(health: StoreSnapshot) -> list[Alert]:
+    queues = {queue for worker in health.workers if worker.celery_node is not None for queue, _ in worker.unknown}
+    alerts = [
+        Alert(
+            "danger",
+            f"Celery workers cannot run some jobs in {queue}",
+            "They are not Celery messages. Give Rota's own tasks a separate queue.",
+            "/jobs",
+            {"queue": queue},
+        )
+        for queue in sorted(queues)
+    ]
+    return _collapse(alerts, "Celery workers cannot run some jobs in {} queues", "/queues")
 
 
 def _unreadable_jobs(health: StoreSnapshot) -> list[Alert]:
@@ -204,6 +220,8 @@ def _late_schedules(schedules: Sequence[Schedule], health: StoreSnapshot, now: f
             continue
         if not health.workers:
             advice = "Schedules only fire while a worker is running."
+        elif not health.native_workers:
+            advice = "Celery's workers do not fire Rota's schedules, so start `rota worker` too."
         elif schedule.declared:
             advice = "No running worker declares it. If you removed it from the code, delete it here too."
         else:

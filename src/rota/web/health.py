@@ -47,8 +47,8 @@ class QueueSnapshot:
 
     @property
     def jobs_per_minute(self) -> float:
-        """The recent success rate. Leading idle minutes are ignored, since the queue may have just started."""
-        counts = list(dropwhile(lambda count: count == 0, self.series.succeeded[-_RECENT_MINUTES:]))
+        """The recent throughput. Leading idle minutes are ignored, since the queue may have just started."""
+        counts = list(dropwhile(lambda count: count == 0, self.series.done[-_RECENT_MINUTES:]))
         return sum(counts) / max(len(counts) - 1 + self.now % 60 / 60, 1)
 
     @property
@@ -62,12 +62,12 @@ class QueueSnapshot:
     @property
     def is_failing(self) -> bool:
         """Whether there are more retries than the few that are routine in a working queue."""
-        succeeded = sum(self.series.succeeded[-_RECENT_MINUTES:])
+        done = sum(self.series.done[-_RECENT_MINUTES:])
         if self.summary.retrying:
-            return self.summary.retrying >= min(succeeded, _MAX_ROUTINE_RETRIES)
+            return self.summary.retrying >= min(done, _MAX_ROUTINE_RETRIES)
         # With a short backoff, failed jobs are ready again at once and only show up in the metrics.
         has_jobs = bool(self.summary.ready or self.summary.running)
-        return has_jobs and not succeeded and any(self.series.retried[-_RECENT_MINUTES:])
+        return has_jobs and not done and any(self.series.retried[-_RECENT_MINUTES:])
 
     @property
     def is_falling_behind(self) -> bool:
@@ -85,7 +85,7 @@ class QueueSnapshot:
         """
         summary, samples = self.summary, self._backlog_samples()
         is_blocked = summary.paused or self.paused_groups or not self.workers or summary.oldest_ready_age is None
-        if is_blocked or not samples or not any(self.series.succeeded[-2:]):
+        if is_blocked or not samples or not any(self.series.done[-2:]):
             return None
         if any(self._backlog >= earlier for _, earlier in samples):
             return None
@@ -127,6 +127,11 @@ class StoreSnapshot:
     workers: Sequence[WorkerRecord]
     lost_workers: Sequence[WorkerRecord]
     series: Series
+
+    @property
+    def native_workers(self) -> list[WorkerRecord]:
+        """The live workers, without Celery's."""
+        return [worker for worker in self.workers if worker.celery_node is None]
 
 
 async def load_health(store: AsyncStore, now: float) -> StoreSnapshot:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from rota.core.envelopes import CeleryMessage, read_message
 from rota.core.formatting import without_internals
 from rota.records import JobRecord
 
@@ -23,8 +24,26 @@ class Redactor:
         self._redact = redact
         self._has_logged = False
 
-    def arguments(self, job: JobRecord) -> Any:
-        """Return the part of a job's payload that the user may see."""
+    def message(self, job: JobRecord) -> CeleryMessage | None:
+        """Return what the user may see of a Celery message, or `None` for any other job."""
+        message = read_message(job.payload)
+        # Celery's arguments are only available as text, in which a callback cannot hide one by name.
+        return message._replace(argsrepr="Hidden", kwargsrepr=None) if message and self._redact is not None else message
+
+    def inline(self, job: JobRecord) -> str:
+        """Return the line that a job list shows and searches."""
+        if message := self.message(job):
+            return " · ".join(text for text in (message.id, message.arguments) if text)
+        return format_inline(self._arguments(job))
+
+    def block(self, job: JobRecord) -> str:
+        """Return the arguments for a job's own page."""
+        if message := self.message(job):
+            lines = [text for text in (message.argsrepr, message.kwargsrepr) if text]
+            return "\n".join(lines) or "Not in the message's headers"
+        return format_json(self._arguments(job))
+
+    def _arguments(self, job: JobRecord) -> Any:
         if self._redact is None:
             return without_internals(job.payload)
         try:

@@ -14,7 +14,7 @@ from rota.core.redaction import store_location
 from rota.web import charts
 from rota.web.context import Context, Page
 from rota.web.flash import clear_flash, get_flash
-from rota.web.series import TIME_RANGES
+from rota.web.series import TIME_RANGES, knows_outcomes
 from rota.web.status import blocking_dead_job, job_status
 
 
@@ -47,6 +47,7 @@ _environment.globals.update(
     blocking_dead_job=blocking_dead_job,
     is_late=is_late,
     job_status=job_status,
+    knows_outcomes=knows_outcomes,
 )
 
 

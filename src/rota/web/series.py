@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -37,15 +38,17 @@ class Series:
         length = time_range.seconds // self.step
         start = (now // self.step - length + 1) * self.step
         self.times = [start + index * self.step for index in range(length)]
-        self.succeeded = [0] * length
+        self.done = [0] * length
         self.retried = [0] * length
         self.dead = [0] * length
         self.ready: list[int | None] = [None] * length
         self.p95: list[float | None] = [None] * length
+        self._by_queue = defaultdict[str, list[MetricPoint]](list)
         for point in points:
             index = int((point.at - start) // self.step)
             if 0 <= index < length:
-                self.succeeded[index] += point.done
+                self._by_queue[point.queue].append(point)
+                self.done[index] += point.done
                 self.retried[index] += point.retried
                 self.dead[index] += point.failed
                 # These two are only meaningful in the series of a single queue or task.
@@ -55,10 +58,17 @@ class Series:
     @property
     def outcomes(self) -> dict[str, list[int]]:
         """The layers of a throughput chart, from the bottom up."""
-        return {"dead": self.dead, "retried": self.retried, "succeeded": self.succeeded}
+        return {"dead": self.dead, "retried": self.retried, "done": self.done}
 
     @property
-    def failure_rate(self) -> float:
-        """The fraction of attempts that failed."""
-        failed = sum(self.retried) + sum(self.dead)
-        return failed / (failed + sum(self.succeeded)) if failed else 0
+    def failure_rate(self) -> float | None:
+        """The fraction of attempts that failed. Queues whose outcomes are unknown are left out."""
+        known = [point for points in self._by_queue.values() if knows_outcomes(*points) for point in points]
+        if attempts := sum(point.attempts for point in known):
+            return sum(point.failed + point.retried for point in known) / attempts
+        return None if any(self.done) else 0
+
+
+def knows_outcomes(*points: MetricPoint) -> bool:
+    """Return whether done jobs are known to have succeeded. Celery's workers report neither outcomes nor durations."""
+    return any(point.seconds for point in points) or not any(point.done for point in points)

@@ -19,8 +19,10 @@ class Status(NamedTuple):
     at: float | None = None
 
 
-def job_status(job: JobRecord, now: float) -> Status:
+def job_status(job: JobRecord, now: float, is_celery: bool = False) -> Status:
     """Summarize a job without further queries."""
+    if job.state == "done" and is_celery:
+        return Status("Done", "neutral", "Acknowledged by Celery", job.done_at)
     if job.state == "done":
         return Status("Done", "success", at=job.done_at)
     if job.state == "dead":

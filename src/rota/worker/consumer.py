@@ -13,6 +13,7 @@ from rota.client.session import Session
 from rota.core import rules, tracebacks, units
 from rota.core.checkpoints import CANCEL, WAKE_TASK
 from rota.core.clock import monotonic
+from rota.core.envelopes import is_celery_message
 from rota.core.models import Claim, ClaimRequest, JobRow, LimitRow, Outcome, QueueOptions, Settlement, Suspects
 from rota.core.notifier import Address, queue_address
 from rota.core.output import HEAD, Head, Output
@@ -23,7 +24,7 @@ from rota.tasks.registry import Registry
 from rota.worker.config import QueueConfig
 from rota.worker.events import Events
 from rota.worker.execution import Execution, Ledger
-from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler, is_celery_message
+from rota.worker.handlers import Handler, UnknownTaskHandler, WakeHandler
 from rota.worker.jobs import AsyncWorkerJob, WorkerJob
 from rota.worker.observability.logs import ERROR, WARNING, log
 from rota.worker.policy import shows_outcome
@@ -110,7 +111,7 @@ class Consumer:
     def _find_handler(self, claim: Claim) -> Handler:
         if claim.name == WAKE_TASK:
             return self._wake
-        if is_celery_message(claim):
+        if is_celery_message(claim.payload):  # A task of the same name must not receive the envelope.
             return self._fallback
         return self.config.find_handler(claim.name) or self._fallback
 

@@ -11,7 +11,7 @@ import rota
 from rota.cli import options, output
 from rota.cli.context import CliContext
 from rota.cli.errors import NotFound
-from rota.cli.formatting import WORKER_LOST, format_error, format_payload
+from rota.cli.formatting import WORKER_LOST, format_error, payload_columns
 from rota.cli.output import Row, inline_command, join_ids, style
 from rota.core.formatting import format_count, format_relative, pluralize
 from rota.records import ErrorGroup, JobRecord, RedriveResult
@@ -117,7 +117,7 @@ def dead(
             "died": format_relative(job.died_at, ctx.store.now()),
             "task": job.name,
             "error": format_error(job),
-            "payload": format_payload(job.payload),
+            **payload_columns(job),
             "group": job.group,
         }
 

@@ -21,6 +21,7 @@ from rota.cli.formatting import (
     format_payload,
     format_state,
     format_timestamp,
+    payload_columns,
 )
 from rota.cli.output import Colored, Row, inline_command, join_ids
 from rota.client._sync import paging
@@ -28,6 +29,7 @@ from rota.client._sync.waiting import run_matching
 from rota.client.conversions import count_old_failures
 from rota.client.options import cursor, job_filter
 from rota.core import rules
+from rota.core.envelopes import read_message
 from rota.core.formatting import format_duration, format_relative, pluralize
 from rota.core.models import State, Waiting
 from rota.records import Explanation, JobRecord, Step
@@ -52,8 +54,8 @@ _SIGNAL_CALL = re.compile(r"(?P<lead>[a-z ]+ )(signal|end_wait)\((?P<id>\d+), (?
 def jobs(ctx: CliContext, queue: str, upcoming: bool, search: str | None, limit: int, **filters: Any) -> None:
     """List the jobs in a queue.
 
-    WHEN is the time at which a job is due, started or finished. Successful jobs are listed only if they were enqueued
-    with keep_done.
+    WHEN is the time at which a job is due, started or finished. Done jobs are listed only if they were enqueued
+    with keep_done. To find a Celery task and its retries, search for its ID.
 
     \b
       rota jobs mail --state retrying --newest-first
@@ -91,7 +93,7 @@ def _job_row(job: JobRecord, now: float) -> Row:
         "task": job.name,
         "group": job.group,
         "attempts": format_attempts(job),
-        "payload": format_payload(job.payload),
+        **payload_columns(job),
         "error": format_error(job),
         "priority": job.priority or None,
         "worker": job.worker_id if is_running else None,
@@ -120,7 +122,7 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
             "state": format_state(job, now),
             **_explain_job(ctx.store, job),
             "progress": job.progress and f"{job.progress.done:.0%} {job.progress.text}".rstrip(),
-            "payload": format_payload(job.payload),
+            **_payload_fields(job),
             "result": None if job.result is None else format_payload(job.result),
             "headers": format_payload(job.headers) if job.headers else None,
             "unique key": job.unique_key,
@@ -145,11 +147,22 @@ def show(ctx: CliContext, targets: tuple[str, ...], queue: str | None) -> None:
         for line in "\n".join(log).split("\n"):
             output.echo(f"  {line}")
     for failure in job.failures:
-        when, duration = format_timestamp(failure.at, now), format_duration(failure.seconds)
+        duration = "" if read_message(job.payload) else f" after {format_duration(failure.seconds)}"
         output.echo()
-        output.echo(f"Failed {when} on {failure.worker_id} after {duration}", fg="red")
+        output.echo(f"Failed {format_timestamp(failure.at, now)} on {failure.worker_id}{duration}", fg="red")
         for line in failure.error.rstrip().split("\n"):
             output.echo(f"  {line}")
+
+
+def _payload_fields(job: JobRecord) -> Row:
+    if message := read_message(job.payload):
+        return {
+            "celery id": message.id,
+            "args": message.argsrepr,
+            "kwargs": message.kwargsrepr,
+            "celery retries": message.retries or None,
+        }
+    return {"payload": format_payload(job.payload)}
 
 
 def _step_row(step: Step, now: float) -> Row:
@@ -216,7 +229,7 @@ def _get_job(ctx: CliContext, queue: str | None, ids: list[int]) -> JobRecord:
         return job
     job = ctx.store.get_job(job_id)
     if job is None:
-        raise NotFound(f"job {job_id} not found in {ctx.store.url}: successful jobs are only kept with keep_done")
+        raise NotFound(f"job {job_id} not found in {ctx.store.url}: done jobs are only kept with keep_done")
     if queue is not None:
         raise NotFound(f"job {job_id} is in queue {job.queue!r}, not in {queue!r}")
     return job
@@ -227,6 +240,8 @@ def _explain_job(store: rota.Store, job: JobRecord) -> Row:
     fields = _explanation_fields(explanation, job.queue, job.group, store.now())
     if job.worker_lost:
         fields["why"] = Colored(f"{explanation.reason}\n{WORKER_LOST}", "red")
+    elif job.state == "done" and read_message(job.payload):
+        fields["why"] = "Celery acknowledged it, which does not tell how the task ended"
     return fields
 
 

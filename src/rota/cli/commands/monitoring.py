@@ -47,6 +47,7 @@ def stats(ctx: CliContext, queues: tuple[str, ...], window: float) -> None:
 
     DONE comes from the metrics that workers report every 10 seconds, as on the dashboard. The other counts are current,
     and PENDING includes scheduled and retrying jobs. LATENCY is how long the oldest ready job has been waiting.
+    A Celery task is done once it is acknowledged, even if it fails.
     """
     if window > _MAX_WINDOW:
         raise click.BadParameter(f"metrics are kept for 7d, got {format_duration(window)}", param_hint="--since")
@@ -91,7 +92,7 @@ def _queue_rows(by_queue: dict[str, QueueStats], done: dict[str, int], window: f
             "running": format_count(counts.processing, "processing" in counts.capped),
             "retrying": _highlight(counts.retrying, "yellow", capped=counts.retrying >= rules.COUNT_LIMIT),
             "dead": _highlight(counts.dead, "red", capped="dead" in counts.capped),
-            f"done ({'1h' if window == _HOUR else format_duration(window)})": _highlight(done.get(name, 0), "green"),
+            f"done ({'1h' if window == _HOUR else format_duration(window)})": format_count(done.get(name, 0)),
             "latency": format_duration(counts.oldest_ready_age),
             "status": _queue_status(counts, now),
         }
@@ -216,6 +217,7 @@ def workers(ctx: CliContext) -> None:
         oldest = worker.running[0] if worker.running else None
         return {
             "worker": worker.id,
+            "celery node": worker.celery_node,
             "seen": Colored(f"lost {seen}", "red") if worker.lost else seen,
             "busy": f"{worker.busy}/{worker.concurrency}",
             "queues": ", ".join(worker.queues),
@@ -225,7 +227,8 @@ def workers(ctx: CliContext) -> None:
             "version": worker.version,
         }
 
-    ctx.print_list(records, to_row, empty="No workers. Start one with `rota worker MODULE`.")
+    empty = "No workers. Start one with `rota worker MODULE`, or with `celery worker` for Celery tasks."
+    ctx.print_list(records, to_row, empty=empty)
 
 
 @options.command()

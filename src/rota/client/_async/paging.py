@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator
 from typing import NamedTuple
 
@@ -58,7 +59,9 @@ async def page(
     context.session.check_open()
     if search:
         rows, cursor = await sample(context, where, _MAX_SEARCHED_JOBS, after, newest_first)
-        rows = [row for row in rows if search.casefold() in str(row.payload).casefold()]
+        # Celery's messages are stored with JSON's escapes for all non-ASCII characters.
+        spellings = {search.casefold(), json.dumps(search)[1:-1].casefold()}
+        rows = [row for row in rows if any(text in str(row.payload).casefold() for text in spellings)]
     else:
         # The extra row shows whether there is another page.
         arguments = where, limit + 1, after, newest_first

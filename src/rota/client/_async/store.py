@@ -369,7 +369,7 @@ class AsyncStore(StoreView):
             ValueError: If several queues have this ID, which can happen on Redis.
         """
         job_id = options.job_id(id)
-        matches = await self._read(self.session.engine.monitoring.search, job_id, None)
+        matches = await self._search(job_id, None)
         jobs = [job for name, _ in matches if (job := await self.queue(name).get_job(job_id))]
         if len(jobs) > 1:
             raise ValueError(f"job {id} exists in the queues {[job.queue for job in jobs]}: specify the queue")
@@ -410,10 +410,14 @@ class AsyncStore(StoreView):
         """
         text = validation.name(text, "text")
         job_id = options.job_id(int(text)) if text.isascii() and text.isdigit() else None
-        matches = set(await self._read(self.session.engine.monitoring.search, job_id, text))
+        matches = set(await self._search(job_id, text))
         # A unique key can outlive its job.
         results = [SearchResult(name, id) for name, id in matches if id is None or await self.queue(name).get_job(id)]
         return sorted(results, key=lambda result: (result.queue, result.job or math.inf))
+
+    async def _search(self, job_id: int | None, text: str | None) -> list[tuple[str, int | None]]:
+        matches = await self._read(self.session.engine.monitoring.search, job_id, text)
+        return [(queue, id) for queue, id in matches if queue != rules.BINDINGS_QUEUE]
 
     async def diagnostics(self) -> dict[str, Any]:
         """Collect the diagnostics that `rota doctor` shows.

@@ -368,7 +368,7 @@ class Store(StoreView):
             ValueError: If several queues have this ID, which can happen on Redis.
         """
         job_id = options.job_id(id)
-        matches = self._read(self.session.engine.monitoring.search, job_id, None)
+        matches = self._search(job_id, None)
         jobs = [job for name, _ in matches if (job := self.queue(name).get_job(job_id))]
         if len(jobs) > 1:
             raise ValueError(f"job {id} exists in the queues {[job.queue for job in jobs]}: specify the queue")
@@ -409,10 +409,14 @@ class Store(StoreView):
         """
         text = validation.name(text, "text")
         job_id = options.job_id(int(text)) if text.isascii() and text.isdigit() else None
-        matches = set(self._read(self.session.engine.monitoring.search, job_id, text))
+        matches = set(self._search(job_id, text))
         # A unique key can outlive its job.
         results = [SearchResult(name, id) for name, id in matches if id is None or self.queue(name).get_job(id)]
         return sorted(results, key=lambda result: (result.queue, result.job or math.inf))
+
+    def _search(self, job_id: int | None, text: str | None) -> list[tuple[str, int | None]]:
+        matches = self._read(self.session.engine.monitoring.search, job_id, text)
+        return [(queue, id) for queue, id in matches if queue != rules.BINDINGS_QUEUE]
 
     def diagnostics(self) -> dict[str, Any]:
         """Collect the diagnostics that `rota doctor` shows.

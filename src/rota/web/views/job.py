@@ -36,6 +36,8 @@ async def job_detail(context: Context) -> Page:
     """Show a job's state, arguments and errors, and why it is not running."""
     job = await _get_job(context, context.request.path_params["id"])
     queue, redact = context.store.queue(job.queue), context.dashboard.redact
+    redactor = Redactor(redact)
+    message = redactor.message(job)
     explanation = await queue.explain(job.id)
     steps = await queue.steps(job.id)
     is_suspended = (
@@ -44,19 +46,20 @@ async def job_detail(context: Context) -> Page:
     values = {
         "job": job,
         "explanation": explanation,
-        "summary": _summarize(job, explanation),
+        "message": message,
+        "summary": _summarize(job, explanation, message is not None),
         "needs_worker": explanation.claimable and not await has_worker(context.store, job.queue),
         "blocking_jobs": [other for id in explanation.jobs[:_MAX_BLOCKING_JOBS] if (other := await queue.get_job(id))],
         "attempts": [_failed_attempt(failure) for failure in reversed(job.failures)],
         "old_failures": count_old_failures(job),
         "attempts_reset": "the last checkpoint or redrive" if steps else "the redrive",
-        "arguments": format_json(Redactor(redact).arguments(job)),
+        "arguments": redactor.block(job),
         "result": None if job.result is None or redact else format_json(job.result),
         "steps": [(step, None if redact else _format_value(step)) for step in steps[-_MAX_STEPS:]],
         "log": None if redact else "\n".join(await queue.logs(job.id))[-_MAX_LOG_CHARACTERS:],
         "step_count": len(steps),
         "is_suspended": is_suspended,
-        "status": Status("Waiting", "info") if is_suspended else job_status(job, context.now),
+        "status": Status("Waiting", "info") if is_suspended else job_status(job, context.now, message is not None),
         "allowed": await context.allowed("redrive", "run-now", "resume", "cancel", "purge", "signal"),
     }
     return Page("job.html", f"{job.name or 'Job'} #{job.id}", values)
@@ -69,13 +72,13 @@ async def _get_job(context: Context, job_id: int) -> JobRecord:
     except ValueError as error:
         raise HTTPException(400, f"Invalid URL: {error}.") from None
     if job is None:
-        raise HTTPException(404, f"Job {job_id} does not exist. Successful jobs are deleted unless keep_done is set.")
+        raise HTTPException(404, f"Job {job_id} does not exist. Done jobs are deleted unless keep_done is set.")
     return job
 
 
-def _summarize(job: JobRecord, explanation: Explanation) -> str:
+def _summarize(job: JobRecord, explanation: Explanation, is_celery: bool) -> str:
     if job.state == "done":
-        return "This job succeeded."
+        return "Celery acknowledged this message." if is_celery else "This job succeeded."
     if job.worker_lost:
         return "This job's worker was lost during its last attempt."
     if job.state == "dead":
@@ -83,7 +86,7 @@ def _summarize(job: JobRecord, explanation: Explanation) -> str:
     if explanation.claimable:
         return "This job is ready and waiting for a worker."
     if job.state == "processing" and explanation.since == job.claimed_at:
-        return f"This job is running on {job.worker_id}."
+        return f"This job is {'prefetched or ' if is_celery else ''}running on {job.worker_id}."
     return f"This job is not running because {explanation.reason}."
 
 

@@ -14,7 +14,7 @@ from rota.core.formatting import format_count
 from rota.core.models import State, Waiting
 from rota.records import Explanation, JobRecord, QueueStats
 from rota.web.context import PAGE_SIZE, Context, Page
-from rota.web.payloads import Redactor, format_inline, without_values
+from rota.web.payloads import Redactor, without_values
 
 _TABS = {
     "pending": "Pending",
@@ -41,6 +41,8 @@ _MAX_MERGED_QUEUES = 20
 _MAX_ROW_CHARACTERS = 1_000
 _MAX_SEARCHED_JOBS = 1_000
 _MAX_SEARCH_CHARACTERS = 2_000_000
+# The body of a Celery message is read but not formatted, which is much cheaper.
+_BODY_DISCOUNT = 20
 
 
 class Row(NamedTuple):
@@ -48,6 +50,7 @@ class Row(NamedTuple):
 
     job: JobRecord
     arguments: str
+    is_celery: bool
 
 
 async def job_list(context: Context) -> Page:
@@ -58,7 +61,7 @@ async def job_list(context: Context) -> Page:
     queue = context.store.queue(context.name("queue") or next(iter(names), "default"))
     state, filters = _parse_filters(context)
     group, search, after = context.name("group"), context.text("search"), context.integer("after")
-    rows, cursor = await _read_rows(queue, filters, after, Redactor(context.dashboard.redact), search)
+    rows, cursor = await read_rows(queue, filters, after, Redactor(context.dashboard.redact), search)
 
     allowed = await context.allowed(*{"pause", "resume", "purge", *_BULK_ACTIONS[state]})
     # `purge` cannot apply these filters, so "Delete all" would delete more than the list shows.
@@ -90,7 +93,7 @@ async def _merged_list(context: Context, names: list[str]) -> Page:
     state, filters = _parse_filters(context)
     search, after, redactor = context.text("search"), context.integer("after"), Redactor(context.dashboard.redact)
     merged = names[:_MAX_MERGED_QUEUES]
-    pages = [await _read_rows(context.store.queue(name), filters, after, redactor, search) for name in merged]
+    pages = [await read_rows(context.store.queue(name), filters, after, redactor, search) for name in merged]
     sign = -1 if filters["newest_first"] else 1
     # Beyond the nearest cursor, one of the queues has not been read yet.
     cursor = min((end for _, end in pages if end is not None), key=lambda end: sign * end, default=None)
@@ -121,7 +124,7 @@ async def _count_tabs(queue: AsyncQueue, stats: QueueStats) -> dict[str, str]:
     counts = {tab: getattr(stats, tab) for tab in _TABS if tab != "scheduled"}
     labels = {tab: format_count(count, count >= rules.COUNT_LIMIT) for tab, count in counts.items() if count}
     filters = {"where": options.job_filter("scheduled"), "newest_first": True}
-    scheduled, cursor = await _read_rows(queue, filters, None, Redactor(lambda job: None))
+    scheduled, cursor = await read_rows(queue, filters, None, Redactor(lambda job: None))
     if scheduled:
         labels["scheduled"] = format_count(len(scheduled), cursor is not None)
     return labels
@@ -143,7 +146,7 @@ def _parse_filters(context: Context) -> tuple[str | None, dict[str, Any]]:
     return "dead", {"where": options.dead_filter(where), "newest_first": newest_first}
 
 
-async def _read_rows(
+async def read_rows(
     queue: AsyncQueue, filters: dict[str, Any], after: int | None, redactor: Redactor, search: str | None = None
 ) -> tuple[list[Row], int | None]:
     """Return a page of rows and a cursor to continue from. A search examines a bounded number of jobs.
@@ -158,10 +161,10 @@ async def _read_rows(
         # A short page means that the engine has reached its own scan limit.
         after, is_short = page.next, len(page.jobs) < _JOBS_PER_QUERY
         for job in page.jobs:
-            arguments = format_inline(redactor.arguments(job))
-            characters += len(arguments)
+            arguments, message = redactor.inline(job), redactor.message(job)
+            characters += len(arguments) + (message.body_size // _BODY_DISCOUNT if message else 0)
             if not search or search.casefold() in arguments.casefold():
-                rows.append(Row(without_values(job), arguments[:_MAX_ROW_CHARACTERS]))
+                rows.append(Row(without_values(job), arguments[:_MAX_ROW_CHARACTERS], message is not None))
         del page
         if after is None or is_short or len(rows) >= PAGE_SIZE or (search and characters > _MAX_SEARCH_CHARACTERS):
             break

@@ -19,4 +19,6 @@ async def queue_gauges(context: Context) -> Response:
         row = await store.session.engine.call_async(engine.stats)
         stats[queue.name] = conversions.queue_stats(row)
         runnable[queue.name] = rules.runnable(row, await store.session.engine.call_async(engine.count_unblocked))
-    return Response(exposition(QueueCollector(stats, runnable)), media_type=CONTENT_TYPE)
+    live = [worker for worker in await store.workers() if not worker.lost]
+    workers = {name: sum(name in worker.queues for worker in live) for name in stats}
+    return Response(exposition(QueueCollector(stats, runnable, workers)), media_type=CONTENT_TYPE)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rota.web.context import PAGE_SIZE, Context, Page
-from rota.web.series import Series
+from rota.web.series import Series, knows_outcomes
 
 _SORT_KEYS = ("done", "retried", "failed", "failure_rate", "p50", "p95")
 
@@ -17,7 +17,12 @@ async def task_list(context: Context) -> Page:
     tasks = sorted(totals, key=lambda task: getattr(task, sort) or 0, reverse=True)
     start = context.integer("after") or 0
     end = start + PAGE_SIZE
-    values = {"tasks": tasks[start:end], "sort": sort, "cursor": end if end < len(tasks) else None}
+    values = {
+        "tasks": tasks[start:end],
+        "has_celery": not all(map(knows_outcomes, tasks[start:end])),
+        "sort": sort,
+        "cursor": end if end < len(tasks) else None,
+    }
     return Page("tasks.html", "Tasks", values)
 
 

@@ -80,7 +80,8 @@ class QueueCollector(Collector):
 
     stats: Mapping[str, QueueStats]
     runnable: Mapping[str, int] | None = None
-    """Costlier to count, so only the dashboard reports it."""
+    workers: Mapping[str, int] | None = None
+    """These two are costlier to count, so only the dashboard reports them."""
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric family."""
@@ -96,10 +97,16 @@ class QueueCollector(Collector):
             paused.add_metric([name], queue.paused)
         yield from (jobs, ready, age, paused)
         if self.runnable is not None:
-            runnable = GaugeMetricFamily("rota_queue_runnable_jobs", "Jobs that could start now.", labels=["queue"])
-            for name, count in self.runnable.items():
-                runnable.add_metric([name], count)
-            yield runnable
+            yield _queue_gauge("rota_queue_runnable_jobs", "Jobs that could start now.", self.runnable)
+        if self.workers is not None:
+            yield _queue_gauge("rota_queue_workers", "Live workers, including Celery's.", self.workers)
+
+
+def _queue_gauge(name: str, description: str, values: Mapping[str, int]) -> Metric:
+    gauge = GaugeMetricFamily(name, description, labels=["queue"])
+    for queue, value in values.items():
+        gauge.add_metric([queue], value)
+    return gauge
 
 
 def exposition(collector: Collector) -> str:
