@@ -121,7 +121,7 @@ def test_celery_workers_count_as_workers(store: rota.Store, clock: ManualClock, 
 
 
 def test_alerts_for_what_a_celery_worker_cannot_do(store: rota.Store, clock: ManualClock, read: Read) -> None:
-    store.schedules.set("nightly", 60, rota.JobSpec(1))
+    store.schedules.put("nightly", 60, rota.JobSpec(1))
     clock.advance(3_600)
     report(store, "celery", celery_node="celery@blue", unknown=[["celery", "resize"]])
 

@@ -11,7 +11,7 @@ import rota
 from rota.core.redaction import redact_text
 
 
-@pytest.mark.parametrize("scheme", ["sqlite+aiosqlite", "sqlite+pysqlite", "db+sqlite", "sqla+sqlite"])
+@pytest.mark.parametrize("scheme", ["sqlite+aiosqlite", "sqlite+pysqlite", "db+sqlite", "sqla+sqlite", "rota+sqlite"])
 def test_sqlite_urls_of_other_libraries(scheme: str, sqlite_file: Path) -> None:
     with rota.open(f"{scheme}:///{sqlite_file}?timeout=20&check_same_thread=false") as store:
         store.queue("mail").enqueue("job")

@@ -10,8 +10,8 @@ from rota.engines.base.options import Options
 
 # libpq and SQLAlchemy allow a question mark in a password, unless it would follow a port number.
 CREDENTIALS = r"[^:/?@\[]*:(?!\d+[?,])[^/@]*@"
-# Celery prefixes SQLAlchemy URLs with db+, sqla+ or sqlalchemy+.
-URL = rf"(?is)(?:(?:db|sqla|sqlalchemy)\+)?([a-z][\w+.-]*)://((?:{CREDENTIALS})?[^?]*)(?:\?(.*))?"
+# Celery prefixes SQLAlchemy URLs with db+, sqla+ or sqlalchemy+, and its broker URL starts with rota+.
+URL = rf"(?is)(?:(?:db|sqla|sqlalchemy|rota)\+)?([a-z][\w+.-]*)://((?:{CREDENTIALS})?[^?]*)(?:\?(.*))?"
 # Patterns of accepted schemes, and the canonical scheme for each.
 SCHEMES = {
     r"memory": "memory",
