@@ -15,7 +15,7 @@ from psycopg.types.json import Jsonb
 
 import rota
 from rota.core.checkpoints import ORDERED_HEADER, PARENT_HEADER
-from rota.core.rules import BATCH_HEADER
+from rota.core.rules import BATCH_HEADER, BINDINGS_QUEUE
 from rota.core.schedules import FIRE_TIME_HEADER
 
 TRIGGER = """
@@ -113,6 +113,7 @@ BAD = [
     ("task", "rota.wake"),
     ("queue", "a\nb"),
     ("queue", "events"),
+    ("queue", BINDINGS_QUEUE),
     ("group", "\x85"),
     ("unique_key", ""),
     ("arguments", [1]),

@@ -1,8 +1,8 @@
 -- The public SQL API, for triggers and for programs in other languages. Its signature is covered by the compatibility
 -- policy. No Python has checked these arguments, so the checks mirror rota.core.validation and rota.core.units.
 --
--- Its callers have fewer privileges than any other client, so they may not use Rota's own task names and headers, which
--- tell a worker that a job belongs to a workflow, a batch or a schedule.
+-- Its callers have fewer privileges than any other client, so they may not use Rota's own queues, task names and
+-- headers. Workers trust those, for example to tell that a job belongs to a workflow, a batch or a schedule.
 
 CREATE OR REPLACE FUNCTION _require(p_is_valid boolean, p_name text, p_rule text, p_value text) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -87,6 +87,7 @@ BEGIN
 
     PERFORM _require(task IS NOT NULL, 'task', 'the name of a task', task),
         _require(NOT starts_with(task, 'rota.'), 'task', 'free of the reserved prefix "rota."', task),
+        _require(NOT starts_with(queue, 'rota.'), 'queue', 'free of the reserved prefix "rota."', queue),
         _require(jsonb_typeof(arguments) = 'object', 'arguments', 'a JSON object', jsonb_typeof(arguments)),
         _require(octet_length(v_job.payload) <= {MAX_PAYLOAD_BYTES}, 'arguments', 'at most {MAX_PAYLOAD_BYTES} bytes',
             octet_length(v_job.payload) || ' bytes'),
