@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -137,3 +138,12 @@ def test_bindings_are_hidden(store: rota.Store, client: Client) -> None:
     for url in ("/", "/queues", "/jobs", "/failures", "/metrics", f"/search?q={binding}", "/search?q=digest"):
         assert BINDINGS_QUEUE not in client.get(url).raise_for_status().text
     assert client.get(f"/jobs/{binding}").status_code == 404
+
+
+def test_broker_url_names_the_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    app = rota.App("rota+sqlite:///broker.db")
+    publish(app.store)
+
+    assert f"Store: {tmp_path}/broker.db" in Client(rota.web.app(app, authorize=read_only)).text("/jobs")
+    app.close()

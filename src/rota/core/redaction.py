@@ -47,7 +47,7 @@ def store_location(url: str) -> str:
     scheme, _, location = redact_url(url).partition("?")[0].partition("://")
     if "=" in scheme:  # A libpq connection string.
         return scheme
-    return os.path.abspath(location[1:]) if scheme == "sqlite" else location
+    return os.path.abspath(location[1:]) if "sqlite" in scheme.split("+") else location
 
 
 def redact_text(text: str) -> str:
