@@ -52,6 +52,7 @@ class Trace:
         self.features = {name for name in ("expires", "run_at", "delay", "unique_key", "keep") if rng.random() < 0.4}
         if seed % 3 == 0:
             self.weights |= WORKFLOWS
+            self.features |= {"expires", "unique_key"}
         self.options = self.queue_options()
         self.length = 150 if self.chance(0.05) else rng.randint(10, 60)
         self.steps: list[Step] = []
