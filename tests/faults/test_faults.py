@@ -103,6 +103,11 @@ def slow_down_after_a_fault(history: History) -> None:
     history.events += 1000 * [Event("on_success", history.faults[0].at, "threads", 0, "")]
 
 
+def overtake_a_child(history: History) -> None:
+    key = next(job.key for job in done(history, name="saga") if "/" not in job.key)
+    history.events.append(Event("step", math.inf, "workflows", 0, f"{key}/leg-1", "reserve"))
+
+
 PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("nothing_lost", lambda history: history.jobs.remove(done(history, queue="async")[0])),
     ("nothing_lost", lambda history: change(history, done(history)[0], state="pending", queue="async")),
@@ -112,6 +117,8 @@ PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("no_phantom", lambda history: history.jobs.append(done(history, queue="cron")[0]._replace(id=0))),
     ("atomic_writes", lose_the_writes),
     ("atomic_writes", lose_the_follow_ups),
+    ("sagas_clean_up", lambda history: drop_events(history, lambda event: event.step == "undo")),
+    ("sagas_clean_up", overtake_a_child),
     ("group_order", start_too_early),
     ("group_order", lambda history: claim_all_at_once(history, "ordered")),
     ("limits", lambda history: claim_all_at_once(history, "concurrency-limit")),

@@ -32,12 +32,13 @@ def purge(store: StoreState, queue: QueueState, where: JobFilter) -> int:
 
 def delete(store: StoreState, queue: QueueState, jobs: list[Job]) -> None:
     """Delete jobs in any state."""
-    for job in jobs:
+    for job in jobs if store.locks else ():
         check_unlocked(store, ("job", queue.name, job.id))
     for job in jobs:
         queue.remove(job)
         if job.finished_at is None:
             queue.release_key(job)
+    for job in {job.batch: job for job in jobs if job.state != "done"}.values():
         batches.member_deleted(store, job)
 
 

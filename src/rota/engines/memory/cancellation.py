@@ -20,7 +20,13 @@ def request_cancel(writes: WriteSet, queue: QueueState, job_id: int, force: bool
 def cancel_children(writes: WriteSet, queue: QueueState, batch_id: int) -> list[int]:
     """Stage the cancellation of a batch's members, and return the IDs of those that remain live."""
     members = [job for is_dead in (False, True) for job in queue.by_batch.get((batch_id, is_dead), ())]
-    return sorted(job.id for job in members if _stage(writes, queue, job, is_child=True) not in (None, "delete"))
+    # Most members of a large batch are simply waiting, and are deleted together.
+    waiting = {
+        job for job in members if job.state == "pending" and not (job.id in queue.checkpoints or job.id in queue.locked)
+    }
+    actions = {job.id: _stage(writes, queue, job, is_child=True) for job in members if job not in waiting}
+    writes.defer(admin.delete, writes.store, queue, list(waiting))
+    return sorted(job_id for job_id, action in actions.items() if action not in (None, "delete"))
 
 
 def _stage(
@@ -38,7 +44,7 @@ def _stage(
     )
     if action in (None, "keep"):
         return action
-    if action in ("redrive", "restart") and job.unique_key is not None:
+    if action != "delete" and job.unique_key is not None:
         _stage_key(writes, queue, job, job.unique_key)
     if action == "delete":
         writes.write_job(queue, job, JobVersion(None, is_finished=True, is_deleted=True))

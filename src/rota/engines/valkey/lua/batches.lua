@@ -96,15 +96,15 @@ function batches.on_redriven(job)
     end
 end
 
--- A deleted member can no longer succeed.
-function batches.on_deleted(job)
+-- Records that "count" members like this one were deleted, and so can no longer succeed.
+function batches.on_deleted(job, count)
     local batch = job.state ~= DONE and batches.get(job.options.batch)
     if not batch then
         return
     elseif jobs.is_dead(job) then
-        batch.dead = batch.dead - 1
+        batch.dead = batch.dead - count
     else
-        batch.open = batch.open - 1
+        batch.open = batch.open - count
     end
     if batch.when == 'done' and not batch.finished_at then
         cancel_callback(batch)
@@ -163,9 +163,7 @@ function api.cancel_batch(_, request)
         cancel_callback(batch)
         update(batch)
     end
-    for _, job in ipairs(pending) do
-        lifecycle.delete(queue, job)
-    end
+    lifecycle.delete_members(queue, pending)
     return #pending
 end
 

@@ -83,22 +83,20 @@ end
 -- Cancels one page of a batch's members. Returns the IDs of those that remain live, and the next page's cursor.
 -- Request: batch, after
 function api.cancel_children(queue, request)
-    local batch_ref, live = util.to_ref(request.batch), {}
+    local batch_ref, live, unstarted = util.to_ref(request.batch), {}, {}
     local entries = db.call('ZRANGEBYLEX', queue.keys.batch_members, '(' .. batch_ref .. util.to_ref(request.after),
         '(' .. batch_ref .. '\255', 'LIMIT', 0, SCAN_LIMIT)
     local members = jobs.load_many(queue, util.map(entries, function(entry) return entry:sub(#batch_ref + 1) end))
     local actions = util.map(members, function(job) return prepare(queue, job, false, true) end)
     for i, job in ipairs(members) do
-        if actions[i] and actions[i] ~= 'delete' then
+        if actions[i] == 'delete' then
+            unstarted[#unstarted + 1] = job
+        elseif actions[i] then
             apply(queue, job, actions[i])
             live[#live + 1] = job.id
         end
     end
     -- Last, so that the batch does not finish before its dead members are redriven.
-    for i, job in ipairs(members) do
-        if actions[i] == 'delete' then
-            apply(queue, job, 'delete')
-        end
-    end
+    lifecycle.delete_members(queue, unstarted)
     return {live, #members == SCAN_LIMIT and members[#members].id}
 end

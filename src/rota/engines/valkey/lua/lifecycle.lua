@@ -225,8 +225,7 @@ function lifecycle.dead_letter(queue, job, state)
     batches.on_finished(job)
 end
 
--- Deletes a job in any state.
-function lifecycle.delete(queue, job)
+local function remove(queue, job)
     if jobs.is_live(job) then
         -- This may unblock its group or free a concurrency limit.
         queues.wake_idle_workers(queue)
@@ -236,5 +235,20 @@ function lifecycle.delete(queue, job)
         lifecycle.unarchive(queue, job)
     end
     jobs.erase(queue, job)
-    batches.on_deleted(job)
+end
+
+-- Deletes a job in any state.
+function lifecycle.delete(queue, job)
+    remove(queue, job)
+    batches.on_deleted(job, 1)
+end
+
+-- Deletes live members of one batch.
+function lifecycle.delete_members(queue, members)
+    for _, job in ipairs(members) do
+        remove(queue, job)
+    end
+    if #members > 0 then
+        batches.on_deleted(members[1], #members)
+    end
 end

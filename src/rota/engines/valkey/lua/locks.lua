@@ -39,7 +39,10 @@ function locks.lock_job(queue, job)
 end
 
 function locks.lock_key(queue, key)
-    db.set_table(queue.keys.unique_keys, key, {transaction = context.transaction})
+    -- A rollback restores the previous holder, which a cancellation may yet save from expiry.
+    local record = unique.get(queue, key) or {}
+    record.transaction = context.transaction
+    db.set_table(queue.keys.unique_keys, key, record)
     return locks.hold(queue, 'key:' .. key)
 end
 
@@ -65,7 +68,13 @@ function locks.release(queue, member)
     if kind == 'job' then
         unlock_job(queue, jobs.find(queue, tonumber(subject)))
     else
-        db.write('HDEL', queue.keys.unique_keys, subject)
+        local record = unique.get(queue, subject)
+        local holder = record and record.id and jobs.find(queue, record.id)
+        if holder and jobs.is_live(holder) then
+            unique.acquire(queue, subject, record.id, record.ends_at)
+        else
+            db.write('HDEL', queue.keys.unique_keys, subject)
+        end
     end
 end
 

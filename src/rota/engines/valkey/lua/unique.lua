@@ -1,4 +1,4 @@
--- Unique keys. Each is stored as {id, ends_at}, or as {transaction} while an open transaction has reserved it.
+-- Unique keys. Each is stored as {id, ends_at}, with "transaction" while an open transaction has reserved it.
 
 -- The value of job.unique_until for a key that the job's first claim releases.
 unique.UNTIL_CLAIMED = -NEVER
@@ -32,7 +32,7 @@ end
 -- Releases a job's key, unless another job has taken it since.
 function unique.release(queue, job)
     local record = job.unique_key and unique.get(queue, job.unique_key)
-    if record and record.id == job.id then
+    if record and record.id == job.id and not record.transaction then
         db.write('HDEL', queue.keys.unique_keys, job.unique_key)
     end
 end
