@@ -286,8 +286,7 @@ class Channel(virtual.Channel):
     def on_tick(self) -> None:
         """Run before each turn of the consumer's loop."""
         if self._consumer is not None:
-            self._consumer.check_prefetched()
-            self._consumer.refill()
+            self._consumer.on_tick()
 
     def close(self) -> None:
         # A forked child closes the connections that it inherits, but their messages belong to its parent.

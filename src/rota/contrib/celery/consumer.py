@@ -60,6 +60,8 @@ class Consumer(Service):
         self._claimed_at: dict[str, float] = {}
         self._resume_at = 0.0
         self._needs_room = False
+        self._is_delivering = False
+        """Whether a message has left the buffer, and may not have taken its slot in the pool yet."""
 
     # The channel's thread
 
@@ -89,6 +91,7 @@ class Consumer(Service):
                 return None
             delivery, message = self._buffer.popleft()
             self._delivered[delivery.tag] = delivery
+            self._is_delivering = True
         return delivery.job.queue, message
 
     def get(self, queue: str) -> virtual.Message | None:
@@ -116,8 +119,10 @@ class Consumer(Service):
         if self._needs_room and self._room() > 0:
             self.wake()
 
-    def check_prefetched(self) -> None:
+    def on_tick(self) -> None:
         """Make Celery drop its prefetched messages if one of them must not start, as it does when Redis goes down."""
+        self._is_delivering = False
+        self.refill()
         if self._pool is None:
             return
         doubtful = {tag for tag, each in list(self._delivered.items()) if not self._leases.may_start(each)}
@@ -187,26 +192,30 @@ class Consumer(Service):
     def _room(self) -> int:
         """Return how many more messages the channel may hold."""
         limit = self._channel.qos.prefetch_count or math.inf
-        room = min(limit - len(self._delivered), MAX_CLAIM)
-        if self._pool is not None and not self._pool.prefetches:
-            room = min(room, self._pool.free_slots)
-        return int(room) - len(self._buffer)
+        with self._lock:
+            room = min(limit - len(self._delivered), MAX_CLAIM)
+            if self._pool is not None and not self._pool.prefetches:
+                room = min(room, self._pool.free_slots - self._is_delivering)
+            return int(room) - len(self._buffer)
 
     def _fetch(self, ready: list[str]) -> bool:
-        """Share the room among the queues. Return whether any had a job."""
+        """Share the room among the queues. Return False if there is none."""
         strategy = self._options.queue_order_strategy
         if strategy == "round_robin":
             ready.sort(key=lambda queue: self._claimed_at.get(queue, 0))
         elif strategy == "sorted":
             ready.sort()
-        results = []
+        room = self._room()
+        counts: list[int | Exception] = []
         for index, queue in enumerate(ready):
-            if (room := self._room()) > 0:
+            if room > 0:
                 share = math.ceil(room / (len(ready) - index)) if strategy == "round_robin" else room
-                results.append(attempt(self._fetch_queue, queue, share))
-        return any(raise_first(results))
+                counts.append(count := attempt(self._fetch_queue, queue, share))
+                room -= count if isinstance(count, int) else 0
+        raise_first(counts)
+        return bool(counts)
 
-    def _fetch_queue(self, queue: str, n: int) -> bool:
+    def _fetch_queue(self, queue: str, n: int) -> int:
         self._claimed_at[queue] = monotonic()
         count, received = self._claim(queue, n)
         # A claim also ends early after a suspect.
@@ -218,7 +227,7 @@ class Consumer(Service):
                 self._release_buffered(lambda delivery: delivery.job.queue == queue)
         if received:
             self._on_ready()
-        return count > 0
+        return count
 
     def _claim(self, queue: str, n: int) -> tuple[int, list[tuple[Delivery, virtual.Message]]]:
         """Claim up to `n` jobs. Return their number, and those that are messages to deliver."""

@@ -1,0 +1,252 @@
+"""Where Rota promises more than a Redis broker: leases, dead letters, outages and limits."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+
+import pytest
+
+import rota
+from support.proxy import Proxy, proxy
+from support.wait import WAIT_TIMEOUT, until
+
+from .conftest import Shop
+
+Deploy = Callable[..., Shop]
+LEASE = 6
+SHORT_LEASES = {"broker_transport_options": {"lease": LEASE}}
+FAST = ("--without-mingle", "--without-gossip")
+on_sqlite = pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+on_servers = pytest.mark.parametrize("url", ["postgresql", "valkey"], indirect=True)
+on_valkey = pytest.mark.parametrize("url", ["valkey"], indirect=True)
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def store(url: str) -> Iterator[rota.Store]:
+    with rota.open(url) as store:
+        yield store
+
+
+@pytest.fixture
+def queue(store: rota.Store) -> rota.Queue:
+    return store.queue("celery")
+
+
+def test_long_and_delayed_tasks_run_once_through_a_warm_shutdown(deploy: Deploy, queue: rota.Queue) -> None:
+    """Y3."""
+    shop = deploy(**SHORT_LEASES)
+    first = shop.worker(*FAST)
+    shop.call("send", "late", "long", "gate")
+    shop.call("send", "early", "acknowledged", "gate")
+    shop.wait_for("start", "long", "acknowledged")
+    shop.call("send", "early", "prefetched")
+    shop.call("send", "early", "tomorrow", countdown=86_400)
+    shop.wait_for("received", "prefetched")
+    until(lambda: queue.stats().processing == 2)
+
+    first.terminate()
+    shop.worker(*FAST, node="second")
+    time.sleep(1.5 * LEASE)
+    shop.open_gate("gate")
+
+    assert first.wait(WAIT_TIMEOUT) == 0
+    shop.wait_for("end", "prefetched")
+    until(lambda: queue.stats().processing == 0)
+    assert sorted(shop.recorded("start")) == ["acknowledged", "long", "prefetched"]
+    assert [(job.name, job.attempts) for job in queue.jobs("scheduled")] == [("early", 0)]
+
+
+def test_unacknowledged_tasks_restart_after_kill_9(deploy: Deploy, queue: rota.Queue) -> None:
+    """Y4."""
+    shop = deploy(**SHORT_LEASES)
+    first = shop.worker(*FAST)
+    for name, key in ("late", "late"), ("early", "early"), ("early", "prefetched"):
+        shop.call("send", name, key, "gate")
+    shop.wait_for("start", "late", "early")
+    until(lambda: [job.state for job in queue.jobs()] == ["processing"] * 2)
+
+    os.killpg(first.pid, signal.SIGKILL)
+    shop.open_gate("gate")
+    shop.worker(*FAST)
+
+    shop.wait_for("end", "late", "prefetched")
+    assert Counter(shop.recorded("start")) == {"late": 2, "early": 1, "prefetched": 1}
+
+
+@on_valkey
+@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent"])
+def test_a_frozen_worker_does_not_start_what_it_had_prefetched(deploy: Deploy, queue: rota.Queue, pool: str) -> None:
+    """Y3."""
+    shop = deploy(worker_concurrency=1, **SHORT_LEASES)
+    shop.call("send", "late", "running", "first gate")
+    for name in "early", "late", "limited":
+        shop.call("send", name, name)
+    first = shop.worker("--pool", pool, *FAST)
+    shop.wait_for("start", "running")
+    until(lambda: queue.stats().processing == 4)
+
+    first.send_signal(signal.SIGSTOP)
+    shop.open_gate("first gate")
+    second = shop.worker(*FAST, node="second")
+    shop.wait_for("end", "early", "late", "limited")
+    until(lambda: not queue.jobs())
+    second.terminate()
+    second.wait(WAIT_TIMEOUT)
+    first.send_signal(signal.SIGCONT)
+
+    assert shop.call("get", "early", "afterwards") == "afterwards"
+    assert Counter(shop.recorded("start")) == {"running": 2, "early": 1, "late": 1, "limited": 1, "afterwards": 1}
+
+
+@on_servers
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_a_worker_that_is_cut_off_repeats_no_prefetched_task(
+    deploy: Deploy, url: str, queue: rota.Queue, pool: str
+) -> None:
+    """Y3, Y6."""
+    shop, relay = deploy(worker_concurrency=1, **SHORT_LEASES), Proxy(url)
+    shop.call("send", "early", "running", "gate")
+    shop.call("send", "early", "prefetched")
+    shop.worker("--pool", pool, *FAST, broker_url=f"rota+{relay.url}")
+    shop.wait_for("start", "running")
+    until(lambda: [job.state for job in queue.jobs()] == ["processing"])
+
+    relay.close()
+    until(lambda: "service=celery-leases failures=2" in shop.log)
+    shop.open_gate("gate")
+    second = shop.worker(*FAST, node="second")
+    shop.wait_for("end", "prefetched")
+    until(lambda: not queue.jobs())
+    second.terminate()
+    second.wait(WAIT_TIMEOUT)
+
+    with proxy(url, relay.port):
+        assert shop.call("get", "early", "afterwards") == "afterwards"
+    assert shop.recorded("start") == ["running", "prefetched", "afterwards"]
+
+
+@on_servers
+def test_chains_chords_and_late_acks_survive_an_outage(deploy: Deploy, url: str, queue: rota.Queue) -> None:
+    """Y6. The outage outlasts the lease, but no other worker takes the messages."""
+    shop, relay = deploy(worker_concurrency=4, **SHORT_LEASES), Proxy(url)
+    shop.worker(*FAST, broker_url=f"rota+{relay.url}")
+    shop.call("start_chain", "link", "gate")
+    shop.call("send", "late", "ends meanwhile", "gate")
+    shop.call("send", "late", "ends afterwards", "last gate")
+    shop.wait_for("start", "link 0", "link 1", "ends meanwhile", "ends afterwards")
+    until(lambda: queue.stats().processing == 2)
+
+    relay.close()
+    shop.open_gate("gate")
+    time.sleep(1.3 * LEASE)
+    with proxy(url, relay.port):
+        shop.wait_for("end", "link joined")
+        shop.open_gate("last gate")
+        until(lambda: not queue.jobs())
+        assert shop.call("inspect", "ping") == {"ok": "pong"}
+
+    assert set(Counter(shop.recorded("start")).values()) == {1}
+
+
+@on_sqlite
+def test_cancelling_a_prefetched_message_stops_only_that_task(deploy: Deploy, queue: rota.Queue) -> None:
+    shop = deploy(worker_concurrency=1, **SHORT_LEASES)
+    shop.worker(*FAST)
+    for key in "running", "cancelled", "kept":
+        shop.call("send", "late", key, "gate")
+    shop.wait_for("received", "kept")
+
+    queue.cancel(queue.jobs()[1].id)
+    until(lambda: shop.recorded("received").count("kept") == 2)
+    shop.open_gate("gate")
+
+    until(lambda: not queue.jobs())
+    assert shop.recorded("start") == ["running", "kept"]
+
+
+@on_valkey
+def test_a_poison_task_is_dead_lettered_alone_after_20_expired_leases(deploy: Deploy, queue: rota.Queue) -> None:
+    """Y4."""
+    shop = deploy(worker_concurrency=3, **SHORT_LEASES)
+    for name, key in ("late", "before"), ("poison", "poison"), ("late", "after"):
+        shop.call("send", name, key)
+    for _ in range(19):
+        until(lambda: queue.claim_batch(n=3, visibility=0.001))
+        time.sleep(0.01)
+
+    shop.worker(*FAST).wait(WAIT_TIMEOUT)
+    shop.worker(*FAST)
+
+    until(lambda: [(job.name, job.state, job.attempts) for job in queue.jobs()] == [("poison", "dead", 20)])
+    assert shop.recorded("start") == ["before", "poison", "after"]
+
+
+def test_rejected_messages_are_dead_letters_and_can_be_redriven(
+    deploy: Deploy, store: rota.Store, queue: rota.Queue
+) -> None:
+    """Y4, Y7."""
+    shop = deploy(broker_transport_options={"keep_done": 3600, "keep_dead": 7200})
+    worker = shop.worker("-Q", "celery", *FAST)
+    shop.call("send", "fragile", "fragile")
+
+    (dead,) = until(queue.dead_letters)
+    assert (dead.name, dead.keep_dead) == ("fragile", 7200)
+    shop.open_gate("fixed")
+    queue.redrive([dead.id])
+    until(lambda: queue.jobs("done"))
+
+    assert shop.recorded("end") == ["fragile"]
+    assert [("celery" in each.queues, each.concurrency) for each in until(store.workers)] == [(True, 2)]
+    worker.terminate()
+    assert worker.wait(WAIT_TIMEOUT) == 0
+    assert [(each.name, each.done, each.failed) for each in store.metric_totals(by_task=True)] == [("fragile", 1, 1)]
+    assert (store.workers(), store.queues()) == ([], ["celery"])
+
+
+def test_pauses_and_limits_govern_delivery(deploy: Deploy, store: rota.Store, queue: rota.Queue) -> None:
+    """Y7."""
+    shop = deploy()
+    queue.pause()
+    store.configure("celery", max_running=1)
+    store.configure("slow", rate="1/h")
+    for number in range(3):
+        shop.call("send", "late", f"exclusive {number}")
+        shop.call("send", "early", f"slow {number}", queue="slow")
+    shop.worker("-Q", "celery,slow", *FAST)
+    shop.wait_for("end", "slow 0")
+    assert shop.recorded("start") == ["slow 0"]
+
+    queue.resume()
+
+    until(lambda: not queue.jobs())
+    lines = [line for line in (shop.folder / "events").read_text().splitlines() if "exclusive" in line]
+    assert [line.split('"')[1] for line in lines] == ["received", "start", "end"] * 3
+    assert store.queue("slow").stats().ready == 2
+
+
+@on_sqlite
+def test_a_native_job_in_a_celery_queue_is_left_for_a_native_worker(deploy: Deploy, queue: rota.Queue) -> None:
+    """Y7."""
+    shop = deploy()
+    payloads = [
+        {"key": "native"},
+        "text",
+        {"body": "a", "properties": {"body_encoding": "base64", "delivery_info": {}}},
+    ]
+    queue.enqueue_many([rota.JobSpec(payload, name="early", max_attempts=1) for payload in payloads])
+    worker = shop.worker(*FAST)
+
+    assert shop.call("get", "early", "message") == "message"
+
+    worker.terminate()
+    assert worker.wait(WAIT_TIMEOUT) == 0
+    assert [(job.payload, job.state, job.attempts) for job in queue.jobs()] == [
+        (each, "pending", 0) for each in payloads
+    ]
+    assert "give native tasks a queue of their own" in shop.log

@@ -1,0 +1,147 @@
+"""What works with Celery on Redis works on Rota. Each test runs on Celery's own Redis transport too, as the oracle."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from support.proxy import Proxy, proxy
+from support.wait import WAIT_TIMEOUT, until
+
+from .conftest import Shop
+
+Deploy = Callable[..., Shop]
+BROKERS = ["redis", "sqlite", "postgresql", "valkey"]
+on_every_broker = pytest.mark.parametrize("url", BROKERS, indirect=True)
+
+EXPECTED: dict[str, Any] = {
+    "canvas": [1, 45, ["a", "b"]],
+    "retries": [1, True, 26],
+    "delays": ["delayed", True, False],
+    "payloads": [True, "pickled", "old"],
+    "inspection": {
+        "active": True,
+        "ping": {"ok": "pong"},
+        "absent": [],
+        "queues": True,
+        "registered": True,
+        "stats": 1,
+        "conf": True,
+    },
+    "revocation": ["REVOKED", False],
+    "events": ["task-received", "task-sent", "task-started", "task-succeeded"],
+    "routing": {"news.sports": 2, "news.world": 1, "video": 1, "transient": 1, "direct": 1},
+    "lengths": [7, 7, 0],
+    "priorities": ["priority 0", "priority 0", "priority 3", "priority 6", "priority 9"],
+    "rate_limits": 12,
+    "extensions": True,
+}
+
+
+def combination(url: str, pool: str) -> Any:
+    is_quick = pool == "prefork" and url in ("redis", "sqlite")
+    return pytest.param(url, pool, marks=() if is_quick else pytest.mark.long)
+
+
+@pytest.mark.parametrize(
+    ("url", "pool"),
+    [combination(url, pool) for url in BROKERS for pool in ("prefork", "threads", "solo", "gevent")],
+    indirect=["url"],
+)
+def test_celery_works_with_every_pool(deploy: Deploy, pool: str) -> None:
+    """Y1, Y2."""
+    shop = deploy(worker_pool=pool, worker_send_task_events=True, task_send_sent_event=True)
+    worker = shop.worker("--pool", pool)
+
+    assert {name: shop.call(name) for name in EXPECTED} == EXPECTED
+
+    worker.terminate()
+    assert worker.wait(WAIT_TIMEOUT) == 0
+
+
+@pytest.mark.long
+@on_every_broker
+def test_workers_share_broadcasts_and_revocations(deploy: Deploy) -> None:
+    """Y2."""
+    shop = deploy()
+    shop.worker()
+    assert shop.call("revocation") == EXPECTED["revocation"]
+    # Mingle waits for only a second, which a busy machine can miss.
+    for number in range(20):
+        worker = shop.worker(node=f"other{number}")
+        if shop.call("inspect", "revoked", f"other{number}@shop"):
+            break
+        worker.terminate()
+        worker.wait(WAIT_TIMEOUT)
+
+    assert shop.call("inspect", "revoked", f"other{number}@shop") == shop.call("inspect", "revoked") != []
+    assert shop.call("broadcasts", 2) == [2, 2]
+
+
+@pytest.mark.long
+@on_every_broker
+@pytest.mark.parametrize("is_persistent", [False, True])
+def test_rpc_results_arrive(deploy: Deploy, is_persistent: bool) -> None:
+    """Y2."""
+    shop = deploy(result_backend="rpc://", result_persistent=is_persistent)
+    shop.worker()
+
+    assert shop.call("replies") == ["polled", list(range(19, -1, -1)), True]
+    assert shop.call("get", "ask", "from a task") == "from a task"
+
+
+@pytest.mark.long
+@on_every_broker
+def test_commands_and_beat_work(deploy: Deploy) -> None:
+    shop = deploy(worker_max_tasks_per_child=1, beat_schedule={"b": {"task": "early", "schedule": 1, "args": ["tick"]}})
+    shop.call("send", "early", "purged")
+    assert shop.celery("purge", "-f", "-Q", "celery").wait(WAIT_TIMEOUT) == 0
+    shop.worker("--beat", "--schedule", str(shop.folder / "schedule"))
+
+    until(lambda: shop.recorded("end").count("tick") > 1)
+    assert shop.celery("inspect", "ping", "-d", "first@shop", "-t", "60").wait(WAIT_TIMEOUT) == 0
+    assert shop.celery("inspect", "ping", "-d", "absent@shop", "-t", "0.2").wait(WAIT_TIMEOUT) != 0
+    assert len({shop.call("get", "describe")["process"] for _ in range(3)}) == 3
+    assert "purged" not in shop.recorded("start")
+    assert "Purged 1 message" in shop.log
+    assert "first@shop: OK" in shop.log
+
+
+@pytest.mark.long
+@on_every_broker
+@pytest.mark.parametrize(("settings", "prefetched"), [({}, 4), ({"worker_disable_prefetch": True}, 0)])
+def test_prefetch_settings_apply_to_all_queues_together(
+    deploy: Deploy, settings: dict[str, Any], prefetched: int
+) -> None:
+    shop = deploy(worker_concurrency=1, broker_transport_options={"queue_order_strategy": "priority"}, **settings)
+    for queue in "cba":
+        for number in range(3):
+            shop.call("send", "early", f"{queue}{number}", "gate", queue=queue)
+    shop.worker("-Q", "a,b,c")
+
+    until(lambda: shop.recorded("start") and len(shop.call("inspect", "reserved")) == prefetched)
+    assert len(shop.recorded("received")) == 1 + prefetched
+    shop.open_gate("gate")
+    until(lambda: len(shop.recorded("end")) == 9)
+    assert shop.recorded("start") == [f"{queue}{number}" for queue in "abc" for number in range(3)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("url", ["redis", "postgresql", "valkey"], indirect=True)
+def test_the_publish_retry_policy_bridges_an_outage(deploy: Deploy, url: str) -> None:
+    """Y6."""
+    policy = {"max_retries": 100, "interval_start": 0.5, "interval_step": 0, "interval_max": 0.5}
+    relay = Proxy(url)
+    shop = deploy(relay.url, task_publish_retry_policy=policy)
+    shop.call("send", "early", "before")
+    relay.close()
+
+    shop.request("send", "early", "during")
+    time.sleep(2)
+    with proxy(url, relay.port):
+        shop.reply()
+        shop.worker()
+        shop.wait_for("end", "before", "during")

@@ -1,0 +1,110 @@
+"""URLs, options, errors and Django."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from kombu import Connection
+
+import rota
+import rota.contrib.celery
+from support.wait import WAIT_TIMEOUT, until
+
+from ..project import database_settings
+from .conftest import ClientError, Shop
+
+Deploy = Callable[..., Shop]
+on_sqlite = pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+on_postgresql = pytest.mark.parametrize("url", ["postgresql"], indirect=True)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "message"),
+    [
+        ({"hostname": "rota+mysql://ada:hunter2@db/shop"}, ValueError, "is not the URL of an engine"),
+        ({"hostname": "rota+memory://"}, ValueError, "use a durable store"),
+        ({"transport": "rota"}, ValueError, "names no store"),
+        ({"hostname": "rota+redis://:hunter2@a;rota+redis://b"}, ValueError, "name all servers in one URL"),
+        ({"hostname": "rota+redis://a", "ssl": True}, ValueError, "broker_use_ssl does not apply"),
+        ({"hostname": "rota+redis://a", "transport_options": {"keep_done": -1}}, ValueError, "keep_done"),
+        ({"hostname": "rota+redis://a", "transport_options": {"highest_first": "no"}}, TypeError, "True or False"),
+    ],
+)
+def test_bad_settings_get_a_clear_error(arguments: dict[str, Any], error: type[Exception], message: str) -> None:
+    with pytest.raises(error, match=message) as raised:
+        Connection(**arguments).ensure_connection()
+    assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize("url", ["postgresql://ada:hunter2@db/shop", "redis+cluster://db?password=hunter2"])
+def test_a_connection_and_its_clones_keep_the_password_to_themselves(url: str) -> None:
+    original = Connection(f"rota+{url}")
+    for connection in original, original.clone(), original.clone().clone():
+        shown = [connection.as_uri(), repr(connection), connection.info() | {"password": None}]
+        assert "hunter2" not in str(shown)
+        assert connection.as_uri(include_password=True) == f"rota+{url}"
+
+
+@on_sqlite
+def test_an_unroutable_task_raises_and_priorities_can_be_reversed(deploy: Deploy, url: str) -> None:
+    """Y1, Y2."""
+    shop = deploy(broker_transport_options={"highest_first": True})
+    for priority in 0, 200, 5:
+        shop.call("send", "echo", "sent", priority=priority)
+    shop.call("send", "echo", "nobody listens", queue="everyone")
+
+    with pytest.raises(ClientError, match=r"no queue is bound to the exchange 'feeds' with a key that matches 'news'"):
+        shop.call("send", "echo", "lost", exchange="feeds", routing_key="news")
+    with rota.open(url) as store:
+        assert store.queues() == ["celery"]
+        assert [job.payload["properties"]["priority"] for job in store.queue("celery").peek()] == [200, 5, 0]
+
+
+@pytest.mark.long
+@on_postgresql
+@pytest.mark.parametrize("has_import", [True, False])
+def test_a_worker_shows_no_password(deploy: Deploy, url: str, has_import: bool) -> None:
+    url = url.replace("@", ":hunter2@")
+    shop = deploy(url) if has_import else deploy(broker_url=url, broker_transport="rota.contrib.celery:Transport")
+    shop.worker("-l", "DEBUG")
+
+    assert shop.call("get", "echo", "works") == "works"
+    replies = {command: shop.call("inspect", command) for command in ("stats", "conf", "report")}
+    assert "error" not in replies["conf"]
+    assert "hunter2" not in json.dumps(replies) + shop.log
+    assert "transport:   rota+postgresql://postgres:***@" in shop.log
+
+
+@pytest.mark.long
+@on_postgresql
+def test_a_worker_without_a_driver_stops_with_advice(deploy: Deploy, tmp_path: Any) -> None:
+    (tmp_path / "psycopg.py").write_text("raise ImportError(name='psycopg')")
+    shop = deploy(environment={"PYTHONPATH": str(tmp_path)})
+
+    assert shop.worker().wait(WAIT_TIMEOUT) == 1
+    assert "pip install 'rota[postgres]'" in shop.log
+
+
+@pytest.mark.long
+@on_postgresql
+@pytest.mark.parametrize("atomic", [True, False])
+def test_django_creates_the_schema_and_tasks_can_join_its_transactions(
+    deploy: Deploy, empty_postgres_url: str, atomic: bool
+) -> None:
+    """Y5."""
+    environment = {"SHOP_DATABASE": json.dumps(database_settings(empty_postgres_url))}
+    shop = deploy(empty_postgres_url, environment, broker_transport_options={"atomic": True} if atomic else {})
+    with pytest.raises(ClientError, match=r"(?s)rota migrate.*manage.py migrate"):
+        shop.call("send", "early", "too soon")
+    shop.call("migrate")
+    shop.worker(worker_concurrency=1)
+
+    assert shop.call("send_in_transaction", "rolled back", False) == {"ok": "pong"}
+    shop.call("send_in_transaction", "committed", True)
+    shop.call("send", "retry_in_transaction", "retried")
+
+    until(lambda: shop.recorded("start").count("retried") == 2)
+    assert shop.recorded("end") == (["committed"] if atomic else ["rolled back", "committed"])
