@@ -11,7 +11,7 @@ from typing import NamedTuple
 import click
 
 from bench import scaling, transport, workflows, workloads
-from bench.libraries import CELERY_WORKERS, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
+from bench.libraries import CELERY_BROKERS, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
 from bench.report import Results, draw_chart, render_markdown
 from bench.servers import SERVERS, Server
 
@@ -40,8 +40,8 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
     for _ in range(rounds):
         for library in LIBRARIES:
             yield Benchmark("worker", library.database, library.name, partial(workloads.worker, library))
-        for library in CELERY_WORKERS:
-            yield Benchmark("celery-tasks", library.database, library.name, partial(workloads.celery_tasks, library))
+        for library in CELERY_BROKERS:
+            yield Benchmark("broker", library.database, library.name, partial(workloads.celery_broker, library))
         for name in workflows.WORKFLOW_LIBRARIES:
             yield Benchmark("workflow", "PostgreSQL", name, partial(workflows.cost_per_step, name))
     for library in LIBRARIES:

@@ -71,7 +71,7 @@ class Deployment:
     def drain(self, count: int, payload_bytes: int = SMALL_BYTES) -> float:
         """Build up a backlog while the worker is suspended, and return the jobs per second once it resumes."""
         self.wait_for_idle_worker()
-        with self._worker_suspended():
+        with self.worker_suspended():
             self.enqueue("bulk", count, payload_bytes)
             resumed_at = time.monotonic()
         self.wait_for_jobs()
@@ -97,7 +97,7 @@ class Deployment:
         wait_until(is_idle, timeout=60)
 
     @contextmanager
-    def _worker_suspended(self) -> Iterator[None]:
+    def worker_suspended(self) -> Iterator[None]:
         processes = process_tree(self.worker.pid)
         with ExitStack() as locks:
             # A worker that was suspended with SQLite's write lock would block the producer.

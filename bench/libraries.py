@@ -43,9 +43,15 @@ PRODUCER_LIBRARIES = [
     *(library for library in LIBRARIES if library.name != "Rota (processes)"),
     Library("Rota (no group commit)", "PostgreSQL", "rota_app", ROTA, 10, 0, {"BENCH_NO_GROUP_COMMIT": "1"}),
 ]
-CELERY_WORKERS = [
-    Library("Celery (prefork)", "Redis", "celery_app", CELERY, 2, 2_000, {"C_FORCE_ROOT": "1"}),
-    *(Library("Rota", each, "celery_on_rota_app", ROTA, 2, 2_000) for each in ("Redis", "PostgreSQL", "SQLite")),
+# Celery's own worker with its default prefetching, on its Redis transport and on Rota's.
+BROKER_ENV = {"BENCH_PREFETCH_MULTIPLIER": "4", "C_FORCE_ROOT": "1"}
+REDIS_BROKER = "Celery's transport"
+CELERY_BROKERS = [
+    Library(REDIS_BROKER, "Redis", "celery_app", CELERY, 2, 1_500, BROKER_ENV),
+    *(
+        Library("Rota", database, "celery_app", CELERY, 2, 1_500, BROKER_ENV | {"BENCH_ROTA_BROKER": "1"})
+        for database in ("Redis", "PostgreSQL", "SQLite")
+    ),
 ]
 # In a fleet, a worker that prefetches would keep jobs from the idle ones.
 FLEET_ENV = {"BENCH_NO_PREFETCH": "1", "C_FORCE_ROOT": "1"}

@@ -12,11 +12,18 @@ from statistics import median
 import matplotlib
 from matplotlib.figure import Figure
 
+from bench.libraries import REDIS_BROKER
 from bench.scaling import SHAPES
 from bench.servers import SERVERS
 from bench.transport import BACKLOGS, BATCHES
 from bench.workloads import FLEETS, PRODUCERS
 
+BROKER = {
+    "early ack": "Celery's broker: draining",
+    "acks_late": "Celery's broker: draining with `acks_late`",
+    "delay": "Celery's broker: `delay()`",
+    "broker p50": "Celery's broker: median latency",
+}
 PACKAGES = ["rota", "celery", "dramatiq", "taskiq", "pgqueuer", "procrastinate", "huey", "dbos", "harel"]
 THROUGHPUT = {"noop": "No-op jobs", "io": "10 ms jobs", "large": "100 KB payloads"}
 CHART = {**THROUGHPUT, "1 task": "Enqueues, 1 task", "64 tasks": "Enqueues, 64 tasks"}
@@ -114,10 +121,14 @@ def _summary(results: Results) -> str:
         first, second = (results.medians(database, name).get(library) for library, name in (dividend, divisor))
         return _ratio(first / second) if first and second else ""
 
+    def against_celery_on_redis(database: str, name: str) -> str:
+        rota, redis = results.medians(database, name).get("Rota"), results.medians("Redis", name).get(REDIS_BROKER)
+        if not (rota and redis):
+            return ""
+        return f"{_ratio(redis / rota if name.endswith('p50') else rota / redis)} (on Redis)"
+
     pairs = {
         "10 ms jobs in processes, against Celery": (("Rota (processes)", "io"), ("Celery (prefork)", "io")),
-        "Celery tasks with `acks_late`, against Celery": (("Rota", "acks_late"), ("Celery (prefork)", "acks_late")),
-        "Celery tasks without it, against Celery": (("Rota", "early ack"), ("Celery (prefork)", "early ack")),
         "Enqueues from 8 threads, against no group commit": (
             ("Rota", "8 threads"),
             ("Rota (no group commit)", "8 threads"),
@@ -130,6 +141,7 @@ def _summary(results: Results) -> str:
     }
     rows = [[title, *(against_best_peer(each, name) for each in SERVERS)] for name, title in COMPARISONS.items()]
     rows += [[title, *(divide(each, *pair) for each in SERVERS)] for title, pair in pairs.items()]
+    rows += [[title, *(against_celery_on_redis(each, name) for each in SERVERS)] for name, title in BROKER.items()]
     description = "Rota's ratio to the best peer in each measurement. Above 1, Rota is ahead."
     return _section("Summary", description, ["Measurement"], list(SERVERS), [row for row in rows if any(row[1:])])
 
@@ -193,9 +205,14 @@ def render_markdown(results: Results) -> str:
             FEATURES,
         ),
         results.section(
-            "Celery tasks",
-            "Jobs/s for the same no-op Celery task in two child processes: median and range.",
-            {"acks_late": "With `acks_late`", "early ack": "Without"},
+            "Rota as Celery's broker",
+            "Celery's own worker runs no-op tasks in two child processes, with default prefetching: median and range.",
+            {
+                "early ack": "Tasks/s",
+                "acks_late": "With `acks_late`",
+                "delay": "`delay()`/s",
+                "broker p50": "Latency, ms",
+            },
             ranges=True,
         ),
         results.section("Workflow steps", "Ten concurrent workflows of 100 steps each.", WORKFLOWS, ranges=True),

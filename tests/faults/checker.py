@@ -174,6 +174,46 @@ def no_repeats_without_faults(history: History) -> Iterator[str]:
                 yield f"{job} repeated a step"
 
 
+def celery_loses_nothing(history: History) -> Iterator[str]:
+    """Every sent task and every next link runs to its end. Without `acks_late`, a killed worker's tasks may not."""
+    times = _celery_times(history)
+    kills = [fault for fault in history.faults if fault.name == "worker kill"]
+    for chain in [key for kind, key in list(times) if kind == "sent"]:
+        sent_at = times["send", chain][0]
+        for key in _links(chain):
+            # The kill can come just before the first record, or after the last one while the next link is sent.
+            started_at = min(times["start", key], default=sent_at)
+            ended_at = max(times["end", key], default=math.inf) + LEASE
+            if key.endswith("early") and any(started_at <= fault.until and fault.at <= ended_at for fault in kills):
+                break
+            if not times["end", key]:
+                yield f"the Celery task {key} never ended"
+                break
+    yield from (f"a Celery message is still {state}" for state in history.celery_jobs)
+
+
+def celery_repeats_explained(history: History) -> Iterator[str]:
+    """A task is repeated only if a fault met its message while it was sent, or its run before the ack."""
+    times = _celery_times(history)
+    for chain in [key for kind, key in list(times) if kind == "send"]:
+        sends, sent_at = times["send", chain], min(times["sent", chain], default=math.inf)
+        for key in _links(chain):
+            if not (starts := times["start", key]):
+                break
+            acked_at = starts[0] if key.endswith("early") else min(times["end", key], default=math.inf)
+            periods = [(sends[0], min(sent_at, starts[0])), (starts[0], acked_at)]
+            is_exposed = any(
+                fault.at <= end + 1 and start <= fault.until + LEASE
+                for start, end in periods
+                for fault in history.faults
+            )
+            if len(starts) > len(sends) and not is_exposed:
+                yield f"the Celery task {key} started at {starts}"
+            if not (sends := times["end", key]):
+                break
+            sent_at = sends[-1]
+
+
 # Progress
 
 
@@ -225,6 +265,8 @@ def work_resumes(history: History) -> Iterator[str]:
     for fault in history.faults:
         for queue in stalled_queues(history, fault.until, fault.until + RECOVERY_SECONDS, tuple(QUEUES)):
             yield f"{queue} did not resume after {_describe(fault)}"
+        if not has_celery_resumed(history, fault):
+            yield f"Celery did not resume after {_describe(fault)}"
     yield from (f"a worker exited with {code}" for code in history.exits)
 
 
@@ -242,6 +284,13 @@ def has_regained_throughput(history: History, fault: Fault) -> bool:
     normal = (bisect(times, calm_until) - bisect(times, calm_from)) / (calm_until - calm_from) * THROUGHPUT_SECONDS
     after = [at for at in times if fault.until <= at <= fault.until + RECOVERY_SECONDS]
     return any(bisect(after, at + THROUGHPUT_SECONDS) - index >= normal / 2 for index, at in enumerate(after))
+
+
+def has_celery_resumed(history: History, fault: Fault) -> bool:
+    """Return whether a Celery task was both sent and run in the recovery from a fault."""
+    events = [event for event in list(history.celery) if fault.until <= event.at <= fault.until + RECOVERY_SECONDS]
+    sent = {event.key for event in events if event.kind == "send"}
+    return any(event.kind == "end" and event.key in sent for event in events)
 
 
 def stalled_queues(history: History, start: float, end: float, queues: tuple[str, ...]) -> list[str]:
@@ -280,6 +329,18 @@ def _events_by_key(history: History) -> defaultdict[str, list[Event]]:
     return events
 
 
+def _celery_times(history: History) -> defaultdict[tuple[str, str], list[float]]:
+    times = defaultdict(list)
+    for event in sorted(history.celery, key=lambda event: event.at):
+        times[event.kind, event.key].append(event.at)
+    return times
+
+
+def _links(chain: str) -> list[str]:
+    """Return the keys of a chain's tasks, given that of its last one."""
+    return list(accumulate(chain.split("/"), "{}/{}".format))[1:]
+
+
 def _is_own(history: History, job: Job, error: str) -> bool:
     is_exposed = job.name in STORE_USERS and _leases_at_risk(history, job, job.enqueued_at, job.finished_at) > 0
     return "PlannedError" in error or (is_exposed and STORE_ERROR.search(error) is not None)
@@ -307,6 +368,8 @@ CHECKS: list[Callable[[History], Iterator[str]]] = [
     one_outcome,
     bounded_deliveries,
     no_repeats_without_faults,
+    celery_loses_nothing,
+    celery_repeats_explained,
     only_own_errors,
     dead_letters_explained,
     unrelated_work_continues,

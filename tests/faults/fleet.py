@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import subprocess
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
@@ -14,11 +16,11 @@ from faults.history import PIPE_VARIABLE
 from support.postgres import die_with_parent
 from support.wait import WAIT_TIMEOUT
 
-SIZE = 3
-
 
 class Fleet:
     """Runs `rota worker` processes. Only `replace` restarts one, so that all other recovery is Rota's own."""
+
+    size = 3
 
     def __init__(self, url: str, pipe: Path, log: Path, environment: dict[str, str]) -> None:
         self.release = 0
@@ -28,12 +30,16 @@ class Fleet:
         # Workers log through a pipe, which keeps working while their disk is full.
         with log.open("wb") as file:
             self._log = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file)
-        self.workers = [self._start() for _ in range(SIZE)]
         self._retired: list[psutil.Popen] = []
+        self._numbers = itertools.count()
+        self.workers = [self._start() for _ in range(self.size)]
 
     def _start(self) -> psutil.Popen:
+        return self._run("rota", "worker", "faults.workload")
+
+    def _run(self, *command: str) -> psutil.Popen:
         return psutil.Popen(
-            [sys.executable, "-m", "rota", "worker", "faults.workload"],
+            [sys.executable, "-m", *command],
             cwd=Path(__file__).parents[1],
             env=self._environment | {"FAULTS_RELEASE": str(self.release)},
             stdout=self._log.stdin,
@@ -67,7 +73,33 @@ class Fleet:
 
     def close(self) -> None:
         for worker in self.workers + self._retired:
-            with suppress(psutil.NoSuchProcess):
-                worker.kill()
+            kill(worker)
             worker.wait()
         self._log.communicate(timeout=WAIT_TIMEOUT)
+
+
+class CeleryFleet(Fleet):
+    """Runs `celery worker` processes, which alternate between two pools, and one process that sends their tasks."""
+
+    size = 2
+
+    def _start(self) -> psutil.Popen:
+        number = next(self._numbers)
+        pool = "--pool=threads" if number % 2 else "--pool=prefork"
+        return self._run("celery", "-A", "faults.celery_workload", "worker", pool, "-c2", f"-n{number}@faults")
+
+    @contextmanager
+    def sending(self) -> Iterator[None]:
+        with self._run("faults.celery_workload") as sender:
+            try:
+                yield
+            finally:
+                sender.kill()
+
+
+def kill(worker: psutil.Popen) -> None:
+    """Kill a worker and its children."""
+    with suppress(psutil.NoSuchProcess):
+        for process in [worker, *worker.children()]:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()

@@ -27,7 +27,7 @@ class Enqueue(NamedTuple):
 class Event(NamedTuple):
     """Something that a worker saw."""
 
-    kind: Literal["start", "end", "wait", "release", "step", "on_success", "on_dead"]
+    kind: Literal["start", "end", "wait", "release", "step", "on_success", "on_dead", "send", "sent"]
     """A delivery that the contract does not count as an attempt ends in `wait` or `release`."""
     at: float
     queue: str
@@ -79,6 +79,10 @@ class History:
     events: list[Event] = field(default_factory=list)
     faults: list[Fault] = field(default_factory=list)
     jobs: list[Job] = field(default_factory=list)
+    celery: list[Event] = field(default_factory=list)
+    """What Celery's sender and workers saw."""
+    celery_jobs: list[str] = field(default_factory=list)
+    """The states of the messages that remain in the store."""
     exits: list[int] = field(default_factory=list)
     """The exit codes of workers that stopped by themselves."""
 

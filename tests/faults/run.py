@@ -14,6 +14,7 @@ import random
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
@@ -24,7 +25,7 @@ import rota
 from faults import checker, workload
 from faults.checker import RECOVERY_SECONDS
 from faults.deployments import DEPLOYMENTS, Deployment, Outage, frozen
-from faults.fleet import Fleet
+from faults.fleet import CeleryFleet, Fleet, kill
 from faults.history import Collector, Fault, History, Job
 from faults.producers import Producers
 from faults.workload import LEASE, LEDGER, QUEUES, STREAMERS, app
@@ -47,8 +48,14 @@ class Run:
         stack.enter_context(closing(Collector(folder / "events", self.history.events)))
         fleet = Fleet(deployment.url, folder / "events", folder / "workers.log", deployment.environment or {})
         self._fleet = stack.enter_context(closing(fleet))
+        stack.enter_context(closing(Collector(folder / "celery-events", self.history.celery)))
+        environment = {**(deployment.environment or {}), "FAULTS_LEASE": str(LEASE), "C_FORCE_ROOT": "1"}
+        celery = CeleryFleet(deployment.url, folder / "celery-events", folder / "celery.log", environment)
+        self._celery = stack.enter_context(closing(celery))
         self._store_outages = deployment.outages
         until(self._all_workers_started)
+        self._sending = stack.enter_context(ExitStack())
+        self._sending.enter_context(celery.sending())
         self._producers = Producers(self.history.enqueues, seed, deployment.sql_url)
         stack.callback(self._producers.stop)
         self.faults = deployment.outages | {
@@ -75,7 +82,9 @@ class Run:
         self._wait_for_work(fault.until, ALL_QUEUES)
         print(f"{time.strftime('%X')} {name}: all queues recovered {time.time() - fault.until:.1f} s after its end")
         _wait(lambda: checker.has_regained_throughput(self.history, fault), RECOVERY_SECONDS)
-        self.history.exits += map(self._fleet.replace, self._fleet.exited())
+        _wait(lambda: checker.has_celery_resumed(self.history, fault), RECOVERY_SECONDS)
+        for fleet in self._fleet, self._celery:
+            self.history.exits += map(fleet.replace, fleet.exited())
         if not _wait(self._all_workers_started, WAIT_TIMEOUT):
             raise AssertionError(f"a worker has not started after the {name}")
         if name in self._store_outages:
@@ -84,10 +93,14 @@ class Run:
     def finish(self) -> History:
         """Let the workers drain the queues, and read the store."""
         self._producers.stop()
-        queues = [self._store.queue(name) for name in QUEUES if name != "cron"]
+        self._sending.close()
+        queues = [self._store.queue(name) for name in (*QUEUES, "celery") if name != "cron"]
         # A job that an old release has put back may wait for a minute.
         _wait(lambda: not any((stats := queue.stats()).pending or stats.processing for queue in queues), 120)
-        self.history.exits += self._fleet.stop()
+        # A task that was acknowledged early is no longer in the store, and may still have to send its next link.
+        _wait(lambda: not any(checker.celery_loses_nothing(self.history)) and not queues[-1].jobs(), RECOVERY_SECONDS)
+        self.history.exits += self._fleet.stop() + self._celery.stop()
+        self.history.celery_jobs += [job.state for job in queues[-1].jobs()]
         starts = sorted(event for event in self.history.events if event.kind == "start")
         last_claims = {event.key: event.at for event in starts}
         for name in (*QUEUES, LEDGER):
@@ -100,12 +113,14 @@ class Run:
     @contextmanager
     def _worker_kill(self, fleet: Fleet) -> Iterator[None]:
         (worker := self._rng.choice(fleet.workers)).kill()
+        kill(celery_worker := self._rng.choice(self._celery.workers))
         yield
         fleet.replace(worker)
+        self._celery.replace(celery_worker)
 
     @contextmanager
     def _worker_freeze(self, fleet: Fleet) -> Iterator[None]:
-        with frozen(self._rng.choice(fleet.workers)):
+        with frozen(self._rng.choice(fleet.workers), self._rng.choice(self._celery.workers)):
             yield
 
     @contextmanager
@@ -122,14 +137,15 @@ class Run:
         """Upgrade the producers first, which is the harder order."""
         self._producers.release = fleet.release = fleet.release + 1
         yield
-        for worker in list(fleet.workers):
+        for each, worker in [*((fleet, worker) for worker in fleet.workers), (self._celery, self._celery.workers[0])]:
             worker.terminate()
-            if code := fleet.replace(worker):
+            if code := each.replace(worker):
                 self.history.exits.append(code)
             _wait(self._all_workers_started, RECOVERY_SECONDS)
 
     def _all_workers_started(self) -> bool:
-        return {worker.pid for worker in self._fleet.workers} <= {worker.process for worker in self._store.workers()}
+        started = {worker.process for worker in self._store.workers()}
+        return all(worker.pid in started for worker in self._fleet.workers + self._celery.workers)
 
 
 def _wait(condition: Callable[[], object], seconds: float) -> bool:
@@ -210,6 +226,8 @@ def main(deployment: str, minutes: float, seed: int, only: tuple[str, ...], no_f
     dead = sum(job.state == "dead" for job in history.jobs)
     count = sum(map(len, violations.values()))
     click.echo(f"{len(history.faults)} faults, {len(history.jobs)} jobs, {dead} dead letters, {count} violations")
+    starts = Counter(event.key for event in history.celery if event.kind == "start")
+    click.echo(f"{len(starts)} Celery tasks, of which {sum(count > 1 for count in starts.values())} were repeated")
     click.echo("Load average over 1, 5 and 15 minutes: {:.1f}, {:.1f}, {:.1f}".format(*os.getloadavg()))
     sys.exit(bool(violations))
 

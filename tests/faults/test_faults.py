@@ -108,6 +108,18 @@ def overtake_a_child(history: History) -> None:
     history.events.append(Event("step", math.inf, "workflows", 0, f"{key}/leg-1", "reserve"))
 
 
+def lose_celery_tasks(history: History, links: int) -> None:
+    history.celery = [event for event in history.celery if event.kind != "end" or event.key.count("/") != links]
+
+
+def repeat_celery_tasks(history: History) -> None:
+    history.celery += [event for event in history.celery if event.kind == "start"]
+
+
+def stall_celery(history: History) -> None:
+    history.celery = [event for event in history.celery if event.at < history.faults[0].until]
+
+
 PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("nothing_lost", lambda history: history.jobs.remove(done(history, queue="async")[0])),
     ("nothing_lost", lambda history: change(history, done(history)[0], state="pending", queue="async")),
@@ -129,6 +141,11 @@ PLANTED: list[tuple[str, Callable[[History], object]]] = [
     ("no_repeats_without_faults", lambda history: change(history, first_done(history, "work_async"), attempts=2)),
     ("no_repeats_without_faults", lambda history: repeat_events(history, "start", "work_async", 1)),
     ("no_repeats_without_faults", lambda history: repeat_events(history, "step", "flow", 1)),
+    ("celery_loses_nothing", lambda history: lose_celery_tasks(history, 1)),
+    ("celery_loses_nothing", lambda history: lose_celery_tasks(history, 3)),
+    ("celery_loses_nothing", lambda history: history.celery_jobs.append("dead")),
+    ("celery_repeats_explained", repeat_celery_tasks),
+    ("work_resumes", stall_celery),
     ("only_own_errors", lambda history: change(history, done(history)[0], errors=("EngineFull: out of memory",))),
     ("dead_letters_explained", lambda history: change(history, done(history)[0], state="dead")),
     ("unrelated_work_continues", stall_during_a_fault),

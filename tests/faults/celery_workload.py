@@ -1,0 +1,53 @@
+"""The Celery application under test. Run as a script, it sends tasks until it is killed."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import random
+import time
+from contextlib import suppress
+from typing import Any
+
+from celery import Celery
+from kombu.exceptions import OperationalError
+
+import rota.contrib.celery  # noqa: F401
+from faults.history import Event, report
+
+LEASE = float(os.environ["FAULTS_LEASE"])
+
+app = Celery("faults", broker=f"rota+{os.environ['ROTA_URL']}")
+app.conf.broker_transport_options = {"lease": LEASE}
+
+
+def record(kind: Any, key: str) -> None:
+    report(Event(kind, time.time(), "celery", 0, key))
+
+
+def work(key: str, seconds: float) -> None:
+    record("start", key)
+    time.sleep(seconds)
+    record("end", key)
+
+
+TASKS = {name: app.task(name=name, acks_late=name == "late")(work) for name in ("early", "late")}
+
+
+def send_forever() -> None:
+    """Send single tasks and chains. A key such as `7/late/early` names a task and the links before it."""
+    rng = random.Random(0)
+    for number in itertools.count():
+        time.sleep(0.5)
+        key, links = str(number), []
+        for name in rng.choices(list(TASKS), k=rng.choice([1, 1, 3])):
+            key += f"/{name}"
+            links.append(TASKS[name].si(key, rng.choices([0, 0.2, 1.5 * LEASE], [20, 19, 1])[0]))
+        record("send", key)
+        with suppress(OperationalError):
+            (links[0] if len(links) == 1 else links[0] | links[1] | links[2]).delay()
+            record("sent", key)
+
+
+if __name__ == "__main__":
+    send_forever()
