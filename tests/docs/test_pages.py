@@ -159,6 +159,7 @@ def test_contract_has_every_clause_that_the_conformance_suite_tests() -> None:
     others = {"P5", "P6", "R5", "M1", "M2", "M3", "M4"}
     others |= {f"K{number}" for number in range(1, 16)}  # See tests/worker.
     others |= {"O1", "O3", "O4"}  # See tests/tasks.
+    others |= {f"Y{number}" for number in range(1, 8)}  # See tests/contrib/celery.
     others |= {"X9"}  # Only on PostgreSQL.
     others |= {"F3", "F4", "F8", "F9", "F10", "F14", "F16"}  # Workflow logic above the engines.
     assert sorted(re.findall(r"^- \*\*([A-Z]\d+)\b", text, re.MULTILINE)) == sorted(tested | others)

@@ -1,4 +1,4 @@
-"""These tests need a running worker and beat. They do not know whose worker it is."""
+"""These tests need a running worker and beat. They do not know which broker they use."""
 
 import os
 import time

@@ -1,4 +1,4 @@
-"""Settings for Celery's own worker."""
+"""Settings with Redis as the broker."""
 
 import os
 from pathlib import Path
