@@ -160,6 +160,7 @@ def test_leases_are_renewed_until_outcomes_are_stored(store: rota.Store, running
 
 
 @ANY_ENGINE
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_shutdown_stores_all_outcomes(store: rota.Store, running: Any) -> None:
     faults, seen, queue = Faults(store), list[Any](), store.queue("q", keep_done=60)
     ids = queue.enqueue_many(range(500))

@@ -68,6 +68,7 @@ def test_handlers_can_use_the_sync_and_async_store(store: rota.Store, running: A
     until(lambda: sorted(seen) == ["a", "a", "a", "s"])
 
 
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_outcomes_match_their_jobs_when_finishing_out_of_order(store: rota.Store, running: Any) -> None:
     worker, queue = HandlerApp(store), store.queue("q", keep_done=60)
 
@@ -87,6 +88,7 @@ def test_outcomes_match_their_jobs_when_finishing_out_of_order(store: rota.Store
 
 
 @MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_system_exit_in_a_subtask_fails_only_its_job(store: rota.Store, running: Any) -> None:
     worker, queue = HandlerApp(store), store.queue("q", max_attempts=1)
 
@@ -106,6 +108,7 @@ def test_system_exit_in_a_subtask_fails_only_its_job(store: rota.Store, running:
 
 
 @MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_handler_cannot_stop_the_event_loop(store: rota.Store, running: Any) -> None:
     worker, queue, left = HandlerApp(store), store.queue("q"), list[Any]()
 

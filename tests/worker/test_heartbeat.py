@@ -147,6 +147,7 @@ def test_worker_knows_that_a_lease_has_run_out(
 
 @MEMORY
 @pytest.mark.usefixtures("frequent_renewals")
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_prefetched_job_never_starts_after_losing_its_lease(store: rota.Store, running: Any, style: str) -> None:
     app, queue, after_purge = HandlerApp(store), store.queue("q"), list[int]()
     faults = Faults(store)

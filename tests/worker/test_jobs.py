@@ -31,6 +31,7 @@ STATES = {"ack": "done", "ack_batch": "done", "retry": "pending", "fail": "dead"
 
 
 @pytest.mark.usefixtures("frequent_renewals")
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_handler_can_settle_its_job_with_any_call(
     store: rota.Store, running: Any, style: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -19,6 +19,7 @@ ROW_LOCKS = pytest.mark.parametrize("engine", ["memory", "postgresql", "valkey"]
 
 @ROW_LOCKS
 @pytest.mark.parametrize("keep_done", [0, 60])
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_locked_job_delays_only_its_own_settlement(
     store: rota.Store, running: Any, caplog: pytest.LogCaptureFixture, keep_done: int
 ) -> None:

@@ -121,6 +121,7 @@ def test_crash_costs_at_most_one_single_attempt_job_per_slot(store: rota.Store, 
     assert 1 <= queue.stats().processing <= 10
 
 
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_worker_holds_one_suspect_and_keeps_claiming(
     manual_store: rota.Store, clock: ManualClock, running: Any
 ) -> None:

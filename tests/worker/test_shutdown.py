@@ -165,6 +165,7 @@ def test_failure_to_start_a_thread_stops_the_whole_worker(
 
 
 @ANY_ENGINE
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_prefetched_jobs_are_released_before_the_grace_period(store: rota.Store, running: Any) -> None:
     worker, go, started = HandlerApp(store), threading.Event(), threading.Event()
 
@@ -215,6 +216,7 @@ def test_repeated_stop_calls_do_not_end_the_grace_period(store: rota.Store, runn
 
 
 @MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_finish_waits_for_claimed_jobs_until_stop_is_called(store: rota.Store, running: Any) -> None:
     worker, started = HandlerApp(store, grace=0), list[Any]()
 

@@ -65,6 +65,7 @@ def test_sync_and_async_handlers_can_share_a_queue(store: rota.Store, running: A
     )
 
 
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_every_outcome_is_stored(store: rota.Store, running: Any, style: str) -> None:
     def act(payload: str) -> Any:
         match payload:
@@ -100,6 +101,7 @@ def test_every_outcome_is_stored(store: rota.Store, running: Any, style: str) ->
     [asyncio.CancelledError, SystemExit, KeyboardInterrupt, GeneratorExit, TimeoutError],
     ids=lambda e: e.__name__,
 )
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_base_exceptions_fail_only_the_attempt(
     store: rota.Store, running: Any, style: str, error: type[BaseException]
 ) -> None:
@@ -193,6 +195,7 @@ def test_context_variables_are_inherited_but_never_leak_between_jobs(store: rota
 
 @MEMORY
 @pytest.mark.parametrize("has_around", [False, True])
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_failed_handler_locals_are_freed_without_garbage_collection(
     store: rota.Store, running: Any, style: str, has_around: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

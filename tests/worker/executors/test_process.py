@@ -34,6 +34,7 @@ def record(result: rota.Result[Any]) -> Any:
     return result.record()
 
 
+@pytest.mark.usefixtures("keep_waiting_jobs")
 def test_every_outcome_crosses_the_process_boundary(running: Callable[..., WorkerThread]) -> None:
     calls = {"return": 5, "raise": "x", "retry": "y", "fail": "z", "snooze": 100, "die": None, "exit": None}
     calls |= {"result that cannot be sent": 1, "result that cannot be received": 1, "snooze without delay": None}
