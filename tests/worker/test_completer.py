@@ -209,3 +209,61 @@ def test_hung_store_is_reported_and_does_not_block_shutdown(
         run.join()
     finally:
         proceed.set()
+
+
+@MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
+def test_outcome_of_a_last_attempt_does_not_wait_for_a_batch(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A crash in the meantime would dead-letter a job that has succeeded."""
+    monkeypatch.setattr("rota.worker.completer.MAX_LINGER", FOREVER)
+    app, queue = HandlerApp(store), store.queue("q", keep_done=60)
+    gates = {name: threading.Event() for name in ("last", "first", "rest")}
+    app.handles("q", concurrency=2)(lambda payload: payload in gates and gates[payload].wait(FOREVER) and None)
+    last = queue.enqueue("last", max_attempts=1)
+    queue.enqueue_many(range(300))
+    running(app)
+    until(lambda: counts(app) == {"acked": 300})
+    first, *_ = queue.enqueue_many(["first", *["rest"] * 5])
+    until(lambda: app.health().queues[0].waiting == 5)
+
+    for name, job_id in ("first", first), ("last", last):
+        gates[name].set()
+        until(lambda job_id=job_id: record(queue, job_id).state == "done")
+    gates["rest"].set()
+
+
+@MEMORY
+def test_job_that_stays_locked_is_given_up_after_one_lease(
+    store: rota.Store, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    app, queue = worker_for(store, "result", [], visibility=0.2), store.queue("q")
+    monkeypatch.setattr(type(queue.context.engine), "settle", lambda self, settlements, *_: [None] * len(settlements))
+    queue.enqueue("bad", max_attempts=100)
+    running(app)
+    until(lambda: logged(caplog, "settlement_failed"))
+
+
+@MEMORY
+def test_last_attempt_keeps_its_slot_until_its_outcome_is_stored(store: rota.Store, running: Any) -> None:
+    """Contract: K1."""
+    faults, app, stored, seen = Faults(store), HandlerApp(store), threading.Event(), list[int]()
+    faults.fails["settle"] = lambda args: None if stored.wait(FOREVER) else DOWN
+    app.handles("q", concurrency=2)(seen.append)
+    store.queue("q", max_attempts=1).enqueue_many(range(10))
+    running(app)
+    until(lambda: app.health().unrecorded >= 2)
+    time.sleep(0.2)
+    seen_meanwhile = len(seen)
+    stored.set()
+    assert seen_meanwhile == 2
+
+
+@MEMORY
+def test_failed_settlement_without_shards_counts_as_an_outage(store: rota.Store, running: Any) -> None:
+    faults, app = Faults(store), worker_for(store, "result", [])
+    faults.fails["settle"] = failing_for(store.queue("q").enqueue("bad"))
+    running(app)
+    until(lambda: app.health().store_failing_since)
+    faults.fails.clear()

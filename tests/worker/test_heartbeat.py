@@ -169,3 +169,23 @@ def test_prefetched_job_never_starts_after_losing_its_lease(store: rota.Store, r
     running(app)
     until(lambda: counts(app).get("lost", 0) > 6)
     assert len(after_purge) == 1
+
+
+@MEMORY
+@pytest.mark.usefixtures("keep_waiting_jobs")
+def test_prefetched_job_never_starts_after_its_lease_has_expired(store: rota.Store, monkeypatch: Any) -> None:
+    monkeypatch.setattr("rota.worker.heartbeat.Heartbeat.step", lambda self: None)
+    app, stalls, stale = HandlerApp(store), list[float](), list[int]()
+
+    @app.handles("q", visibility=0.5, concurrency=1)
+    def handle(job: rota.Job) -> None:
+        if stalls and job.claimed_at < stalls[0]:
+            stale.append(job.id)
+        elif not stalls and app.health().queues[0].waiting > 5:
+            stalls.append(time.time())
+            time.sleep(0.7)
+
+    store.queue("q", max_attempts=100).enqueue_many(range(200))
+    app.run(burst=True)
+    assert stalls
+    assert stale == []

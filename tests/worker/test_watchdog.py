@@ -165,3 +165,56 @@ def test_checkpoint_that_races_with_the_last_timeout_is_not_reported_as_dead(
     export.enqueue()
     assert app.drain(raises=False) == 3
     assert outcomes == ["retry", "retry"]
+
+
+@pytest.mark.usefixtures("keep_waiting_jobs")
+def test_timeout_passes_the_slot_to_prefetched_jobs_and_ends_the_duration(store: rota.Store, running: Any) -> None:
+    """Contract: K4."""
+    app, proceed, started_at = HandlerApp(store), threading.Event(), time.monotonic()
+    app.handles("q", concurrency=1)(lambda payload: None)
+    app.handles("q", name="hang", timeout=0.1)(lambda payload: proceed.wait(FOREVER))
+    store.queue("q", backoff=600).enqueue_many([*range(500), rota.JobSpec(1, name="hang"), *range(3)])
+    running(app)
+    until(lambda: counts(app) == {"acked": 503})
+    elapsed = time.monotonic() - started_at
+
+    time.sleep(0.3)
+    proceed.set()
+    until(lambda: counts(app).get("timed_out"))
+    assert app.health().queues[0].handler_seconds < elapsed
+
+
+def test_expired_lease_cancels_a_handler_only_once(store: rota.Store, running: Any, monkeypatch: Any) -> None:
+    monkeypatch.setattr("rota.worker.heartbeat.Heartbeat.step", lambda self: None)
+    monkeypatch.setattr(watchdog, "MAX_INTERVAL", 0.01)
+    app, cleaned_up = HandlerApp(store, grace=0), threading.Event()
+
+    @app.handles("q", visibility=0.2, concurrency=1)
+    async def handle(payload: Any) -> None:
+        try:
+            await asyncio.sleep(FOREVER)
+        finally:
+            await asyncio.sleep(0.2)
+            cleaned_up.set()
+
+    store.queue("q", max_attempts=100).enqueue(1)
+    running(app)
+    until(cleaned_up.is_set)
+
+
+def test_handler_that_may_outlive_its_lease_is_still_cancelled_at_its_timeout(
+    store: rota.Store, running: Any, monkeypatch: Any
+) -> None:
+    monkeypatch.setattr("rota.worker.heartbeat.PROGRESS_INTERVAL", 0.01)
+    monkeypatch.setattr(watchdog, "CANCELLATION_TIMEOUT", FOREVER)
+    app, queue = HandlerApp(store), store.queue("q")
+
+    @app.handles("q", timeout=0.3, cancel_on_lost=False)
+    async def handle(job: rota.AsyncJob) -> None:
+        queue.cancel(job.id)
+        job.progress(0.5)  # Makes a heartbeat due.
+        await asyncio.sleep(FOREVER)
+
+    queue.enqueue(1)
+    running(app)
+    until(lambda: counts(app).get("lost"))

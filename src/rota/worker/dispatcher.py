@@ -80,7 +80,6 @@ class Dispatcher:
                 # The slot is needed for thread and async jobs, but must not take the same job back at once.
                 self.yields_until = monotonic() + YIELD_SECONDS
             self._release(execution)
-        self._fill_slots()
 
     def abandon(self, execution: Execution, reason: Interruption) -> bool:
         """Interrupt a job and take its slot without waiting. Return whether that leaves its handler running.
@@ -142,7 +141,7 @@ class Dispatcher:
         """Give a free slot to the first buffered job that may start."""
         while self._buffer:
             execution = self._buffer.popleft()
-            has_lease = not execution.interruption and monotonic() - execution.renewed_at < self.consumer.visibility
+            has_lease = monotonic() - execution.renewed_at < self.consumer.visibility
             if has_lease and self._admit(execution):
                 execution.move_to("assigned")
                 return execution
