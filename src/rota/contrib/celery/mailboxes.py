@@ -21,6 +21,7 @@ CHUNK_BYTES = 6_900
 CHUNK_TIMEOUT = 60.0
 MAX_MESSAGES = 100_000
 CLEANUP_INTERVAL = 1.0
+IDLE_PAUSE = 0.001
 
 
 @dataclass
@@ -130,7 +131,8 @@ class _Receiver(Service):
             if not self._clean_up():
                 self._listener.close()
                 self.stop()
-        return 0
+        # At exit, the listener is closed and returns at once. A green thread that spins would then hang the process.
+        return IDLE_PAUSE if notification is None else 0
 
     def _receive(self, notification: str) -> None:
         message_id, index, count, chunk = notification.split(" ", 3)
