@@ -80,6 +80,10 @@ def inspection() -> dict[str, Any]:
     }
 
 
+def revoke(task_id: str) -> None:
+    app.control.revoke(task_id, **REPLY)
+
+
 def revocation() -> list[Any]:
     inspect("ping")
     result = early.apply_async(["revoked"], queue="later")

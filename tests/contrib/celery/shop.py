@@ -139,6 +139,12 @@ def poison(key: str) -> None:
     os.killpg(0, signal.SIGKILL)
 
 
+@app.task(name="endless")
+def endless() -> None:
+    endless.delay()
+    time.sleep(0.2)
+
+
 @app.task(name="ask")
 def ask(value: Any) -> Any:
     result = echo.delay(value)

@@ -170,6 +170,19 @@ def test_cancelling_a_prefetched_message_stops_only_that_task(deploy: Deploy, qu
     assert shop.recorded("start") == ["running", "kept"]
 
 
+def test_a_delayed_task_is_discarded_before_its_revocation_is_forgotten(deploy: Deploy, queue: rota.Queue) -> None:
+    """Y1."""
+    shop = deploy()
+    for task_id in "revoked", "twice", "twice":
+        shop.call("send", "early", task_id, task_id=task_id, countdown=86_400)
+    shop.worker(*FAST)
+
+    shop.call("revoke", "revoked")
+
+    until(lambda: [job.payload["headers"]["id"] for job in queue.jobs()] == ["twice", "twice"])
+    assert (len(queue.jobs("scheduled")), shop.recorded("start")) == (2, [])
+
+
 @on_valkey
 def test_a_poison_task_is_dead_lettered_alone_after_20_expired_leases(deploy: Deploy, queue: rota.Queue) -> None:
     """Y4."""

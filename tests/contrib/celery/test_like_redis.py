@@ -145,3 +145,14 @@ def test_the_publish_retry_policy_bridges_an_outage(deploy: Deploy, url: str) ->
         shop.reply()
         shop.worker()
         shop.wait_for("end", "before", "during")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("url", ["redis", "sqlite"], indirect=True)
+def test_a_solo_worker_answers_commands_during_a_backlog(deploy: Deploy) -> None:
+    shop = deploy(worker_pool="solo")
+    for _ in range(8):
+        shop.call("send", "endless")
+    shop.worker("--pool", "solo")
+
+    assert shop.call("inspect", "ping") == {"ok": "pong"}

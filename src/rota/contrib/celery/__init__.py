@@ -6,6 +6,7 @@ Importing this package registers the `rota+` URL scheme. The modules, from the o
 - `broker` has what the connections of one process share: the store, and the services below.
 - `bindings` stores which queues an exchange routes to.
 - `consumer` claims the messages that are jobs, `leases` renews and settles them, and `reporter` reports on them.
+- `revocations` applies `revoke` to delayed tasks, which no worker holds yet.
 - `mailboxes` carries the other messages as notifications: remote control, events, replies and broadcasts.
 - `worker` tells the others what Celery's worker is doing.
 """

@@ -22,6 +22,7 @@ from rota.contrib.celery.leases import Leases
 from rota.contrib.celery.mailboxes import Mailboxes
 from rota.contrib.celery.messages import EnvelopeCodec
 from rota.contrib.celery.reporter import Reporter
+from rota.contrib.celery.revocations import Revocations
 from rota.core.clock import monotonic
 from rota.core.forks import ProcessLocal
 from rota.core.redaction import hides_locals
@@ -59,6 +60,7 @@ class Broker:
         self.mailboxes = _Lazy(lambda: Mailboxes(self.store()))
         self.leases = _Lazy(lambda: Leases(lease))
         self.reporter = _Lazy(lambda: Reporter(self.store(), self.leases().timeout))
+        self.revocations = _Lazy(lambda: Revocations(self.store(), self.reporter().consumers))
         self.queue = lru_cache(maxsize=1024)(self._queue)
 
     def _queue(self, name: str, *, for_worker: bool = False) -> Queue:

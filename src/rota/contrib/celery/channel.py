@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -22,7 +23,7 @@ from rota.contrib.celery.mailboxes import Mailbox
 from rota.contrib.celery.messages import Envelope
 from rota.contrib.celery.options import Options
 from rota.core.models import Outcome
-from rota.errors import TransactionError
+from rota.errors import DuplicateJob, TransactionError
 
 T = TypeVar("T")
 
@@ -178,11 +179,12 @@ class Channel(virtual.Channel):
         )
 
     def _enqueue(self, queue: str, message: Envelope, tx: Any = None) -> None:
-        options = self._options
-        self._broker.queue(queue, for_worker=worker.is_worker()).enqueue(
+        options, eta = self._options, messages.eta(message)
+        enqueue = partial(
+            self._broker.queue(queue, for_worker=worker.is_worker()).enqueue,
             message,
             name=messages.task_name(message),
-            run_at=messages.eta(message),
+            run_at=eta,
             priority=messages.priority(message, highest_first=options.highest_first),
             max_attempts=MAX_ATTEMPTS,
             visibility=options.lease,
@@ -190,6 +192,12 @@ class Channel(virtual.Channel):
             keep_dead=options.keep_dead,
             tx=tx,
         )
+        if eta is not None and (task_id := message["headers"].get("id")):
+            # Celery allows two messages with one ID, so the second does without the key.
+            with suppress(DuplicateJob):
+                enqueue(unique_key=messages.revocation_key(task_id), on_conflict="raise")
+                return
+        enqueue()
 
     def _open_transaction(self) -> Any:
         """Return Django's connection if a task that is sent now should join its transaction."""
@@ -204,7 +212,10 @@ class Channel(virtual.Channel):
         try:
             self._enqueue(queue, message, connection)
         except (TransactionError, TypeError) as error:
-            error.add_note(f"The `atomic` option needs a broker URL that names Django's database {connection.alias!r}.")
+            error.add_note(
+                f"The `atomic` option needs Django's database {connection.alias!r} to use psycopg 3, and the broker "
+                "URL to name that database."
+            )
             raise
 
     # Consuming
@@ -222,6 +233,8 @@ class Channel(virtual.Channel):
         # The temporary queues for control messages, events and replies never hold jobs.
         if not (mailbox and mailbox.is_temporary and (no_ack or fanouts)):
             self._jobs().add(queue)
+            if worker.is_worker():
+                self._broker.revocations()
         self._transport.wake()
 
     def basic_cancel(self, consumer_tag: str) -> None:
@@ -266,12 +279,16 @@ class Channel(virtual.Channel):
         if self._consumer is not None:
             self._consumer.requeue_all()
 
-    def deliver(self) -> bool:
-        """Pass the next message to its consumer, notifications first. Return whether there was one."""
+    def deliver_notification(self) -> bool:
+        """Pass the next message from a mailbox to its consumer. Return whether there was one."""
         for subscription in list(self._subscriptions.values()):
             if subscription.mailbox and (message := self._take_from(subscription.mailbox, subscription.no_ack)):
                 subscription.callback(message)
                 return True
+        return False
+
+    def deliver_job(self) -> bool:
+        """Pass the next claimed message to its consumer. Return whether there was one."""
         if self._consumer is None or (taken := self._consumer.take()) is None:
             return False
         queue, message = taken

@@ -11,6 +11,7 @@ Envelope = dict[str, Any]
 """A message as kombu's virtual transports store it, with `body`, `headers` and `properties`."""
 
 MAX_PRIORITY = 255
+MAX_KEY_LENGTH = 255
 _TRANSIENT = 1
 
 
@@ -49,6 +50,11 @@ def eta(message: Envelope) -> datetime | None:
     time = time if time.tzinfo else time.replace(tzinfo=UTC)
     # A time in the past would let the task overtake the backlog.
     return time if time > datetime.now(UTC) else None
+
+
+def revocation_key(task_id: object) -> str:
+    """Return the unique key by which a delayed task's job is found if the task is revoked."""
+    return f"celery:{task_id}"[:MAX_KEY_LENGTH]
 
 
 def priority(message: Envelope, *, highest_first: bool) -> int:

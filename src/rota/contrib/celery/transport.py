@@ -157,7 +157,9 @@ class Transport(virtual.Transport):
     def _deliver_one(self) -> bool:
         """Deliver one message, because the solo pool runs its task right here, and acks need a turn of the loop."""
         self._has_messages.clear()
-        if any(channel.deliver() for channel in list(self.channels)):
+        channels = list(self.channels)
+        # Notifications go first, or a backlog would keep control commands waiting.
+        if any(each.deliver_notification() for each in channels) or any(each.deliver_job() for each in channels):
             self.wake()
             return True
         return False

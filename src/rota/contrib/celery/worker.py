@@ -38,6 +38,11 @@ def running_tags() -> set[str]:
             return {request.message.delivery_tag for request in state.active_requests}
 
 
+def revoked_ids() -> list[str]:
+    """Return the IDs of the tasks that this worker knows to be revoked, oldest first."""
+    return list(state.revoked)
+
+
 def is_broadcast(exchange: str) -> bool:
     """Return whether the app configures this exchange as a fanout. Celery sends to a `Broadcast` undeclared."""
     exchanges = [queue.exchange for queue in list(current_app.amqp.queues.values()) if queue.exchange]
