@@ -5,7 +5,9 @@ from celery import Celery
 from bench.apps import PREFETCH, URL, work
 
 if "BENCH_ROTA_BROKER" in os.environ:
-    import rota.contrib.celery  # noqa: F401
+    import rota.contrib.celery
+
+    rota.open(URL, migrate=True).close()
 
 app = Celery(broker=f"rota+{URL}" if "BENCH_ROTA_BROKER" in os.environ else URL)
 app.conf.update(
