@@ -1,9 +1,10 @@
 """The event transport on heaps, with no store behind it. This file is the shortest statement of the transport's rules:
 
+- A consumer claims a *lease* on an event. It then removes the event with `ack`, or has it redelivered with `nack`.
 - A group delivers its events in order, one at a time. It is *blocked* while its first event is leased, or while a
   delayed `nack` parks it. Otherwise it is *ready*.
 - Ready groups take turns. Those that were never claimed go first, and then the least recently claimed.
-- A group has the priority of its first event. Priorities only filter, and never change the order.
+- A group has the priority of its first event. A claim can filter by priority, which never changes the order.
 - A lease that has expired cannot be renewed, but can be settled until its group is claimed again.
 
 `InMemoryTransport` keeps the events and leases, and `_Rotation` decides which group is next. Times are integer
@@ -54,11 +55,13 @@ class InMemoryTransport(Transport):
         self._now = clock_reader(clock)
         self._worker_id = validation.new_worker_id()
         self._numbers = itertools.count(1)
+        """Numbers events and claims, in the order in which they happen."""
         self._groups: dict[str, _Group] = {}
         self._rotation = _Rotation()
         self._lock = threading.Lock()
         self._changed = threading.Condition(self._lock)
         self._waiting = 0
+        """How many claims wait for `_changed`. Usually none do, and notifying is not free."""
         self._test_clock = clock if isinstance(clock, ControllableClock) else None
         if self._test_clock is not None:
             self._test_clock.subscribe(self._on_clock_moved)
@@ -139,23 +142,26 @@ class InMemoryTransport(Transport):
     def _claim(
         self, worker_id: str | None, n: int, visibility: Duration, min_priority: int | None, wait: Duration
     ) -> list[InMemoryLease]:
+        """Validate the arguments of a claim, convert its durations to microseconds, and carry it out."""
         worker_id = self._worker_id if worker_id is None else validation.name(worker_id, "worker_id")
-        duration = TRANSPORT_JOB_OPTIONS.visibility if visibility is None else units.positive(visibility, "visibility")
+        length = TRANSPORT_JOB_OPTIONS.visibility if visibility is None else units.positive(visibility, "visibility")
         floor = units.MIN_PRIORITY if min_priority is None else units.priority(min_priority, "min_priority")
         timeout = units.not_negative(wait, "wait")
         if timeout and n > 0:
-            return self._wait_and_lease(worker_id, n, duration, floor, timeout)
+            return self._wait_and_lease(worker_id, n, length, floor, timeout)
         with self._lock:
-            return self._lease(worker_id, n, duration, floor)
+            return self._lease(worker_id, n, length, floor)
 
     def _wait_and_lease(self, worker_id: str, n: int, visibility: int, floor: int, timeout: int) -> list[InMemoryLease]:
         """Sleep until something changes or a group is unblocked. A test clock with `autojump` skips the sleep."""
         jumping_clock = self._test_clock if self._test_clock is not None and self._test_clock.autojump else None
+        # A timeout is in real time unless the clock jumps, because a frozen clock would never reach it.
         stopwatch = self._now if jumping_clock else lambda: round(monotonic() * units.MICROSECONDS)
         give_up_at = stopwatch() + timeout
         while True:
             with self._lock:
-                leases, pause = self._lease(worker_id, n, visibility, floor), give_up_at - stopwatch()
+                leases = self._lease(worker_id, n, visibility, floor)
+                pause = give_up_at - stopwatch()
                 if leases or pause <= 0:
                     return leases
                 if (unblocks_at := self._rotation.next_unblock()) is not None:
@@ -184,6 +190,7 @@ class InMemoryTransport(Transport):
     # The remaining methods need the lock.
 
     def _append(self, group_id: str, event: Any, priority: int) -> int:
+        """Add an event to its group. Only a new group becomes ready: any other keeps its place."""
         seq = next(self._numbers)
         if (group := self._groups.get(group_id)) is None:
             group = self._groups[group_id] = _Group(group_id, priority, turn=seq)
@@ -193,6 +200,7 @@ class InMemoryTransport(Transport):
         return seq
 
     def _lease(self, worker_id: str, n: int, visibility: int, floor: int) -> list[InMemoryLease]:
+        """Lease up to `n` events with a priority of at least `floor`, and send their groups to the back."""
         now, rotation = self._now(), self._rotation
         rotation.unblock(now, group_count=len(self._groups))
         leases: list[InMemoryLease] = []
@@ -270,6 +278,7 @@ class _Group:
     turn: int
     """Unique among groups. The lowest is served first."""
     events: deque[tuple[int, Any]] = field(default_factory=deque)
+    """Each event with its sequence number, oldest first."""
     attempts: int = 0
     """How often the first event has been delivered."""
     lease: InMemoryLease | None = None
@@ -305,20 +314,20 @@ class _Rotation:
     def take_next(self, floor: int) -> _Group | None:
         """Take the ready group whose turn it is, among the priorities from `floor` upwards."""
         while True:
-            first = None
+            best_heap = None
             for priority, heap in self._ready.items():
-                if priority >= floor and (first is None or heap[0] < first[0]):
-                    first = heap
-            if first is None:
+                if priority >= floor and (best_heap is None or heap[0] < best_heap[0]):
+                    best_heap = heap
+            if best_heap is None:
                 return None
-            _, group = entry = heappop(first)
-            if not first:
+            _, group = entry = heappop(best_heap)
+            if not best_heap:
                 del self._ready[group.priority]
             if group.entry is entry:
                 return group
 
     def unblock(self, now: int, group_count: int) -> None:
-        """Make the groups ready whose lease or delay is over."""
+        """Make the groups ready whose lease or delay is over, and keep the heap in proportion to `group_count`."""
         blocked = self._blocked
         while blocked:
             until, _, group = entry = blocked[0]
