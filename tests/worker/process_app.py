@@ -73,5 +73,10 @@ def sleep(mark: str) -> None:
     program.wait()
 
 
+@app.task(queue="threads")
+def in_thread() -> None:
+    pass
+
+
 if multiprocessing.current_process().name != "MainProcess" and "ROTA_TEST_BROKEN" in os.environ:
     raise ImportError("not here")

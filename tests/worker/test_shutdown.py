@@ -524,6 +524,21 @@ def test_subprocess_terminated_with_the_worker_costs_no_attempt(tmp_path: Path, 
 
 
 @MEMORY
+def test_drain_does_not_wait_for_a_stop_signal(store: rota.Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rota.worker.handlers.DELIVERY_WINDOW", FOREVER)
+    app = rota.App(store)
+
+    @app.task(max_attempts=1, timeout=WAIT_TIMEOUT)
+    async def deploy() -> None:
+        raise subprocess.CalledProcessError(255, "ssh")
+
+    deploy.enqueue()
+    with pytest.raises(subprocess.CalledProcessError):
+        app.drain()
+    assert "timed_out" not in counts(app)
+
+
+@MEMORY
 @pytest.mark.parametrize("place", ["task", "step"])
 def test_stop_signal_may_arrive_after_the_subprocess_has_died(
     store: rota.Store, monkeypatch: pytest.MonkeyPatch, style: str, place: str

@@ -12,7 +12,8 @@ from rota.core.clock import monotonic
 from rota.core.models import Charge
 from rota.errors import OutcomeUnknown, RotaError
 from rota.tasks.outcomes import defer_if_outage
-from rota.tasks.workflows.run import Run, WorkflowJob, is_worker_stopping
+from rota.tasks.stop_signals import is_worker_stopping
+from rota.tasks.workflows.run import Run, WorkflowJob
 
 CHECK_INTERVAL = 0.1
 """Seconds between checks for a lost lease or a shutdown while a job waits."""

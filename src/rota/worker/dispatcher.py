@@ -74,12 +74,13 @@ class Dispatcher:
         with self.ledger.lock:
             if execution.stage != "assigned" or not self._executors[execution.handler.executor].withdraw(execution):
                 return
-            if execution.handler.is_async:
+            if execution.handler.executor == "asyncio":
                 self._blocked_slots.add(execution)
             else:
                 # The slot is needed for thread and async jobs, but must not take the same job back at once.
                 self.yields_until = monotonic() + YIELD_SECONDS
             self._release(execution)
+        self._fill_slots()
 
     def abandon(self, execution: Execution, reason: Interruption) -> bool:
         """Interrupt a job and take its slot without waiting. Return whether that leaves its handler running.
@@ -115,9 +116,9 @@ class Dispatcher:
                 # A crash in the meantime would dead-letter a last attempt.
                 can_linger = bool(self._buffer) and execution.claim.attempts != execution.claim.max_attempts
                 self._complete(execution, can_linger)
-            elif execution in self._blocked_slots:
+            elif execution in self._blocked_slots:  # It was withdrawn, and the event loop is running again.
                 self._blocked_slots.remove(execution)
-            else:
+            else:  # It was abandoned, and has no slot to pass on.
                 self.abandoned.discard(execution)
                 self.finish_overdue(execution)
                 return None

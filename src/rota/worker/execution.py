@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Sequence
 from contextlib import suppress
 from contextvars import Context
@@ -14,7 +15,6 @@ from rota.errors import EngineUnavailable, OutcomeUnknown
 from rota.worker.handlers import Handler
 from rota.worker.jobs import TrackedJob
 from rota.worker.runtime import event_loop
-from rota.worker.runtime.threads import SpinLock
 from rota.worker.verdict import Decision, decide_timeout, is_fatal
 
 Interruption = Literal["timeout", "lease_lost", "shutdown"]
@@ -35,7 +35,7 @@ class Ledger:
     """The jobs of one queue whose leases the worker holds, and how many are in each stage. Thread-safe."""
 
     def __init__(self) -> None:
-        self.lock = SpinLock()
+        self.lock = threading.RLock()
         """Guards the stage and interruption of every job. Hold it to act on what you have read."""
         self.counts = dict.fromkeys(TRANSITIONS, 0)
         self._executions: set[Execution] = set()
@@ -170,7 +170,7 @@ class Execution:
     def _cancel(self, reason: Interruption) -> None:
         if self.asyncio_task is None:
             return
-        if reason != "shutdown":  # The handler may still ack while it cleans up.
+        if reason != "shutdown":  # At a shutdown, the handler may still ack while it cleans up.
             self.job.lost.set()
         if reason != "lease_lost" or self.handler.cancel_on_lost:
             self.asyncio_task.cancel()

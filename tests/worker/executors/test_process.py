@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 import rota
-from rota.worker import config, watchdog
+from rota.worker import config, dispatcher, policy, watchdog
 from rota.worker.config import cpu_count
 from support.cli import is_alive
-from support.wait import WAIT_TIMEOUT, until
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 from support.workers import WorkerThread, counts, run_script
 from worker import results
-from worker.process_app import act, app, app_task, other_app_task, sleep
+from worker.process_app import act, app, app_task, in_thread, other_app_task, sleep
 from worker.process_library import library_task
 
 pytestmark = pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
@@ -120,6 +120,24 @@ def test_job_without_a_child_is_left_to_other_workers(
 
     job = until(app.store.queue("mixed").claim_one)
     assert (job.id, job.attempts) in [(first.id, 1), (second.id, 1)]
+
+
+@pytest.mark.usefixtures("keep_waiting_jobs")
+def test_job_without_a_child_passes_its_slot_to_a_prefetched_job(
+    running: Callable[..., WorkerThread], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(config, "cpu_count", lambda: 1)
+    monkeypatch.setattr(dispatcher, "YIELD_SECONDS", FOREVER)
+    for name in ("PREFETCH_SECONDS", "SLOW_JOB_SECONDS"):
+        monkeypatch.setattr(policy, name, FOREVER)
+    hang, slots = act.using(queue="threads").item("hang"), config.DEFAULT_CONCURRENCY
+    app.enqueue_many([*[in_thread.item()] * 100, *[hang] * slots, in_thread.item()])
+    running(app, queues=["threads"])
+    until(lambda: counts(app) == {"acked": 100} and app.health().queues[0].running)
+    until(lambda: app.health().queues[0].waiting == slots)
+
+    monkeypatch.setattr(watchdog, "MAX_START_WAIT", 0)
+    until(lambda: counts(app) == {"acked": 101, "released": slots - 1})
 
 
 def test_import_error_in_a_child_stops_the_worker_without_consuming_attempts(monkeypatch: pytest.MonkeyPatch) -> None:

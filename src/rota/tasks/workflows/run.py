@@ -17,6 +17,7 @@ from rota.core.models import CheckpointRow, Claim
 from rota.core.output import Output
 from rota.errors import is_store_fault
 from rota.tasks.outcomes import Fail, defer_if_outage
+from rota.tasks.stop_signals import is_worker_stopping
 from rota.tasks.workflows import errors
 from rota.tasks.workflows.definitions import Cancelled, ChildFailed, StepFailed, Suspended, UsageError
 
@@ -27,7 +28,6 @@ BRANCH_INTERVAL = 0.01
 # Seconds for which a shield without a running step holds back `Cancelled`. It may be waiting for a held branch.
 SHIELD_INTERVAL = 1.0
 
-is_worker_stopping: ContextVar[Callable[[], bool]] = ContextVar("rota_is_worker_stopping", default=lambda: False)
 _current_step: ContextVar[tuple[Run, str] | None] = ContextVar("rota_current_step", default=None)
 _shielded_run: ContextVar[Run | None] = ContextVar("rota_shielded_run", default=None)
 _creation_lock = threading.Lock()

@@ -22,7 +22,7 @@ from rota.core.output import Output
 from rota.errors import PayloadError, WorkerLost
 from rota.tasks.context import running_job
 from rota.tasks.registry import Registry
-from rota.tasks.workflows.run import is_worker_stopping
+from rota.tasks.stop_signals import is_worker_stopping
 from rota.worker import django
 from rota.worker.config import WorkerOptions
 from rota.worker.errors import IncompatiblePayload, ProcessStartError, RemoteError

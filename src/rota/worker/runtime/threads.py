@@ -1,10 +1,9 @@
-"""An elastic pool of daemon threads, and a lock that they can share cheaply."""
+"""An elastic pool of daemon threads."""
 
 from __future__ import annotations
 
 import math
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -15,24 +14,6 @@ from rota.core.clock import monotonic
 T = TypeVar("T")
 
 IDLE_TIMEOUT = 2.0
-
-
-class SpinLock:
-    """A reentrant lock for short sections that many threads enter for every job.
-
-    A thread that blocks on an ordinary lock acquires it before it has the GIL, and so makes the next thread block too.
-    Once such a convoy has formed, every job costs a context switch. This lock is only acquired while holding the GIL.
-    """
-
-    def __init__(self) -> None:
-        self._lock = threading.RLock()
-
-    def __enter__(self) -> None:
-        while not self._lock.acquire(False):
-            time.sleep(1e-5)
-
-    def __exit__(self, kind: object, error: object, traceback: object) -> None:
-        self._lock.release()
 
 
 class ThreadPool:

@@ -16,7 +16,7 @@ from rota.core import units
 from rota.core.checkpoints import CANCELLED, LATE, NO_VALUE, LoopState, StepError, add_digest, label
 from rota.core.units import Duration
 from rota.errors import TransactionError
-from rota.tasks.stop_signals import DELIVERY_WINDOW, is_terminated_subprocess
+from rota.tasks.stop_signals import DELIVERY_WINDOW, may_precede_stop_signal
 from rota.tasks.workflows import checks, errors
 from rota.tasks.workflows._sync import storage
 from rota.tasks.workflows.definitions import AtomicFunction, Signal, StepFailed, UsageError
@@ -170,7 +170,7 @@ def _perform(
                 return None
             returned = _call(run, key, call)
         except Exception as error:
-            if is_terminated_subprocess(errors.find_original(error)):
+            if may_precede_stop_signal(errors.find_original(error)):
                 runtime.sleep(DELIVERY_WINDOW)
             # A commit can raise after it has succeeded, for example from an `on_commit` callback.
             if not checks.is_failure(run, error) or (staged is not None and storage.is_saved(run, key, staged)):
