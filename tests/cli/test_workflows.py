@@ -53,3 +53,15 @@ def test_workflows_lists_waits_and_errors(cli: Cli, store: rota.Store) -> None:
     assert all(job["wait"]["until"] == job["run_at"] for job in waiting)
     assert f"--after {sagas['dead']}" in str(cli.ok("workflows", "--limit", "1"))
     assert "ConnectionError: card declined" in cli.ok("show", str(sagas["waiting"])).out
+
+
+def test_enqueue_fails_while_the_key_is_being_cancelled(url: str, store: rota.Store) -> None:
+    app = rota.App(store)
+    remind = app.task(name="remind")(lambda: rota.current_job().sleep("wait", 3600))
+    result = remind.using(unique_key="7", unique_for=0).enqueue()
+    app.drain()
+    command = ["enqueue", "--url", url, "default", "{}", "--unique-key", "7"]
+
+    assert main(command) == 0
+    assert main(["cancel", "--url", url, str(result.id)]) == 0
+    assert main(command) != 0

@@ -64,3 +64,13 @@ def test_the_list_shows_waits_and_errors(client: Client, store: rota.Store) -> N
     assert "No running workflows" in client.text("/workflows?state=running")
     for job_id in sagas.values():
         assert "card declined Failed" in client.text(f"/jobs/{job_id}")
+
+
+def test_a_dead_workflow_can_be_cancelled(client: Client, store: rota.Store) -> None:
+    dead = start_sagas(store)["dead"]
+    assert "Cancel and clean up" in client.text(f"/jobs/{dead}")
+
+    assert f"Cancelled job {dead}" in client.perform("cancel", queue="sagas", id=dead, state="dead")
+
+    assert [step.state for step in store.queue("sagas").steps(dead) if step.kind == "cancellation"] == ["in progress"]
+    assert "Cancel and clean up" not in client.text(f"/jobs/{dead}")

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import random
 import time
-from collections.abc import Iterator
+from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Any
 from unittest.mock import patch
@@ -13,6 +13,7 @@ import pytest
 
 import rota
 from rota import current_job
+from rota.client._sync import workflows
 from rota.core.clock import monotonic
 from support.faults import Faults
 from support.wait import until
@@ -560,10 +561,18 @@ def test_a_shield_may_wait_for_a_cancelled_branch(app: rota.App) -> None:
     assert effects == ["shielded"]
 
 
-def test_a_task_group_waits_for_a_shield_between_its_steps(app: rota.App) -> None:
+async def run_in_group(*branches: Coroutine[Any, Any, None]) -> None:
+    async with asyncio.TaskGroup() as group:
+        for branch in branches:
+            group.create_task(branch)
+
+
+@pytest.mark.parametrize("patience", [1, 0.01])
+@pytest.mark.parametrize("run_all", [run_in_group, asyncio.gather])
+def test_each_branch_finishes_its_shield(app: rota.App, run_all: Any, patience: float) -> None:
     effects: list[str] = []
 
-    @app.task
+    @app.task(backoff=0)
     async def book() -> None:
         job = current_job()
 
@@ -575,18 +584,91 @@ def test_a_task_group_waits_for_a_shield_between_its_steps(app: rota.App) -> Non
                 await job.astep(name, record, name)
             finally:
                 with job.shield():
-                    await asyncio.sleep(0.03 if name == "slow" else 0)
+                    await asyncio.sleep(0.1 if name == "slow" else 0)
                     await job.astep(f"undo {name}", record, f"undo {name}")
 
         await job.astep("cancel", result.acancel)
-        async with asyncio.TaskGroup() as group:
-            for name in ("slow", "fast"):
-                group.create_task(branch(name))
+        await run_all(branch("slow"), branch("fast"))
 
     result = book.enqueue()
-    app.drain()
+    with patch("rota.tasks.workflows.run.SHIELD_INTERVAL", patience):
+        app.drain(raises=False)
 
     assert (sorted(effects), result.record()) == (["undo fast", "undo slow"], None)
+
+
+def test_a_compensation_that_fails_after_asyncio_gather_has_raised_is_reported(app: rota.App) -> None:
+    async def refund() -> None:
+        raise rota.Fail("refused")
+
+    @app.task
+    async def book() -> None:
+        job, has_ended = current_job(), asyncio.Event()
+
+        async def charge() -> None:
+            try:
+                await job.astep("charge", asyncio.sleep, 0)
+            except rota.Cancelled:
+                await has_ended.wait()
+                await job.astep("refund", refund)
+
+        await job.astep("cancel", result.acancel)
+        try:
+            await asyncio.gather(charge(), job.astep("mail", asyncio.sleep, 0))
+        finally:
+            has_ended.set()
+
+    result = book.enqueue()
+    app.drain(raises=False)
+
+    assert result.record().last_error.startswith("step 'refund' failed with Fail: refused")
+
+
+def test_a_request_that_meets_a_gather_is_not_a_failed_child(app: rota.App, jobs: Any) -> None:
+    effects: list[str] = []
+
+    @app.task
+    def trip() -> None:
+        with compensated(effects, "trip"):
+            current_job().gather("all", [rota.JobSpec(None, queue="unserved")])
+
+    def cancel_and_list(*args: Any, real: Any = workflows.list_children, **kwargs: Any) -> Any:
+        result.cancel()
+        return real(*args, **kwargs)
+
+    result = trip.enqueue()
+    app.drain()
+    jobs.store.queue().run_now(result.id)
+    with patch.object(workflows, "list_children", cancel_and_list):
+        app.drain()
+
+    assert (effects, result.record()) == (["undo trip"], None)
+
+
+def test_a_schedule_waits_for_its_key_and_delays_no_other(app: rota.App, jobs: Any) -> None:
+    effects: list[str] = []
+    tick = app.task(name="tick")(lambda: effects.append("tick"))
+
+    @app.task
+    def report() -> None:
+        current_job().step("start", effects.append, "start")
+        try:
+            current_job().sleep("wait", 3600)
+        except rota.Cancelled:
+            current_job().sleep("slowly", 90)
+            effects.append("end")
+            raise
+
+    jobs.store.schedules.put("a", "* * * * *", report.using(unique_key="7", unique_for=0).item())
+    jobs.store.schedules.put("b", "* * * * *", tick.item())
+    for minute in range(4):
+        jobs.clock.advance(60)
+        app.drain()
+        if minute == 0:
+            assert report.get_result(jobs.store.queue().find_key("7")).cancel()
+
+    assert effects.count("tick") == 4
+    assert [effect for effect in effects if effect != "tick"] == ["start", "end", "start"]
 
 
 @pytest.mark.parametrize(

@@ -85,10 +85,13 @@ def enqueue(
 def _enqueue_one(ctx: CliContext, queue: str, payload: str, parse: Callable[[str], dict[str, Any]]) -> None:
     try:
         job = parse(sys.stdin.buffer.read().decode("utf-8-sig") if payload == "-" else payload)
-        job_id = ctx.open().queue(queue).enqueue(**job, on_conflict="raise" if job["unique_key"] else "return")
-    except rota.DuplicateJob as duplicate:
-        output.warn(str(duplicate))
-        job_id = duplicate.job
+        handle = ctx.open().queue(queue)
+        try:
+            job_id = handle.enqueue(**job, on_conflict="raise" if job["unique_key"] else "return")
+        except rota.DuplicateJob as duplicate:
+            job_id = handle.enqueue(**job)  # This still raises if the holder is being cancelled.
+            if job_id == duplicate.job:
+                output.warn(str(duplicate))
     except _INPUT_ERRORS as error:
         raise ValueError(f"{error}; nothing was stored") from None
     ctx.print_result([job_id], str(job_id))

@@ -126,7 +126,8 @@ class AsyncQueue:
 
         Raises:
             PayloadError: If the payload cannot be encoded or is too large.
-            DuplicateJob: If the key is held and `on_conflict` is `"raise"`, or if the job to replace has started.
+            DuplicateJob: If the key is held and `on_conflict` is `"raise"`, if the job to replace has started,
+                or if the holder is a workflow that is being cancelled.
         """
         spec: JobSpec = JobSpec(
             payload,

@@ -117,6 +117,9 @@ class AsyncSchedules:
 
         Returns:
             The ID of the new job or of the job that holds its unique key, or `None` if the schedule does not exist.
+
+        Raises:
+            DuplicateJob: If its unique key is held by a workflow that is being cancelled.
         """
         results = await self._update(name, schedules.run_now, tx)
         return results[-1].id if results else None

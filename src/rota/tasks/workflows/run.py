@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from rota.client.context import QueueContext
 from rota.core import validation
@@ -21,11 +21,14 @@ from rota.tasks.stop_signals import is_worker_stopping
 from rota.tasks.workflows import errors
 from rota.tasks.workflows.definitions import Cancelled, ChildFailed, StepFailed, Suspended, UsageError
 
+if TYPE_CHECKING:
+    import asyncio
+
 MAX_NAMES = 10_000
 MAX_BYTES = 16 * 1024 * 1024
 # Seconds in which parallel branches get to start their next step, or to be cancelled.
 BRANCH_INTERVAL = 0.01
-# Seconds for which a shield without a running step holds back `Cancelled`. It may be waiting for a held branch.
+# Seconds for which others wait for a branch that is between steps. It may be waiting for them, as with a lock.
 SHIELD_INTERVAL = 1.0
 
 _current_step: ContextVar[tuple[Run, str] | None] = ContextVar("rota_current_step", default=None)
@@ -67,10 +70,10 @@ class Wait(NamedTuple):
     until: int = 0
 
 
-def running_task() -> object | None:
+def running_task() -> asyncio.Task[Any] | None:
     """Return the calling asyncio task, if there is one, without importing asyncio."""
     try:
-        task: object = sys.modules["asyncio"].current_task()
+        task: asyncio.Task[Any] | None = sys.modules["asyncio"].current_task()
     except (KeyError, RuntimeError):
         return None
     return task
@@ -95,7 +98,8 @@ class Run:
         causes: The original exceptions of the steps that failed in this run.
         is_requested: Whether this run has seen a request to cancel.
         is_cancelled: Whether it has raised `Cancelled`.
-        has_branches: Whether a thread or asyncio task of the workflow has entered a step.
+        has_branches: Whether a thread or asyncio task of the workflow has entered a step or shield.
+        branch_tasks: The asyncio tasks among them.
     """
 
     def __init__(self, job: WorkflowJob) -> None:
@@ -110,6 +114,7 @@ class Run:
         self.is_requested = False
         self.is_cancelled = False
         self.has_branches = False
+        self.branch_tasks: set[asyncio.Task[Any]] = set()
         self._began_with_request = False
         self._shields: set[object] = set()
         self._idle_since = 0.0
@@ -252,8 +257,15 @@ class Run:
         """Enclose a block whose steps and waits ignore a request to cancel."""
         token, shield = _shielded_run.set(self), object()
         self._shields.add(shield)
+        self._record_branch()
         try:
             yield
+        except BaseException as error:
+            # Only steps can be protected from a TaskGroup. A retry does what the rest of the block would have done.
+            if self.is_cancelled and _is_asyncio_cancellation(error) and not self.must_interrupt():
+                advice = "move what it awaits, such as a lock or a connection, into a step"
+                self.abort(RuntimeError(f"asyncio cancelled a job.shield() block between its steps: {advice}"))
+            raise
         finally:
             self._idle_since = monotonic()
             self._shields.discard(shield)
@@ -283,7 +295,17 @@ class Run:
         """
         if is_interrupted and self.is_cancelled:
             return False
-        patience = SHIELD_INTERVAL if self._shields else BRANCH_INTERVAL if self.has_branches else 0
+        if self._shields:  # If this was too short for them, the job is retried.
+            return self._is_busy(SHIELD_INTERVAL * self.job.claim.attempts**3)
+        return self._is_busy(BRANCH_INTERVAL if self.has_branches else 0)
+
+    @property
+    def has_live_branches(self) -> bool:
+        """Whether an asyncio task of the workflow is in a step or shield, or may be about to enter one."""
+        is_working = bool(self._shields) or self._is_busy(SHIELD_INTERVAL)
+        return is_working and not all(task.done() for task in self.branch_tasks)
+
+    def _is_busy(self, patience: float) -> bool:
         return bool(self._active or self.failing) or monotonic() < self._idle_since + patience
 
     def cancel(self, key: str | None = None, outcomes: Iterable[Any] = ()) -> Cancelled:
@@ -317,7 +339,7 @@ class Run:
         self.check_not_suspended()
         key = f"{kind}:{validation.name(name, 'name')}"
         self._active.add(key)
-        self.has_branches |= self.is_branch
+        self._record_branch()
         try:
             with self._lock:
                 self._check_rules(key, waits)
@@ -330,6 +352,12 @@ class Run:
         finally:
             self._idle_since = monotonic()
             self._active.discard(key)
+
+    def _record_branch(self) -> None:
+        if self.is_branch:
+            self.has_branches = True
+            if task := running_task():
+                self.branch_tasks.add(task)
 
     def record_cancelled(self, key: str) -> None:
         """Forbid further steps in the branches that can see asyncio cancel a step."""
@@ -392,6 +420,10 @@ def _handled_errors() -> list[BaseException]:
         handled.append(error)
         error = error.__context__
     return handled
+
+
+def _is_asyncio_cancellation(error: BaseException) -> bool:
+    return "asyncio" in sys.modules and isinstance(error, sys.modules["asyncio"].CancelledError)
 
 
 def _is_failure_group(error: BaseException, member: Fail) -> bool:

@@ -82,8 +82,10 @@ async def _finish(run: Run, name: str, batches: list[ChildBatch]) -> str:
     is_cancelled = await _must_stop(run, name)
     if is_cancelled:  # Its canceller may have been in a transaction, or have crashed halfway.
         await cancellation.cancel_children(run.job.context.session, batches)
-    text = json.dumps(await _collect(run, name, batches), ensure_ascii=False)
-    if is_cancelled:
+    outcomes = await _collect(run, name, batches)
+    text = json.dumps(outcomes, ensure_ascii=False)
+    # A request that has come meanwhile may be why a child is missing.
+    if is_cancelled or (any(outcome.error for outcome in outcomes) and await _must_stop(run, name)):
         await storage.save(run, f"cancelled:gather:{name}", text)
     return text
 

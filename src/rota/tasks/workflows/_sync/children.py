@@ -83,8 +83,10 @@ def _finish(run: Run, name: str, batches: list[ChildBatch]) -> str:
     is_cancelled = _must_stop(run, name)
     if is_cancelled:  # Its canceller may have been in a transaction, or have crashed halfway.
         cancellation.cancel_children(run.job.context.session, batches)
-    text = json.dumps(_collect(run, name, batches), ensure_ascii=False)
-    if is_cancelled:
+    outcomes = _collect(run, name, batches)
+    text = json.dumps(outcomes, ensure_ascii=False)
+    # A request that has come meanwhile may be why a child is missing.
+    if is_cancelled or (any(outcome.error for outcome in outcomes) and _must_stop(run, name)):
         storage.save(run, f"cancelled:gather:{name}", text)
     return text
 
