@@ -624,6 +624,40 @@ def test_a_compensation_that_fails_after_asyncio_gather_has_raised_is_reported(a
     assert result.record().last_error.startswith("step 'refund' failed with Fail: refused")
 
 
+def test_a_wait_follows_the_cleanup_that_asyncio_gather_left_behind(app: rota.App) -> None:
+    effects: list[str] = []
+
+    @app.task
+    async def book() -> None:
+        job, has_ended, is_refunding = current_job(), asyncio.Event(), asyncio.Event()
+
+        async def refund() -> None:
+            is_refunding.set()
+            await asyncio.sleep(0.05)
+            effects.append("refund")
+
+        async def charge() -> None:
+            try:
+                await job.astep("charge", asyncio.sleep, 0)
+            except rota.Cancelled:
+                await has_ended.wait()
+                await job.astep("refund", refund)
+
+        await job.astep("cancel", result.acancel)
+        try:
+            await asyncio.gather(charge(), job.astep("mail", asyncio.sleep, 0))
+        except rota.Cancelled:
+            has_ended.set()
+            await is_refunding.wait()
+            await job.asleep("settle", 0)
+            raise
+
+    result = book.enqueue()
+    app.drain()
+
+    assert (effects, result.record()) == (["refund"], None)
+
+
 def test_a_request_that_meets_a_gather_is_not_a_failed_child(app: rota.App, jobs: Any) -> None:
     effects: list[str] = []
 

@@ -16,7 +16,7 @@ async def finish(run: Run) -> None:
     if not run.is_cancelled or isinstance(sys.exception(), asyncio.CancelledError):
         return
     ended_earlier = {task for task in run.branch_tasks if task.done()}
-    while run.has_live_branches and not run.job.lost.is_set():
+    while run.has_live_branches and not run.job.lost.is_set():  # noqa: ASYNC110 (time ends it too)
         await asyncio.sleep(BRANCH_INTERVAL)
     for task in run.branch_tasks - ended_earlier:
         error = task.exception() if task.done() and not task.cancelled() else None

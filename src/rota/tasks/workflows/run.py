@@ -300,6 +300,11 @@ class Run:
         return self._is_busy(BRANCH_INTERVAL if self.has_branches else 0)
 
     @property
+    def must_hold_wait(self) -> bool:
+        """Whether branches that `asyncio.gather` left behind at `Cancelled` are in a step, which rules out a wait."""
+        return self.is_cancelled and bool(self._active) and not self.is_branch and _current_step.get() is None
+
+    @property
     def has_live_branches(self) -> bool:
         """Whether an asyncio task of the workflow is in a step or shield, or may be about to enter one."""
         is_working = bool(self._shields) or self._is_busy(SHIELD_INTERVAL)

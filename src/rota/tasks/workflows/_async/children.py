@@ -49,7 +49,7 @@ async def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str
     specs = list(items)
     registry = running_app.get()
     assert registry is not None
-    await steps.reveal_handlers(run)
+    await steps.prepare(run, waits=True)
     with run.enter("gather", name, waits=True) as key:
         child_jobs.check_items(name, specs)
         await storage.load(run)

@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 async def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Return a step's stored value, calling its function first if there is none."""
-    await reveal_handlers(run)
+    await prepare(run, waits=False)
     with run.enter("step", name, waits=False) as key:
         codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
         digest = digest_arguments(args, kwargs)
@@ -48,7 +48,7 @@ async def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any,
 async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, pause: Duration) -> None:
     """Call a function with its previous return value until that is `None`."""
     interval = units.not_negative(pause, "pause")
-    await reveal_handlers(run)
+    await prepare(run, waits=interval > 0)
     with run.enter("loop", name, waits=interval > 0) as key:
         codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
 
@@ -74,21 +74,28 @@ async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, 
 
 async def sleep(run: Run, name: str, duration: Duration) -> None:
     """Suspend the run until a deadline. A sleep is a wait for a signal that only an operator would send."""
-    await reveal_handlers(run)
+    await prepare(run, waits=True)
     with run.enter("sleep", name, waits=True) as key:
         await _wait(run, key, units.duration(duration, "duration"))
 
 
 async def receive(run: Run, signal: Signal[Any], timeout: Duration) -> Any:
     """Return a signal's value or `None` after the timeout, suspending the run until then."""
-    await reveal_handlers(run)
+    await prepare(run, waits=True)
     with run.enter("signal", check_signal(signal).name, waits=True) as key:
         codec = ValueCodec(run.job.context.session, key, signal)
         value = await _wait(run, key, units.duration(timeout, "timeout"))
         return None if value == NO_VALUE else codec.decode(value)
 
 
-async def reveal_handlers(run: Run) -> None:
+async def prepare(run: Run, *, waits: bool) -> None:
+    """Call this before entering a step or wait."""
+    await _reveal_handlers(run)
+    while waits and run.must_hold_wait and not run.job.lost.is_set():
+        await runtime.sleep(BRANCH_INTERVAL)
+
+
+async def _reveal_handlers(run: Run) -> None:
     """Let `Run.is_shielded` see every `except` block that the caller is in.
 
     After asyncio has thrown an exception into a task, Python hides those of outer coroutines until it next yields.

@@ -50,7 +50,7 @@ def gather(run: Run, name: str, items: Iterable[JobSpec[Any]], errors: str) -> l
     specs = list(items)
     registry = running_app.get()
     assert registry is not None
-    steps.reveal_handlers(run)
+    steps.prepare(run, waits=True)
     with run.enter("gather", name, waits=True) as key:
         child_jobs.check_items(name, specs)
         storage.load(run)

@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Return a step's stored value, calling its function first if there is none."""
-    reveal_handlers(run)
+    prepare(run, waits=False)
     with run.enter("step", name, waits=False) as key:
         codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
         digest = digest_arguments(args, kwargs)
@@ -49,7 +49,7 @@ def step(run: Run, name: str, function: Callable[..., Any], /, *args: Any, **kwa
 def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, pause: Duration) -> None:
     """Call a function with its previous return value until that is `None`."""
     interval = units.not_negative(pause, "pause")
-    reveal_handlers(run)
+    prepare(run, waits=interval > 0)
     with run.enter("loop", name, waits=interval > 0) as key:
         codec = ValueCodec(run.job.context.session, key, checks.check_callable(key, function))
 
@@ -75,21 +75,28 @@ def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, pause:
 
 def sleep(run: Run, name: str, duration: Duration) -> None:
     """Suspend the run until a deadline. A sleep is a wait for a signal that only an operator would send."""
-    reveal_handlers(run)
+    prepare(run, waits=True)
     with run.enter("sleep", name, waits=True) as key:
         _wait(run, key, units.duration(duration, "duration"))
 
 
 def receive(run: Run, signal: Signal[Any], timeout: Duration) -> Any:
     """Return a signal's value or `None` after the timeout, suspending the run until then."""
-    reveal_handlers(run)
+    prepare(run, waits=True)
     with run.enter("signal", check_signal(signal).name, waits=True) as key:
         codec = ValueCodec(run.job.context.session, key, signal)
         value = _wait(run, key, units.duration(timeout, "timeout"))
         return None if value == NO_VALUE else codec.decode(value)
 
 
-def reveal_handlers(run: Run) -> None:
+def prepare(run: Run, *, waits: bool) -> None:
+    """Call this before entering a step or wait."""
+    _reveal_handlers(run)
+    while waits and run.must_hold_wait and not run.job.lost.is_set():
+        runtime.sleep(BRANCH_INTERVAL)
+
+
+def _reveal_handlers(run: Run) -> None:
     """Let `Run.is_shielded` see every `except` block that the caller is in.
 
     After asyncio has thrown an exception into a task, Python hides those of outer coroutines until it next yields.
