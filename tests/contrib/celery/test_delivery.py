@@ -12,6 +12,7 @@ import pytest
 
 import rota
 from support.proxy import Proxy, proxy
+from support.valkey import Server
 from support.wait import WAIT_TIMEOUT, until
 
 from .conftest import Shop
@@ -241,6 +242,18 @@ def test_pauses_and_limits_govern_delivery(deploy: Deploy, store: rota.Store, qu
     lines = [line for line in (shop.folder / "events").read_text().splitlines() if "exclusive" in line]
     assert [line.split('"')[1] for line in lines] == ["received", "start", "end"] * 3
     assert store.queue("slow").stats().ready == 2
+
+
+@on_valkey
+def test_a_new_worker_drains_a_full_store(deploy: Deploy, queue: rota.Queue, valkey_server: Server) -> None:
+    shop = deploy(result_backend=None)
+    shop.call("send", "early", "waiting")
+    valkey_server.execute("CONFIG", "SET", "maxmemory", 1)
+    try:
+        shop.worker(*FAST)
+        shop.wait_for("end", "waiting")
+    finally:
+        valkey_server.execute("CONFIG", "SET", "maxmemory", 0)
 
 
 @on_sqlite

@@ -9,7 +9,9 @@ from typing import NamedTuple
 
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
+from rota.client._sync.queue import Queue
 from rota.client._sync.store import Store
+from rota.client.context import QueueContext
 from rota.core.rules import BINDINGS_QUEUE
 from rota.core.units import MAX_INT32
 
@@ -44,13 +46,14 @@ class StoredBindings:
     """The bindings of durable queues, kept as delayed jobs in an internal queue."""
 
     def __init__(self, store: Store) -> None:
-        self._queue = store.queue(BINDINGS_QUEUE)
+        # A full store must not keep out the workers that would drain it.
+        self._queue = Queue(QueueContext(store.session, BINDINGS_QUEUE, for_worker=True))
 
     def __contains__(self, binding: Binding) -> bool:
         return self._queue.find_key(_digest(binding)) is not None
 
     def add(self, binding: Binding) -> None:
-        # Reading first spares a full store, and a SQLite file that the caller has locked.
+        # Nearly every binding exists already, and reading is cheaper.
         if binding not in self:
             group, name = _digest(binding.exchange), _digest(binding.queue)
             self._queue.enqueue(list(binding), group=group, name=name, unique_key=_digest(binding), delay=_NEVER)

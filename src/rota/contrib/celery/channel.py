@@ -57,6 +57,10 @@ class Channel(virtual.Channel):
         broker: Broker = self._transport.brokers.get()
         return broker
 
+    @property
+    def awaits_task_ack(self) -> bool:
+        return self._consumer is not None and self._consumer.awaits_task_ack
+
     def _call(self, operation: Callable[[], T]) -> T:
         return call_store(operation, wait=worker.running_task() is not None)
 

@@ -65,6 +65,11 @@ class Consumer(Service):
 
     # The channel's thread
 
+    @property
+    def awaits_task_ack(self) -> bool:
+        """Whether Celery's worker holds a message that it has not acknowledged."""
+        return self._pool is not None and bool(self._delivered)
+
     def add(self, queue: str) -> None:
         """Start consuming a queue."""
         if self not in self._reporter.consumers:

@@ -25,6 +25,8 @@ from rota.worker.observability.metrics import rota_version
 
 # How often a consumer without an event loop checks its leases, in seconds.
 TICK_INTERVAL = 1.0
+# Before Celery 5.7, a gevent worker sends its acks only between waits for a message, so those must be short.
+ACK_INTERVAL = 0.05
 
 
 @public("rota.contrib.celery")
@@ -125,6 +127,8 @@ class Transport(virtual.Transport):
                     sockets[1].send(b".")
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+        if timeout is not None and any(channel.awaits_task_ack for channel in self.channels):
+            timeout = min(timeout, ACK_INTERVAL)
         deadline = monotonic() + (math.inf if timeout is None else timeout)
         while True:
             self._on_tick()
