@@ -69,7 +69,9 @@ def _format_failure(failure: _Failure, now: float) -> str:
     group = failure.group
     state, color = ("retrying", "yellow") if group.retrying else ("dead", "red")
     count = style(f"{format_count(group.count, group.capped)} {state}", fg=color, bold=True)
-    task = f" (task {style(failure.task)})" if failure.task else ""
+    # Errors without a location, such as Celery's rejections, form one group across tasks.
+    label = "task" if group.location or group.count == 1 else "latest task"
+    task = f" ({label} {style(failure.task)})" if failure.task else ""
     lines = [f"{count} in {style(failure.queue)}: {style(group.error, bold=True)}{task}"]
     if group.message and group.message != group.error:
         lines.append(style(group.message[:_MAX_MESSAGE_LENGTH]))
