@@ -22,7 +22,6 @@ from rota.worker.service import Service
 # As a fraction of the lease: how often it is renewed, how long a call may take, and the least that a task starts with.
 INTERVAL_FRACTION = 1 / 6
 MIN_TIMEOUT = 1.0
-REJECTED = "Celery rejected the message without requeueing it"
 
 
 @dataclass(eq=False)
@@ -162,5 +161,6 @@ class Leases(Service):
 
 def _settlement(delivery: Delivery) -> Settlement:
     assert delivery.outcome is not None
-    error = REJECTED if delivery.outcome == "fail" else None
+    # Dead letters are grouped by their error, so it names the task.
+    error = f"Celery rejected {delivery.job.name or 'a message'}" if delivery.outcome == "fail" else None
     return Settlement(delivery.job.claim, delivery.outcome, delivery.delay, error)
