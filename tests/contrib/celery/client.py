@@ -145,9 +145,10 @@ def extensions() -> bool:
     return bool(get("describe")["is_set_up"])
 
 
-def broadcasts(workers: int) -> list[int]:
-    send("early", "everyone", queue="everyone")
-    send("early", "unlisted", exchange="unlisted", routing_key="celery")
+def broadcasts(workers: int, declares: bool) -> list[int]:
+    exchanges = [Exchange(name, "fanout") for name in ("everyone", "unlisted") if declares]
+    send("early", "everyone", queue="everyone", declare=exchanges)
+    send("early", "unlisted", exchange="unlisted", routing_key="celery", declare=exchanges)
     until(lambda: recorded("end").count("everyone") >= workers and recorded("end").count("unlisted") >= workers)
     return [recorded("start").count(key) for key in ("everyone", "unlisted")]
 

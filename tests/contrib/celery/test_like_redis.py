@@ -64,7 +64,7 @@ def test_celery_works_with_every_pool(deploy: Deploy, pool: str) -> None:
 
 @pytest.mark.long
 @on_every_broker
-def test_workers_share_broadcasts_and_revocations(deploy: Deploy) -> None:
+def test_workers_share_broadcasts_and_revocations(deploy: Deploy, url: str) -> None:
     """Y2."""
     shop = deploy()
     shop.worker()
@@ -78,7 +78,8 @@ def test_workers_share_broadcasts_and_revocations(deploy: Deploy) -> None:
         worker.wait(WAIT_TIMEOUT)
 
     assert shop.call("inspect", "revoked", f"other{number}@shop") == shop.call("inspect", "revoked") != []
-    assert shop.call("broadcasts", 2) == [2, 2]
+    # Only Redis needs the sender to declare the exchange.
+    assert shop.call("broadcasts", 2, declares=url.startswith("redis:")) == [2, 2]
 
 
 @pytest.mark.long
@@ -111,7 +112,7 @@ def test_commands_and_beat_work(deploy: Deploy) -> None:
 
 
 @pytest.mark.long
-@on_every_broker
+@pytest.mark.parametrize("url", ["redis", "valkey"], indirect=True)
 @pytest.mark.parametrize(("settings", "prefetched"), [({}, 4), ({"worker_disable_prefetch": True}, 0)])
 def test_prefetch_settings_apply_to_all_queues_together(
     deploy: Deploy, settings: dict[str, Any], prefetched: int

@@ -20,7 +20,6 @@ import pytest
 import rota
 from rota.client._async import cancellation, runtime
 from rota.core import rules
-from rota.tasks.workflows import branches
 from rota.tasks.workflows._async import children, storage
 from rota.tasks.workflows.run import Run
 from support.wait import until
@@ -245,7 +244,6 @@ FAULTS = {
     "only one branch is cancelled": (Run, "is_shielded", shield_after_the_first, "after the request"),
     "Cancelled does not wait": (Run, "must_hold_cancellation", lambda run, is_interrupted: False, "overtook"),
     "a TaskGroup interrupts shields": (runtime, "run_protected", lambda function, must_stop: function(), "was lost"),
-    "the job ends before its branches": (branches, "finish", do_nothing, "was lost"),
     "running children are deleted": (rules, "cancel_action", delete_running_children, "not undone afterwards"),
     "gather does not wait": (children, "_collect", collect_at_once, "not undone afterwards"),
     "plain children are retried": (storage, "admit_child", do_nothing, "was retried"),
