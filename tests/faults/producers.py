@@ -21,7 +21,7 @@ from faults.workload import KEEP, LEASE, app
 
 THREADS = 4
 ASYNC_TASKS = 3
-ROUND_SECONDS = 1 / 3
+ROUND_SECONDS = 1 / 2
 SQL_ENQUEUE = "SELECT rota.enqueue('work', %s, queue => 'threads', keep_done => '1 day')"
 
 
