@@ -288,7 +288,7 @@ class _Group:
 
 
 class _Rotation:
-    """Keeps each group either ready or blocked, and hands out the ready ones in turn.
+    """Keeps each group either ready or blocked, and serves the ready ones in turn.
 
     Removing an item from the middle of a heap is slow, so a group that moves leaves its old entry behind. An entry is
     stale, and is skipped, unless it is the group's `entry`.

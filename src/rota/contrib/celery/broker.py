@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import random
 import threading
 import time
@@ -81,8 +80,8 @@ def call_store(operation: Callable[[], T], *, wait: bool) -> T:
         operation: A function that is safe to repeat.
         wait: Wait up to a minute for the store, instead of leaving that to the caller's retry policy.
     """
-    deadline = monotonic() + MAX_OUTAGE_WAIT
-    for failures in itertools.count(1):
+    deadline, failures = monotonic() + MAX_OUTAGE_WAIT, 0
+    while True:
         try:
             return operation()
         except RotaError as error:
@@ -92,8 +91,8 @@ def call_store(operation: Callable[[], T], *, wait: bool) -> T:
                 raise ConnectionError(str(error)) from error
             if monotonic() > deadline:
                 raise OperationalError(str(error)) from error
+        failures += 1
         time.sleep(outage_backoff(failures, random.random()))
-    raise AssertionError("unreachable")
 
 
 @hides_locals

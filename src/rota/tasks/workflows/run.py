@@ -310,8 +310,8 @@ class Run:
         is_working = bool(self._shields) or self._is_busy(SHIELD_INTERVAL)
         return is_working and not all(task.done() for task in self.branch_tasks)
 
-    def _is_busy(self, patience: float) -> bool:
-        return bool(self._active or self.failing) or monotonic() < self._idle_since + patience
+    def _is_busy(self, idle_seconds: float) -> bool:
+        return bool(self._active or self.failing) or monotonic() < self._idle_since + idle_seconds
 
     def cancel(self, key: str | None = None, outcomes: Iterable[Any] = ()) -> Cancelled:
         """Return the exception that a step or wait raises, or without `key` a child that must not run again."""
