@@ -114,6 +114,7 @@ def lose_celery_tasks(history: History, links: int) -> None:
 
 
 def repeat_celery_tasks(history: History) -> None:
+    history.faults.clear()
     history.celery += [event for event in history.celery if event.kind == "start"]
 
 
