@@ -91,10 +91,9 @@ def test_invalid_headers_are_rejected(value: Any, error: type[Exception]) -> Non
         validation.headers(value)
 
 
-def test_channel_payload_is_limited_in_bytes() -> None:
+def test_channel_payload_is_storable_text() -> None:
     assert validation.channel_payload(None) is None
-    assert validation.channel_payload("é" * 3_500) == "é" * 3_500
-    for value in ("é" * 3_500 + "x", "x" * 7_001, "\0", "\udc00"):
+    for value in ("\0", "\udc00"):
         with pytest.raises(ValueError, match="payload"):
             validation.channel_payload(value)
     with pytest.raises(TypeError):

@@ -43,16 +43,20 @@ def test_application_can_write_and_reports_can_only_read(open_as: Callable[[str]
         assert orders.resume(jobs[3].group)
         assert orders.cancel(jobs[4].id)
         assert orders.sweep_expired() == 0
+        with store.transaction() as tx:
+            tx.notify("news")
 
     with open_as("reports") as store:
         orders = store.queue("orders")
         assert orders.stats().pending == len(orders.jobs(limit=1000)) == 599
         assert len(orders.groups()) == 9
         assert orders.explain(group="8").claimable
+        store.listen("news").close()
         for change in (
             lambda: orders.enqueue("sent"),
             orders.claim_one,
             orders.pause,
+            lambda: store.notify("news"),
             lambda: orders.purge("pending"),
         ):
             with pytest.raises(rota.EngineUnavailable, match="the role lacks a privilege"):
@@ -76,6 +80,7 @@ def test_no_function_lets_a_read_only_role_write(
         for options in ({}, {"delay": 3600}, {"expires": 3600}):
             orders.enqueue_many([rota.JobSpec(number, **options) for number in range(rules.CHUNK_SIZE + 1)])
         orders.claim_batch("worker", rules.CHUNK_SIZE + 1)
+        store.notify("news")
         next_year = str(int((store.now() + 365 * 86_400) * 1e6))
 
     with psycopg.connect(empty_postgres_url, autocommit=True) as db:
@@ -98,5 +103,6 @@ def test_no_function_lets_a_read_only_role_write(
         db.execute("RESET ROLE")
 
         assert contents() == before
-    assert {name for name, is_definer, *_ in functions if is_definer} == {"enqueue", "peek_ids", "protect_id_sequence"}
+    definers = {name for name, is_definer, *_ in functions if is_definer}
+    assert definers == {"enqueue", "peek_ids", "protect_id_sequence", "prune_notifications"}
     assert ("peek_ids" in answered) == (role == "reports")

@@ -12,7 +12,6 @@ T = TypeVar("T")
 
 MAX_NAME = 255
 MAX_HEADER_BYTES = 64 * 1024
-MAX_CHANNEL_PAYLOAD = 7_000  # Leaves room for the channel name within PostgreSQL's NOTIFY limit.
 
 _CONTROL_OR_SURROGATE = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _SURROGATE = re.compile("[\ud800-\udfff]")
@@ -64,12 +63,7 @@ def headers(value: Mapping[str, str] | None) -> dict[str, str] | None:
 
 def channel_payload(value: str | None) -> str | None:
     """Validate the payload of a notification."""
-    if value is None:
-        return None
-    value = _text(value, "payload")
-    if (size := len(value.encode())) > MAX_CHANNEL_PAYLOAD:
-        raise ValueError(f"payload must have at most {MAX_CHANNEL_PAYLOAD} bytes in UTF-8, got {size}")
-    return value
+    return None if value is None else _text(value, "payload")
 
 
 def is_utf8(text: str) -> bool:

@@ -73,12 +73,12 @@ def test_notification_reaches_every_listener(open_store: Callable[..., Any], sto
     listeners = [store.listen("news", timeout=TIMEOUT), open_store().listen("news", timeout=TIMEOUT)]
     weather = store.listen("weather", timeout=TIMEOUT)
 
-    for payload in ("first", None, "é😀", "x" * 7000):
+    for payload in ("first", None, "é😀", "x" * 2_000_000):
         store.notify("news", payload)
     store.notify("weather", "sunny")
 
     for listener in listeners:
-        assert [next(listener) for _ in range(4)] == ["first", None, "é😀", "x" * 7000]
+        assert [next(listener) for _ in range(4)] == ["first", None, "é😀", "x" * 2_000_000]
     assert next(weather) == "sunny"
 
 
@@ -100,11 +100,8 @@ def test_listener_ends_after_its_timeout(store: Any) -> None:
     assert list(store.listen("news", timeout=0.05)) == []
 
 
-def test_notification_has_at_most_7_000_bytes(store: Any) -> None:
+def test_notification_is_text(store: Any) -> None:
     """Contract: X6."""
-    for payload in ("x" * 7001, "é" * 3501):
-        with pytest.raises(ValueError, match="7000"):
-            store.notify("news", payload)
     with pytest.raises(TypeError, match="payload must be a str"):
         store.notify("news", {"a": 1})
 

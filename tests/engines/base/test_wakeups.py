@@ -57,13 +57,13 @@ def test_listener_reconnects(url: str, network: Proxy, fault: str) -> None:
 
 def test_channel_payloads_arrive_unchanged(url: str) -> None:
     channel = "Ä \U0001f600'\";--%s{}" + "x" * 200
-    payloads = ["", None, "same", "same", "x" * 7000, "ü" * 3500, "+1:%s {schema} ' \" \\ \n"]
+    payloads = ["", None, "same", "same", "x" * 100_000, "ü" * 100_000, "+1:%s {schema} ' \" \\ \n"]
     with rota.open(url) as receiver, rota.open(url) as sender:
         listener = receiver.listen(channel, timeout=WAIT_TIMEOUT)
         with sender.transaction() as tx:
-            for payload in payloads[:4]:
+            for payload in payloads[:5]:
                 tx.notify(channel, payload)
-        for payload in payloads[4:]:
+        for payload in payloads[5:]:
             sender.notify(channel, payload)
 
         assert [next(listener) for _ in payloads] == payloads

@@ -580,6 +580,7 @@ CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigi
     SELECT least(p_full_at, p_now + p_burst * p_interval + p_debt) - (p_burst - 1) * p_interval
 $$;
 CREATE FUNCTION rota._next_timer(p_queue text, p_since bigint) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._notification_cutoff() RETURNS timestamp with time zone LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._notify_waiters(p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._park(p_queue text, p_ids bigint[]) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._pause(p_now bigint, p_queue text, p_group text, p_reason text, p_until bigint, p_only_extend boolean DEFAULT false) RETURNS void LANGUAGE plpgsql AS '';
@@ -706,8 +707,10 @@ CREATE FUNCTION rota.peek(p_now bigint, p_queue text, p_n bigint) RETURNS SETOF 
 CREATE FUNCTION rota.peek_ids(p_now bigint, p_queue text, p_n bigint) RETURNS bigint[] LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.poll(p_now bigint, p_queues json) RETURNS TABLE(o_queue text, o_now bigint, o_due_at bigint, o_has_running_limit boolean) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS '';
+CREATE FUNCTION rota.prune_notifications() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.purge(p_now bigint, p_queue text, p_ids bigint[], p_state text) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.queue_names(p_now bigint) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota.read_notifications(p_channel text, p_snapshot pg_snapshot) RETURNS SETOF text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.record_job_ranges() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.record_table_range() RETURNS trigger LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.redrive(p_now bigint, p_queue text, p_ids bigint[], p_new_ids boolean, p_times bigint[], p_in_transaction boolean DEFAULT false) RETURNS TABLE(o_id bigint, o_old_id bigint, o_group text, o_group_paused boolean, o_key text, o_key_taken boolean) LANGUAGE plpgsql AS '';
@@ -780,6 +783,22 @@ CREATE TABLE rota.meta (
     server_started timestamp with time zone NOT NULL,
     table_file oid NOT NULL,
     CONSTRAINT meta_id_check CHECK (id)
+);
+CREATE UNLOGGED TABLE rota.notifications (
+    id bigint NOT NULL,
+    xid xid8 DEFAULT pg_current_xact_id() NOT NULL,
+    sent_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
+    channel text NOT NULL COLLATE pg_catalog."C",
+    payload text
+)
+WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
+ALTER TABLE rota.notifications ALTER COLUMN id ADD GENERATED ALWAYS AS IDENTITY (
+    SEQUENCE NAME rota.notifications_id_seq
+    START WITH 1
+    INCREMENT BY 1
+    NO MINVALUE
+    NO MAXVALUE
+    CACHE 1
 );
 CREATE TABLE rota.orphans (
     queue text NOT NULL COLLATE pg_catalog."C",
@@ -905,7 +924,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '6671ba452ae5e27d', '2026-12-26 15:24:15.904192+00', false, '2026-12-26 15:24:15.557445+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '388bc9aee3fb4eb7', '2026-12-26 21:12:07.972305+00', false, '2026-12-26 21:12:07.702729+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -993,6 +1012,7 @@ INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 15, 1800086431000000);
 INSERT INTO rota.unique_keys VALUES ('mails', 'once', 26, 0);
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
 SELECT pg_catalog.setval('rota.id_sequence', 83, true);
+SELECT pg_catalog.setval('rota.notifications_id_seq', 1, false);
 SELECT pg_catalog.setval('rota.version_sequence', 34, true);
 ALTER TABLE ONLY rota.audit_log
     ADD CONSTRAINT audit_log_pkey PRIMARY KEY (id);
@@ -1049,6 +1069,8 @@ CREATE INDEX jobs_delayed_in_group ON rota.jobs USING btree (queue, run_at) WHER
 CREATE INDEX jobs_expiring ON rota.jobs USING btree (queue, rota.sort_key(0, expires_at, id)) WHERE ((expires_at IS NOT NULL) AND (stage <> ALL (ARRAY['running'::text, 'parked'::text, 'expired'::text])));
 CREATE INDEX jobs_lease_expired ON rota.jobs USING btree (queue, claimed_at) WHERE ((worker_id IS NOT NULL) AND (stage <> 'running'::text));
 CREATE INDEX jobs_retrying ON rota.jobs USING btree (queue, id) WHERE ((worker_id IS NULL) AND (attempts > 0));
+CREATE INDEX notifications_by_age ON rota.notifications USING btree (sent_at);
+CREATE INDEX notifications_by_transaction ON rota.notifications USING btree (channel, xid);
 CREATE INDEX scan_ranges_by_xid ON rota.scan_ranges USING btree (queue, xid);
 CREATE INDEX schedules_due ON rota.schedules USING btree (next_at) WHERE (paused_at IS NULL);
 CREATE INDEX unique_keys_by_expiry ON rota.unique_keys USING btree (queue, until, unique_key) WHERE (until IS NOT NULL);

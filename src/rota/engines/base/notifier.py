@@ -7,7 +7,7 @@ from functools import lru_cache
 from hashlib import blake2b
 
 from rota.core import forks
-from rota.core.notifier import WORKERS, ChannelQueue, Notifier, Waiter, channel_address
+from rota.core.notifier import WORKERS, ChannelQueue, Notifier, Waiter
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.listener import Listener, Subscriber
 
@@ -60,18 +60,6 @@ class ServerNotifier(Notifier, ABC):
             subscription.close()
             raise
         return subscription
-
-    def encode_payload(self, channel: str, payload: str | None) -> str:
-        """Encode a channel's payload for `deliver_payload`."""
-        return digest(channel) if payload is None else f"{digest(channel)}+{payload}"
-
-    def deliver_payload(self, message: str) -> None:
-        """Pass a received payload to the channel's subscriptions."""
-        channel_digest, has_payload, payload = message.partition("+")
-        for subscription in list(self._subscriptions):
-            if digest(subscription.channel) == channel_digest:
-                subscription.put(payload if has_payload else None)
-                self.wake_local(channel_address(subscription.channel))
 
     def close(self) -> None:
         """Wake all waiters and stop the listener."""

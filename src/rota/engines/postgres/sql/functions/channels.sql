@@ -1,0 +1,33 @@
+-- Channels: `store.notify` and `store.listen`.
+--
+-- Any role that can connect may LISTEN and NOTIFY, so payloads travel through a table, whose privileges decide who reads
+-- and sends them. NOTIFY only tells listeners to look, and forging it achieves nothing.
+--
+-- A listener cannot remember its position as a row ID, because a lower ID may commit later. It remembers the snapshot
+-- of its last read instead, and next reads the rows of the transactions that had not committed in that snapshot. Each
+-- row is new to exactly one read.
+
+CREATE OR REPLACE FUNCTION _notification_cutoff() RETURNS timestamptz LANGUAGE sql STABLE AS $$
+    SELECT statement_timestamp() - interval '1 minute'
+$$;
+
+-- Returns the current snapshot, followed by the payloads committed since p_snapshot, or by none if that is NULL.
+CREATE OR REPLACE FUNCTION read_notifications(p_channel text, p_snapshot pg_snapshot) RETURNS SETOF text
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN NEXT pg_current_snapshot();
+    -- A single range from the snapshot's xmin would grow for as long as any transaction stays open.
+    RETURN QUERY SELECT payload FROM (
+        SELECT * FROM notifications WHERE channel = p_channel AND xid >= pg_snapshot_xmax(p_snapshot)
+        UNION ALL
+        SELECT * FROM notifications WHERE channel = p_channel AND xid = ANY (ARRAY(SELECT pg_snapshot_xip(p_snapshot)))
+        OFFSET 0) unread
+    WHERE sent_at > _notification_cutoff() ORDER BY sent_at, id;
+END $$;
+
+-- It is SECURITY DEFINER for roles that may only send or only listen.
+CREATE OR REPLACE FUNCTION prune_notifications() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $$
+BEGIN
+    DELETE FROM notifications WHERE ctid = ANY (ARRAY(
+        SELECT ctid FROM notifications WHERE sent_at <= _notification_cutoff() FOR UPDATE SKIP LOCKED));
+END $$;
