@@ -21,7 +21,7 @@ CREATE TABLE IF NOT EXISTS documents (id serial PRIMARY KEY, body text NOT NULL,
 CREATE OR REPLACE FUNCTION embed_document() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM rota.enqueue('embed', jsonb_build_object('item', NEW.id),
-        queue => 'embeddings', unique_key => 'document:' || NEW.id);
+        queue => 'embeddings', unique_key => 'document:' || NEW.id, unique_until => 'start');
     RETURN NULL;
 END $$;
 

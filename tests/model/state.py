@@ -38,7 +38,7 @@ class Job:
     keep_done: int
     keep_dead: int | None
     unique_key: str | None
-    unique_until: int | None
+    key_until: int | None
     """`None` if the first claim releases the unique key (Q15)."""
     state: str = "pending"
     attempts: int = 0

@@ -89,6 +89,49 @@ def test_unique_key_conflicts(jobs: Any, send: Any) -> None:
         send.using(unique_key="k", on_conflict="raise").enqueue(4)
 
 
+@pytest.mark.parametrize(("until", "runs"), [(None, 1), ("start", 3)])
+def test_task_that_is_its_own_duplicate_is_warned(
+    app: rota.App, jobs: Any, caplog: pytest.LogCaptureFixture, until: Any, runs: int
+) -> None:
+    @app.task
+    def poll(left: int) -> None:
+        for _ in range(2 if left else 0):
+            poll.using(unique_key="poll", unique_until=until).enqueue(left - 1)
+
+    poll.using(unique_key="poll", unique_until=until).enqueue(2)
+
+    assert app.drain() == runs
+    assert ("unique_until='start'" in caplog.text) == (runs == 1)
+
+
+@pytest.mark.parametrize("eager", [False, True])
+def test_task_that_can_never_run_is_refused(app: rota.App, eager: bool) -> None:
+    @app.task(expires=60)
+    def remind() -> None: ...
+
+    with app.testing(eager=eager) as jobs:
+        deadline = jobs.clock.now() + 60
+        late = remind.using(delay=60)
+        for name, attempt in [
+            ("delay=60", late.enqueue),
+            ("delay=60", lambda: asyncio.run(late.aenqueue())),
+            ("delay=60", lambda: app.enqueue_many([remind.item(), late.item()])),
+            ("delay=60", lambda: app.enqueue_batch([remind.item()], then=late.item())),
+            ("delay=60", lambda: app.schedule("@daily", late.item())),
+            ("delay=60", lambda: app.store.schedules.put("late", "@daily", late.item())),
+            ("run_at=", remind.using(run_at=deadline).enqueue),
+            ("no delay", remind.using(expires=0).enqueue),
+        ]:
+            with pytest.raises(ValueError, match=f"{name}.* expires="):
+                attempt()
+        assert jobs.records() == []
+
+        remind.using(delay=59.999999).enqueue()
+        remind.using(run_at=deadline - 0.001).enqueue()
+        # A callback's expiry counts from the end of its batch.
+        app.enqueue_batch([remind.item()], then=remind.using(run_at=deadline).item())
+
+
 def test_enqueue_many_is_atomic(app: rota.App, jobs: Any, send: Any) -> None:
     @app.task
     def other(order: int) -> None: ...

@@ -39,8 +39,8 @@ class DumpedJob(NamedTuple):
 
     queue: str
     row: JobRow
-    unique_until: int | None
-    """The end of the job's `unique_for` period."""
+    key_until: int | None
+    """The end of the job's `unique_for` period, or `None` if its first claim releases the key."""
     parked_until: int | None
     """In a transport, when the delay of the job's last nack ends."""
     group_claims: Sequence[GroupClaim]

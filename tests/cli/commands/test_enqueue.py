@@ -75,6 +75,21 @@ def test_job_options(cli: Cli, store: rota.Store) -> None:
     assert job.expires_at == pytest.approx(before + 3600, abs=60)
 
 
+def test_unique_until(cli: Cli, store: rota.Store) -> None:
+    cli.ok("enqueue", "q", "1", "--unique-key", "held")
+    cli.ok("enqueue", "q", "2", "--unique-key", "released", "--unique-until", "start")
+
+    first, _ = store.queue("q").claim_batch(n=2)
+    assert (store.queue("q").find_key("held"), store.queue("q").find_key("released")) == (first.id, None)
+
+
+def test_task_that_can_never_run_is_refused(cli: Cli, store: rota.Store) -> None:
+    result = cli("enqueue", "q", "{}", "--name", "remind", "--delay", "2h", "--expires", "1h")
+
+    assert "would expire before it can run" in result.err
+    assert store.queue("q").jobs() == []
+
+
 def test_duplicate_prints_the_existing_id_and_warns(cli: Cli, store: rota.Store) -> None:
     first, again = [cli.ok("enqueue", "q", "1", "--unique-key", "daily") for _ in range(2)]
 

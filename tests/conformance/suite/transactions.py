@@ -63,7 +63,7 @@ def test_released_and_replaced_jobs_can_expire_before_commit(store: Any, queue: 
 
     with store.transaction() as tx:
         job.release(tx=tx)
-        queue.enqueue("replaced", unique_key="k", on_conflict="replace", tx=tx)
+        queue.enqueue("replaced", unique_key="k", on_conflict="replace", expires=10, tx=tx)
         clock.advance(10)
 
     assert queue.claim_one() is None

@@ -15,9 +15,10 @@ from rota.errors import DuplicateJob, EngineBusy
 from rota.testing.clock import ManualClock
 
 
-def test_unique_key_is_held_until_the_first_claim(queue: Any) -> None:
+@pytest.mark.parametrize("options", [{"unique_until": "start"}, {"on_conflict": "replace"}])
+def test_key_can_be_released_at_the_first_claim(queue: Any, options: dict[str, str]) -> None:
     """Contract: Q15."""
-    first = queue.enqueue("page 42", unique_key="page-42")
+    first = queue.enqueue("page 42", unique_key="page-42", **options)
     assert queue.enqueue("page 42 again", unique_key="page-42") == first
     assert queue.find_key("page-42") == first
     assert queue.enqueue("page 43", unique_key="page-43") != first
@@ -28,18 +29,21 @@ def test_unique_key_is_held_until_the_first_claim(queue: Any) -> None:
     assert queue.enqueue("changed during the run", unique_key="page-42") > first
 
 
-def test_unique_for_zero_holds_the_key_until_the_job_finishes(queue: Any) -> None:
-    """Contract: Q15."""
-    first = queue.enqueue("sync", unique_key="sync-ada", unique_for=0)
+@pytest.mark.parametrize(
+    "options", [{}, {"on_conflict": "replace", "unique_until": "finish"}, {"on_conflict": "replace", "unique_for": 0}]
+)
+def test_key_is_held_until_the_job_finishes(queue: Any, options: dict[str, Any]) -> None:
+    """The holder's options decide that, not the duplicate's. Contract: Q15."""
+    first = queue.enqueue("sync", unique_key="sync-ada", **options)
     job = queue.claim_one()
-    assert queue.enqueue("sync", unique_key="sync-ada", unique_for=0) == first
+    assert queue.enqueue("sync", unique_key="sync-ada") == first
     assert job.retry(delay=60)
-    assert queue.enqueue("sync", unique_key="sync-ada", unique_for=0) == first
+    assert queue.enqueue("sync", unique_key="sync-ada", unique_until="start") == first
     assert queue.run_now(first)
 
     assert queue.claim_one().ack()
 
-    assert queue.enqueue("sync", unique_key="sync-ada", unique_for=0) > first
+    assert queue.enqueue("sync", unique_key="sync-ada") > first
 
 
 def test_unique_for_holds_the_key_for_a_minimum_time(queue: Any, clock: ManualClock) -> None:
@@ -67,6 +71,20 @@ def test_queue_can_set_a_default_unique_for(store: Any) -> None:
     assert queue.enqueue("event", unique_key="evt-9") == first
 
 
+def test_unique_until_start_overrides_only_the_queues_unique_for(store: Any) -> None:
+    """Contract: Q15."""
+    queue = store.queue("events", unique_for=60)
+    with pytest.raises(ValueError, match=r"unique_until='start'.*unique_for=0"):
+        queue.enqueue("event", unique_key="a", unique_until="start", unique_for=0)
+    with pytest.raises(ValueError, match=r"unique_until.*'success'"):
+        queue.enqueue("event", unique_key="a", unique_until="success")
+    queue.enqueue("explicit", unique_key="a", unique_until="start")
+    implied = queue.enqueue("implied", unique_key="b", on_conflict="replace")
+
+    assert claimed(queue) == ["explicit", "implied"]
+    assert (queue.find_key("a"), queue.find_key("b")) == (None, implied)
+
+
 def test_enqueue_many_deduplicates(queue: Any) -> None:
     """Contract: Q15."""
     old = queue.enqueue("old", unique_key="a")
@@ -88,6 +106,24 @@ def test_on_conflict_replace_updates_the_pending_job(queue: Any) -> None:
     job = queue.get_job(job_id)
     assert (job.payload, job.run_at, job.priority) == ("new", 1005, 3)
     assert queue.stats().pending == 1
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(("old", "new"), [(10, 10), (10, None), (None, 10), (60, 10)])
+def test_replace_restarts_the_expiry(
+    store: Any, queue: Any, clock: ManualClock, in_transaction: bool, old: int | None, new: int | None
+) -> None:
+    """Contract: Q15."""
+    job_id = queue.enqueue("old", unique_key="a", delay=8, expires=old)
+    clock.advance(5)
+    with store.transaction() if in_transaction else nullcontext() as tx:
+        queue.enqueue("new", unique_key="a", delay=8, expires=new, on_conflict="replace", tx=tx)
+
+    clock.advance(9.999999)
+    assert queue.sweep_expired() == 0
+    assert [job.id for job in queue.peek(1)] == [job_id]
+    clock.advance(0.000001)
+    assert queue.sweep_expired() == (0 if new is None else 1)
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])
@@ -155,24 +191,24 @@ def test_expired_job_releases_its_key(queue: Any, clock: ManualClock) -> None:
 
 def test_exhausted_job_releases_its_key(queue: Any, clock: ManualClock) -> None:
     """Even before it is dead-lettered. Contract: Q5, Q15."""
-    first = queue.enqueue("crashes", unique_key="a", unique_for=0, max_attempts=1)
+    first = queue.enqueue("crashes", unique_key="a", max_attempts=1)
     assert queue.claim_one("w", visibility=10)
     clock.advance(10)
-    assert queue.enqueue("new", unique_key="a", unique_for=0) == first
+    assert queue.enqueue("new", unique_key="a") == first
 
     clock.advance(0.000001)
     assert queue.find_key("a") is None
-    second = queue.enqueue("new", unique_key="a", unique_for=0)
+    second = queue.enqueue("new", unique_key="a")
 
     assert second > first
     assert queue.claim_one("w").payload == "new"
     assert queue.get_job(first).state == "dead"
-    assert queue.enqueue("newer", unique_key="a", unique_for=0) == second
+    assert queue.enqueue("newer", unique_key="a") == second
 
 
 def test_key_released_by_a_claim_is_not_reacquired(queue: Any) -> None:
     """Neither by a retry nor by a redrive. Contract: Q15, D3."""
-    first = queue.enqueue("first", unique_key="a")
+    first = queue.enqueue("first", unique_key="a", unique_until="start")
     assert queue.claim_one().retry(delay=0)
     assert queue.get_job(first).unique_key is None
     second = queue.enqueue("second", unique_key="a", delay=60)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import product
 from typing import Any
 
 import psycopg
@@ -100,10 +102,32 @@ def test_conflicts(store: rota.Store, db: psycopg.Connection[Any]) -> None:
     with pytest.raises(psycopg.errors.UniqueViolation, match=f"job {first} .* 'k'"):
         enqueue(db, unique_key="k", on_conflict="raise")
 
-    assert enqueue(db, unique_key="k", on_conflict="replace", arguments={"new": True}) == first
+    assert enqueue(db, unique_key="k", on_conflict="replace", arguments={"new": True}, expires=HOUR) == first
     job = store.queue().claim_one()
     assert job is not None
-    assert (job.payload, job.expires_at) == ({"new": True}, pytest.approx(job.enqueued_at + 7_200, abs=1e-3))
+    assert (job.payload, job.expires_at) == ({"new": True}, pytest.approx(job.run_at + 3_600, abs=1e-3))
+
+
+def test_key_is_held_as_from_python(store: rota.Store, db: psycopg.Connection[Any]) -> None:
+    def holds_key(call: Callable[..., object], source: str, options: dict[str, Any]) -> bool | None:
+        try:
+            call(unique_key=f"{source} {options}", **options)
+        except (ValueError, psycopg.errors.InvalidParameterValue):
+            return None
+        job = store.queue().claim_one()
+        assert job is not None
+        return store.queue().find_key(f"{source} {options}") == job.id
+
+    for until, period, mode in product([None, "start", "finish", "end"], [None, HOUR], ["return", "replace"]):
+        options = {"unique_until": until, "unique_for": period, "on_conflict": mode}
+        in_python = holds_key(partial(store.queue().enqueue, None), "python", options)
+        assert holds_key(partial(enqueue, db), "sql", options) == in_python, options
+
+
+@pytest.mark.parametrize("options", [{"delay": HOUR}, {"run_at": OPTIONS["run_at"]}], ids=["delay", "run_at"])
+def test_job_that_can_never_run_is_refused(db: psycopg.Connection[Any], options: dict[str, Any]) -> None:
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match=r"expires must be longer .*delay or run_at"):
+        enqueue(db, expires=HOUR, **options)
 
 
 BAD = [

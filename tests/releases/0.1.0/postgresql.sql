@@ -128,7 +128,7 @@ CREATE TABLE rota.jobs (
     keep_dead bigint,
     batch bigint,
     unique_key text COLLATE pg_catalog."C",
-    unique_until bigint,
+    key_until bigint,
     name text COLLATE pg_catalog."C",
     headers text,
     payload text NOT NULL,
@@ -255,7 +255,7 @@ CREATE TABLE rota.finished_jobs (
     keep_dead bigint,
     batch bigint,
     unique_key text COLLATE pg_catalog."C",
-    unique_until bigint,
+    key_until bigint,
     name text COLLATE pg_catalog."C",
     headers text,
     payload text NOT NULL,
@@ -419,7 +419,7 @@ CREATE VIEW rota.finished_job_rows AS
     finished_jobs.keep_done,
     finished_jobs.keep_dead,
     finished_jobs.unique_key,
-    finished_jobs.unique_until,
+    finished_jobs.key_until,
     finished_jobs.batch,
     finished_jobs.last_error,
     finished_jobs.failures,
@@ -457,7 +457,7 @@ CREATE VIEW rota.live_job_rows AS
     jobs.keep_done,
     jobs.keep_dead,
     jobs.unique_key,
-    jobs.unique_until,
+    jobs.key_until,
     jobs.batch,
     jobs.last_error,
     jobs.failures,
@@ -500,7 +500,7 @@ CREATE VIEW rota.all_jobs AS
     live_job_rows.keep_done,
     live_job_rows.keep_dead,
     live_job_rows.unique_key,
-    live_job_rows.unique_until,
+    live_job_rows.key_until,
     live_job_rows.batch,
     live_job_rows.last_error,
     live_job_rows.failures,
@@ -534,7 +534,7 @@ UNION ALL
     finished_job_rows.keep_done,
     finished_job_rows.keep_dead,
     finished_job_rows.unique_key,
-    finished_job_rows.unique_until,
+    finished_job_rows.key_until,
     finished_job_rows.batch,
     finished_job_rows.last_error,
     finished_job_rows.failures,
@@ -672,7 +672,7 @@ CREATE FUNCTION rota.define_limit(p_now bigint, p_limit json) RETURNS void LANGU
 CREATE FUNCTION rota.delete_orphans(p_queue text, p_ids bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.dump_group_rates(p_now bigint, p_after text, p_limit bigint) RETURNS TABLE(o_group_key text, o_queue text, o_group text, o_full_at bigint) LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.dump_jobs(p_queue text, p_id bigint, p_limit bigint) RETURNS TABLE(job rota.all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS '';
-CREATE FUNCTION rota.enqueue(task text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT 'default'::text, "group" text DEFAULT NULL::text, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT 0, expires interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, on_conflict text DEFAULT 'return'::text, headers jsonb DEFAULT NULL::jsonb, max_attempts integer DEFAULT 3, backoff interval DEFAULT '00:00:05'::interval, keep_done interval DEFAULT '00:00:00'::interval, keep_dead interval DEFAULT NULL::interval) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER AS '';
+CREATE FUNCTION rota.enqueue(task text, arguments jsonb DEFAULT '{}'::jsonb, queue text DEFAULT 'default'::text, "group" text DEFAULT NULL::text, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT 0, expires interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, unique_until text DEFAULT NULL::text, on_conflict text DEFAULT 'return'::text, headers jsonb DEFAULT NULL::jsonb, max_attempts integer DEFAULT 3, backoff interval DEFAULT '00:00:05'::interval, keep_done interval DEFAULT '00:00:00'::interval, keep_dead interval DEFAULT NULL::interval) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER AS '';
 CREATE FUNCTION rota.enqueue_batch(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.enqueue_jobs(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_in_transaction boolean, p_batch bigint DEFAULT NULL::bigint) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.explain_input(p_now bigint, p_queue text, p_id bigint, p_group text, OUT o_now bigint, OUT o_options text, OUT o_queue_pause text, OUT o_group_pause text, OUT o_next_id bigint, OUT o_running_ids bigint[], OUT o_group_starts_at bigint) RETURNS record LANGUAGE plpgsql STABLE AS '';
@@ -890,7 +890,7 @@ INSERT INTO rota.jobs VALUES (19, 1800000031000000, 1800000031000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (21, 1800000031000000, 1800000031000000, 1, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'running', 180000003200000100000000000000000021, NULL, NULL, 'worker', 22, 1800000031000000, 1800000032000000, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"abandoned"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (24, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000024, NULL, NULL, NULL, NULL, NULL, NULL, 1800000093000000, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"expires"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (25, 1800000153000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, -3, false, false, false, false, 'mails', 'scheduled', 180000015300000000000000000000000025, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"delayed"', NULL, NULL, NULL, NULL);
-INSERT INTO rota.jobs VALUES (26, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 7, false, false, false, false, 'mails', 'ready', -69999819999996699999999999999999999999974, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, 'once', NULL, NULL, NULL, '"urgent"', NULL, NULL, NULL, NULL);
+INSERT INTO rota.jobs VALUES (26, 1800000033000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 7, false, false, false, false, 'mails', 'ready', -69999819999996699999999999999999999999974, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, 'once', 0, NULL, NULL, '"urgent"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (27, 1800043200000000, 1800000033000000, 0, 0, 300000000, 60000000, 2592000000000, 0, false, false, false, false, 'mails', 'scheduled', 180004320000000000000000000000000027, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 2, 7776000000000, NULL, NULL, NULL, NULL, NULL, '"plain"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (32, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 32, 'stepsa', 'a', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["a",1]', NULL, NULL, NULL, NULL);
 INSERT INTO rota.jobs VALUES (33, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'steps', 'blocked', 33, 'stepsb', 'b', NULL, NULL, NULL, NULL, NULL, 3, 7776000000000, NULL, NULL, NULL, NULL, NULL, '["b",1]', NULL, NULL, NULL, NULL);
@@ -924,7 +924,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '388bc9aee3fb4eb7', '2026-12-26 21:12:07.972305+00', false, '2026-12-26 21:12:07.702729+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, 'f0bfdb02c8703dab', '2026-12-26 21:18:52.507404+00', false, '2026-12-26 21:18:51.675681+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -1002,7 +1002,7 @@ INSERT INTO rota.scan_ranges VALUES ('790', 5, 0, 'parts', 'running', 1800000333
 INSERT INTO rota.scan_ranges VALUES ('791', 1, 0, 'parts', 'running', 180000033300000100000000000000000072, 180000033300000100000000000000000072);
 INSERT INTO rota.scan_ranges VALUES ('791', 1, 0, 'parts', 'running', 180000033300000100000000000000000071, 180000033300000100000000000000000071);
 INSERT INTO rota.scan_ranges VALUES ('795', 1, 0, 'mails', 'ready', 180000003300000000000000000000000081, 180000003300000000000000000000000081);
-INSERT INTO rota.schedules VALUES ('poll', 79, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
+INSERT INTO rota.schedules VALUES ('poll', 79, 'mails', '{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}', false, 1800000033000000, 1800003633000000, NULL, NULL, NULL, NULL);
 INSERT INTO rota.schedules VALUES ('digest', 82, 'mails', '{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}', false, 1800000033000000, 1800252000000000, NULL, NULL, NULL, 81);
 INSERT INTO rota.schedules VALUES ('report', 83, 'mails', '{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}', false, 1800000033000000, 1801440000000000, 1800000033000000, 'the printer is out of paper', NULL, NULL);
 INSERT INTO rota.task_metrics VALUES ('minute', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');

@@ -55,7 +55,7 @@ CREATE TABLE rota_finished_jobs (
     name TEXT,
     group_name TEXT,
     unique_key TEXT,
-    unique_until INTEGER,
+    key_until INTEGER,
     headers TEXT,
     progress TEXT,
     last_error TEXT,
@@ -149,7 +149,7 @@ CREATE TABLE rota_jobs (
     batch_id INTEGER,
     name TEXT,
     unique_key TEXT,
-    unique_until INTEGER,
+    key_until INTEGER,
 
     -- Long values come last, because SQLite decodes a row from its start.
     headers TEXT,
@@ -164,7 +164,7 @@ INSERT INTO "rota_jobs" VALUES(19,1,'active',1800000631000000,0,NULL,NULL,NULL,0
 INSERT INTO "rota_jobs" VALUES(21,1,'active',1800000032000000,0,NULL,NULL,NULL,0,0,22,1800000031000000,NULL,0,'worker',1800000031000000,1800000031000000,NULL,1,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(24,1,'ready',1800000092999999,0,1800000033000000,24,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,1800000093000000,0,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(25,1,'delayed',1800000152999999,-3,1800000153000000,NULL,NULL,0,1800000153000000,NULL,NULL,NULL,0,NULL,1800000153000000,1800000033000000,NULL,0,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
-INSERT INTO "rota_jobs" VALUES(26,1,'ready',NULL,7,1800000033000000,26,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,'once',NULL,NULL,NULL,NULL,NULL);
+INSERT INTO "rota_jobs" VALUES(26,1,'ready',NULL,7,1800000033000000,26,NULL,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,'once',0,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(27,1,'delayed',1800043199999999,0,1800043200000000,NULL,NULL,0,1800043200000000,NULL,NULL,NULL,0,NULL,1800043200000000,1800000033000000,NULL,0,0,300000000,2,60000000,2592000000000,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(30,2,'active',1800000333000000,0,NULL,NULL,3,0,0,42,1800000033000000,NULL,0,'worker',1800000033000000,1800000033000000,NULL,1,0,300000000,3,5000000,0,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_jobs" VALUES(31,2,'ready',1800007199999999,0,1800000033000000,NULL,4,0,0,NULL,NULL,NULL,0,NULL,1800000033000000,1800000033000000,NULL,0,0,300000000,3,5000000,0,7776000000000,NULL,NULL,NULL,NULL,NULL,NULL,NULL,NULL);
@@ -321,7 +321,7 @@ CREATE TABLE rota_schedules (
     last_job INTEGER
 ) WITHOUT ROWID;
 INSERT INTO "rota_schedules" VALUES('digest',82,'mails','{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}',0,1800000033000000,1800252000000000,NULL,NULL,NULL,81);
-INSERT INTO "rota_schedules" VALUES('poll',79,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
+INSERT INTO "rota_schedules" VALUES('poll',79,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
 INSERT INTO "rota_schedules" VALUES('report',83,'mails','{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}',0,1800000033000000,1801440000000000,1800000033000000,'the printer is out of paper',NULL,NULL);
 CREATE TABLE rota_task_metrics (
     resolution TEXT NOT NULL,  -- "minute", "hour" or "day"
@@ -345,7 +345,7 @@ CREATE TABLE rota_unique_keys (
     until INTEGER,  -- NULL: released at the first claim
     PRIMARY KEY (queue_id, unique_key)
 ) WITHOUT ROWID;
-INSERT INTO "rota_unique_keys" VALUES(1,'once',26,NULL);
+INSERT INTO "rota_unique_keys" VALUES(1,'once',26,0);
 INSERT INTO "rota_unique_keys" VALUES(1,'retried',15,1800086431000000);
 CREATE TABLE rota_workers (
     id TEXT PRIMARY KEY,

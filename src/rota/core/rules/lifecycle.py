@@ -21,6 +21,19 @@ def ready_time(now: int, delay: int | None, run_at: int | None) -> int:
     return now if run_at is None else run_at
 
 
+def expiry_time(now: int, expires: int | None) -> int | None:
+    """Return when a new job expires. Its delay counts towards that."""
+    return None if expires is None else now + expires
+
+
+def key_until(now: int, unique_for: int | None) -> int | None:
+    """Return until when a new job holds its unique key even if it finishes, or `None` if its first claim releases it.
+
+    Without a period, that is 0 rather than now, so that setting the clock back does not prolong the hold.
+    """
+    return now + unique_for if unique_for else unique_for
+
+
 def is_expired(expires_at: int | None, now: int) -> bool:
     """Return whether a job has expired, which happens exactly at `expires_at`."""
     return expires_at is not None and expires_at <= now

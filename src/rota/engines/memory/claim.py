@@ -40,7 +40,7 @@ def _dead_letter_exhausted(store: StoreState, queue: QueueState) -> list[int]:
 
 
 def _lease(queue: QueueState, job: Job, token: int, worker_id: str, visibility: int) -> Claim:
-    if job.unique_key is not None and job.unique_until is None:
+    if job.unique_key is not None and job.key_until is None:
         queue.release_key(job)
         job.unique_key = None
     if group := queue.group_of(job):

@@ -72,7 +72,7 @@ class MemoryDump:
 def _dump_jobs(store: StoreState) -> Iterator[DumpedJob]:
     for queue in store.queues_in_use():
         for _, job in sorted(queue.jobs.items()):
-            yield DumpedJob(queue.name, job.to_row(), job.unique_until, job.parked_until, _group_claims(queue, job))
+            yield DumpedJob(queue.name, job.to_row(), job.key_until, job.parked_until, _group_claims(queue, job))
 
 
 def _group_claims(queue: QueueState, job: Job) -> list[GroupClaim]:
@@ -90,7 +90,7 @@ def _load_job(store: StoreState, dumped: DumpedJob) -> None:
     row = dumped.row._asdict()
     job = Job(
         options=JobOptions(*(row[name] for name in JobOptions._fields)),
-        unique_until=dumped.unique_until,
+        key_until=dumped.key_until,
         parked_until=dumped.parked_until,
         **{field.name: row[field.name] for field in fields(Job) if field.name in row},
     )

@@ -11,7 +11,7 @@ from rota.core.rates import Rate
 from rota.engines.memory.indexes import Heap, K
 
 SortKey = tuple[int, ...]
-Resource = tuple[Literal["job", "unique key", "schedule", "signal"], str, int | str]
+Resource = tuple[Literal["job", "expiry", "unique key", "schedule", "signal"], str, int | str]
 """Something that a transaction can lock: its kind, its queue (empty for a schedule), and its ID or name."""
 Category = Literal["due", "scheduled", "retrying", "processing", "done", "dead"]
 """A job's state, with "pending" subdivided for listing and counting."""
@@ -32,7 +32,7 @@ class Job:
     run_at: int
     expires_at: int | None
     unique_key: str | None
-    unique_until: int | None
+    key_until: int | None
     """The end of the `unique_for` period, or `None` if the first claim releases the key."""
     batch: int | None = None
 

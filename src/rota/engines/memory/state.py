@@ -108,7 +108,7 @@ class QueueState:
     def finish(self, job: Job, state: models.State, at: int) -> None:
         """Mark a live job as done or dead. A done job is only kept if it has `keep_done`."""
         self.remove(job)
-        self.release_key(job, at=job.unique_until)
+        self.release_key(job, at=job.key_until)
         job.state, job.finished_at = state, at
         job.claim = job.parked_until = None
         if state == "dead" or job.options.keep_done:
@@ -301,7 +301,7 @@ class QueueState:
     def acquire_key(self, job: Job) -> None:
         """Make a job the holder of its unique key."""
         if job.unique_key is not None:
-            self.unique_keys[job.unique_key] = KeyHolder(job.id, job.unique_until)
+            self.unique_keys[job.unique_key] = KeyHolder(job.id, job.key_until)
             self.key_retention.discard(job.unique_key)
 
     def release_key(self, job: Job, at: int | None = None) -> None:

@@ -18,7 +18,7 @@ from rota.engines.postgres.parameters import JSON, InjectedClock, column_list, t
 _PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
     "job": (
         ("", 0),
-        f"""SELECT queue, id, queue, unique_until, parked_until, last_claims, {queries.JOB_COLUMNS}
+        f"""SELECT queue, id, queue, key_until, parked_until, last_claims, {queries.JOB_COLUMNS}
         FROM {{schema}}.dump_jobs(%s, %s, %s), LATERAL (SELECT (job).*) fields""",
     ),
     "checkpoint": (
@@ -29,8 +29,8 @@ _PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
     "key": (
         ("", ""),
         """SELECT k.queue, k.unique_key, k.queue, k.unique_key, job_id,
-            CASE WHEN j.id IS NULL THEN until ELSE unique_until END
-        FROM {schema}.unique_keys k LEFT JOIN LATERAL (SELECT id, unique_until FROM {schema}.jobs
+            CASE WHEN j.id IS NULL THEN until ELSE key_until END
+        FROM {schema}.unique_keys k LEFT JOIN LATERAL (SELECT id, key_until FROM {schema}.jobs
             WHERE queue = k.queue AND id = job_id AND unique_key = k.unique_key OFFSET 0) j ON true
         WHERE (k.queue, k.unique_key) > (%s, %s) AND (j.id IS NOT NULL OR until > (SELECT now FROM clock))
         ORDER BY 1, 2 LIMIT %s""",
@@ -135,10 +135,10 @@ class PostgresDump:
 
 
 def _decode_job(
-    queue: str, unique_until: int | None, parked_until: int | None, last_claims: str | None, *fields: Any
+    queue: str, key_until: int | None, parked_until: int | None, last_claims: str | None, *fields: Any
 ) -> DumpedJob:
     claims = [GroupClaim(token, at, int(priority)) for priority, (at, token) in json.loads(last_claims or "{}").items()]
-    return DumpedJob(queue, JobRow._make(fields), unique_until, parked_until, sorted(claims, reverse=True))
+    return DumpedJob(queue, JobRow._make(fields), key_until, parked_until, sorted(claims, reverse=True))
 
 
 def _decode_limit_rate(key: str, full_at: int) -> DumpedRate:
@@ -152,7 +152,7 @@ def _encode(record: Any) -> dict[str, Any]:
         row = record.row
         return row._asdict() | {
             "queue": record.queue,
-            "unique_until": record.unique_until,
+            "key_until": record.key_until,
             "kept_until": record.kept_until,
             "parked_until": record.parked_until,
             "last_claims": {priority: (at, token) for token, at, priority in record.group_claims} or None,

@@ -48,8 +48,8 @@ RETRYING_JOBS = "rota_jobs INDEXED BY rota_jobs_retrying WHERE queue_id = :queue
 # Expressions over a row of `rota_jobs`.
 GROUP_NAME = "(SELECT name FROM rota_groups WHERE rota_groups.id = group_id)"
 PAYLOAD = "(SELECT payload FROM rota_payloads WHERE job_id = rota_jobs.id)"
-# Without `unique_for`, a job releases its key at its first claim.
-HELD_KEY = "iif(unique_until IS NULL AND claimed_at IS NOT NULL, NULL, rota_jobs.unique_key)"
+# Without `key_until`, a job releases its key at its first claim.
+HELD_KEY = "iif(key_until IS NULL AND claimed_at IS NOT NULL, NULL, rota_jobs.unique_key)"
 
 LIVE_JOB_COLUMNS = select_list(LiveJob._fields)
 LIVE_ROW = select_list(

@@ -61,7 +61,7 @@ CREATE TABLE rota_jobs (
     batch_id INTEGER,
     name TEXT,
     unique_key TEXT,
-    unique_until INTEGER,
+    key_until INTEGER,
 
     -- Long values come last, because SQLite decodes a row from its start.
     headers TEXT,
@@ -114,7 +114,7 @@ CREATE TABLE rota_finished_jobs (
     name TEXT,
     group_name TEXT,
     unique_key TEXT,
-    unique_until INTEGER,
+    key_until INTEGER,
     headers TEXT,
     progress TEXT,
     last_error TEXT,

@@ -30,8 +30,7 @@ local function prepare(queue, job, force, is_child)
 end
 
 local function remove_expiry(queue, job)
-    timers.cancel(queue, 'expire', job.ref)
-    db.write('ZREM', queue.keys.expired, job.ref)
+    lifecycle.cancel_expiry(queue, job)
     job.expires_at = NEVER
 end
 

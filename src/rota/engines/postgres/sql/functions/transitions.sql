@@ -69,11 +69,11 @@ BEGIN
     ), archived AS (
         INSERT INTO finished_jobs (
             id, queue, "group", name, payload, headers, priority, run_at, enqueued_at, expires_at, attempts,
-            max_attempts, releases, visibility, backoff, keep_done, keep_dead, batch, unique_key, unique_until,
+            max_attempts, releases, visibility, backoff, keep_done, keep_dead, batch, unique_key, key_until,
             failures, has_checkpoints, progress, result, reason, state, finished_at, last_error, cause, sort_key)
         SELECT
             id, queue, "group", name, payload, headers, priority, run_at, enqueued_at, expires_at, attempts,
-            max_attempts, releases, visibility, backoff, keep_done, keep_dead, batch, unique_key, unique_until,
+            max_attempts, releases, visibility, backoff, keep_done, keep_dead, batch, unique_key, key_until,
             failures, has_checkpoints, progress, result, reason, p_state, p_now, coalesce(last_error, reason),
             CASE p_state WHEN 'dead' THEN coalesce(cause, reason) END,
             sort_key(0, p_now + CASE WHEN p_state = 'done' THEN keep_done
