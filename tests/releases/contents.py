@@ -71,7 +71,7 @@ def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
     mails.sweep_expired()
     mails.enqueue("expires", expires=60)
     mails.enqueue("delayed", delay=120, priority=-3)
-    mails.enqueue("urgent", priority=7, unique_key="once")
+    mails.enqueue("urgent", priority=7, unique_key="once", unique_until="start")
     mails.enqueue("plain", run_at=WRITTEN_AT + DAY / 2)
 
 

@@ -423,7 +423,7 @@ def test_batches_can_be_looked_up_by_id_and_name(store: Any, open_store: Any, qu
 
 def test_cancelling_a_batch_deletes_the_pending_jobs_and_the_callback(store: Any, queue: Any) -> None:
     """Running members are unaffected. Contract: B3."""
-    batch = queue.enqueue_batch([JobSpec(n, unique_key=str(n), unique_for=0) for n in range(5)], JobSpec("then"))
+    batch = queue.enqueue_batch([JobSpec(n, unique_key=str(n)) for n in range(5)], JobSpec("then"))
     queue.enqueue("other")
     running = queue.claim_one()
 

@@ -137,10 +137,8 @@ def test_redrive_reports_paused_groups_without_resuming_them(queue: Any) -> None
 
 def test_redriven_job_drops_a_key_that_another_job_took(queue: Any) -> None:
     """Contract: D3, Q15."""
-    old, free = fail_jobs(
-        queue, JobSpec("old", unique_key="a", unique_for=0), JobSpec("free", unique_key="b", unique_for=0)
-    )
-    new = queue.enqueue("new", unique_key="a", unique_for=0)
+    old, free = fail_jobs(queue, JobSpec("old", unique_key="a"), JobSpec("free", unique_key="b", unique_for=0))
+    new = queue.enqueue("new", unique_key="a")
 
     assert queue.redrive([old, free]).ids == [old, free]
 
@@ -151,10 +149,10 @@ def test_redriven_job_drops_a_key_that_another_job_took(queue: Any) -> None:
 
 def test_redrive_loses_no_job_whose_key_an_open_transaction_has_taken(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: D3, Q15."""
-    (old,) = fail_jobs(queue, JobSpec("old", unique_key="a", unique_for=0))
+    (old,) = fail_jobs(queue, JobSpec("old", unique_key="a"))
 
     with store.transaction() as tx:
-        queue.enqueue("new", unique_key="a", unique_for=0, tx=tx)
+        queue.enqueue("new", unique_key="a", tx=tx)
         redrive = in_thread(queue.redrive, [old])
         # It waits for the transaction, or it is refused.
         wait([redrive], timeout=0.05)

@@ -285,15 +285,15 @@ def test_rate_limited_redrive_preserves_group_order(store: Any, clock: ManualClo
 def test_dry_run_reports_paused_groups_and_key_conflicts(queue: Any) -> None:
     """Contract: D3, Q15."""
     for payload in ("old", "older"):
-        queue.enqueue(payload, unique_key="a", unique_for=0, group=payload)
+        queue.enqueue(payload, unique_key="a", group=payload)
         assert queue.claim_one().fail("broken")
-    queue.enqueue("free", unique_key="b", unique_for=0)
+    queue.enqueue("free", unique_key="b")
     assert queue.claim_one().fail("broken")
     preview = queue.redrive(where=DeadLetterFilter(), dry_run=True)
     # The second job finds that the first one has taken the key.
     assert (preview.count, preview.keys_taken, preview.paused_groups) == (3, 1, [])
 
-    queue.enqueue("new", unique_key="a", unique_for=0)
+    queue.enqueue("new", unique_key="a")
     queue.pause("old")
     preview = queue.redrive(where=DeadLetterFilter(), dry_run=True)
     assert queue.stats().dead == 3

@@ -345,6 +345,17 @@ def test_run_now_does_not_advance_the_schedule(store: Any, queue: Any, clock: Ma
     assert store.schedules.get("digest").next_at == 1060
 
 
+@pytest.mark.parametrize("until", [None, "start"])
+def test_schedule_keeps_unique_until(store: Any, queue: Any, until: Any) -> None:
+    """Contract: S6, Q15."""
+    store.schedules.put("sync", 60, JobSpec("x", queue="mail", unique_key="sync", unique_until=until))
+    assert store.schedules.get("sync").item.unique_until == until
+    job = store.schedules.run_now("sync")
+
+    assert queue.claim_one()
+    assert queue.find_key("sync") == (None if until else job)
+
+
 def test_scheduled_job_is_deduplicated_by_its_unique_key(
     store: Any, queue: Any, clock: ManualClock, tick: Tick
 ) -> None:

@@ -209,7 +209,7 @@ def test_cancel_deletes_pending_and_running_jobs(queue: Any) -> None:
     """The handler finds out at its next heartbeat. Contract: Q10."""
     pending, running = (
         queue.enqueue("pending", delay=60, unique_key="a"),
-        queue.enqueue("running", unique_key="b", unique_for=0),
+        queue.enqueue("running", unique_key="b"),
     )
     job = queue.claim_one()
 

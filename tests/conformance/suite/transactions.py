@@ -106,7 +106,7 @@ def test_unique_key_survives_an_uncommitted_settlement(store: Any, queue: Any, o
 
 def test_rollback_unlocks_a_deduplicated_job(store: Any, queue: Any) -> None:
     """Contract: Q15, X1."""
-    first = queue.enqueue("first", unique_key="k", unique_for=0, expires=60)
+    first = queue.enqueue("first", unique_key="k", expires=60)
     rolled_back(store, lambda tx: queue.enqueue("second", unique_key="k", tx=tx))
     job = queue.claim_one()
     assert job.id == first

@@ -97,8 +97,8 @@ def test_failures_can_be_returned(app: rota.App, jobs: Any, child: Any, start: A
     """Contract: F8."""
     broken.add(1)
     unstorable = app.task(name="unstorable")(lambda: object())
-    late = child.using(delay=600)
-    result = start([child.item(1), unstorable.item(), late.using(expires=5).item(2), late.item(3)], errors="return")
+    late, expiring = child.using(delay=600), child.using(delay=4, expires=5)
+    result = start([child.item(1), unstorable.item(), expiring.item(2), late.item(3)], errors="return")
 
     jobs.store.queue("default").cancel(jobs.records()[-1].id)
     jobs.clock.advance(5)
