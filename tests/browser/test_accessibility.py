@@ -41,6 +41,14 @@ def test_axe_passes_and_nothing_overflows(urls: list[str], page: Page, axe: str)
             assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), (url, width)
 
 
+def test_navigation_takes_one_row_on_a_phone(page: Page) -> None:
+    page.set_viewport_size({"width": 390, "height": 900})
+    page.goto("/audit")
+
+    assert page.get_by_role("navigation", name="Main").evaluate("nav => nav.offsetHeight") < 60
+    expect(page.get_by_role("link", name="Audit log")).to_be_in_viewport(ratio=0.9)
+
+
 def test_tab_key_reaches_every_control(page: Page, store: rota.Store) -> None:
     for url in Shop(store).all_urls():
         page.goto(url)

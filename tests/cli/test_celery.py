@@ -9,11 +9,17 @@ import pytest
 import rota
 from rota.contrib.celery.bindings import Binding, StoredBindings
 from rota.core.rules import BINDINGS_QUEUE
-from support.cli import Cli
+from support.cli import Cli, Shell
 from support.dashboard import report
 from support.envelopes import BODY, CELERY_ID, HOSTILE_HEADERS, envelope, publish
 
 ROUTE = Binding("orders", "topic", "order.#", "celery")
+
+
+def test_celery_module_as_app_suggests_url(shell: Shell) -> None:
+    (shell.directory / "shop.py").write_text("import celery\napp = celery.Celery()")
+
+    assert "--url instead of --app" in shell.run("--app", "shop:app", "stats").err
 
 
 def test_commands_show_the_task_and_not_the_envelope(cli: Cli, store: rota.Store) -> None:

@@ -6,7 +6,8 @@ from datetime import timedelta
 
 import rota
 
-app = rota.App()
+# By default, a job without a result is deleted as soon as it succeeds. Keep it for the dashboard instead.
+app = rota.App(task_defaults={"keep_done": timedelta(minutes=10)})
 app.queue("orders", ordered=True, on_dead="pause")
 app.queue("images", max_running=2)
 
