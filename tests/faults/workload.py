@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import os
 import signal
@@ -168,7 +169,7 @@ def saga(key: str) -> str:
     """A workflow whose child cancels it. It returns to keep its record, unless it is a child itself."""
     job = rota.current_job()
     try:
-        job.step("hold", saga_step, "hold")
+        job.parallel({name: functools.partial(saga_step, name) for name in ("hold", "quote")})
         if "/" in key:
             job.sleep("rest", LEASE)
         else:

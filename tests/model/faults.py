@@ -296,16 +296,31 @@ class RollbackKeepsKeys(Model):
 class DeadWorkflowsAreNotCancelled(Model):
     """F16"""
 
-    def request_cancel(self, job_id: int, force: bool = False) -> bool:
-        return not self.is_dead(job_id) and super().request_cancel(job_id, force)
+    def request_cancel(self, job_id: int, force: bool = False, is_child: bool = False) -> bool:
+        return not self.is_dead(job_id) and super().request_cancel(job_id, force, is_child)
+
+
+class RunningChildrenAreDeleted(Model):
+    """F16"""
+
+    def gets_request(self, job: Job, is_child: bool) -> bool:
+        return super().gets_request(job, is_child=False)
+
+
+class DeadChildrenAreNotCancelled(Model):
+    """F16"""
+
+    def cancel_children(self, batch_id: int) -> list[int]:
+        members = [job.id for job in self.live() if job.batch == batch_id]
+        return [job_id for job_id in members if self.request_cancel(job_id, is_child=True) and job_id in self.table]
 
 
 class CompensationExpires(Model):
     """F16"""
 
-    def request_cancel(self, job_id: int, force: bool = False) -> bool:
+    def request_cancel(self, job_id: int, force: bool = False, is_child: bool = False) -> bool:
         expiries = [(job, job.expires_at) for job in self.live()]
-        is_cancelled = super().request_cancel(job_id, force)
+        is_cancelled = super().request_cancel(job_id, force, is_child)
         for job, expires_at in expiries:
             job.expires_at = expires_at
         return is_cancelled
@@ -327,10 +342,10 @@ class RollbackKeepsRequests(Model):
         self.original = super().copy()
         return self.original
 
-    def request_cancel(self, job_id: int, force: bool = False) -> bool:
+    def request_cancel(self, job_id: int, force: bool = False, is_child: bool = False) -> bool:
         if "original" in vars(self):
-            Model.request_cancel(self.original, job_id, force)
-        return super().request_cancel(job_id, force)
+            Model.request_cancel(self.original, job_id, force, is_child)
+        return super().request_cancel(job_id, force, is_child)
 
 
 FAULTS = [fault for fault in Model.__subclasses__() if fault.__module__ == __name__]

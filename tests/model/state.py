@@ -57,7 +57,7 @@ class Job:
     reason: str | None = None
     finished_at: int | None = None
     batch: int | None = None
-    """The model has no batches."""
+    """The model has no callbacks, so a batch is only a label."""
     checkpoints: frozenset[str] = frozenset()
     """Only their names."""
     is_interrupted: bool = False

@@ -20,8 +20,13 @@ def query() -> None:
     connections["default"].ensure_connection()
     used[threading.current_thread()] = connections["default"]
 
+@app.task
+def flow() -> None:
+    query()
+    rota.current_job().parallel({"query": lambda: query()})
+
 app.on_success(lambda job, result: query())
-query.enqueue()
+flow.enqueue()
 app.run(burst=True)
 for thread, wrapper in used.items():
     thread.join()
@@ -31,4 +36,4 @@ for thread, wrapper in used.items():
 
 def test_exiting_threads_close_their_persistent_connections(tmp_path: Path) -> None:
     result = run_script(tmp_path, PERSISTENT_CONNECTIONS_APP)
-    assert result.stdout == "None\nNone\n", result.stderr
+    assert result.stdout == "None\n" * 3, result.stderr

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from concurrent.futures import wait as wait_for
 from typing import Any
 
 import pytest
 
 import rota
+from conformance.suite.fixtures import TIMEOUT
 from rota.core.models import Settlement
 from rota.core.rules import CHUNK_SIZE
 from rota.core.units import HOUR
+from rota.errors import EngineBusy
 from rota.testing.clock import ManualClock
 
 STATES = ["waiting", "running", "lease expired", "expired", "dead", "done"]
@@ -34,22 +38,22 @@ def wait(job: Any) -> None:
     assert job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on="signal:go")]) == [True]
 
 
-@pytest.mark.parametrize("is_child", [False, True])
+@pytest.mark.parametrize("route", ["request", "request to a child", "parent"])
 @pytest.mark.parametrize("has_started", [False, True])
 @pytest.mark.parametrize("state", STATES)
 def test_a_job_is_deleted_or_asked_to_stop(
-    queue: Any, clock: ManualClock, state: str, has_started: bool, is_child: bool
+    queue: Any, clock: ManualClock, state: str, has_started: bool, route: str
 ) -> None:
     """Contract: F16."""
     batch, job = prepare(queue, clock, state, has_started)
-    engine = job.context.engine
+    engine, is_child = job.context.engine, route != "request"
     stays_finished = state == "done" or (state == "dead" and not has_started)
     is_asked = not stays_finished and (has_started or (is_child and state == "running"))
 
-    if is_child:
+    if route == "parent":
         assert engine.cancel_children(batch) == [job.id] * is_asked
     else:
-        assert engine.request_cancel(job.id) == (not stays_finished)
+        assert engine.request_cancel(job.id, False, is_child) == (not stays_finished)
 
     record = queue.get_job(job.id)
     assert engine.checkpoint_values(job.id, ["cancel"]) == ["" if is_asked else None]
@@ -74,15 +78,58 @@ def test_a_request_ends_one_wait_of_a_running_job(queue: Any, clock: ManualClock
     assert queue.claim_one() is None
 
 
-def test_a_parent_redrives_a_dead_child_only_once(queue: Any, clock: ManualClock) -> None:
+def test_a_dead_workflow_is_redriven_only_once(queue: Any, clock: ManualClock) -> None:
     """Contract: F16."""
     batch, job = prepare(queue, clock, "dead", has_started=True)
     assert job.context.engine.cancel_children(batch) == [job.id]
     queue.claim_one().fail()
 
     assert job.context.engine.cancel_children(batch) == []
+    assert not job.context.engine.request_cancel(job.id)
+    assert queue.claim_one() is None
+
+
+@pytest.mark.parametrize("ending", ["retry", "release", "crash"])
+def test_a_request_refunds_the_last_attempt(queue: Any, clock: ManualClock, ending: str) -> None:
+    """Contract: F16."""
+    _, job = prepare(queue, clock, "running", has_started=True)
     assert job.context.engine.request_cancel(job.id)
-    assert queue.claim_one().id == job.id
+    assert job.context.engine.save_checkpoint(job.claim, "step:charge", "")
+
+    {"retry": lambda: job.retry(delay=0), "release": job.release, "crash": lambda: clock.advance(31)}[ending]()
+    assert queue.claim_one().attempts == 1
+
+
+def cancel_beside(store: Any, in_thread: Callable[..., Any], write: Callable[[Any], Any], cancel: Any) -> Any:
+    """Start `cancel` while a transaction that has made a write is open, and return its result after the commit."""
+    with store.transaction() as tx:
+        assert write(tx)
+        call = in_thread(cancel)
+        wait_for([call], timeout=0.2)
+    return cancel() if isinstance(call.exception(TIMEOUT), EngineBusy) else call.result()
+
+
+def test_a_request_waits_for_an_open_transaction(
+    store: Any, queue: Any, clock: ManualClock, in_thread: Callable[..., Any]
+) -> None:
+    """Contract: F16, X2."""
+    _, job = prepare(queue, clock, "running", has_started=True)
+
+    assert not cancel_beside(store, in_thread, lambda tx: job.ack(tx=tx), lambda: queue.request_cancel(job.id))
+    assert queue.get_job(job.id).state == "done"
+    assert job.context.engine.checkpoint_values(job.id, ["cancel"]) == [None]
+
+
+def test_cancelling_children_waits_for_an_open_transaction(
+    store: Any, queue: Any, clock: ManualClock, in_thread: Callable[..., Any]
+) -> None:
+    """Contract: F16, X2."""
+    batch, job = prepare(queue, clock, "running", has_started=False)
+    engine = job.context.engine
+
+    # Once it is released, the child is deleted. A call that had not waited would take it for running, and keep it.
+    assert cancel_beside(store, in_thread, lambda tx: job.release(tx=tx), lambda: engine.cancel_children(batch)) == []
+    assert queue.get_job(job.id) is None
 
 
 def test_deleting_the_children_settles_their_batch(store: Any, queue: Any) -> None:

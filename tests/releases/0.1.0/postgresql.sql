@@ -618,7 +618,7 @@ EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
     RETURN '[]';
 END $$;
 CREATE FUNCTION rota._record_save(p_now bigint, p_job rota.jobs, p_visibility bigint, p_attempts bigint) RETURNS void LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota._redrive_to_stop(p_now bigint, p_queue text, p_id bigint, p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota._redrive_to_stop(p_now bigint, p_queue text, p_id bigint, p_in_transaction boolean) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_after_insert(p_now bigint, p_queue text, p_count integer) RETURNS void LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._release_dead_members(p_batch bigint) RETURNS void LANGUAGE plpgsql AS '';
@@ -722,7 +722,7 @@ CREATE TABLE rota.ready_samples (
     ready bigint NOT NULL
 );
 CREATE FUNCTION rota.report(p_now bigint, p_worker text, p_about text, p_queues json, p_metrics json) RETURNS SETOF rota.ready_samples LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.request_cancel(p_now bigint, p_queue text, p_id bigint, p_force boolean, p_in_transaction boolean) RETURNS boolean LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.request_cancel(p_now bigint, p_queue text, p_id bigint, p_force boolean, p_is_child boolean, p_in_transaction boolean) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.resume(p_now bigint, p_queue text, p_group text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.run_now(p_now bigint, p_queue text, p_id bigint) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.save_checkpoint(p_now bigint, p_queue text, p_id bigint, p_token bigint, p_visibility bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
@@ -924,7 +924,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, 'f0bfdb02c8703dab', '2026-12-26 21:20:22.44665+00', false, '2026-12-26 21:20:22.185687+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, 'f5e1a08371dc7f59', '2026-12-26 21:30:49.021883+00', false, '2026-12-26 21:30:48.681402+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

@@ -69,7 +69,7 @@ def cancel_action(
         is_running: Whether it has a valid lease.
         has_started: Whether it has entered a step or wait.
         is_requested: Whether it has a request already.
-        is_child: Whether it is cancelled along with its parent, which then waits for it.
+        is_child: Whether a workflow has gathered it, and so must not hear of its end while it is still running.
 
     Returns:
         `None` if the job stays finished.
@@ -77,8 +77,8 @@ def cancel_action(
     if state == "done":
         return None
     if state == "dead":
-        # A parent repeats its request in every run, which must not revive a child whose compensation has failed.
-        return "redrive" if has_started and not (is_child and is_requested) else None
+        # Only once, because a parent repeats its request in every run, and an `on_dead` hook after every death.
+        return "redrive" if has_started and not is_requested else None
     if not has_started and not (is_child and is_running):
         return "delete"
     if is_requested:

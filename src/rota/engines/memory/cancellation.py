@@ -11,10 +11,12 @@ from rota.engines.memory.state import QueueState
 from rota.engines.memory.writes import JobVersion, WriteSet
 
 
-def request_cancel(writes: WriteSet, queue: QueueState, job_id: int, force: bool = False) -> bool:
+def request_cancel(
+    writes: WriteSet, queue: QueueState, job_id: int, force: bool = False, is_child: bool = False
+) -> bool:
     """Stage the cancellation of a job."""
     job = queue.jobs.get(job_id) or writes.find_new_job(queue, job_id)
-    return job is not None and _stage(writes, queue, job, force=force) is not None
+    return job is not None and _stage(writes, queue, job, force=force, is_child=is_child) is not None
 
 
 def cancel_children(writes: WriteSet, queue: QueueState, batch_id: int) -> list[int]:
@@ -40,7 +42,7 @@ def _stage(
         is_running=version.claim is not None and not rules.is_lease_expired(version.claim.claim_expires_at, queue.now),
         has_started=not force and STARTED in queue.checkpoints.get(job.id, ()),
         is_requested=writes.has_signal(queue, job.id, CANCEL),
-        is_child=is_child,
+        is_child=is_child and not force,
     )
     if action in (None, "keep"):
         return action
@@ -70,6 +72,7 @@ def _store_request(queue: QueueState, job: Job, action: rules.CancelAction | Non
         return
     if action == "notify":
         queue.put_checkpoint(CheckpointRow(job.id, rules.WAITING_CHECKPOINT, at, CANCEL))
+        job.attempts -= job.is_exhausted
     else:
         job.state, job.claim, job.parked_until = "pending", None, None
         job.attempts, job.run_at = 0, min(job.run_at, at)

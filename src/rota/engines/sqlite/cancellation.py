@@ -18,14 +18,18 @@ _SELECT = f"""
     ORDER BY id LIMIT {rules.CHUNK_SIZE}"""
 
 
-def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = False) -> bool:
+def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = False, is_child: bool = False) -> bool:
     """Cancel a job, and return False if it stays finished."""
     row = db.first(_SELECT.format(where="id = :id"), id=job_id, queue_id=queue.id)
     if row is None:
         return False
     _, state, is_running, has_started, is_requested = row
     action = rules.cancel_action(
-        state, is_running=is_running, has_started=has_started and not force, is_requested=is_requested, is_child=False
+        state,
+        is_running=is_running,
+        has_started=has_started and not force,
+        is_requested=is_requested,
+        is_child=is_child and not force,
     )
     _apply(db, queue, {job_id: action})
     return action is not None
@@ -63,7 +67,10 @@ def _store_request(db: Database, queue: StoredQueue, job_id: int, action: rules.
         admin.redrive(db, queue, [job_id], "original")
     elif action == "notify":
         checkpoints.put(db, queue, CheckpointRow(job_id, rules.WAITING_CHECKPOINT, db.now, CANCEL))
-        db.execute("UPDATE rota_jobs SET expires_at = NULL WHERE id = :id", id=job_id)
+        db.execute(
+            "UPDATE rota_jobs SET expires_at = NULL, attempts = attempts - (attempts IS max_attempts) WHERE id = :id",
+            id=job_id,
+        )
     else:
         db.execute(
             """UPDATE rota_jobs SET expires_at = NULL, attempts = 0, token = NULL, worker_id = NULL,

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Any
 
 from rota.core.checkpoints import label, split_digest
+from rota.tasks.workflows import errors
 from rota.tasks.workflows.definitions import UsageError
 from rota.tasks.workflows.run import Run
-
-logger = logging.getLogger("rota.worker")
 
 
 def is_failure(run: Run, error: Exception) -> bool:
@@ -23,12 +21,8 @@ def check_arguments(run: Run, key: str, digest: str | None, stored: str) -> str:
     """Return a checkpoint without its digest, and warn if it was stored for other arguments."""
     first, value = split_digest(stored)
     if first and digest and first != digest:
-        claim, event = run.job.claim, "step_arguments_changed"
         hint = "it keeps its first outcome: compute its arguments in a step, and put a race inside one step"
-        fields = {"queue": run.job.context.name, "job_id": claim.id, "job_name": claim.name}
-        fields |= {"step": key.partition(":")[2], "hint": hint}
-        text = " ".join(f"{name}={field!r}" for name, field in fields.items())
-        logger.warning(event + " %s", text, extra={"event": event, **fields})
+        errors.warn(run.job.context.name, run.job.claim, "step_arguments_changed", key, hint)
     return value
 
 

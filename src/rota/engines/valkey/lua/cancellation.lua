@@ -8,8 +8,8 @@ local function decide(queue, job, force, is_child)
     local has_started = not force and checkpoints.has_started(queue, job)
     local is_running = job.state == PROCESSING and job.holds_slot and job.deadline >= now
     if jobs.is_dead(job) then
-        return has_started and not (is_child and checkpoints.has_request(queue, job)) and 'redrive'
-    elseif not has_started and not (is_child and is_running) then
+        return has_started and not checkpoints.has_request(queue, job) and 'redrive'
+    elseif force or not has_started and not (is_child and is_running) then
         return 'delete'
     elseif checkpoints.has_request(queue, job) then
         return 'keep'
@@ -43,6 +43,7 @@ local function apply(queue, job, action)
     elseif action == 'notify' then
         checkpoints.put_request(queue, job, true)
         remove_expiry(queue, job)
+        job.attempts = math.min(job.attempts, job.options.max_attempts - 1)
         jobs.save(queue, job)
     elseif action == 'restart' then
         checkpoints.put_request(queue, job)
@@ -54,20 +55,20 @@ local function apply(queue, job, action)
     end
 end
 
--- Request: id, force
+-- Request: id, force, is_child
 function api.request_cancel(queue, request)
     local job = jobs.find(queue, request.id)
-    local action = prepare(queue, job, request.force, false)
+    local action = prepare(queue, job, request.force, request.is_child)
     apply(queue, job, action)
     return action and true
 end
 
 -- Locks the job that a transaction cancels. Returns the time, the action, the name of the lock, and the unique key that
 -- the job will hold.
--- Request: id, force
+-- Request: id, force, is_child
 function api.prepare_cancel(queue, request)
     local job = jobs.find(queue, request.id)
-    local action = prepare(queue, job, request.force, false)
+    local action = prepare(queue, job, request.force, request.is_child)
     local key = action and job.unique_key or false
     local holds_key = key and (unique.holder(queue, key) or job.id) == job.id
     return {now, action, action and locks.lock_job(queue, job), holds_key and key}
@@ -76,7 +77,7 @@ end
 -- Applies a transaction's request. Its earlier entries may have changed the job.
 function cancellation.commit(queue, request)
     local job = jobs.find(queue, request.id)
-    apply(queue, job, decide(queue, job, request.force, false))
+    apply(queue, job, decide(queue, job, request.force, request.is_child))
 end
 
 -- Cancels one page of a batch's members. Returns the IDs of those that remain live, and the next page's cursor.

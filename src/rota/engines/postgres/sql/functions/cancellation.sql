@@ -14,7 +14,8 @@ BEGIN
         RETURN;
     ELSIF _is_leased(j, p_now) THEN
         PERFORM _put_checkpoint(p_now, j.queue, j.id, {WAITING_CHECKPOINT}, {CANCEL});
-        UPDATE jobs SET expires_at = NULL, has_checkpoints = true WHERE queue = j.queue AND id = j.id;
+        UPDATE jobs SET expires_at = NULL, has_checkpoints = true, attempts = least(attempts, max_attempts - 1)
+        WHERE queue = j.queue AND id = j.id;
     ELSE
         UPDATE jobs SET expires_at = NULL, worker_id = NULL, attempts = 0, run_at = least(run_at, p_now)
         WHERE queue = j.queue AND id = j.id;
@@ -22,33 +23,38 @@ BEGIN
     END IF;
 END $$;
 
--- Redrives a dead workflow that the caller has locked, with a request.
+-- Redrives a dead job that the caller has locked, if it is a workflow without a request. Returns whether it did.
 CREATE OR REPLACE FUNCTION _redrive_to_stop(p_now bigint, p_queue text, p_id bigint, p_in_transaction boolean)
-RETURNS void LANGUAGE plpgsql AS $$
+RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO checkpoints VALUES (p_id, p_now, p_queue, {CANCEL}, '') ON CONFLICT DO NOTHING;
+    IF NOT _has_checkpoint(p_queue, p_id, {STARTED}) OR _has_checkpoint(p_queue, p_id, {CANCEL}) THEN
+        RETURN false;
+    END IF;
+    INSERT INTO checkpoints VALUES (p_id, p_now, p_queue, {CANCEL}, '');
     PERFORM redrive(p_now, p_queue, ARRAY[p_id], false, '{}', p_in_transaction);
+    RETURN true;
 END $$;
 
 -- Returns false if the job stays finished.
 CREATE OR REPLACE FUNCTION request_cancel(
-    p_now bigint, p_queue text, p_id bigint, p_force boolean, p_in_transaction boolean
+    p_now bigint, p_queue text, p_id bigint, p_force boolean, p_is_child boolean, p_in_transaction boolean
 ) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
     v_job jobs;
+    v_now bigint;
 BEGIN
     IF NOT _lock_resumable_job(p_queue, p_id) THEN
         RETURN false;
-    ELSIF p_force OR NOT _has_checkpoint(p_queue, p_id, {STARTED}) THEN
-        RETURN cancel(p_now, p_queue, ARRAY[p_id], p_in_transaction) > 0;
     END IF;
+    v_now := clock(p_now);
     SELECT * INTO v_job FROM _job(p_queue, p_id);
-    IF FOUND THEN
-        PERFORM _ask_to_stop(clock(p_now), v_job);
-    ELSE
-        PERFORM _redrive_to_stop(clock(p_now), p_queue, p_id, p_in_transaction);
+    IF NOT FOUND THEN
+        RETURN CASE WHEN p_force THEN false ELSE _redrive_to_stop(v_now, p_queue, p_id, p_in_transaction) END;
+    ELSIF NOT p_force AND (_has_checkpoint(p_queue, p_id, {STARTED}) OR p_is_child AND _is_leased(v_job, v_now)) THEN
+        PERFORM _ask_to_stop(v_now, v_job);
+        RETURN true;
     END IF;
-    RETURN true;
+    RETURN cancel(p_now, p_queue, ARRAY[p_id], p_in_transaction) > 0;
 END $$;
 
 -- Cancels a batch's members as children, and returns the IDs of those that remain live.
@@ -66,9 +72,7 @@ BEGIN
         SELECT id, _is_leased(j, v_now) OR has_checkpoints AND _has_checkpoint(p_queue, id, {STARTED}) AS stays
         FROM unnest(v_locked) AS job_id, _job(p_queue, job_id) j OFFSET 0) member;
     PERFORM _ask_to_stop(v_now, j) FROM unnest(v_live) AS job_id, _job(p_queue, job_id) j;
-    v_dead := ARRAY(SELECT id FROM unnest(v_dead) AS id
-        WHERE _has_checkpoint(p_queue, id, {STARTED}) AND NOT _has_checkpoint(p_queue, id, {CANCEL}));
-    PERFORM _redrive_to_stop(v_now, p_queue, id, false) FROM unnest(v_dead) AS id;
+    v_dead := ARRAY(SELECT id FROM unnest(v_dead) AS id WHERE _redrive_to_stop(v_now, p_queue, id, false));
     -- Last, so that the batch does not finish before its dead members are redriven.
     PERFORM cancel(v_now, p_queue, v_unstarted) WHERE v_unstarted IS NOT NULL;
     RETURN v_live || v_dead;
