@@ -43,7 +43,7 @@ services:
   # For more workers: docker compose up --detach --scale worker=3
   worker:
     <<: *rota
-    # Must exceed the worker's --grace (25 seconds by default).
+    # Must exceed the worker's --grace (25 seconds by default) by more than the 10 seconds it may take to exit.
     stop_grace_period: 40s
     depends_on:
       migrate: {condition: service_completed_successfully}

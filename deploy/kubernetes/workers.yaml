@@ -14,7 +14,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8080"
     spec:
-      # Must exceed the worker's --grace (25 seconds by default).
+      # Must exceed the worker's --grace (25 seconds by default) by more than the 10 seconds it may take to exit.
       terminationGracePeriodSeconds: 40
       automountServiceAccountToken: false
       securityContext:

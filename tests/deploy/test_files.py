@@ -12,6 +12,7 @@ import pytest
 
 import rota
 from rota.cli.main import cli
+from rota.worker.worker import SHUTDOWN_TIMEOUT
 from support.probes import Samples, samples
 from support.wait import until
 
@@ -80,5 +81,4 @@ def test_stop_timeouts_exceed_the_grace_period() -> None:
 
     for file, pattern in limits.items():
         (limit,) = re.findall(pattern, (DEPLOY / file).read_text(encoding="utf-8"), re.MULTILINE)
-        # After the grace period, the worker still has to cancel tasks and record their outcomes.
-        assert int(limit) >= grace + 10, file
+        assert int(limit) > grace + SHUTDOWN_TIMEOUT, file

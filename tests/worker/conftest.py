@@ -84,7 +84,7 @@ def keep_waiting_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def patient_shutdown(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make a stopping worker wait for its handlers and threads, however busy the machine is."""
-    for name in ("CLEANUP_TIMEOUT", "URGENT_CLEANUP_TIMEOUT", "JOIN_TIMEOUT"):
+    for name in ("CLEANUP_TIMEOUT", "URGENT_CLEANUP_TIMEOUT", "SHUTDOWN_TIMEOUT"):
         monkeypatch.setattr(f"rota.worker.worker.{name}", FOREVER)
 
 

@@ -65,5 +65,6 @@ if __name__ == "__main__":
     if mode != "blocking":
         # On a busy machine, twenty child processes need longer to exit than the worker would wait.
         rota.worker.worker.CLEANUP_TIMEOUT = 60
+        rota.worker.worker.SHUTDOWN_TIMEOUT = 70
     app.run(grace=None if grace == "None" else float(grace))
     track("returned")

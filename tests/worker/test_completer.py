@@ -11,6 +11,7 @@ import pytest
 
 import rota
 from rota.worker import policy, watchdog
+from rota.worker.worker import EXIT_RESERVE
 from support.faults import Fault, Faults
 from support.wait import FOREVER, until
 from support.workers import ANY_ENGINE, MEMORY, HandlerApp, counts, is_empty, logged, record
@@ -182,7 +183,7 @@ def test_hung_store_is_reported_and_does_not_block_shutdown(
 ) -> None:
     caplog.set_level(logging.INFO)
     monkeypatch.setattr(watchdog, "SLOW_CALL_THRESHOLD", 0.2)
-    monkeypatch.setattr("rota.worker.worker.JOIN_TIMEOUT", 0.2)
+    monkeypatch.setattr("rota.worker.worker.SHUTDOWN_TIMEOUT", EXIT_RESERVE + 0.2)
     proceed, faults, queue = threading.Event(), Faults(store), store.queue("q")
 
     def hang(args: tuple[Any, ...]) -> None:
@@ -203,10 +204,11 @@ def test_hung_store_is_reported_and_does_not_block_shutdown(
         proceed.clear()
         del faults.fails["poll"]
         faults.fails["settle"] = hang
-        queue.enqueue("work")
-        until(lambda: worker.health().store_failing_since is not None)
-        worker.stop()
+        job_id = queue.enqueue("work")
+        until(lambda: worker.health().unrecorded and worker.health().store_failing_since is not None)
+        worker.stop(now=True)
         run.join()
+        assert f"job_ids=[{job_id}]" in caplog.text
     finally:
         proceed.set()
 

@@ -12,7 +12,7 @@ import click
 
 import rota
 from rota.cli import options, output
-from rota.cli.apps import worker_exit_code
+from rota.cli.apps import exit_at_deadline, worker_exit_code
 from rota.cli.context import CliContext
 from rota.cli.errors import CommandError
 from rota.cli.logs import configure_logging
@@ -76,6 +76,8 @@ def exec_(
     for name in dict.fromkeys(queues):
         app.handler(name)(handler.run_program)
     configure_logging(verbose=verbose, quiet=quiet)
+    if ctx.owns_process:
+        exit_at_deadline(app)
 
     monitor = _DrainMonitor(app, queues)
     if drain:

@@ -5,13 +5,13 @@ asyncio is imported on first use, so sync programs do not pay for it.
 
 from __future__ import annotations
 
-import concurrent.futures
 import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from rota.core import threads
 from rota.core.forks import ProcessLocal
 
 if TYPE_CHECKING:
@@ -57,11 +57,11 @@ class Call(Generic[T]):
 class ThreadPool:
     """Runs blocking calls for any event loop.
 
-    Calls run inline where no thread is available: in Pyodide, during interpreter shutdown, and after `close`.
+    Calls run inline where no thread is available: in Pyodide, and during interpreter shutdown.
     """
 
     def __init__(self, size: int, name: str) -> None:
-        self._executor = ProcessLocal(lambda: concurrent.futures.ThreadPoolExecutor(size, thread_name_prefix=name))
+        self._pool = ProcessLocal(lambda: threads.ThreadPool(name, size))
 
     async def run(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
         """Call a function in a thread. Once started, it continues even if the awaiting task is cancelled."""
@@ -95,15 +95,14 @@ class ThreadPool:
     def submit(self, function: Callable[[], T]) -> Call[T]:
         call = Call(function)
         try:
-            self._executor.get().submit(call.run)
+            self._pool.get().submit(call.run)
         except RuntimeError:
             call.run()
         return call
 
     def close(self) -> None:
         """Let the threads exit. This does not wait, because it may run in one of them."""
-        with suppress(RuntimeError):  # The interpreter is shutting down.
-            self._executor.get().shutdown(wait=False)
+        self._pool.get().close()
 
 
 async def _wait_despite_cancellation(future: asyncio.Future[Any]) -> None:

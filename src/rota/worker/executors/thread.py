@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from rota.core.threads import ThreadPool
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute
-from rota.worker.runtime.threads import ThreadPool
 from rota.worker.verdict import Decision
 
 

@@ -14,11 +14,11 @@ from socketserver import ThreadingTCPServer
 from typing import Any, NamedTuple
 
 from rota.core.clock import monotonic
+from rota.core.threads import call_in_daemon_thread
 from rota.records import QueueStats, WorkerHealth
 from rota.tasks.binding import Binding
 from rota.worker.observability.metrics import TaskKey, TaskMetrics
 from rota.worker.observability.prometheus import CONTENT_TYPE, WorkerCollector, exposition
-from rota.worker.runtime.threads import call_in_daemon_thread
 
 # Kubernetes probes time out after a second by default, and Prometheus scrapes after ten.
 PROBE_TIMEOUT = 0.8

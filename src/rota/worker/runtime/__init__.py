@@ -1,1 +1,1 @@
-"""The threads, event loop, signals and subprocesses that a worker runs on."""
+"""The event loop, signals and subprocesses that a worker runs on."""

@@ -11,7 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.utils import autoreload
 
-from rota.cli.apps import limit_exit_time, worker_exit_code
+from rota.cli.apps import exit_at_deadline, limit_exit_time, worker_exit_code
 from rota.cli.logs import configure_logging
 from rota.contrib.django.application import get_app
 from rota.contrib.django.framework import task_backends
@@ -24,6 +24,7 @@ class Command(BaseCommand):
     """Runs the project's worker, with the options of `rota worker`."""
 
     help = "Run a worker for the project's Rota tasks, django.tasks tasks and schedules."
+    _owns_process = False
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Declare the worker's options."""
@@ -42,6 +43,7 @@ class Command(BaseCommand):
 
     def run_from_argv(self, argv: list[str]) -> None:
         """Run from the command line, and exit even if a task has left a thread running."""
+        self._owns_process = True
         try:
             super().run_from_argv(argv)
         except SystemExit as error:
@@ -80,6 +82,8 @@ class Command(BaseCommand):
             if not task_backends[app.alias].queues:
                 # An empty QUEUES setting allows any queue name.
                 app.serve_django_tasks(options["queues"] or ())
+            if self._owns_process and not options["reload"]:
+                exit_at_deadline(app)
             app.run(**{name: options[name] for name in _RUN_OPTIONS})
         except (ImproperlyConfigured, RotaError, RuntimeError, TypeError, ValueError, OSError) as error:
             raise CommandError("\n".join([str(error), *getattr(error, "__notes__", ())])) from error
