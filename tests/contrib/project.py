@@ -20,7 +20,7 @@ from support.drain import drain
 
 # Another test in this process may have configured Django already.
 if not settings.configured:
-    settings.configure(DATABASES={}, USE_TZ=True)
+    settings.configure(DATABASES={}, SECRET_KEY="for tests only", USE_TZ=True)
     django.setup()
 
 from django.db import connections

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import django
 import psycopg
 import pytest
 from django.core.exceptions import ImproperlyConfigured
@@ -21,6 +22,7 @@ from .project import application, connections, database_settings, framework, ove
 
 TESTS = Path(__file__).resolve().parents[1]
 SQLITE = {"ENGINE": "django.db.backends.sqlite3"}
+POOL = {"pool": True} if django.VERSION >= (5, 1) else {}
 POSTGRES = {"ENGINE": "django.db.backends.postgresql"}
 
 
@@ -68,7 +70,7 @@ def test_newer_django_tasks_exception_names_are_supported() -> None:
         ),
         (POSTGRES | {"NAME": "shop", "HOST": "/run/pg"}, "postgresql://%2Frun%2Fpg/shop"),
         (
-            POSTGRES | {"NAME": "shop", "OPTIONS": {"sslmode": "require", "pool": True, "assume_role": "x"}},
+            POSTGRES | {"NAME": "shop", "OPTIONS": {"sslmode": "require", "assume_role": "x"} | POOL},
             "postgresql:///shop?sslmode=require&role=x",
         ),
     ],

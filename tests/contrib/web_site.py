@@ -8,6 +8,7 @@ import asyncio
 from typing import Any
 
 import django
+from asgiref.sync import sync_to_async
 from django.conf import settings
 
 settings.configure(
@@ -92,7 +93,7 @@ def visit() -> None:
 async def visit_async() -> None:
     """Check that it also works under ASGI."""
     client = AsyncClient()
-    await client.aforce_login(await User.objects.aget(username="ada"))
+    await sync_to_async(client.force_login)(await User.objects.aget(username="ada"))
     pages = [await client.get(f"/ops/rota/{path}") for path in ("", "jobs?queue=..", "static/rota.css")]
     assert [page.status_code for page in pages] == [200, 200, 200]
     assert pages[2].headers["Content-Type"].startswith("text/css")
