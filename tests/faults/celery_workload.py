@@ -5,6 +5,8 @@ from __future__ import annotations
 import itertools
 import os
 import random
+import signal
+import threading
 import time
 from contextlib import suppress
 from typing import Any
@@ -13,7 +15,7 @@ from celery import Celery
 from kombu.exceptions import OperationalError
 
 import rota.contrib.celery  # noqa: F401
-from faults.history import Event, report
+from faults.history import BACKLOG, BACKLOG_SIZE, Event, report
 
 LEASE = float(os.environ["FAULTS_LEASE"])
 
@@ -35,18 +37,30 @@ TASKS = {name: app.task(name=name, acks_late=name == "late")(work) for name in (
 
 
 def send_forever() -> None:
-    """Send single tasks and chains. A key such as `7/late/early` names a task and the links before it."""
-    rng = random.Random(0)
+    """Send single tasks and chains. A key such as `7/late/early` names a task and the links before it.
+
+    SIGUSR1 adds a backlog of tasks with Celery's default, early acks.
+    """
+    rng, wants_backlog = random.Random(0), threading.Event()
+    signal.signal(signal.SIGUSR1, lambda *_: wants_backlog.set())
     for number in itertools.count():
         time.sleep(0.5)
+        if wants_backlog.is_set():
+            wants_backlog.clear()
+            for key in (f"{BACKLOG}-{number}-{index}/early" for index in range(BACKLOG_SIZE)):
+                send(key, TASKS["early"].si(key, 0.5))
         key, links = str(number), []
         for name in rng.choices(list(TASKS), k=rng.choice([1, 1, 3])):
             key += f"/{name}"
             links.append(TASKS[name].si(key, rng.choices([0, 0.2, 1.5 * LEASE], [20, 19, 1])[0]))
-        record("send", key)
-        with suppress(OperationalError):
-            (links[0] if len(links) == 1 else links[0] | links[1] | links[2]).delay()
-            record("sent", key)
+        send(key, links[0] if len(links) == 1 else links[0] | links[1] | links[2])
+
+
+def send(key: str, signature: Any) -> None:
+    record("send", key)
+    with suppress(OperationalError):
+        signature.delay()
+        record("sent", key)
 
 
 if __name__ == "__main__":

@@ -124,7 +124,18 @@ def network_outages(*proxies: Proxy) -> dict[str, Outage]:
             proxy.cut()
             proxy.silent = False
 
-    return {"silent connections": Outage(dead_connections), "network partition": Outage(partition)}
+    @contextmanager
+    def stall(fleet: Fleet) -> Iterator[None]:
+        """Hold up all traffic for longer than a lease, and then deliver it."""
+        for proxy in proxies:
+            proxy.is_stalled = True
+        time.sleep(LEASE)
+        yield
+        for proxy in proxies:
+            proxy.is_stalled = False
+
+    outages = {"silent connections": Outage(dead_connections), "network partition": Outage(partition)}
+    return outages | {"stall": Outage(stall, leases=2)}
 
 
 def sqlite_file(stack: ExitStack, folder: Path) -> Deployment:

@@ -89,10 +89,10 @@ class CeleryFleet(Fleet):
         return self._run("celery", "-A", "faults.celery_workload", "worker", pool, "-c2", f"-n{number}@faults")
 
     @contextmanager
-    def sending(self) -> Iterator[None]:
+    def sending(self) -> Iterator[psutil.Popen]:
         with self._run("faults.celery_workload") as sender:
             try:
-                yield
+                yield sender
             finally:
                 sender.kill()
 

@@ -41,6 +41,9 @@ class Proxy:
         self.url = url.replace(f":{self._target[1]}/", f":{self.port}/")
         self.silent = False
         """Discard all traffic, also on new connections, without closing anything."""
+        self.is_stalled = False
+        """Hold up all traffic, and deliver it afterwards."""
+        self.bytes_per_second: float | None = None
         self.cut_reply_to: Callable[[bytes], bool] | None = None
         """Selects one request. The server runs it, but the connection is cut instead of delivering the reply."""
         self.hold_replies_until: bytes | None = None
@@ -115,8 +118,10 @@ class Proxy:
                     self.cut_reply_to, link.drops_reply = None, True
                 if source is link.client and (self.hold_replies_until or b"") in data:
                     self.hold_replies_until = None
-                while source is link.server and self.hold_replies_until and link.is_open:
+                while link.is_open and (self.is_stalled or (source is link.server and self.hold_replies_until)):
                     time.sleep(0.01)
+                if self.bytes_per_second:
+                    time.sleep(len(data) / self.bytes_per_second)
                 sink.sendall(data)
         link.shut_down()
 

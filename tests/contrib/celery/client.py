@@ -43,7 +43,7 @@ def canvas() -> list[Any]:
 def retries() -> list[Any]:
     send("flaky_without_backend", "no backend")
     until(lambda: recorded("start").count("no backend") == 2)
-    return [get("flaky", "flaky"), get("requeue", "requeued", 25), recorded("start").count("requeued")]
+    return [get("flaky", "flaky"), get("requeue", "requeued", 5), recorded("start").count("requeued")]
 
 
 def delays() -> list[Any]:
@@ -163,6 +163,10 @@ def replies() -> list[Any]:
 
 def start_chain(key: str, gate: str) -> None:
     chord([early.s(f"{key} {number}", gate) | echo.s() for number in range(2)], early.si(f"{key} joined")).delay()
+
+
+def start_links(key: str, gate: str) -> None:
+    (early.si(key, gate) | early.si(f"{key} next")).delay()
 
 
 def send_in_transaction(key: str, commit: bool) -> Any:

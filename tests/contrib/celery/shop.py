@@ -18,7 +18,7 @@ from kombu.common import Broadcast
 SETTINGS = json.loads(os.environ["SHOP_SETTINGS"])
 FOLDER = Path(os.environ["SHOP_FOLDER"])
 
-if "broker_transport" not in SETTINGS:
+if "broker_transport" not in SETTINGS and "CELERY_LOADER" not in os.environ:
     import rota.contrib.celery  # noqa: F401
 
 app = Celery("shop")
@@ -87,9 +87,10 @@ def describe(self: Any) -> dict[str, Any]:
     return {"node": self.request.hostname, "process": os.getpid(), "is_set_up": setup["is_done"]}
 
 
-def run(key: str, gate: str | None = None) -> str:
-    """Record a run, which lasts until the gate's file exists."""
+def run(key: str, gate: str | None = None, seconds: float = 0) -> str:
+    """Record a run, which lasts for some seconds and until the gate's file exists."""
     record("start", key)
+    time.sleep(seconds)
     while gate and not (FOLDER / gate).exists():
         time.sleep(0.02)
     record("end", key)
@@ -137,6 +138,29 @@ def fragile(key: str) -> None:
 def poison(key: str) -> None:
     record("start", key)
     os.killpg(0, signal.SIGKILL)
+
+
+@app.task(name="crash", acks_late=True, reject_on_worker_lost=True)
+def crash(key: str, how: str) -> None:
+    record("start", key)
+    if how == "child":
+        os.kill(os.getpid(), signal.SIGKILL)
+    raise MemoryError  # Celery's worker exits.
+
+
+@app.task(name="forward")
+def forward(key: str, gate: str) -> None:
+    run(key, gate)
+    try:
+        early.delay(f"{key} forwarded")
+    except Exception as error:
+        record("error", f"{key}: {type(error).__name__}")
+
+
+@app.task(name="postpone", bind=True)
+def postpone(self: Any, key: str, gate: str) -> None:
+    run(key, gate)
+    raise self.retry(countdown=86_400)
 
 
 @app.task(name="endless")

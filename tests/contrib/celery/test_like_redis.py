@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+import celery
 import pytest
 
 from support.proxy import Proxy, proxy
@@ -19,7 +21,7 @@ on_every_broker = pytest.mark.parametrize("url", BROKERS, indirect=True)
 
 EXPECTED: dict[str, Any] = {
     "canvas": [1, 45, ["a", "b"]],
-    "retries": [1, True, 26],
+    "retries": [1, True, 6],
     "delays": ["delayed", True, False],
     "payloads": [True, "pickled", "old"],
     "inspection": {
@@ -117,6 +119,8 @@ def test_commands_and_beat_work(deploy: Deploy) -> None:
 def test_prefetch_settings_apply_to_all_queues_together(
     deploy: Deploy, settings: dict[str, Any], prefetched: int
 ) -> None:
+    if settings and celery.VERSION < (5, 6):
+        settings, prefetched = {"worker_prefetch_multiplier": 1}, 1  # The nearest that it has
     shop = deploy(worker_concurrency=1, broker_transport_options={"queue_order_strategy": "priority"}, **settings)
     for queue in "cba":
         for number in range(3):
@@ -146,6 +150,56 @@ def test_the_publish_retry_policy_bridges_an_outage(deploy: Deploy, url: str) ->
         shop.reply()
         shop.worker()
         shop.wait_for("end", "before", "during")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("url", ["redis", "sqlite"], indirect=True)
+def test_the_first_queue_keeps_its_priority_after_it_was_empty(deploy: Deploy) -> None:
+    options = {"queue_order_strategy": "priority"}
+    shop = deploy(worker_concurrency=1, worker_prefetch_multiplier=1, broker_transport_options=options)
+    for number in range(6):
+        shop.call("send", "late", f"low {number}", "gate", queue="low")
+    shop.worker("-Q", "high,low")
+    shop.wait_for("start", "low 0")
+
+    shop.call("send", "late", "high", None, queue="high")
+    time.sleep(1.5)  # An idle queue is polled once a second.
+    shop.open_gate("gate")
+
+    shop.wait_for("start", "high")
+    assert shop.recorded("start")[1] == "high"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("url", "pool"),
+    [("redis", "prefork"), ("postgresql", "prefork"), *(("valkey", pool) for pool in ("threads", "solo", "gevent"))],
+    indirect=["url"],
+)
+def test_a_stall_repeats_at_most_one_task_per_slot(deploy: Deploy, url: str, pool: str) -> None:
+    """Y6. One worker's traffic is held up for longer than the lease, while another worker is idle."""
+    lease, backlog = 6, [f"backlog {number}" for number in range(8)]
+    shop = deploy(worker_concurrency=2, broker_transport_options={"lease": lease})
+    shop.call("start_links", "link", "gate")
+    shop.call("send", "early", "running", "gate")
+    for key in backlog:
+        shop.call("send", "early", key, None, 0.5)
+
+    with proxy(url) as relay:
+        shop.worker("--pool", pool, broker_url=relay.url if url.startswith("redis:") else f"rota+{relay.url}")
+        shop.wait_for("start", "link")
+        time.sleep(1)  # For its acks and prefetching
+        relay.is_stalled = True
+        shop.open_gate("gate")
+        shop.worker("--without-mingle", node="second")
+        time.sleep(1.5 * lease)
+        relay.is_stalled = False
+        shop.wait_for("end", "link next", *backlog)
+        assert shop.call("inspect", "ping") == {"ok": "pong"}
+
+    repeated = [key for key, count in Counter(shop.recorded("start")).items() if count > 1]
+    assert set(repeated) <= set(backlog)
+    assert len(repeated) <= 2
 
 
 @pytest.mark.long

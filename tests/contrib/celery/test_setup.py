@@ -30,6 +30,7 @@ on_postgresql = pytest.mark.parametrize("url", ["postgresql"], indirect=True)
         ({"hostname": "rota+redis://:hunter2@a;rota+redis://b"}, ValueError, "name all servers in one URL"),
         ({"hostname": "rota+redis://a", "ssl": True}, ValueError, "broker_use_ssl does not apply"),
         ({"hostname": "rota+redis://a", "transport_options": {"keep_done": -1}}, ValueError, "keep_done"),
+        ({"hostname": "rota+redis://a", "transport_options": {"max_attempts": 0}}, ValueError, "max_attempts"),
         ({"hostname": "rota+redis://a", "transport_options": {"highest_first": "no"}}, TypeError, "True or False"),
     ],
 )
@@ -51,7 +52,8 @@ def test_a_connection_and_its_clones_keep_the_password_to_themselves(url: str) -
 @on_sqlite
 def test_an_unroutable_task_raises_and_priorities_can_be_reversed(deploy: Deploy, url: str) -> None:
     """Y1, Y2."""
-    shop = deploy(broker_transport_options={"highest_first": True})
+    environment = {"CELERY_LOADER": "rota.contrib.celery:Loader"}  # Instead of the import
+    shop = deploy(url, environment, broker_transport_options={"highest_first": True})
     for priority in 0, 200, 5:
         shop.call("send", "echo", "sent", priority=priority)
     shop.call("send", "echo", "nobody listens", queue="everyone")

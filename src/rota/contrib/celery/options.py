@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from rota.client.options import default_attempts, job_options
 from rota.core import units, validation
+from rota.core.rules import DEFAULT_JOB_OPTIONS
 
 
 class Options(NamedTuple):
@@ -16,6 +18,7 @@ class Options(NamedTuple):
     keep_done: float = 0
     keep_dead: float | None = None
     lease: float = 30
+    max_attempts: float = 20
     queue_order_strategy: str = "round_robin"
 
 
@@ -29,5 +32,6 @@ def read_options(given: Mapping[str, Any]) -> Options:
     units.not_negative(options.keep_done, "keep_done")
     if options.keep_dead is not None:
         units.not_negative(options.keep_dead, "keep_dead")
+    job_options(DEFAULT_JOB_OPTIONS, max_attempts=default_attempts(options.max_attempts))
     validation.one_of(options.queue_order_strategy, "queue_order_strategy", ("round_robin", "priority", "sorted"))
     return options._replace(lease=units.seconds(units.positive(options.lease, "lease")))

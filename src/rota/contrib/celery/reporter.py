@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-import socket
 import threading
 from collections import Counter
 from contextlib import suppress
@@ -16,9 +13,8 @@ from rota.core.clock import monotonic
 from rota.core.models import NewMetric, WorkerReport
 from rota.core.timeouts import limit_replies
 from rota.errors import OutcomeUnknown
-from rota.worker.maintenance.reporter import INTERVAL, MAX_LISTED, count_workers
+from rota.worker.maintenance.reporter import INTERVAL, MAX_LISTED, count_workers, describe_worker
 from rota.worker.maintenance.sweeper import sweep
-from rota.worker.observability.metrics import rota_version
 from rota.worker.service import Service
 
 TaskKey = tuple[str, str | None]
@@ -100,17 +96,11 @@ class Reporter(Service):
 
     def _describe(self, queues: list[str], statuses: list[Status]) -> str:
         foreign, self._foreign = self._foreign, set()
-        running = [job for status in statuses for job in status.running][:MAX_LISTED]
-        return json.dumps(
-            {
-                "host": socket.gethostname(),
-                "version": rota_version(),
-                "process": os.getpid(),
-                "celery_node": max(status.node for status in statuses),
-                "queues": queues,
-                "concurrency": sum(status.concurrency for status in statuses),
-                "busy": sum(status.busy for status in statuses),
-                "unknown": list(foreign)[:MAX_LISTED],
-                "running": [(job.id, job.queue, job.name, job.claim.claimed_at) for job in running],
-            }
+        return describe_worker(
+            queues,
+            [(job.queue, job.claim) for status in statuses for job in status.running],
+            celery_node=max(status.node for status in statuses),
+            concurrency=sum(status.concurrency for status in statuses),
+            busy=sum(status.busy for status in statuses),
+            unknown=list(foreign)[:MAX_LISTED],
         )

@@ -13,9 +13,11 @@ from kombu.exceptions import ConnectionError
 from kombu.transport import virtual
 
 from rota.contrib.celery import worker
-from rota.contrib.celery.broker import brokers, call_store
+from rota.contrib.celery.broker import brokers
 from rota.contrib.celery.channel import Channel
+from rota.contrib.celery.consumer import TICK_INTERVAL
 from rota.contrib.celery.options import read_options
+from rota.contrib.celery.outages import try_store
 from rota.core.clock import monotonic
 from rota.core.exports import public
 from rota.core.redaction import hides_locals, redact_url
@@ -23,8 +25,6 @@ from rota.core.rules import BINDINGS_QUEUE
 from rota.errors import SchemaMismatch
 from rota.worker.observability.metrics import rota_version
 
-# How often a consumer without an event loop checks its leases, in seconds.
-TICK_INTERVAL = 1.0
 # Before Celery 5.7, a gevent worker sends its acks only between waits for a message, so those must be short.
 ACK_INTERVAL = 0.05
 
@@ -42,6 +42,7 @@ class Transport(virtual.Transport):
     - `keep_done`: seconds to keep acknowledged messages. Defaults to 0.
     - `keep_dead`: seconds to keep dead letters. By default, they are kept forever.
     - `lease`: seconds after which a silent worker's messages are redelivered. Defaults to 30.
+    - `max_attempts`: deliveries after which a message becomes a dead letter. Defaults to 20, and may be `math.inf`.
     - `queue_order_strategy`: `"round_robin"`, `"priority"` or `"sorted"`, as on Redis.
 
     Raises:
@@ -98,10 +99,10 @@ class Transport(virtual.Transport):
         return f"rota+{self._url if include_password else redact_url(self._url)}"
 
     def establish_connection(self) -> Any:
-        # kombu only waits between retries while connecting fails. A task instead waits when it publishes.
-        if worker.running_task() is None:
+        # kombu only waits between retries while connecting fails. A worker at work waits in `call_store` instead.
+        if not worker.is_at_work():
             try:
-                call_store(lambda: self.brokers.get().store().session.engine.poll([BINDINGS_QUEUE]), wait=False)
+                try_store(lambda: self.brokers.get().store().session.engine.poll([BINDINGS_QUEUE]))
             except SchemaMismatch as error:
                 error.add_note("In Django, add rota.contrib.django to INSTALLED_APPS and run `manage.py migrate`.")
                 raise
@@ -170,7 +171,13 @@ class Transport(virtual.Transport):
 
 
 def _take_url(client: Any) -> str:
-    """Return a connection's store URL, and leave no secret in the attributes that `inspect stats` shows."""
+    """Return a connection's store URL, and leave no secret in the attributes that `inspect stats` shows.
+
+    For a transport that parses its own URL, kombu keeps all of it in `hostname`, password included. Celery sends
+    `Connection.info()` to any client that asks for stats, and hides only `password`. Simply redacting `hostname` would
+    break reconnecting and the producer pool, because `Connection.clone` builds the next connection from those same
+    attributes. So the full URL moves to `password`, where a clone finds it again.
+    """
     url: str = client.hostname or ""
     if client.alt:
         raise ValueError(
@@ -181,7 +188,6 @@ def _take_url(client: Any) -> str:
         raise ValueError("broker_use_ssl does not apply to Rota: remove it, and put the TLS options in the broker URL")
     if "://" not in url:
         raise ValueError(f"the broker URL {redact_url(url)!r} names no store: use one like rota+postgresql:///shop")
-    # Celery hides only `password`, and kombu copies it to the connection's clones.
     if isinstance(client.password, str) and redact_url(client.password) == url:
         return client.password
     if redact_url(url) != url:

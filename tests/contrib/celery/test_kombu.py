@@ -1,0 +1,149 @@
+"""What senders and plain kombu consumers see, without a worker."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+
+import pytest
+from celery import Celery
+from kombu import Connection, Exchange, Queue
+
+import rota
+import rota.contrib.celery
+from rota.core.rules import BINDINGS_QUEUE
+from support.proxy import proxy
+from support.wait import WAIT_TIMEOUT, until
+
+on_sqlite = pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+on_servers = pytest.mark.parametrize("url", ["postgresql", "valkey"], indirect=True)
+
+# Interrupts the first send at one in every 40 of the modules that it imports, each time in a new process.
+INTERRUPTED_SENDS = """
+import itertools, os, sys
+from celery import Celery
+import celery.app.amqp, celery.backends.base
+
+class Alarm:
+    def find_spec(self, name, path=None, target=None):
+        if next(imports) == target_import:
+            raise KeyboardInterrupt
+
+for target_import in itertools.count(5, 40):
+    if os.fork() == 0:
+        app = Celery(broker=sys.argv[1], config_source={"broker_transport": "rota.contrib.celery:Transport"})
+        imports = itertools.count()
+        sys.meta_path.insert(0, Alarm())
+        try:
+            app.send_task("report")
+        except KeyboardInterrupt:
+            app.send_task("report")
+            os._exit(0)
+        os._exit(7)
+    if code := os.waitstatus_to_exitcode(os.wait()[1]):
+        sys.exit(code != 7 or target_import == 5)
+"""
+
+
+@pytest.fixture
+def store(url: str) -> Iterator[rota.Store]:
+    with rota.open(url) as store:
+        yield store
+
+
+@on_servers
+def test_a_send_whose_reply_is_lost_stores_one_job(url: str, store: rota.Store) -> None:
+    """Y6."""
+    with proxy(url) as relay, Celery(broker=f"rota+{relay.url}", set_as_current=False) as app:
+        for countdown in None, 3600:
+            for _ in range(2):  # Two messages may share a task ID.
+                relay.cut_reply_to = lambda request: b"shop.charge" in request
+                app.send_task("shop.charge", task_id="reused", countdown=countdown)
+                assert relay.cut_reply_to is None
+
+    assert [job.payload["headers"]["id"] for job in store.queue("celery").jobs()] == ["reused"] * 4
+
+
+@pytest.mark.long
+@on_servers
+def test_an_interrupted_first_send_leaves_the_process_usable(url: str) -> None:
+    """Y6."""
+    subprocess.run([sys.executable, "-c", INTERRUPTED_SENDS, url], check=True, timeout=WAIT_TIMEOUT)
+
+
+def test_a_delayed_task_overtakes_its_equals_unless_it_is_a_retry(url: str, store: rota.Store) -> None:
+    """Y1."""
+    queue = store.queue("celery")
+    with Celery(broker=f"rota+{url}", set_as_current=False) as app:
+        app.send_task("retry", countdown=3600, retries=1, priority=1)
+        app.send_task("delayed", countdown=3600, priority=1)
+        app.send_task("backlog", priority=1)
+        app.send_task("urgent", priority=0)
+    for job in queue.jobs("scheduled"):
+        queue.run_now(job.id)
+
+    assert [job.name for job in queue.claim_batch(n=4)] == ["urgent", "delayed", "backlog", "retry"]
+
+
+@on_sqlite
+def test_a_consumer_without_a_prefetch_count_takes_only_what_it_asks_for(url: str, store: rota.Store) -> None:
+    """Y3."""
+    with Connection(f"rota+{url}") as one, Connection(f"rota+{url}") as other:
+        consumers = [one.SimpleQueue("orders"), other.SimpleQueue("orders")]
+        for order in range(20):
+            consumers[0].put(order)
+
+        for order in range(20):
+            message = consumers[order % 2].get(timeout=WAIT_TIMEOUT)
+            message.ack()
+            assert (message.payload, store.queue("orders").stats().pending) == (order, 19 - order)
+
+
+@on_sqlite
+def test_requeues_count_towards_max_attempts_and_an_unreadable_message_is_dead(url: str, store: rota.Store) -> None:
+    """Y4."""
+    queue = store.queue("orders")
+    with Connection(f"rota+{url}", transport_options={"max_attempts": 3}) as connection:
+        orders = connection.SimpleQueue("orders")
+        orders.put("refused")
+        queue.enqueue(queue.peek()[0].payload | {"body": "not base64"}, priority=1)
+
+        for _ in range(3):
+            orders.get(timeout=WAIT_TIMEOUT).requeue()
+
+    assert [job.last_error[:29] for job in queue.dead_letters()] == [
+        "Celery requeued a message",
+        "kombu cannot read the message",
+    ]
+
+
+@on_sqlite
+def test_a_temporary_queue_that_expires_during_its_declaration_stays_temporary(url: str, store: rota.Store) -> None:
+    """Y2."""
+    with Connection(f"rota+{url}") as connection:
+        replies = Queue("replies", Exchange("answers"), "me", auto_delete=True, expires=0.001)(connection)
+        replies.exchange.declare()
+        replies.queue_declare()
+        time.sleep(2.5)  # Stands for a stall. Mailboxes are cleaned up once a second.
+        replies.queue_bind()
+
+    assert store.queue(BINDINGS_QUEUE).jobs() == []
+
+
+@pytest.mark.long
+@on_servers
+def test_large_messages_arrive_over_a_slow_link(url: str, store: rota.Store) -> None:
+    """Y3. Each takes longer than a call may be silent, and together they take longer than the lease."""
+    with Connection(f"rota+{url}") as connection:
+        for number in range(6):
+            connection.SimpleQueue("images").put([number, "x" * 1_000_000])
+
+    with proxy(url) as relay, Connection(f"rota+{relay.url}", transport_options={"lease": 6}) as connection:
+        relay.bytes_per_second = 1_000_000
+        images = connection.SimpleQueue("images")
+        images.consumer.qos(prefetch_count=6)
+        for _ in range(6):
+            images.get(timeout=WAIT_TIMEOUT).ack()
+        until(lambda: not store.queue("images").jobs())
