@@ -25,11 +25,10 @@ def test_job_cannot_be_settled_through_another_queue_or_store(open_store: Any, s
     other.enqueue("foreign")
     job, foreign = queue.claim_one("worker"), other.claim_one("worker")
 
-    assert not queue.ack(foreign)
-    assert not store.queue("other").ack(job)
+    assert store.queue("other").ack_batch([job]) == 0
     assert queue.ack_batch([foreign], "worker") == 0
     assert [lost.payload for lost in queue.heartbeat_batch([foreign, job])] == ["foreign"]
-    assert store.queue("mail").ack(job)
+    assert store.queue("mail").ack_batch([job]) == 1
 
 
 def test_outage_is_reported_while_jobs_are_still_retrying(store: Any, clock: ManualClock) -> None:

@@ -54,11 +54,6 @@ def test_examples(page: Path, tmp_path: Path, request: pytest.FixtureRequest) ->
     environment |= {"PATH": path, "COLUMNS": "100", "PYTHONUNBUFFERED": "1"}
     if page.name == "engines.md":
         environment["PYTHONPATH"] = os.pathsep.join([str(ROOT / "src"), str(ROOT / "tests")])
-    if page.name == "arq.md":
-        # arq requires an old redis-py, which must not replace the one that the other tests use.
-        packages = request.getfixturevalue("tmp_path_factory").mktemp("arq")
-        subprocess.run([sys.executable, "-m", "pip", "install", "-qq", "--target", packages, "arq>=0.26"], check=True)
-        environment |= {"PYTHONPATH": str(packages), "PATH": f"{packages / 'bin'}{os.pathsep}{path}"}
     for text, fixture in SERVERS.items():
         if text in page.read_text(encoding="utf-8"):
             environment[text.partition("=")[0]] = request.getfixturevalue(fixture)

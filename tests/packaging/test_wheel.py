@@ -64,7 +64,7 @@ def test_sdist_contents(distributions: Path) -> None:
     with tarfile.open(path) as archive:
         names = {name.split("/", 1)[1] for name in archive.getnames()}
     folders = {name.split("/")[0] for name in names if "/" in name}
-    assert folders - {"deploy"} == {"src", "tests", "docs", "examples"}
+    assert folders - {"deploy"} == {"src", "docs", "examples"}
     assert {name for name in names if "/" not in name} == {
         ".gitignore",
         "CHANGELOG.md",

@@ -17,11 +17,7 @@ from support.wait import until
 from support.workers import MEMORY, HandlerApp, counts, record
 
 CALLS: dict[str, Callable[[Any, Any], Any]] = {
-    "queue.ack": lambda queue, job: queue.ack(job),
     "queue.ack_batch": lambda queue, job: queue.ack_batch([job], job.worker_id),
-    "queue.retry": lambda queue, job: queue.retry(job, "again", 600),
-    "queue.fail": lambda queue, job: queue.fail(job, "no"),
-    "queue.release": lambda queue, job: queue.release(job, delay=600),
     "job.ack": lambda queue, job: job.ack("result"),
     "job.retry": lambda queue, job: job.retry("again", 600),
     "job.fail": lambda queue, job: job.fail("no"),
@@ -55,7 +51,7 @@ def test_handler_can_settle_its_job_with_any_call(
     ids = queue.enqueue_many([rota.JobSpec(call, name=style) for call in CALLS])
     run = running(worker)
     until(lambda: len(lost) == len(CALLS) and not busy(worker))
-    assert counts(worker) == {"acked": 3, "retried": 2, "failed": 2, "released": 2}
+    assert counts(worker) == {"acked": 2, "retried": 1, "failed": 1, "released": 1}
     run.stop()
     assert lost == dict.fromkeys(CALLS, False)
     assert {log.event for log in caplog.records if log.name == "rota.worker"} == {"job_failed", "job_dead"}

@@ -19,7 +19,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
-from typing import Any, Self
+from typing import Any
 
 from rota.client import options
 from rota.client._sync.protocols import Lease, Transport
@@ -234,16 +234,6 @@ class InMemoryLease:
         self._transport = transport
         self._visibility = visibility
         self._deadline = now + visibility
-
-    @property
-    def id(self) -> int:
-        """The same as `seq`, as on a stored lease."""
-        return self.seq
-
-    @property
-    def job(self) -> Self:
-        """The lease itself, as on a stored lease."""
-        return self
 
     @property
     def claim_expires_at(self) -> float:

@@ -103,9 +103,9 @@ def test_queues_do_not_share_jobs(store: Any) -> None:
     assert not two.cancel(job_id)
     assert store.queues() == ["one"]
     job = one.claim_one()
-    assert not two.ack(job)
+    assert two.ack_batch([job]) == 0
     assert two.heartbeat_batch([job]) == [job]
-    assert one.ack(job)
+    assert job.ack()
 
 
 def test_enqueue_many_is_atomic(queue: Any, clock: ManualClock) -> None:

@@ -137,11 +137,11 @@ def test_expired_lease_can_be_settled_until_the_next_claim_in_its_group(
     publish(transport, *"aab")
     lease = transport.claim("worker", 10)
     clock.advance(10)
-    assert lease.job.heartbeat(10)
+    assert lease.heartbeat(10)
     clock.advance(10.000001)
     assert transport.claim().group_id == "b"
 
-    assert not lease.job.heartbeat()
+    assert not lease.heartbeat()
     assert getattr(transport, end)(lease)
     assert transport.claim().event == (1 if end == "ack" else 0)
 
@@ -227,7 +227,7 @@ def test_nack_without_a_delay_redelivers(transport: Any) -> None:
 
     for attempt in range(1, 30):
         lease = transport.claim()
-        assert (lease.event, lease.job.attempts) == (0, attempt)
+        assert (lease.event, lease.attempts) == (0, attempt)
         assert transport.nack(lease)
 
 
@@ -239,7 +239,7 @@ def test_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> Non
     assert transport.nack(transport.claim())
     assert transport.ack(transport.claim())
     lease = transport.claim("worker", 10)
-    assert (lease.event, lease.job.attempts) == (0, 2)
+    assert (lease.event, lease.attempts) == (0, 2)
     assert transport.nack(lease)
     assert [dead.payload for dead in store.queue("events").dead_letters()] == [0]
 

@@ -155,7 +155,8 @@ class AsyncStoredTransport(AsyncTransport):
         Raises:
             LeaseLost: Instead of returning False, if `tx` is given.
         """
-        return await self._queue.ack(_as_job(lease), tx=tx)
+        job = _as_job(lease)
+        return leases.belongs_to(self._queue.context, job, tx) and await job.ack(tx=tx)
 
     async def ack_batch(self, leases: Iterable[AsyncLease], *, tx: Tx = None) -> int:
         """Remove several handled events in one operation, skipping those whose lease is no longer valid.
@@ -188,7 +189,8 @@ class AsyncStoredTransport(AsyncTransport):
         """
         if delay is not None:
             units.not_negative(delay, "delay")
-        return await self._queue.retry(_as_job(lease), delay=delay or 0, tx=tx)
+        job = _as_job(lease)
+        return leases.belongs_to(self._queue.context, job, tx) and await job.retry(delay=delay or 0, tx=tx)
 
     def close(self) -> None:
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""

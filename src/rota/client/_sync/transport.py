@@ -156,7 +156,8 @@ class StoredTransport(Transport):
         Raises:
             LeaseLost: Instead of returning False, if `tx` is given.
         """
-        return self._queue.ack(_as_job(lease), tx=tx)
+        job = _as_job(lease)
+        return leases.belongs_to(self._queue.context, job, tx) and job.ack(tx=tx)
 
     def ack_batch(self, leases: Iterable[Lease], *, tx: Tx = None) -> int:
         """Remove several handled events in one operation, skipping those whose lease is no longer valid.
@@ -189,7 +190,8 @@ class StoredTransport(Transport):
         """
         if delay is not None:
             units.not_negative(delay, "delay")
-        return self._queue.retry(_as_job(lease), delay=delay or 0, tx=tx)
+        job = _as_job(lease)
+        return leases.belongs_to(self._queue.context, job, tx) and job.retry(delay=delay or 0, tx=tx)
 
     def close(self) -> None:
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""
