@@ -70,7 +70,9 @@ def test_pause_shows_its_reason_and_end(queue: Any) -> None:
 
     queue.pause("ada", reason="their API is down", until=1600)
     assert why(queue.explain(id)) == ("its group is paused: their API is down", 1000.0, 1600.0)
-    assert queue.explain(id).advice == "resume it with resume('ada')"
+    explanation = queue.explain(id)
+    assert (explanation.kind, explanation.advice) == ("group_paused", "resume it with resume('ada')")
+    assert [(remedy.method, remedy.name) for remedy in explanation.remedies] == [("resume", "ada")]
 
     queue.pause()
     assert why(queue.explain(group="ada")) == ("the queue is paused", 1000.0, None)

@@ -136,7 +136,7 @@ class Checker:
             job = jobs[self.expected.calls % len(jobs)]
             label = self.expected.labels[job.id]
             explanation = explain(self.actual.queue.explain_input(self.actual.ids[label], None))
-            if explanation.claimable != (job in self.model.ready()) and job.parked_until != self.clock():
+            if (explanation.kind == "ready") != (job in self.model.ready()) and job.parked_until != self.clock():
                 raise Difference(f"explain({label}): {explanation}")
 
     def check_next_due(self) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from rota.core import rules, tracebacks
-from rota.records import Explanation, JobRecord
+from rota.core import tracebacks
+from rota.records import JobRecord
 
 Tone = Literal["neutral", "info", "success", "warning", "danger"]
 
@@ -38,12 +38,6 @@ def job_status(job: JobRecord, now: float, is_celery: bool = False) -> Status:
         return Status("Scheduled", "neutral", at=job.run_at)
     # Not "Ready", because its group or a limit may be blocking it.
     return Status("Pending", "neutral", at=max(job.run_at, job.enqueued_at))
-
-
-def blocking_dead_job(explanation: Explanation) -> int | None:
-    """Return the ID of the job whose death paused a group, if it is still in the dead-letter queue."""
-    match = rules.DEAD_JOB_PAUSE_PATTERN.search(explanation.reason)
-    return int(match[1]) if match and int(match[1]) in explanation.jobs else None
 
 
 def _error_line(error: str | None) -> str:
