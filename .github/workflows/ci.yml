@@ -14,16 +14,17 @@ concurrency:
 
 jobs:
   ci:
+    name: ${{ matrix.group }}
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.13"]
-    # .ci/run installs its system packages from Debian.
+        group: [tests, long, faults, browser, static, compatibility, newest]
+    # .ci/run installs its system packages from Debian, and newer Pythons from conda-forge.
     container:
-      image: python:${{ matrix.python }}-bookworm
+      image: python:3.11-bookworm
       options: --init --shm-size=4g
     steps:
       - uses: actions/checkout@v5
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.group }}
