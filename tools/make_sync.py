@@ -14,7 +14,7 @@ import unasync
 PACKAGE = Path(__file__).resolve().parent.parent / "src" / "rota"
 HAND_WRITTEN = {"__init__.py", "runtime.py"}
 CLASSES = ["Batch", "Job", "JobHandle", "Lease", "Listener", "Queue", "Schedules", "Store", "Transaction", "Transport"]
-CLASSES += ["StoredLease", "StoredTransport"]
+CLASSES += ["StoredLease", "StoredTransport", "StoreOperations"]
 REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {
     "_async": "_sync",
     "aprepare": "prepare",

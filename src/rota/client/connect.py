@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any
 
-from rota.client._sync.store import Store
+from rota.client._async.runtime import run_blocking
 from rota.client.session import Random, Session, StoreUrl, Target
+from rota.client.stores import AsyncStore, Store
 from rota.core.clock import Clock
 from rota.core.codecs import MAX_PAYLOAD_BYTES, Codec
 from rota.core.redaction import hides_locals
-
-if TYPE_CHECKING:
-    from rota.client._async.store import AsyncStore
 
 
 @hides_locals
@@ -95,10 +93,7 @@ class PendingStore:
         self._store: AsyncStore | None = None
 
     async def _open(self) -> AsyncStore:
-        # Imported late so that blocking programs do not load asyncio.
-        from rota.client._async.runtime import run_blocking
-
-        return Store(await run_blocking(self._connect)).as_async()
+        return AsyncStore(await run_blocking(self._connect))
 
     def __await__(self) -> Generator[Any, None, AsyncStore]:
         return self._open().__await__()

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from rota.client._sync.store import Store
+    from rota.client.stores import Store
     from rota.testing import ManualClock
 
 

@@ -11,10 +11,10 @@ from rota.client._async.job import AsyncJob
 from rota.client._async.protocols import AsyncLease, AsyncTransport
 from rota.client._async.queue import AsyncQueue
 from rota.client.claims import check_job
-from rota.client.options import JobSpec
 from rota.client.session import Tx
 from rota.core import units, validation
 from rota.core.exports import public
+from rota.core.job_spec import JobSpec
 from rota.core.units import Duration
 
 

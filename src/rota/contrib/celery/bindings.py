@@ -10,8 +10,8 @@ from typing import NamedTuple
 from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 
 from rota.client._sync.queue import Queue
-from rota.client._sync.store import Store
 from rota.client.context import QueueContext
+from rota.client.stores import Store
 from rota.core.rules import BINDINGS_QUEUE
 from rota.core.units import MAX_INT32
 

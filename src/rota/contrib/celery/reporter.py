@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from rota.client._sync.job import Job
-from rota.client._sync.store import Store
+from rota.client.stores import Store
 from rota.core.clock import monotonic
 from rota.core.models import NewMetric, WorkerReport
 from rota.core.timeouts import limit_replies
