@@ -12,8 +12,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from rota.core.codecs import decode_headers
-from rota.core.models import Claim, EnqueueResult, NewJob
+from rota.model.rows import Claim, EnqueueResult, NewJob
+from rota.serialization.codecs import decode_headers
 
 if TYPE_CHECKING:
     from opentelemetry.context import Context

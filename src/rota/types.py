@@ -6,13 +6,13 @@ from rota.client._async.transport import AsyncStoredLease, AsyncStoredTransport
 from rota.client._sync.listener import Listener
 from rota.client._sync.schedules import Schedules
 from rota.client._sync.transport import StoredLease, StoredTransport
-from rota.client.in_memory import InMemoryLease
-from rota.core.clock import Clock
-from rota.core.codecs import Codec
-from rota.core.units import Duration, Instant
+from rota.in_memory import InMemoryLease
+from rota.serialization.codecs import Codec
 from rota.tasks.resources import Resource
 from rota.tasks.result import Results
 from rota.tasks.task import AsyncTask, Enqueuer
+from rota.utils.clock import Clock
+from rota.utils.units import Duration, Instant
 
 __all__ = [
     "AsyncListener",

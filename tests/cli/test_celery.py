@@ -8,7 +8,7 @@ import pytest
 
 import rota
 from rota.contrib.celery.bindings import Binding, StoredBindings
-from rota.core.rules import BINDINGS_QUEUE
+from rota.model.rules import BINDINGS_QUEUE
 from support.cli import Cli, Shell
 from support.dashboard import report
 from support.envelopes import BODY, CELERY_ID, HOSTILE_HEADERS, envelope, publish

@@ -11,7 +11,7 @@ import pytest
 import rota
 from rota.cli import main
 from rota.cli.errors import ExitCode
-from rota.core.redaction import redact_url
+from rota.utils.redaction import redact_url
 from support.cli import Cli, Shell, Terminal, make_dead_letters, states
 
 

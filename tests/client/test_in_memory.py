@@ -117,7 +117,7 @@ def test_both_transports_follow_the_protocols_and_keep_their_leases_apart(transp
 
 @pytest.mark.parametrize("cause", ["publish", "ack", "nack", "expiry"])
 def test_a_waiting_claim_is_woken(transport: Any, clock: ManualClock, cause: str, monkeypatch: Any) -> None:
-    monkeypatch.setattr("rota.client.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
+    monkeypatch.setattr("rota.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
     transport.publish("a", "first")
     transport.publish("a", "second")
     lease = transport.claim(visibility=10**6)
@@ -132,7 +132,7 @@ def test_a_waiting_claim_is_woken(transport: Any, clock: ManualClock, cause: str
 
 
 def test_a_waiting_claim_notices_a_shortened_lease(monkeypatch: Any) -> None:
-    monkeypatch.setattr("rota.client.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
+    monkeypatch.setattr("rota.in_memory.POLL_INTERVAL", 2 * WAIT_TIMEOUT)
     transport: Any = rota.InMemoryTransport()
     transport.publish("a", "first")
     lease = transport.claim(visibility=10**6)

@@ -9,7 +9,7 @@ import pytest
 
 import rota
 from rota.client._sync import paging
-from rota.core.models import JobFilter
+from rota.model.rows import JobFilter
 from rota.testing import ManualClock
 
 

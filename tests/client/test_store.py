@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 import rota
-from rota.core.metrics import bucket_of
-from rota.core.models import NewMetric, WorkerReport
-from rota.core.units import MICROSECONDS
+from rota.model.metrics import bucket_of
+from rota.model.rows import NewMetric, WorkerReport
 from rota.testing import ManualClock
+from rota.utils.units import MICROSECONDS
 
 
 @pytest.fixture

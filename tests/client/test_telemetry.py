@@ -12,7 +12,7 @@ import pytest
 
 import rota
 from rota import telemetry
-from rota.core.models import Claim
+from rota.model.rows import Claim
 from support.telemetry import Spans, collected_spans, ids, parent_of
 
 HEADERS = {"traceparent": "00-" + "1" * 32 + "-" + "2" * 16 + "-01"}

@@ -11,8 +11,8 @@ import pytest
 from runner import read_blocks
 
 import rota
-from rota.core import rules
 from rota.engines.postgres.migrations import data_tables
+from rota.model import rules
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations" / "postgresql.md"
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 import rota
-from rota.core.models import ClaimRequest, Settlement
 from rota.engines.base.pipeline import raise_first
 from rota.engines.protocol import Calls
+from rota.model.rows import ClaimRequest, Settlement
 from support.proxy import Proxy
 
 NAMES = [f"queue-{number}" for number in range(12)]

@@ -22,9 +22,9 @@ from typing import Any
 from model.adapter import Adapter, Clock, Difference
 from model.queries import Model
 from model.transaction import ModelTransaction
-from rota.core.explain import explain
 from rota.engines.protocol import Engine
 from rota.errors import DuplicateJob, LeaseLost, RotaError
+from rota.model.explain import explain
 
 _numbers = itertools.count(1)
 

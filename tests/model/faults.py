@@ -7,7 +7,7 @@ from typing import Any, Self
 
 from model.queries import Model
 from model.state import Job
-from rota.core.models import (
+from rota.model.rows import (
     Claim,
     ClaimRequest,
     ClaimResult,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from model.operations import Operations
 from model.state import Job
-from rota.core.models import ClaimRequest, GroupRow, JobFilter, JobRow, StatsRow
+from rota.model.rows import ClaimRequest, GroupRow, JobFilter, JobRow, StatsRow
 
 
 class Model(Operations):

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from rota.core.models import Pause, QueueOptions
+from rota.model.rows import Pause, QueueOptions
 
 NO_LIMIT = 2**62
 
@@ -61,7 +61,7 @@ class Job:
     checkpoints: frozenset[str] = frozenset()
     """Only their names."""
     is_interrupted: bool = False
-    """F16: a request to cancel has come during a run, and ends the next wait."""
+    """F16: a cancel request has come during a run, and ends the next wait."""
 
     @property
     def failures(self) -> str | None:

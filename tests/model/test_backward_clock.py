@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from model.adapter import JOB_OPTIONS, Clock
-from rota.core.models import Claim, ClaimRequest, NewJob, Settlement
 from rota.engines.protocol import Engine
+from rota.model.rows import Claim, ClaimRequest, NewJob, Settlement
 
 LIMIT = 2
 _names = itertools.count(1)

@@ -6,8 +6,8 @@ import pytest
 
 from model.adapter import Clock
 from model.checker import Checker
-from rota.core.models import ClaimResult
 from rota.engines.protocol import Engine
+from rota.model.rows import ClaimResult
 
 
 @pytest.fixture

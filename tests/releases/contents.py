@@ -7,7 +7,7 @@ from typing import Any
 import rota
 from rota import DeadLetterFilter, JobSpec
 from rota.client import transfer
-from rota.core.models import NewMetric, WorkerReport
+from rota.model.rows import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
 WRITTEN_AT = 1_800_000_000

@@ -16,7 +16,7 @@ from sentry_sdk.serializer import serialize
 from sentry_sdk.utils import event_from_exception
 
 import rota
-from rota.core.redaction import redact_text, redact_url, store_location
+from rota.utils.redaction import redact_text, redact_url, store_location
 from support import postgres, valkey
 
 MARKER = "hunter2"

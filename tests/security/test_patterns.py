@@ -13,7 +13,8 @@ SCRIPT = r"""
 from django.conf import settings
 settings.configure()
 from rota.contrib.django.results import decode_error
-from rota.core import redaction, tracebacks
+from rota.utils import redaction
+from rota.utils import tracebacks
 
 HEADER = "Traceback (most recent call last):\n"
 UNITS = ['File "', '", line 1, in ', "A.", " (", " (, :1", " ", "'", "?", "a:/", "scram_", "password", "/lib/python3"]

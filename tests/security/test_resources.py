@@ -9,7 +9,7 @@ from starlette.testclient import TestClient
 
 import rota
 import rota.web
-from rota.core.validation import MAX_HEADER_BYTES
+from rota.utils.validation import MAX_HEADER_BYTES
 
 PAGES = ["/", "/jobs", "/jobs?search=xx", "/jobs?search=y", "/failures", "/failures/redrive?queue=default&cause=broken"]
 

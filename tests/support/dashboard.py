@@ -8,8 +8,8 @@ from urllib.parse import quote, urlencode
 
 import rota
 from rota import JobSpec
-from rota.core.metrics import bucket_of
-from rota.core.models import NewMetric, WorkerReport
+from rota.model.metrics import bucket_of
+from rota.model.rows import NewMetric, WorkerReport
 from rota.web.routes import GET_ROUTES
 from support.workflows import start_sagas
 

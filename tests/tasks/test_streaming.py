@@ -15,7 +15,7 @@ import pytest
 
 import rota
 from rota.client import transfer
-from rota.core.output import TRUNCATED
+from rota.model.output import TRUNCATED
 from rota.testing import ManualClock
 from support.faults import Faults
 from support.wait import WAIT_TIMEOUT

@@ -11,7 +11,7 @@ import pytest
 
 import rota
 import rota.web
-from rota.core.rules import BINDINGS_QUEUE
+from rota.model.rules import BINDINGS_QUEUE
 from rota.testing import ManualClock
 from support.dashboard import report
 from support.envelopes import BODY, CELERY_ID, HOSTILE_HEADERS, envelope, publish

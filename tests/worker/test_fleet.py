@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from rota.core.models import NextDue
-from rota.core.notifier import Notifier, queue_address
+from rota.model.rows import NextDue
+from rota.utils.notifier import Notifier, queue_address
 from rota.worker import policy, poller
 
 WARM_UP, SECONDS = 6, 10

@@ -192,4 +192,4 @@ def test_racing_processes_respect_a_shared_rate(store: rota.Store, storm: Storm,
     storm.finish()
 
     times = sorted(begin for spans in storm.logged().values() for begin, _ in spans)
-    assert_within(times, rota.core.rates.parse(rate))
+    assert_within(times, rota.model.rates.parse(rate))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rota.core.models import Claim
+from rota.model.rows import Claim
 from rota.tasks.options import TaskOptions
 from rota.worker import policy, verdict
 

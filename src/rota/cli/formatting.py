@@ -6,10 +6,10 @@ import json
 
 from rota.cli.output import Colored, Row, json_default
 from rota.client.conversions import count_old_failures
-from rota.core import tracebacks
-from rota.core.envelopes import read_message
-from rota.core.formatting import format_relative, format_time, without_internals
 from rota.records import Group, JobRecord, QueueStats
+from rota.serialization.envelopes import read_message
+from rota.utils import tracebacks
+from rota.utils.formatting import format_relative, format_time, without_internals
 
 WORKER_LOST = "its worker was lost (it crashed, was killed or stalled)"
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
 import click
 
-from rota.core.formatting import MISSING
+from rota.utils.formatting import MISSING
 
 if TYPE_CHECKING:
     from rich.console import Console

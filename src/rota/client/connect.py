@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 from rota.client._async.runtime import run_blocking
 from rota.client.session import Random, Session, StoreUrl, Target
 from rota.client.stores import AsyncStore, Store
-from rota.core.clock import Clock
-from rota.core.codecs import MAX_PAYLOAD_BYTES, Codec
-from rota.core.redaction import hides_locals
+from rota.serialization.codecs import MAX_PAYLOAD_BYTES, Codec
+from rota.utils.clock import Clock
+from rota.utils.redaction import hides_locals
 
 
 @hides_locals

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from rota.core.codecs import JSON
 from rota.errors import PayloadError
+from rota.serialization.codecs import JSON
 
 Args = tuple[Any, ...]
 Kwargs = dict[str, Any]
@@ -39,7 +39,7 @@ class UnknownSignature:
 
     def dump(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
         """Return a copy of the keyword arguments. Raise TypeError for a value that needs an annotation."""
-        from rota.core.tags import tag
+        from rota.serialization.tags import tag
 
         if args:
             raise TypeError(f"{self._task} is not imported, so its parameter names are unknown: pass keyword arguments")
@@ -51,6 +51,6 @@ class UnknownSignature:
 
     def load_result(self, data: Any) -> Any:
         """Return the stored result with its tags resolved."""
-        from rota.core.tags import untag
+        from rota.serialization.tags import untag
 
         return untag(data)

@@ -8,7 +8,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Literal
 
-from rota.core.job_spec import JobSpec
+from rota.model.job_spec import JobSpec
 
 Hook = Callable[..., Any]
 HookName = Literal["on_enqueue", "on_success", "on_retry", "on_dead"]

@@ -6,8 +6,8 @@ import threading
 import weakref
 from collections.abc import Callable
 
-from rota.core import units
-from rota.core.exports import public
+from rota.utils import units
+from rota.utils.exports import public
 
 _START = 1_700_000_000
 

@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
-from rota.core import validation
+from rota.utils import validation
 
 _MAX_FORM_BYTES = 65_536
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from rota.core import tracebacks
 from rota.records import JobRecord
+from rota.utils import tracebacks
 
 Tone = Literal["neutral", "info", "success", "warning", "danger"]
 

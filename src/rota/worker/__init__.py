@@ -1,6 +1,6 @@
 """The worker: claims jobs, runs their handlers and stores the outcomes.
 
-A job passes through four stages:
+A job passes through four phases:
 
     Fetcher -> Dispatcher -> Executor -> Completer
     (claim)    (await slot)  (run)       (settle)

@@ -14,9 +14,9 @@ import pytest
 
 import rota
 from rota.cli.errors import ExitCode
-from rota.core.models import NewMetric, WorkerReport
-from rota.core.units import MICROSECONDS
+from rota.model.rows import NewMetric, WorkerReport
 from rota.testing import ManualClock
+from rota.utils.units import MICROSECONDS
 from support import dashboard
 from support.cli import Cli, Shell, Terminal
 from support.wait import WAIT_TIMEOUT, until

@@ -10,11 +10,11 @@ import pytest
 
 import rota
 from conformance.suite.fixtures import TIMEOUT
-from rota.core.models import Settlement
-from rota.core.rules import CHUNK_SIZE
-from rota.core.units import HOUR
 from rota.errors import EngineBusy
+from rota.model.rows import Settlement
+from rota.model.rules import CHUNK_SIZE
 from rota.testing.clock import ManualClock
+from rota.utils.units import HOUR
 
 STATES = ["waiting", "running", "lease expired", "expired", "dead", "done"]
 

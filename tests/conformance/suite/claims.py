@@ -11,8 +11,8 @@ import pytest
 
 from conformance.suite.fixtures import TIMEOUT, claimed
 from rota import JobSpec
-from rota.core.models import ClaimRequest
 from rota.engines.protocol import Engine
+from rota.model.rows import ClaimRequest
 from rota.testing.clock import ManualClock
 
 SETTLEMENTS = ["ack", "retry", "fail", "release", "heartbeat"]

@@ -11,7 +11,7 @@ import pytest
 import rota
 from conformance.suite.fixtures import drain
 from rota import DeadLetterFilter, JobSpec
-from rota.core import rules
+from rota.model import rules
 from rota.testing.clock import ManualClock
 
 # A traceback as workers store it. The cause uses the last frame outside of libraries.

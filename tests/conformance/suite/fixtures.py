@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 import rota
-from rota.core.models import NewMetric, WorkerReport
 from rota.engines.protocol import Engine
+from rota.model.rows import NewMetric, WorkerReport
 from rota.testing.clock import ManualClock
 from support.blocking import Stores
 

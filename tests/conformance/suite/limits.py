@@ -9,7 +9,7 @@ import pytest
 
 from conformance.suite.fixtures import claimed
 from rota import JobSpec, Rate
-from rota.core import rules
+from rota.model import rules
 from rota.testing.clock import ManualClock
 
 

@@ -9,10 +9,10 @@ import pytest
 
 import rota
 from conformance.suite.fixtures import TIMEOUT
-from rota.core.models import NewMetric, WorkerReport
-from rota.core.units import MICROSECONDS
 from rota.engines.protocol import Engine
+from rota.model.rows import NewMetric, WorkerReport
 from rota.testing.clock import ManualClock
+from rota.utils.units import MICROSECONDS
 
 Report = Callable[..., None]
 HOURS = 3600

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from rota.core.models import OutputRow
+from rota.model.rows import OutputRow
 from rota.testing.clock import ManualClock
 
 

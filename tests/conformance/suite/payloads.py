@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from rota import JobSpec
-from rota.core.codecs import JsonCodec
-from rota.core.serialization import TypedCodec
 from rota.errors import PayloadError, PayloadTooLarge
+from rota.serialization.codecs import JsonCodec
+from rota.serialization.typed import TypedCodec
 
 EXACT: list[Any] = [
     *(None, True, 0, -1, 2**53 + 1, -(2**64), 10**400),

@@ -8,8 +8,8 @@ import pytest
 
 from rota import DeadLetterFilter, JobSpec
 from rota.client._sync import paging
-from rota.core.models import JobFilter
 from rota.engines.protocol import Engine
+from rota.model.rows import JobFilter
 from rota.testing.clock import ManualClock
 
 

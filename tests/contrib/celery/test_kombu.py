@@ -13,7 +13,7 @@ from kombu import Connection, Exchange, Queue
 
 import rota
 import rota.contrib.celery
-from rota.core.rules import BINDINGS_QUEUE
+from rota.model.rules import BINDINGS_QUEUE
 from support.proxy import proxy
 from support.wait import WAIT_TIMEOUT, until
 

@@ -9,27 +9,27 @@ from contextlib import closing
 
 import pytest
 
-from rota.engines.base.threads import ThreadPool
+from rota.engines.base.threads import AsyncThreadPool
 from support.wait import WAIT_TIMEOUT
 
 
 @pytest.fixture
-def pool() -> Iterator[ThreadPool]:
-    with closing(ThreadPool(2, "test")) as pool:
+def pool() -> Iterator[AsyncThreadPool]:
+    with closing(AsyncThreadPool(2, "test")) as pool:
         yield pool
 
 
-def test_calls_run_in_another_thread(pool: ThreadPool) -> None:
+def test_calls_run_in_another_thread(pool: AsyncThreadPool) -> None:
     assert asyncio.run(pool.run(threading.get_ident)) != threading.get_ident()
 
 
-def test_exceptions_reach_the_task(pool: ThreadPool) -> None:
+def test_exceptions_reach_the_task(pool: AsyncThreadPool) -> None:
     with pytest.raises(ZeroDivisionError):
         asyncio.run(pool.run(lambda: 1 // 0))
 
 
 @pytest.mark.parametrize("cancellations", [0, 1, 2])
-def test_only_a_cancelled_call_is_undone(pool: ThreadPool, cancellations: int) -> None:
+def test_only_a_cancelled_call_is_undone(pool: AsyncThreadPool, cancellations: int) -> None:
     """Contract: C11."""
     started, proceed = threading.Event(), threading.Event()
     undone: list[str] = []
@@ -53,7 +53,9 @@ def test_only_a_cancelled_call_is_undone(pool: ThreadPool, cancellations: int) -
     asyncio.run(main())
 
 
-def test_calls_run_inline_and_once_if_no_thread_can_start(pool: ThreadPool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_calls_run_inline_and_once_if_no_thread_can_start(
+    pool: AsyncThreadPool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(self: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import rota
-from rota.core.redaction import redact_text
+from rota.utils.redaction import redact_text
 
 
 @pytest.mark.parametrize("scheme", ["sqlite+aiosqlite", "sqlite+pysqlite", "db+sqlite", "sqla+sqlite", "rota+sqlite"])

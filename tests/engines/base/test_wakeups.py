@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.core.notifier import ThreadWaiter, queue_address
+from rota.utils.notifier import ThreadWaiter, queue_address
 from support.proxy import Proxy, proxy
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 

@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 
 import psycopg
 
-from rota.core.models import Claim, ClaimRequest, JobOptions, NewJob, Outcome, Settlement
 from rota.engines import open_engine
 from rota.engines.protocol import Engine
 from rota.errors import EngineBusy, EngineUnavailable, LeaseLost, OutcomeUnknown, TransactionAborted
+from rota.model.rows import Claim, ClaimRequest, JobOptions, NewJob, Outcome, Settlement
 
 QUEUE = "storm"
 TIMEOUT = 60.0

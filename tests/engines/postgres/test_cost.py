@@ -10,12 +10,12 @@ from typing import Any
 import psycopg
 import pytest
 
-from rota.core.models import Claim, ClaimRequest, JobFilter, NewJob, Outcome, Settlement, WorkerReport
-from rota.core.rules import DEFAULT_JOB_OPTIONS
-from rota.core.units import HOUR, MINUTE
 from rota.engines import open_engine
 from rota.engines.base.statements import Statement
+from rota.model.rows import Claim, ClaimRequest, JobFilter, NewJob, Outcome, Settlement, WorkerReport
+from rota.model.rules import DEFAULT_JOB_OPTIONS
 from rota.testing import ManualClock
+from rota.utils.units import HOUR, MINUTE
 
 JOB = NewJob("1", DEFAULT_JOB_OPTIONS._replace(max_attempts=None))
 

@@ -16,9 +16,9 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 import rota
-from rota.core.checkpoints import ORDERED_HEADER, PARENT_HEADER
-from rota.core.rules import BATCH_HEADER, BINDINGS_QUEUE
-from rota.core.schedules import FIRE_TIME_HEADER
+from rota.model.checkpoints import ORDERED_HEADER, PARENT_HEADER
+from rota.model.rules import BATCH_HEADER, BINDINGS_QUEUE
+from rota.model.schedules import FIRE_TIME_HEADER
 
 TRIGGER = """
 CREATE TEMP TABLE pages (id integer PRIMARY KEY, version integer DEFAULT 0);

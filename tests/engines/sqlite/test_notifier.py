@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 import rota
-from rota.core.models import WorkerReport
-from rota.engines.sqlite import mailbox, notifier
+from rota.engines.sqlite import datagrams, notifier
+from rota.model.rows import WorkerReport
 from support.forks import fork, join
 from support.sqlite import OpenStore, connect
 from support.wait import FOREVER, WAIT_TIMEOUT, until
@@ -35,7 +35,7 @@ def no_polling(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def sockets(path: Path) -> Path:
-    return Path(mailbox.socket_directory(str(path.resolve())))
+    return Path(datagrams.socket_directory(str(path.resolve())))
 
 
 @pytest.mark.usefixtures("no_polling")
@@ -92,8 +92,8 @@ def test_nothing_is_sent_to_a_world_writable_directory(store: rota.Store, open_s
     assert not waiter.wait(0.05)
 
 
-def test_sending_to_a_full_mailbox_does_not_block(path: Path) -> None:
-    sender, receiver = mailbox.Mailbox(str(path)), mailbox.Mailbox(str(path))
+def test_sending_to_a_full_socket_does_not_block(path: Path) -> None:
+    sender, receiver = datagrams.DatagramSocket(str(path)), datagrams.DatagramSocket(str(path))
     receiver.bind(job_updates=False)
 
     for _ in range(5_000):

@@ -13,7 +13,7 @@ import redis
 import rota
 from rota import JobSpec
 from rota.cli import main
-from rota.core.models import WorkerReport
+from rota.model.rows import WorkerReport
 from rota.testing import ManualClock
 from support.valkey import Server
 from support.wait import WAIT_TIMEOUT, until

@@ -11,8 +11,8 @@ import pytest
 import rota
 from rota.cli import main
 from rota.cli.commands.doctor import find_problems
-from rota.core.models import WorkerReport
 from rota.engines.valkey.diagnostics import find_problem
+from rota.model.rows import WorkerReport
 from rota.testing import ManualClock
 from support.valkey import Server
 

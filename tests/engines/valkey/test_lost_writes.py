@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import rota
-from rota.core.models import Settlement
+from rota.model.rows import Settlement
 from support.valkey import Server
 
 

@@ -13,9 +13,9 @@ from starlette.testclient import TestClient
 
 import rota
 from rota import web
-from rota.core.models import ClaimRequest
-from rota.core.timeouts import limit_replies
 from rota.engines.valkey.partitions import hash_tags
+from rota.model.rows import ClaimRequest
+from rota.utils.timeouts import limit_replies
 from support.cli import Cli
 from support.valkey import Cluster, ClusterServer
 from support.wait import FOREVER, until

@@ -11,9 +11,9 @@ import redis
 
 import rota
 from engines.postgres.test_cost import cost as count_pages
-from rota.core.models import Settlement
-from rota.core.units import DAY
+from rota.model.rows import Settlement
 from rota.testing import ManualClock
+from rota.utils.units import DAY
 from support.sqlite import count_steps
 
 pytestmark = [pytest.mark.long, pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)]

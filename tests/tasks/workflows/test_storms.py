@@ -22,8 +22,8 @@ import pytest
 
 import rota
 from rota import current_job
-from rota.core.models import Settlement
-from rota.core.units import HOUR
+from rota.model.rows import Settlement
+from rota.utils.units import HOUR
 from support.faults import Faults
 from support.wait import WAIT_TIMEOUT, until
 from support.workers import is_empty

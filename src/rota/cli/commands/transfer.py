@@ -16,10 +16,10 @@ from rota.cli import files, options, output
 from rota.cli.context import CliContext, check_shared, current_user
 from rota.client import transfer
 from rota.client.session import Target
-from rota.core.formatting import pluralize
-from rota.core.redaction import store_location
 from rota.engines import open_engine
 from rota.engines.protocol import Engine
+from rota.utils.formatting import pluralize
+from rota.utils.redaction import store_location
 
 _CLIENT_OPTIONS = ("clock", "codec", "rng", "max_payload_bytes")
 

@@ -11,10 +11,10 @@ from types import ModuleType
 
 import rota
 from rota.cli import output
-from rota.core import metrics
-from rota.core.models import NewMetric, WorkerReport
-from rota.core.units import MICROSECONDS
+from rota.model import metrics
+from rota.model.rows import NewMetric, WorkerReport
 from rota.testing import ManualClock
+from rota.utils.units import MICROSECONDS
 
 _HOURS = 7 * 24
 _MINUTES = 60

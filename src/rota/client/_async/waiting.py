@@ -5,9 +5,9 @@ from __future__ import annotations
 from rota.client._async import paging
 from rota.client._async.queue import AsyncQueue
 from rota.client.options import job_filter
-from rota.core.models import Waiting
-from rota.core.rules import FAILED
-from rota.core.tracebacks import error_cause
+from rota.model.rows import Waiting
+from rota.model.rules import FAILED
+from rota.utils.tracebacks import error_cause
 
 _PAGE_SIZE = 50
 

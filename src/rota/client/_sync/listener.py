@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 from rota.client._sync import runtime
 from rota.client.session import POLL_INTERVAL, Session
-from rota.core.clock import monotonic
-from rota.core.exports import public
-from rota.core.notifier import Notifier, Waiter, channel_address
 from rota.engines.protocol import Subscription
+from rota.utils.clock import monotonic
+from rota.utils.exports import public
+from rota.utils.notifier import Notifier, Waiter, channel_address
 
 
 @public("rota.types")

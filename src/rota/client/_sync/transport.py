@@ -13,10 +13,10 @@ from rota.client._sync.protocols import Lease, Transport
 from rota.client._sync.queue import Queue
 from rota.client.claims import check_job
 from rota.client.session import Tx
-from rota.core import units, validation
-from rota.core.exports import public
-from rota.core.job_spec import JobSpec
-from rota.core.units import Duration
+from rota.model.job_spec import JobSpec
+from rota.utils import units, validation
+from rota.utils.exports import public
+from rota.utils.units import Duration
 
 
 @public("rota.types")

@@ -23,7 +23,7 @@ try:
 except ImportError as error:
     raise ImportError("rota.contrib.celery needs Celery: pip install 'rota[celery]'") from error
 
-from rota.core.imports import resumable_imports
+from rota.utils.imports import resumable_imports
 
 # With `broker_transport`, kombu imports this package during the first send.
 with resumable_imports():

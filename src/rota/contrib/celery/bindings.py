@@ -12,8 +12,8 @@ from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 from rota.client._sync.queue import Queue
 from rota.client.context import QueueContext
 from rota.client.stores import Store
-from rota.core.rules import BINDINGS_QUEUE
-from rota.core.units import MAX_INT32
+from rota.model.rules import BINDINGS_QUEUE
+from rota.utils.units import MAX_INT32
 
 # Bindings never become ready, so they appear in no backlog.
 _NEVER = 100 * 365 * 86_400

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from rota.client.options import default_attempts, job_options
-from rota.core import units, validation
-from rota.core.rules import DEFAULT_JOB_OPTIONS
+from rota.model.rules import DEFAULT_JOB_OPTIONS
+from rota.utils import units, validation
 
 
-class Options(NamedTuple):
+class TransportOptions(NamedTuple):
     """The members of `broker_transport_options` that Rota reads. `Transport` documents them."""
 
     highest_first: bool = False
@@ -22,9 +22,9 @@ class Options(NamedTuple):
     queue_order_strategy: str = "round_robin"
 
 
-def read_options(given: Mapping[str, Any]) -> Options:
+def read_options(given: Mapping[str, Any]) -> TransportOptions:
     """Validate the options. Other names are ignored, because kombu keeps its retry policy among them."""
-    options = Options(**{name: given[name] for name in Options._fields if name in given})
+    options = TransportOptions(**{name: given[name] for name in TransportOptions._fields if name in given})
     if not isinstance(options.highest_first, bool):
         raise TypeError(f"highest_first must be True or False, got {options.highest_first!r}")
     if not isinstance(options.atomic, bool | str):

@@ -9,10 +9,10 @@ from typing import NamedTuple, Protocol
 
 from rota.client._sync.job import Job
 from rota.client.stores import Store
-from rota.core.clock import monotonic
-from rota.core.models import NewMetric, WorkerReport
-from rota.core.timeouts import limit_replies
 from rota.errors import OutcomeUnknown
+from rota.model.rows import NewMetric, WorkerReport
+from rota.utils.clock import monotonic
+from rota.utils.timeouts import limit_replies
 from rota.worker.maintenance.reporter import INTERVAL, MAX_LISTED, count_workers, describe_worker
 from rota.worker.maintenance.sweeper import sweep
 from rota.worker.service import Service
@@ -20,7 +20,7 @@ from rota.worker.service import Service
 TaskKey = tuple[str, str | None]
 
 
-class Status(NamedTuple):
+class ConsumerStatus(NamedTuple):
     """What a consumer is doing."""
 
     queues: list[str]
@@ -31,10 +31,10 @@ class Status(NamedTuple):
 
 
 class Reporting(Protocol):
-    def status(self) -> Status: ...
+    def status(self) -> ConsumerStatus: ...
 
 
-class Reporter(Service):
+class BrokerReporter(Service):
     """Reports every ten seconds while the process has consumers."""
 
     name = "celery-reporter"
@@ -94,7 +94,7 @@ class Reporter(Service):
             self._is_listed = bool(statuses)
             return queues
 
-    def _describe(self, queues: list[str], statuses: list[Status]) -> str:
+    def _describe(self, queues: list[str], statuses: list[ConsumerStatus]) -> str:
         foreign, self._foreign = self._foreign, set()
         return describe_worker(
             queues,

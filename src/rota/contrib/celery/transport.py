@@ -18,11 +18,11 @@ from rota.contrib.celery.channel import Channel
 from rota.contrib.celery.consumer import TICK_INTERVAL
 from rota.contrib.celery.options import read_options
 from rota.contrib.celery.outages import try_store
-from rota.core.clock import monotonic
-from rota.core.exports import public
-from rota.core.redaction import hides_locals, redact_url
-from rota.core.rules import BINDINGS_QUEUE
 from rota.errors import SchemaMismatch
+from rota.model.rules import BINDINGS_QUEUE
+from rota.utils.clock import monotonic
+from rota.utils.exports import public
+from rota.utils.redaction import hides_locals, redact_url
 from rota.worker.observability.metrics import rota_version
 
 # Before Celery 5.7, a gevent worker sends its acks only between waits for a message, so those must be short.

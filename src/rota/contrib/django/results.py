@@ -12,7 +12,7 @@ from django.utils import timezone
 
 from rota.contrib.django.discovery import find_imported, find_task
 from rota.contrib.django.framework import InvalidTask, TaskError, TaskResult, TaskResultStatus, normalize_json
-from rota.core.exports import public
+from rota.utils.exports import public
 from rota.worker.errors import format_error
 
 # Holds the random part of a result ID, and marks a job as a django.tasks call.

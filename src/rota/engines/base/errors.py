@@ -6,8 +6,8 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from rota.core.redaction import clear_locals
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, StoreClosed
+from rota.utils.redaction import clear_locals
 
 MAX_REDACTED_TOKENS = 16
 

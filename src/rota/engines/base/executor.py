@@ -16,14 +16,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from rota.core import forks
-from rota.core.timeouts import needs_own_connection
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.options import Options
 from rota.engines.base.pipeline import attempt
 from rota.engines.base.statements import Request, Statement, Steps, run_steps
-from rota.engines.base.threads import ThreadPool
+from rota.engines.base.threads import AsyncThreadPool
 from rota.errors import EngineUnavailable, RotaError
+from rota.utils import forks
+from rota.utils.timeouts import needs_own_connection
 
 T = TypeVar("T")
 
@@ -100,8 +100,8 @@ class PoolExecutor(ABC):
         self._errors = errors
         self._activity = forks.ProcessLocal(Activity)
         self._is_closed = False
-        self._operation_threads = ThreadPool(config.size, "rota-operation")
-        self.threads = ThreadPool(config.size, "rota-transaction")
+        self._operation_threads = AsyncThreadPool(config.size, "rota-operation")
+        self.threads = AsyncThreadPool(config.size, "rota-transaction")
         """Separate threads for transactions, because every operation thread may be waiting for a commit."""
 
     @abstractmethod

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Protocol
 
-from rota.core.notifier import ThreadEvent
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.threads import BackgroundThread
 from rota.errors import EngineUnavailable
+from rota.utils.notifier import ThreadEvent
 
 logger = logging.getLogger("rota.listener")
 

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar, TypeVarTuple
 
-from rota.core import forks
 from rota.errors import EngineBusy
+from rota.utils import forks
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

@@ -6,10 +6,10 @@ from abc import ABC, abstractmethod
 from functools import lru_cache
 from hashlib import blake2b
 
-from rota.core import forks
-from rota.core.notifier import WORKERS, ChannelQueue, Notifier, Waiter
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.listener import Listener, Subscriber
+from rota.utils import forks
+from rota.utils.notifier import WORKERS, ChannelQueue, Notifier, Waiter
 
 
 @lru_cache(maxsize=4096)

@@ -1,7 +1,7 @@
 """Decorators that turn a generator of statements into an engine method.
 
     class PostgresQueue:
-        executor: Executor
+        executor: StatementRunner
 
         @operation
         def cancel(self, job_id: int) -> Steps[bool]:
@@ -24,7 +24,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Executor(Protocol):
+class StatementRunner(Protocol):
     """Runs operations on a connection pool, in a transaction, or on the application's own connection."""
 
     def run(self, steps: Steps[T], *, read_only: bool) -> T:
@@ -40,7 +40,7 @@ class BoundOperation:
     def __init__(self, function: Callable[..., Steps[Any]], instance: Any, read_only: bool) -> None:
         self.steps = partial(function, instance)
         """Returns the operation's statements, for a caller that runs them itself."""
-        self.executor: Executor = instance.executor
+        self.executor: StatementRunner = instance.executor
         self.read_only = read_only
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:

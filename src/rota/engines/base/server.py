@@ -6,14 +6,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
-from rota.core.clock import wall_clock
-from rota.core.units import MICROSECONDS
 from rota.engines.base.executor import PoolExecutor
 from rota.engines.base.notifier import ServerNotifier
 from rota.engines.base.operations import BoundOperation
 from rota.engines.base.pipeline import attempt, call_each, gather
 from rota.engines.base.statements import run_steps
 from rota.engines.protocol import Calls, Engine, Subscription
+from rota.utils.clock import wall_clock
+from rota.utils.units import MICROSECONDS
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -11,8 +11,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from rota.core import threads
-from rota.core.forks import ProcessLocal
+from rota.utils import threads
+from rota.utils.forks import ProcessLocal
 
 if TYPE_CHECKING:
     import asyncio
@@ -54,7 +54,7 @@ class Call(Generic[T]):
             self.outcome.get_loop().call_soon_threadsafe(resolve)
 
 
-class ThreadPool:
+class AsyncThreadPool:
     """Runs blocking calls for any event loop.
 
     Calls run inline where no thread is available: in Pyodide, and during interpreter shutdown.
@@ -68,7 +68,10 @@ class ThreadPool:
         return await self.submit(partial(function, *args, **kwargs)).outcome
 
     async def run_shielded(
-        self, function: Callable[[], T], undo: Callable[[T], object] | None = None, undo_in: ThreadPool | None = None
+        self,
+        function: Callable[[], T],
+        undo: Callable[[T], object] | None = None,
+        undo_in: AsyncThreadPool | None = None,
     ) -> T:
         """Call a function in a thread, and delay a cancellation until it has returned.
 

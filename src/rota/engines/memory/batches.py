@@ -5,14 +5,14 @@ from __future__ import annotations
 import heapq
 from collections.abc import Sequence
 
-from rota.core import deferred, rules
-from rota.core.models import BatchRow, NewBatch, NewJob
 from rota.engines.memory import options
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.enqueue import create_job, enqueue
 from rota.engines.memory.models import Batch, Job
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet, check_unlocked
+from rota.model import deferred, rules
+from rota.model.rows import BatchRow, NewBatch, NewJob
 
 
 class MemoryBatches:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from rota.core import rules
-from rota.core.checkpoints import CANCEL, NO_VALUE, STARTED
-from rota.core.models import CheckpointRow
 from rota.engines.memory import admin
 from rota.engines.memory.models import Job
 from rota.engines.memory.state import QueueState
 from rota.engines.memory.writes import JobVersion, WriteSet
+from rota.model import rules
+from rota.model.checkpoints import CANCEL, NO_VALUE, STARTED
+from rota.model.rows import CheckpointRow
 
 
 def request_cancel(
@@ -41,7 +41,7 @@ def _stage(
         job.state if version.is_finished else "pending",
         is_running=version.claim is not None and not rules.is_lease_expired(version.claim.claim_expires_at, queue.now),
         has_started=not force and STARTED in queue.checkpoints.get(job.id, ()),
-        is_requested=writes.has_signal(queue, job.id, CANCEL),
+        has_cancel_request=writes.has_signal(queue, job.id, CANCEL),
         is_child=is_child and not force,
     )
     if action in (None, "keep"):
@@ -54,7 +54,7 @@ def _stage(
     else:
         writes.write_job(queue, job, version if action == "notify" else JobVersion(None))
         writes.write_signal(queue, job.id, CANCEL)
-        writes.defer(_store_request, queue, job, action, queue.now)
+        writes.defer(_store_cancel_request, queue, job, action, queue.now)
     return action
 
 
@@ -64,7 +64,7 @@ def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str) -> None:
         writes.versions["unique key", queue.name, key] = job
 
 
-def _store_request(queue: QueueState, job: Job, action: rules.CancelAction | None, at: int) -> None:
+def _store_cancel_request(queue: QueueState, job: Job, action: rules.CancelAction | None, at: int) -> None:
     if CANCEL not in queue.checkpoints.get(job.id, ()):
         queue.put_checkpoint(CheckpointRow(job.id, CANCEL, at, NO_VALUE))
     if action == "redrive":

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
-from rota.core import rules
-from rota.core.models import Claim, ClaimRequest, ClaimResult, JobRow, NextDue
 from rota.engines.memory import limits
 from rota.engines.memory.indexes import Heap
 from rota.engines.memory.models import Group, Job, LastClaim, SortKey
 from rota.engines.memory.settle import dead_letter
 from rota.engines.memory.state import QueueState, StoreState
+from rota.model import rules
+from rota.model.rows import Claim, ClaimRequest, ClaimResult, JobRow, NextDue
 
 
 def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimResult:

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from itertools import count
 from typing import ParamSpec, TypeVar, TypeVarTuple
 
-from rota.core import forks
-from rota.core.clock import monotonic
-from rota.core.notifier import ChannelQueue, Notifier
 from rota.engines.base.mutex import Mutex
 from rota.engines.memory.state import StoreState
 from rota.engines.memory.writes import WriteSet, unlock
 from rota.errors import EngineBusy, StoreClosed
+from rota.utils import forks
+from rota.utils.clock import monotonic
+from rota.utils.notifier import ChannelQueue, Notifier
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -6,8 +6,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, fields
 from typing import Any
 
-from rota.core import deferred, rules
-from rota.core.dump import (
+from rota.engines.memory import batches
+from rota.engines.memory.connection import Connection
+from rota.engines.memory.models import Batch, Job, KeyHolder, LastClaim
+from rota.engines.memory.state import QueueState, StoreState
+from rota.model import deferred, rules
+from rota.model.dump import (
     DumpedBatch,
     DumpedCheckpoint,
     DumpedJob,
@@ -17,11 +21,7 @@ from rota.core.dump import (
     DumpKind,
     GroupClaim,
 )
-from rota.core.models import CheckpointRow, JobOptions
-from rota.engines.memory import batches
-from rota.engines.memory.connection import Connection
-from rota.engines.memory.models import Batch, Job, KeyHolder, LastClaim
-from rota.engines.memory.state import QueueState, StoreState
+from rota.model.rows import CheckpointRow, JobOptions
 
 
 class MemoryDump:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from rota.core import rules
-from rota.core.models import Claim, JobOptions, JobRow, NewJob, Reason, State, When
-from rota.core.rates import Rate
 from rota.engines.memory.indexes import Heap, K
+from rota.model import rules
+from rota.model.rates import Rate
+from rota.model.rows import Claim, JobOptions, JobRow, NewJob, Reason, State, When
 
 SortKey = tuple[int, ...]
 Resource = tuple[Literal["job", "expiry", "unique key", "schedule", "signal"], str, int | str]

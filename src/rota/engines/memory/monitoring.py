@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import heapq
 
-from rota.core import metrics, rules
-from rota.core.models import AuditRow, JobFilter, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
 from rota.engines.memory import queries
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.state import MetricInterval, QueueState, StoreState
+from rota.model import metrics, rules
+from rota.model.rows import AuditRow, JobFilter, MetricRow, NewMetric, OverviewRow, Resolution, WorkerReport, WorkerRow
 
 
 class MemoryMonitoring:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from rota.core import rates, rules
 from rota.engines.memory import limits
 from rota.engines.memory.state import QueueState, StoreState
+from rota.model import rates, rules
 
 
 def declare(store: StoreState, queue: QueueState, options: dict[str, Any]) -> None:

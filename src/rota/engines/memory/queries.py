@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import get_args
 
-from rota.core import explain, rules
-from rota.core.models import ErrorGroupRow, ExplainInput, GroupRow, JobFilter, JobRow, StatsRow
 from rota.engines.memory import limits
 from rota.engines.memory.claim import next_due
 from rota.engines.memory.indexes import IdSet
 from rota.engines.memory.models import Category, Group, Job
 from rota.engines.memory.state import QueueState, StoreState
+from rota.model import explain, rules
+from rota.model.rows import ErrorGroupRow, ExplainInput, GroupRow, JobFilter, JobRow, StatsRow
 
 
 def get(store: StoreState, queue: QueueState, job_id: int) -> JobRow | None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import heapq
 from collections.abc import Sequence
 
-from rota.core.models import EnqueueResult, NewJob, ScheduleRow
 from rota.engines.memory.connection import Connection
 from rota.engines.memory.enqueue import enqueue
 from rota.engines.memory.state import StoreState
 from rota.engines.memory.writes import WriteSet
 from rota.errors import EngineBusy
+from rota.model.rows import EnqueueResult, NewJob, ScheduleRow
 
 
 class MemorySchedules:

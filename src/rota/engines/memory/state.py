@@ -13,10 +13,10 @@ from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from typing import Any
 
-from rota.core import models, rules
-from rota.core.rates import Rate
 from rota.engines.memory.indexes import Heap, IdSet
 from rota.engines.memory.models import Batch, Category, Group, Job, KeyHolder, LastClaim, Limit, Resource, SortKey
+from rota.model import rows, rules
+from rota.model.rates import Rate
 
 
 @dataclass(slots=True, eq=False)
@@ -26,15 +26,15 @@ class QueueState:
     name: str
     now: int
     explicit_options: dict[str, Any] = field(default_factory=dict)
-    options: models.QueueOptions = field(default_factory=models.QueueOptions)
+    options: rows.QueueOptions = field(default_factory=rows.QueueOptions)
     jobs: dict[int, Job] = field(default_factory=dict)
     groups: dict[str, Group] = field(default_factory=dict)
-    pauses: dict[str | None, models.Pause] = field(default_factory=dict)
+    pauses: dict[str | None, rows.Pause] = field(default_factory=dict)
     """Active pauses by group. `None` is the queue itself."""
     unique_keys: dict[str, KeyHolder] = field(default_factory=dict)
     locked: set[int] = field(default_factory=set)
     """The IDs of jobs locked by open transactions."""
-    checkpoints: dict[int, dict[str, models.CheckpointRow]] = field(default_factory=dict)
+    checkpoints: dict[int, dict[str, rows.CheckpointRow]] = field(default_factory=dict)
     orphans: set[int] = field(default_factory=set)
     """The IDs of jobs that are gone but still have checkpoints."""
 
@@ -105,7 +105,7 @@ class QueueState:
             if not self.by_batch[members]:
                 del self.by_batch[members]
 
-    def finish(self, job: Job, state: models.State, at: int) -> None:
+    def finish(self, job: Job, state: rows.State, at: int) -> None:
         """Mark a live job as done or dead. A done job is only kept if it has `keep_done`."""
         self.remove(job)
         self.release_key(job, at=job.key_until)
@@ -114,7 +114,7 @@ class QueueState:
         if state == "dead" or job.options.keep_done:
             self.insert(job)
 
-    def put_checkpoint(self, checkpoint: models.CheckpointRow) -> None:
+    def put_checkpoint(self, checkpoint: rows.CheckpointRow) -> None:
         """Insert or replace a checkpoint."""
         self.checkpoints.setdefault(checkpoint.job_id, {})[checkpoint.name] = checkpoint
         if checkpoint.job_id not in self.jobs:
@@ -253,7 +253,7 @@ class QueueState:
     def pause(self, group: str | None, reason: str | None, until: int | None, at: int) -> None:
         """Start or update the pause of a group, or of the queue if `group` is `None`."""
         current = self.pauses.get(group)
-        self.pauses[group] = models.Pause(current.since if current else at, until, reason)
+        self.pauses[group] = rows.Pause(current.since if current else at, until, reason)
         self.refresh(group)
 
     def refresh(self, group: str | None) -> None:
@@ -320,7 +320,7 @@ class QueueState:
 class MetricInterval:
     """The metrics of one minute or hour."""
 
-    tasks: dict[tuple[str, str], models.NewMetric] = field(default_factory=dict)
+    tasks: dict[tuple[str, str], rows.NewMetric] = field(default_factory=dict)
     """By queue and task name, which is empty for jobs that are not tasks."""
     ready: dict[str, int] = field(default_factory=dict)
 
@@ -335,13 +335,13 @@ class StoreState:
     is_incomplete: bool = False
     queues: dict[str, QueueState] = field(default_factory=dict)
     limits: dict[str, Limit] = field(default_factory=dict)
-    schedules: dict[str, models.ScheduleRow] = field(default_factory=dict)
+    schedules: dict[str, rows.ScheduleRow] = field(default_factory=dict)
     batches: dict[int, Batch] = field(default_factory=dict)
     batch_retention: Heap[Batch, int] = field(default_factory=Heap)
     locks: set[Resource] = field(default_factory=set)
-    workers: dict[str, models.WorkerRow] = field(default_factory=dict)
-    metrics: dict[tuple[models.Resolution, int], MetricInterval] = field(default_factory=dict)
-    audit_log: deque[models.AuditRow] = field(default_factory=lambda: deque(maxlen=rules.MAX_AUDIT_ENTRIES))
+    workers: dict[str, rows.WorkerRow] = field(default_factory=dict)
+    metrics: dict[tuple[rows.Resolution, int], MetricInterval] = field(default_factory=dict)
+    audit_log: deque[rows.AuditRow] = field(default_factory=lambda: deque(maxlen=rules.MAX_AUDIT_ENTRIES))
 
     def next_id(self) -> int:
         """Return a new job ID, batch ID, claim token or schedule version."""

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, TypeVarTuple
 
-from rota.core.models import Claim
 from rota.engines.memory.models import Job, Resource
 from rota.engines.memory.state import QueueState, StoreState
 from rota.errors import EngineBusy
+from rota.model.rows import Claim
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

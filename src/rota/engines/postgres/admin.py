@@ -6,12 +6,12 @@ import json
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from rota.core import rules
-from rota.core.bulk import bulk_step
-from rota.core.models import JobFilter
+from rota.engines.base.bulk import bulk_step
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import limits, queries
 from rota.engines.postgres.parameters import JSON, Handle, to_json, without_nulls
+from rota.model import rules
+from rota.model.rows import JobFilter
 
 NEXT_ID = Statement("SELECT nextval('{schema}.id_sequence')")
 PURGE_CHUNK = Statement(

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from rota.core.models import BatchRow
-from rota.engines.base.operations import Executor, operation, read_operation
+from rota.engines.base.operations import StatementRunner, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import InjectedClock
+from rota.model.rows import BatchRow
 
 _SELECT = """SELECT id, name, queue, "when", enqueued_at, total,
     (SELECT count(*) FROM {schema}.jobs WHERE batch = b.id),
@@ -23,7 +23,7 @@ MAINTAIN = Statement("SELECT {schema}.maintain_batches(%s)")
 class PostgresBatches:
     """The batches of a store."""
 
-    def __init__(self, executor: Executor, now: InjectedClock) -> None:
+    def __init__(self, executor: StatementRunner, now: InjectedClock) -> None:
         self.executor = executor
         self._now = now
 

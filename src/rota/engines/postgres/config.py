@@ -11,10 +11,10 @@ from urllib.parse import quote, unquote, urlencode
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from rota.core.redaction import redact_url
 from rota.engines.base.executor import PoolConfig
 from rota.engines.base.options import BOOLEANS, Options
 from rota.engines.base.urls import parse_url
+from rota.utils.redaction import redact_url
 
 DEFAULT_SCHEMA = "rota"
 SCHEMA_NAME = re.compile(r"(?!pg_)[a-z_][a-z0-9_]{0,62}")

@@ -6,13 +6,14 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from rota.core import rules, tracebacks
-from rota.core.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedRate, DumpKind, GroupClaim
-from rota.core.models import AuditRow, JobRow
-from rota.engines.base.operations import Executor, operation, read_operation
+from rota.engines.base.operations import StatementRunner, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres import migrations, queries
 from rota.engines.postgres.parameters import JSON, InjectedClock, column_list, to_json
+from rota.model import rules
+from rota.model.dump import RECORD_TYPES, DumpedBatch, DumpedJob, DumpedRate, DumpKind, GroupClaim
+from rota.model.rows import AuditRow, JobRow
+from rota.utils import tracebacks
 
 # Each kind's first cursor and page query. A query takes a cursor and a limit, and each row starts with its cursor.
 _PAGES: dict[DumpKind, tuple[tuple[Any, ...], str]] = {
@@ -84,7 +85,7 @@ FINISH_LOAD = Statement("SELECT {schema}.finish_load(%s, %s)")
 class PostgresDump:
     """Offline dump and load of a store."""
 
-    def __init__(self, executor: Executor, now: InjectedClock) -> None:
+    def __init__(self, executor: StatementRunner, now: InjectedClock) -> None:
         self.executor = executor
         self._now = now
 

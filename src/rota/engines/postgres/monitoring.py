@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 
-from rota.core.models import AuditRow, MetricRow, OverviewRow, Resolution, WorkerReport, WorkerRow
-from rota.engines.base.operations import Executor, operation, read_operation
+from rota.engines.base.operations import StatementRunner, operation, read_operation
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import JSON, InjectedClock, column_list, to_json
 from rota.engines.postgres.queries import decode_pause
+from rota.model.rows import AuditRow, MetricRow, OverviewRow, Resolution, WorkerReport, WorkerRow
 
 REPORT = Statement(f"SELECT queue, ready FROM {{schema}}.report(%s, %s, %s, {JSON}, {JSON})")
 # The outer joins return the time even if there are no rows.
@@ -47,7 +47,7 @@ AUDIT_LOG = Statement(
 class PostgresMonitoring:
     """The worker reports, metrics and audit log of a store."""
 
-    def __init__(self, executor: Executor, now: InjectedClock) -> None:
+    def __init__(self, executor: StatementRunner, now: InjectedClock) -> None:
         self.executor = executor
         self._now = now
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from rota.core import tracebacks
-from rota.core.models import Claim, Settlement
 from rota.engines.base.statements import Statement, Steps
 from rota.engines.postgres.parameters import BIGINTS, JSON, WHOLE_QUEUE, Handle, to_bigints, to_json, without_nulls
 from rota.errors import LeaseLost
+from rota.model.rows import Claim, Settlement
+from rota.utils import tracebacks
 
 ACK = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.ack(%s, %s, {BIGINTS}, {BIGINTS}, %s)")
 SETTLE = Statement(f"SELECT o_lost, o_skipped FROM {{schema}}.settle(%s, %s, {JSON}, %s, %s, %s)")

@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 
-from rota.core import deferred, rules
-from rota.core.models import BatchRow, NewBatch, NewJob
 from rota.engines.sqlite.database import MAX_INTEGER, Database, select_list, to_json
 from rota.engines.sqlite.enqueue import enqueue
 from rota.engines.sqlite.options import QueueHandle
 from rota.engines.sqlite.rows import IDS, StoredQueue
+from rota.model import deferred, rules
+from rota.model.rows import BatchRow, NewBatch, NewJob
 
 OPEN_MEMBERS = "rota_jobs WHERE batch_id = batch.id"
 DEAD_MEMBERS = "rota_finished_jobs WHERE batch_id = batch.id AND state = 'dead'"

@@ -1,11 +1,11 @@
 """Deleting a job, or asking it to stop."""
 
-from rota.core import rules
-from rota.core.checkpoints import CANCEL, NO_VALUE, STARTED
-from rota.core.models import CheckpointRow
 from rota.engines.sqlite import admin, checkpoints, finish, placement
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.rows import HAS_VALID_LEASE, StoredQueue, get_live_job
+from rota.model import rules
+from rota.model.checkpoints import CANCEL, NO_VALUE, STARTED
+from rota.model.rows import CheckpointRow
 
 _HAS = "EXISTS (SELECT 1 FROM rota_checkpoints WHERE job_id = id AND name = '{}')"
 _FACTS = f"{_HAS.format(STARTED)}, {_HAS.format(CANCEL)}"
@@ -23,12 +23,12 @@ def request_cancel(db: Database, queue: StoredQueue, job_id: int, force: bool = 
     row = db.first(_SELECT.format(where="id = :id"), id=job_id, queue_id=queue.id)
     if row is None:
         return False
-    _, state, is_running, has_started, is_requested = row
+    _, state, is_running, has_started, has_cancel_request = row
     action = rules.cancel_action(
         state,
         is_running=is_running,
         has_started=has_started and not force,
-        is_requested=is_requested,
+        has_cancel_request=has_cancel_request,
         is_child=is_child and not force,
     )
     _apply(db, queue, {job_id: action})
@@ -40,9 +40,9 @@ def cancel_children(db: Database, queue: StoredQueue, batch_id: int, after: int)
     select = _SELECT.format(where="batch_id = :batch_id AND id > :after")
     actions = {
         job_id: rules.cancel_action(
-            state, is_running=is_running, has_started=has_started, is_requested=is_requested, is_child=True
+            state, is_running=is_running, has_started=has_started, has_cancel_request=has_cancel_request, is_child=True
         )
-        for job_id, state, is_running, has_started, is_requested in db.all(
+        for job_id, state, is_running, has_started, has_cancel_request in db.all(
             select, batch_id=batch_id, after=after, queue_id=queue.id
         )
     }
@@ -54,13 +54,13 @@ def cancel_children(db: Database, queue: StoredQueue, batch_id: int, after: int)
 def _apply(db: Database, queue: StoredQueue, actions: dict[int, rules.CancelAction | None]) -> None:
     for job_id, action in actions.items():
         if action in ("notify", "restart", "redrive"):
-            _store_request(db, queue, job_id, action)
+            _store_cancel_request(db, queue, job_id, action)
     # Last, so that the batch does not finish before its dead members are redriven.
     if deleted := [job_id for job_id, action in actions.items() if action == "delete"]:
         finish.discard(db, queue, deleted)
 
 
-def _store_request(db: Database, queue: StoredQueue, job_id: int, action: rules.CancelAction) -> None:
+def _store_cancel_request(db: Database, queue: StoredQueue, job_id: int, action: rules.CancelAction) -> None:
     if checkpoints.get(db, job_id, CANCEL) is None:
         checkpoints.put(db, queue, CheckpointRow(job_id, CANCEL, db.now, NO_VALUE))
     if action == "redrive":

@@ -1,8 +1,8 @@
 """Publish/subscribe channels, backed by a table of recent notifications."""
 
-from rota.core.clock import wall_clock
-from rota.core.units import MICROSECONDS
-from rota.engines.sqlite.database import Database, Executor
+from rota.engines.sqlite.database import Database, DatabaseRunner
+from rota.utils.clock import wall_clock
+from rota.utils.units import MICROSECONDS
 
 RETENTION = 60 * MICROSECONDS
 
@@ -22,7 +22,7 @@ def notify(db: Database, channel: str, payload: str | None) -> None:
 class SqliteSubscription:
     """Receives the notifications sent to a channel from now on."""
 
-    def __init__(self, executor: Executor, channel: str) -> None:
+    def __init__(self, executor: DatabaseRunner, channel: str) -> None:
         self._executor = executor
         self._channel = channel
         self._last_id: int = executor.read(lambda db: db.scalar("SELECT max(id) FROM rota_notifications")) or 0

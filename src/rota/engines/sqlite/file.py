@@ -11,13 +11,13 @@ from contextlib import closing, suppress
 from typing import Literal
 from urllib.parse import quote
 
-from rota.core import forks
-from rota.core.clock import monotonic
 from rota.engines.base.mutex import Mutex
 from rota.engines.sqlite import migrations
 from rota.engines.sqlite.errors import is_busy
 from rota.engines.sqlite.wal import checkpoint_lock
 from rota.errors import EngineBusy, EngineUnavailable
+from rota.utils import forks
+from rota.utils.clock import monotonic
 
 Durability = Literal["full", "normal"]
 FileId = tuple[int, int]  # Device and inode.

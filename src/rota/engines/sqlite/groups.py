@@ -7,9 +7,9 @@ round robin. `update_head` maintains this and must be called after any change to
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from rota.core import rules
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
 from rota.engines.sqlite.rows import IDS, TIMERS, StoredQueue
+from rota.model import rules
 
 GROUP_ORDER = "group_rank, group_time, id"
 # Heads that are claimable or have a timer.

@@ -5,10 +5,10 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
 
-from rota.core import rates, rules
 from rota.engines.sqlite import groups, limits
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.rows import StoredQueue
+from rota.model import rates, rules
 
 UNKNOWN_QUEUE = (0, "{}")  # No row has this ID, so reads simply find nothing.
 

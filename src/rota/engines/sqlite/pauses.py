@@ -1,9 +1,9 @@
 """Pausing and resuming. Throughout this module, `group=None` means the whole queue."""
 
-from rota.core.models import Pause
 from rota.engines.sqlite import groups
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.rows import StoredQueue
+from rota.model.rows import Pause
 
 IN_EFFECT = "(until IS NULL OR until > :now)"
 

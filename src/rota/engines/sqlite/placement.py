@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
-from rota.core import rules
 from rota.engines.sqlite import groups
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.rows import LiveJob, Stage, StoredQueue
+from rota.model import rules
 
 
 class Placement(NamedTuple):

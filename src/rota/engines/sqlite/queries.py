@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-from rota.core import explain, rules
-from rota.core.models import ExplainInput, GroupRow, JobRow, NextDue, OverviewRow, StatsRow
 from rota.engines.sqlite import groups, limits
 from rota.engines.sqlite.claim import DUE_TIMERS, DUE_TIMERS_EXCEPT_LEASES, claimable_priorities
 from rota.engines.sqlite.database import Database, to_json
@@ -23,6 +21,8 @@ from rota.engines.sqlite.rows import (
     StoredQueue,
     get_job,
 )
+from rota.model import explain, rules
+from rota.model.rows import ExplainInput, GroupRow, JobRow, NextDue, OverviewRow, StatsRow
 
 TIMER_STAGES = "(SELECT 'active' AS name UNION ALL SELECT 'delayed' UNION ALL SELECT 'ready') AS stages"
 IS_READY = f"token IS NULL AND run_at <= :now AND {NOT_EXPIRED}"

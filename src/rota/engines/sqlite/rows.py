@@ -2,9 +2,9 @@
 
 from typing import Literal, NamedTuple
 
-from rota.core.models import JobRow, QueueOptions
-from rota.core.rates import Rate
 from rota.engines.sqlite.database import Database, select_list
+from rota.model.rates import Rate
+from rota.model.rows import JobRow, QueueOptions
 
 Stage = Literal["ready", "delayed", "active", "expired"]  # See `rota_jobs` in the schema.
 

@@ -7,9 +7,6 @@ back short, with a cursor to continue from.
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from rota.core import rules
-from rota.core.models import ErrorGroupRow, JobFilter, JobRow
-from rota.core.units import MINUTE
 from rota.engines.sqlite.database import MAX_INTEGER, Database, to_json
 from rota.engines.sqlite.rows import (
     EXPIRED_LEASES,
@@ -20,6 +17,9 @@ from rota.engines.sqlite.rows import (
     RETRYING_JOBS,
     StoredQueue,
 )
+from rota.model import rules
+from rota.model.rows import ErrorGroupRow, JobFilter, JobRow
+from rota.utils.units import MINUTE
 
 # The SQL condition for each field of `JobFilter`.
 LIVE_CONDITIONS = {

@@ -9,9 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, cast
 
-from rota.core import forks
-from rota.core.clock import monotonic
-from rota.engines.base.threads import ThreadPool
+from rota.engines.base.threads import AsyncThreadPool
 from rota.engines.protocol import QueueEngine
 from rota.engines.sqlite import channels
 from rota.engines.sqlite.connection import MAX_RETRY_DELAY, Connection
@@ -20,6 +18,8 @@ from rota.engines.sqlite.errors import translate
 from rota.engines.sqlite.queue import SqliteQueue
 from rota.engines.sqlite.schedules import SqliteSchedules
 from rota.errors import RotaError, TransactionAborted, TransactionError
+from rota.utils import forks
+from rota.utils.clock import monotonic
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -31,7 +31,7 @@ MAX_COOLDOWN = 2 * MAX_RETRY_DELAY
 
 
 class BaseTransaction(ABC):
-    """An `Executor` whose operations join one transaction."""
+    """An `DatabaseRunner` whose operations join one transaction."""
 
     @abstractmethod
     def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:
@@ -51,7 +51,7 @@ class BaseTransaction(ABC):
         self.write(channels.notify, channel, payload)
 
 
-def begin(writer: Connection, thread: ThreadPool) -> "SqliteTransaction":
+def begin(writer: Connection, thread: AsyncThreadPool) -> "SqliteTransaction":
     """Wait for the write lock and begin a transaction. Its async calls run in `thread`."""
 
     def start() -> SqliteTransaction:
@@ -73,7 +73,7 @@ def begin(writer: Connection, thread: ThreadPool) -> "SqliteTransaction":
 class SqliteTransaction(BaseTransaction):
     """Implements `EngineTransaction` on the engine's writer connection."""
 
-    def __init__(self, writer: Connection, thread: ThreadPool) -> None:
+    def __init__(self, writer: Connection, thread: AsyncThreadPool) -> None:
         self._writer = writer
         self._thread = thread
         self._cursor = writer.begin()

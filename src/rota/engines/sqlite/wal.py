@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import BinaryIO
 
-from rota.core.clock import monotonic
+from rota.utils.clock import monotonic
 
 MIB = 2**20
 CHECKPOINT_BYTES = 4 * MIB  # SQLite's default of 1,000 pages.

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from rota.core import rates
-from rota.core.models import LimitRow
 from rota.engines.base.statements import Steps
 from rota.engines.valkey.keyspace import Keyspace
 from rota.engines.valkey.records import decode_text
+from rota.model import rates
+from rota.model.rows import LimitRow
 
 
 def define(keyspace: Keyspace, name: str, max_running: int | None, rate: str | None) -> Steps[None]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from rota.core.checkpoints import label, split_digest
+from rota.model.checkpoints import label, split_digest
 from rota.tasks.workflows import errors
 from rota.tasks.workflows.definitions import UsageError
 from rota.tasks.workflows.run import Run

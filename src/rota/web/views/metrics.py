@@ -5,7 +5,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from rota.client import conversions
-from rota.core import rules
+from rota.model import rules
 from rota.web.context import Context
 from rota.worker.observability.prometheus import CONTENT_TYPE, QueueCollector, exposition
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect
 
-from rota.core.formatting import format_count, pluralize
-from rota.core.rules import COUNT_LIMIT
+from rota.model.rules import COUNT_LIMIT
+from rota.utils.formatting import format_count, pluralize
 from rota.web.alerts import load_alerts
 from rota.web.context import Context, Page
 from rota.web.health import QueueSnapshot, load_health

@@ -7,7 +7,7 @@ from datetime import datetime
 from starlette.exceptions import HTTPException
 
 from rota import AsyncStore
-from rota.core import cron
+from rota.model import cron
 from rota.records import JobRecord, Schedule
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.payloads import format_json, without_values

@@ -6,7 +6,7 @@ from typing import cast, get_args
 
 from rota.client._async import workflows
 from rota.client.options import cursor
-from rota.core.models import WorkflowState
+from rota.model.rows import WorkflowState
 from rota.records import JobRecord
 from rota.web.context import Context, Page
 from rota.web.status import Status, job_status

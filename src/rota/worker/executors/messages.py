@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from rota.core.models import Claim
-from rota.core.output import Remainder
+from rota.model.output import Remainder
+from rota.model.rows import Claim
 from rota.worker.verdict import Decision
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from rota.core.threads import ThreadPool
+from rota.utils.threads import ThreadPool
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute

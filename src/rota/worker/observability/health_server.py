@@ -13,10 +13,10 @@ from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 from typing import Any, NamedTuple
 
-from rota.core.clock import monotonic
-from rota.core.threads import call_in_daemon_thread
 from rota.records import QueueStats, WorkerHealth
 from rota.tasks.binding import Binding
+from rota.utils.clock import monotonic
+from rota.utils.threads import call_in_daemon_thread
 from rota.worker.observability.metrics import TaskKey, TaskMetrics
 from rota.worker.observability.prometheus import CONTENT_TYPE, WorkerCollector, exposition
 

@@ -8,10 +8,10 @@ local function decide(queue, job, force, is_child)
     local has_started = not force and checkpoints.has_started(queue, job)
     local is_running = job.state == PROCESSING and job.holds_slot and job.deadline >= now
     if jobs.is_dead(job) then
-        return has_started and not checkpoints.has_request(queue, job) and 'redrive'
+        return has_started and not checkpoints.has_cancel_request(queue, job) and 'redrive'
     elseif force or not has_started and not (is_child and is_running) then
         return 'delete'
-    elseif checkpoints.has_request(queue, job) then
+    elseif checkpoints.has_cancel_request(queue, job) then
         return 'keep'
     end
     return is_running and 'notify' or 'restart'
@@ -38,15 +38,15 @@ local function apply(queue, job, action)
     if action == 'delete' then
         lifecycle.delete(queue, job)
     elseif action == 'redrive' then
-        checkpoints.put_request(queue, job)
+        checkpoints.put_cancel_request(queue, job)
         lifecycle.redrive(queue, job, false, now)
     elseif action == 'notify' then
-        checkpoints.put_request(queue, job, true)
+        checkpoints.put_cancel_request(queue, job, true)
         remove_expiry(queue, job)
         job.attempts = math.min(job.attempts, job.options.max_attempts - 1)
         jobs.save(queue, job)
     elseif action == 'restart' then
-        checkpoints.put_request(queue, job)
+        checkpoints.put_cancel_request(queue, job)
         lifecycle.detach(queue, job)
         remove_expiry(queue, job)
         db.write('ZREM', queue.keys.retrying, job.ref)

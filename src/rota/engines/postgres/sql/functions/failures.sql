@@ -28,7 +28,7 @@ CREATE OR REPLACE FUNCTION _causes(p_queue text, f job_filter) RETURNS SETOF tex
     SELECT previous FROM skip_scan WHERE previous <> ''
 $$;
 
--- The columns of rota.core.models.ErrorGroupRow.
+-- The columns of rota.model.rows.ErrorGroupRow.
 CREATE OR REPLACE FUNCTION failures(p_now bigint, p_queue text, p_filter json, p_limit bigint)
 RETURNS TABLE (
     o_cause text, o_jobs bigint, o_capped boolean, o_first_at bigint, o_last_at bigint, o_example bigint,

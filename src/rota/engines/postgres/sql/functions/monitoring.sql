@@ -61,7 +61,7 @@ BEGIN
     RETURN QUERY SELECT * FROM unnest(v_samples);
 END $$;
 
--- The columns of rota.core.models.OverviewRow.
+-- The columns of rota.model.rows.OverviewRow.
 CREATE OR REPLACE FUNCTION overview(p_now bigint, p_ready_limit bigint)
 RETURNS TABLE (
     o_name text, o_ready bigint, o_running bigint, o_oldest_at bigint, o_has_dead boolean, o_has_paused_groups boolean,

@@ -1,1 +1,0 @@
-"""The data model and the rules shared by every layer. Nothing here talks to a database."""

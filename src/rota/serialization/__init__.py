@@ -1,0 +1,1 @@
+"""How payloads, arguments and results become stored text, and back."""

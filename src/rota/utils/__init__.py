@@ -1,0 +1,1 @@
+"""Helpers that know nothing about queues: units, clocks, forks, redaction and formatting."""

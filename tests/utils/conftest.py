@@ -1,0 +1,3 @@
+"""These tests use Hypothesis."""
+
+import support.hypothesis_profile  # noqa: F401
