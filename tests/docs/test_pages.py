@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+from operator import attrgetter
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,8 @@ from runner import read_blocks
 
 import rota
 from conformance import suite
+from rota.engines import memory
+from rota.model import rules
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.md")])
@@ -88,7 +91,8 @@ def test_links_resolve() -> None:
         f"{path_of(page)} -> {target.name}#{anchor}"
         for page in PAGES
         for target, anchor in links(page)
-        if not target.exists() or (anchor and anchor not in anchors(target))
+        # The line numbers in links to code are generated.
+        if not target.exists() or (anchor and target.suffix == ".md" and anchor not in anchors(target))
     ]
 
     assert not broken, "\n".join(broken)
@@ -111,15 +115,23 @@ def test_reference_has_every_public_name() -> None:
     assert {name for name in rota.__all__ if not name.startswith("Async")} - listed == set()
 
 
-def test_core_api_page_cites_existing_files_and_tests() -> None:
+def test_every_behaviour_of_the_core_api_links_to_its_code_and_its_test() -> None:
     page = (ROOT / "docs" / "guides" / "core-api.md").read_text(encoding="utf-8")
-    rows = re.findall(r"`([\w/]+\.py)` \| `([\w/]+\.py)`: ([\w ]+) \|$", page, re.MULTILINE)
+    transport, queue = (re.findall(r"^\| (?!Behaviour).*", part, re.MULTILINE) for part in page.split("## Job queue"))
 
-    assert len(rows) == page.count(".py` |") > 0
-    for source, tests, name in rows:
-        directory = ROOT if tests.startswith("tests/") else ROOT / "tests" / "conformance" / "suite"
-        assert (ROOT / "src" / "rota" / source).exists()
-        assert f"def test_{name.replace(' ', '_')}(" in (directory / tests).read_text(encoding="utf-8")
+    assert transport
+    assert queue
+    for row in transport + queue:
+        assert re.search(r"\| \[`\w+`\]\(\S+/src/\S+#L\d+\) .*\| \[`test_\w+`\]\(\S+#L\d+\)", row.replace(",", " "))
+    assert all("/in_memory.py#L" in row for row in transport)
+
+
+def test_the_memory_engines_rules_name_existing_functions() -> None:
+    names = re.findall(r"`(\w+)\.([\w.]+)`", memory.__doc__.partition("\n")[2])
+
+    assert names
+    for module, name in names:
+        assert callable(attrgetter(name)(rules if module == "rules" else getattr(memory, module)))
 
 
 def links(page: Path) -> list[tuple[Path, str]]:

@@ -1,6 +1,6 @@
 """The worker: claims jobs, runs their handlers and stores the outcomes.
 
-A job passes through four phases:
+A job passes through four components:
 
     Fetcher -> Dispatcher -> Executor -> Completer
     (claim)    (await slot)  (run)       (settle)

@@ -21,7 +21,14 @@ PIPELINE = Statement("PIPELINE")
 
 
 def gather(operations: Sequence[Generator[Any, Any, T]]) -> Steps[list[T | Exception]]:
-    """Combine the operations' requests into pipelines, and return the result or error of each. Calls may be nested."""
+    """Combine the operations' requests into pipelines, and return the result or error of each.
+
+    A worker with a hundred queues would need a hundred round trips to claim from each, or a thread and a connection for
+    each. But one pipeline cannot simply be built in advance, because an operation may choose its next statement by the
+    last reply. So each operation is a generator, and they advance in lockstep: a round sends one request from each, and
+    hands each its own reply. An error is thrown into its operation alone, so the others go on. An operation may itself
+    be a `gather`, whose pipeline is flattened into this one. The executors must reply to `PIPELINE` in order.
+    """
     results: list[Any] = [None] * len(operations)
     replies: dict[int, Any] = dict.fromkeys(range(len(operations)))
     while True:

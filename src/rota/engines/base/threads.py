@@ -75,6 +75,11 @@ class AsyncThreadPool:
     ) -> T:
         """Call a function in a thread, and delay a cancellation until it has returned.
 
+        asyncio cannot stop a thread. If a cancelled task just stopped waiting, a claim would still lease jobs that no
+        one receives, and a `BEGIN` would leave its locks behind. `asyncio.shield` does not help, because it returns at
+        once and drops the result. `asyncio.wait` never cancels what it waits for, so this waits again, undoes the
+        call, and only then lets the cancellation through.
+
         Args:
             function: The blocking call.
             undo: Receives the result if the awaiting task was cancelled. Its errors are ignored. With `undo`, a

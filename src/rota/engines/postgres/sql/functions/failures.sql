@@ -1,5 +1,13 @@
--- Dead letters grouped by cause. The entry points are planned for their arguments, so unused filters disappear from the
--- inlined predicates, and a group filter selects the index by group.
+-- Dead letters grouped by cause.
+--
+-- A plain GROUP BY would read every dead letter, and the dashboard asks most often just when there are millions. So the
+-- work is bounded instead. _causes jumps through the index from one cause to the next, which PostgreSQL does not do by
+-- itself for DISTINCT. failures then reads only the newest rows of each cause, ranks the causes by that capped count,
+-- and fetches the first occurrence, an example and the history for the winners alone. Filters that no index covers are
+-- applied after each LIMIT, in a CASE, because in the WHERE clause a rare match would make the scan unbounded again.
+--
+-- This relies on the planner inlining the small SQL functions, and on force_custom_plan: with the arguments known,
+-- unused filters disappear from the predicates, and a group filter selects the index by group.
 
 -- The part of a filter that the indexes cover.
 CREATE OR REPLACE FUNCTION _died_of(j finished_jobs, p_queue text, p_cause text, f job_filter) RETURNS boolean
