@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import rota
-from rota.engines.sqlite import mailbox
+from rota.engines.sqlite import datagrams
 from support.forks import fork, join
 from support.wait import FOREVER, WAIT_TIMEOUT, until
 
@@ -48,7 +48,7 @@ def test_finishing_a_job_wakes_watchers_in_other_stores(
     keep_done: int,
 ) -> None:
     set_polling(monkeypatch, FOREVER)
-    monkeypatch.setattr(mailbox, "PEER_CACHE_SECONDS", 0)
+    monkeypatch.setattr(datagrams, "PEER_CACHE_SECONDS", 0)
     store, other = open_store(url=url), open_store(url=url)
     queue = other.queue("mail")
     for finish in WAYS_TO_FINISH:
@@ -74,7 +74,7 @@ def test_progress_wakes_watchers_in_other_stores(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     set_polling(monkeypatch, FOREVER)
-    monkeypatch.setattr(mailbox, "PEER_CACHE_SECONDS", 0)
+    monkeypatch.setattr(datagrams, "PEER_CACHE_SECONDS", 0)
     store, other = open_store(url=url), open_store(url=url)
     job_id = store.queue("mail").enqueue("x")
     job = other.queue("mail").claim_one("worker")
