@@ -5,7 +5,7 @@ variable `CELERY_LOADER=rota.contrib.celery:Loader` causes that import and chang
 
 The modules, from the outside in:
 
-- `transport` and `channel` implement kombu's interface.
+- `transport` and `channel` implement kombu's interface, with the `options`. `messages` maps messages to jobs.
 - `broker` has what the connections of one process share: the store, and the services below.
 - `bindings` stores which queues an exchange routes to.
 - `consumer` claims the messages that are jobs, `leases` renews and settles them, and `reporter` reports on them.

@@ -120,7 +120,7 @@ class Transport(virtual.Transport):
             end.close()
 
     def wake(self) -> None:
-        """Tell the consumer's thread that there may be a message."""
+        """Tell the thread in `drain_events` or Celery's event loop that there may be a message."""
         if not self._has_messages.is_set():
             self._has_messages.set()
             if sockets := self._sockets:
