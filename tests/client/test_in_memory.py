@@ -5,19 +5,19 @@ import random
 import threading
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
+from importlib import import_module
 from typing import Any
 
 import pytest
 
 import rota
-from conformance.suite import transport as conformance
 from rota.testing import ManualClock
 from support.wait import WAIT_TIMEOUT, until
 
-# Every conformance test that needs no store.
+# Every conformance test that needs no store. An import statement would find the fixture of the same name.
 globals().update(
     (name, test)
-    for name, test in vars(conformance).items()
+    for name, test in vars(import_module("conformance.suite.transport")).items()
     if name.startswith("test_") and inspect.signature(test).parameters.keys().isdisjoint({"store", "open_store"})
 )
 

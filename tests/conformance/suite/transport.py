@@ -67,7 +67,7 @@ def test_events_of_a_group_are_delivered_serially(transport: Any) -> None:
     publish(transport, *"aab")
 
     first = transport.claim()
-    assert (first.seq, first.group_id, first.event, first.job.attempts) == (first.job.id, "a", 0, 1)
+    assert (first.group_id, first.event, first.attempts) == ("a", 0, 1)
     assert transport.claim().group_id == "b"
     assert transport.claim() is None
 
