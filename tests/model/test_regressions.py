@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model.adapter import Clock
-from model.checker import Checker
+from model.checker import Checker, Step
 from rota.engines.protocol import Engine
 from rota.model.rows import ClaimResult
 
@@ -250,3 +250,20 @@ def test_cancelling_a_displaced_head_keeps_the_group_position(transport: Checker
     transport.cancel(2)
 
     assert jobs(transport.claim("worker", n=2)) == [3, 1]
+
+
+@pytest.mark.parametrize("is_swept", [False, True])
+@pytest.mark.parametrize("other", ["none", "waiting", "started"])
+def test_key_of_an_expired_workflow_that_a_transaction_cancels(queue: Checker, other: str, is_swept: bool) -> None:
+    """F16, Q15: the transaction sees the key as its commit will leave it."""
+    queue.enqueue(1, expires=5, unique_key="key")
+    queue.start_workflow(1)
+    queue.at(50)
+    if other != "none":
+        queue.enqueue(2, unique_key="key")
+    if other == "started":
+        queue.claim("worker")
+    if is_swept:
+        queue.sweep()
+
+    queue.transaction(Step("request_cancel", (1,), {}), Step("enqueue", (3,), {"unique_key": "key"}))

@@ -47,7 +47,7 @@ def _stage(
     if action in (None, "keep"):
         return action
     if action != "delete" and job.unique_key is not None:
-        _stage_key(writes, queue, job, job.unique_key)
+        _stage_key(writes, queue, job, job.unique_key, is_redrive=action == "redrive")
     if action == "delete":
         writes.write_job(queue, job, JobVersion(None, is_finished=True, is_deleted=True))
         writes.defer(admin.delete, writes.store, queue, [job])
@@ -58,9 +58,14 @@ def _stage(
     return action
 
 
-def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str) -> None:
-    """Let the rest of the transaction see that a dead or expired job holds its key again."""
-    if writes.read(("unique key", queue.name, key), None) is None and queue.key_holder(key) in (None, job.id):
+def _stage_key(writes: WriteSet, queue: QueueState, job: Job, key: str, *, is_redrive: bool) -> None:
+    """Let the rest of the transaction see that a dead or expired job holds its key again.
+
+    A redrive takes any free key. An expired job only keeps one that no other job has taken in the meantime.
+    """
+    has_kept_key = key in queue.unique_keys and queue.unique_keys[key].job_id == job.id
+    holds_key = has_kept_key or (is_redrive and queue.key_holder(key) is None)
+    if writes.read(("unique key", queue.name, key), None) is None and holds_key:
         writes.versions["unique key", queue.name, key] = job
 
 

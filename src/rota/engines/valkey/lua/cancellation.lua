@@ -70,7 +70,9 @@ function api.prepare_cancel(queue, request)
     local job = jobs.find(queue, request.id)
     local action = prepare(queue, job, request.force, request.is_child)
     local key = action and job.unique_key or false
-    local holds_key = key and (unique.holder(queue, key) or job.id) == job.id
+    -- A redrive takes any free key. An expired job only keeps one that no other job has taken in the meantime.
+    local record = key and unique.get(queue, key)
+    local holds_key = record and record.id == job.id or key and action == 'redrive' and not unique.holder(queue, key)
     return {now, action, action and locks.lock_job(queue, job), holds_key and key}
 end
 
