@@ -176,21 +176,27 @@ def test_the_first_queue_keeps_its_priority_after_it_was_empty(deploy: Deploy) -
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("url", "pool"),
-    [("redis", "prefork"), ("postgresql", "prefork"), *(("valkey", pool) for pool in ("threads", "solo", "gevent"))],
+    [
+        ("redis", "prefork"),
+        ("postgresql", "prefork"),
+        *(("valkey", pool) for pool in ("threads", "solo", "gevent", "prefork --max-tasks-per-child=1")),
+    ],
     indirect=["url"],
 )
 def test_a_stall_repeats_at_most_one_task_per_slot(deploy: Deploy, url: str, pool: str) -> None:
     """Y6. One worker's traffic is held up for longer than the lease, while another worker is idle."""
     lease, backlog = 6, [f"backlog {number}" for number in range(8)]
     shop = deploy(worker_concurrency=2, broker_transport_options={"lease": lease})
+    for number in range(4):  # Each child that exits frees one slot too many in Celery's own count.
+        shop.call("send", "early", f"before {number}")
     shop.call("start_links", "link", "gate")
     shop.call("send", "early", "running", "gate")
     for key in backlog:
         shop.call("send", "early", key, None, 0.5)
 
     with proxy(url) as relay:
-        shop.worker("--pool", pool, broker_url=relay.url if url.startswith("redis:") else f"rota+{relay.url}")
-        shop.wait_for("start", "link")
+        shop.worker("--pool", *pool.split(), broker_url=relay.url if url.startswith("redis:") else f"rota+{relay.url}")
+        shop.wait_for("start", "link", "link" if pool == "solo" else "running")
         time.sleep(1)  # For its acks and prefetching
         relay.is_stalled = True
         shop.open_gate("gate")
