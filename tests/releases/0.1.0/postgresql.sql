@@ -785,21 +785,13 @@ CREATE TABLE rota.meta (
     CONSTRAINT meta_id_check CHECK (id)
 );
 CREATE UNLOGGED TABLE rota.notifications (
-    id bigint NOT NULL,
+    id bigint DEFAULT nextval('rota.version_sequence'::regclass) NOT NULL,
     xid xid8 DEFAULT pg_current_xact_id() NOT NULL,
     sent_at timestamp with time zone DEFAULT statement_timestamp() NOT NULL,
     channel text NOT NULL COLLATE pg_catalog."C",
     payload text
 )
 WITH (autovacuum_vacuum_scale_factor='0.01', autovacuum_vacuum_threshold='2000', autovacuum_vacuum_cost_delay='0');
-ALTER TABLE rota.notifications ALTER COLUMN id ADD GENERATED ALWAYS AS IDENTITY (
-    SEQUENCE NAME rota.notifications_id_seq
-    START WITH 1
-    INCREMENT BY 1
-    NO MINVALUE
-    NO MAXVALUE
-    CACHE 1
-);
 CREATE TABLE rota.orphans (
     queue text NOT NULL COLLATE pg_catalog."C",
     job_id bigint NOT NULL
@@ -924,7 +916,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, 'f5e1a08371dc7f59', '2026-12-26 21:30:49.021883+00', false, '2026-12-26 21:30:48.681402+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '0f0c8d4115f76384', '2026-12-26 23:35:38.497811+00', false, '2026-12-26 23:35:38.212214+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -1012,7 +1004,6 @@ INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 15, 1800086431000000);
 INSERT INTO rota.unique_keys VALUES ('mails', 'once', 26, 0);
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
 SELECT pg_catalog.setval('rota.id_sequence', 83, true);
-SELECT pg_catalog.setval('rota.notifications_id_seq', 1, false);
 SELECT pg_catalog.setval('rota.version_sequence', 34, true);
 ALTER TABLE ONLY rota.audit_log
     ADD CONSTRAINT audit_log_pkey PRIMARY KEY (id);
