@@ -113,6 +113,8 @@ def link_definition(page: Path, link: re.Match[str]) -> str:
     tree = ast.parse((page.parent / link["path"]).read_text(encoding="utf-8"))
     definitions = ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef
     lines = [node.lineno for node in ast.walk(tree) if isinstance(node, definitions) and node.name == link["name"]]
+    constants = [target for node in tree.body if isinstance(node, ast.Assign) for target in node.targets]
+    lines += [target.lineno for target in constants if ast.unparse(target) == link["name"]]
     if len(lines) != 1:
         raise click.ClickException(f"{page.name} links to {link['name']}, which {link['path']} must define once")
     return f"[`{link['name']}`]({link['path']}#L{lines[0]})"

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 import rota
-from rota.contrib.celery.bindings import Binding, StoredBindings
+from rota.contrib.celery.bindings import Route, StoredBindings
 from rota.model.rules import BINDINGS_QUEUE
 from support.cli import Cli, Shell
 from support.dashboard import report
 from support.envelopes import BODY, CELERY_ID, HOSTILE_HEADERS, envelope, publish
 
-ROUTE = Binding("orders", "topic", "order.#", "celery")
+ROUTE = Route("orders", "topic", "order.#", "celery")
 
 
 def test_celery_module_as_app_suggests_url(shell: Shell) -> None:

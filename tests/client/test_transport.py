@@ -12,8 +12,8 @@ def test_transport_and_queue_share_their_jobs(store: Any) -> None:
     queue.enqueue({"text": True}, group="bob")
 
     assert queue.get_job(seq).payload is event
-    assert queue.claim_one().payload is event
-    assert transport.claim().event == {"text": True}
+    assert transport.claim().event is event
+    assert queue.claim_one().payload == {"text": True}
 
 
 def test_transport_stays_usable_after_close(store: Any) -> None:

@@ -22,7 +22,7 @@
 
 A job that only waits for a time names a checkpoint that is never written: `pause:NAME` between the rounds of a loop,
 or `redriven:NAME:N` while it polls a redriven child. A signal or sleep that raises `Cancelled` stores `CANCELLED` as
-its value, and one that is sent after the request starts with `LATE`.
+its value, and one that is sent after a cancel request starts with `LATE`.
 
 Application data is encoded with the store's codec. The structures around it are JSON arrays. The value or
 failure of a step may follow a line with the digest of its arguments.

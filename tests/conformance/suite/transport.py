@@ -129,6 +129,20 @@ def test_first_event_decides_the_priority_of_its_group(transport: Any) -> None:
 # Leases
 
 
+def test_heartbeat_keeps_the_group_blocked(transport: Any, clock: ManualClock) -> None:
+    """Contract: T3."""
+    publish(transport, *"aa")
+    lease = transport.claim("worker", 10)
+    clock.advance(10)
+    assert lease.heartbeat()
+
+    clock.advance(10)
+    assert transport.claim() is None
+    clock.advance(0.000001)
+    assert not lease.heartbeat()
+    assert transport.claim().event == 0
+
+
 @pytest.mark.parametrize("end", ["ack", "nack"])
 def test_expired_lease_can_be_settled_until_the_next_claim_in_its_group(
     transport: Any, clock: ManualClock, end: str

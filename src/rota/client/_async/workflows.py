@@ -38,8 +38,8 @@ async def end_wait(context: QueueContext, job_id: int, key: str, value: str, tx:
         scope.bind(context.engine).checkpoint_values,
         [checkpoints.CANCEL, f"deadline:{key}", f"shielded:{key}"],
     )
-    request, deadline, shielded = await runtime.call(scope.runner, read, job_id, names)
-    if request is None:
+    cancel_request, deadline, shielded = await runtime.call(scope.runner, read, job_id, names)
+    if cancel_request is None:
         return await signal(context, job_id, key, value, tx)
     is_over = deadline is not None and shielded is None
     return not is_over and await signal(context, job_id, key, checkpoints.LATE + value, tx)

@@ -19,8 +19,8 @@ from rota.utils.units import MAX_INT32
 _NEVER = 100 * 365 * 86_400
 
 
-class Binding(NamedTuple):
-    """A route to a queue. As in AMQP, every queue is also bound to the nameless exchange under its own name."""
+class Route(NamedTuple):
+    """An AMQP binding to a queue. Every queue is also bound to the nameless exchange under its own name."""
 
     exchange: str
     type: str
@@ -28,7 +28,7 @@ class Binding(NamedTuple):
     queue: str
 
     @classmethod
-    def default(cls, queue: str) -> Binding:
+    def default(cls, queue: str) -> Route:
         return cls("", "direct", queue, queue)
 
     def matches(self, routing_key: str) -> bool:
@@ -49,16 +49,16 @@ class StoredBindings:
         # A full store must not keep out the workers that would drain it.
         self._queue = Queue(QueueContext(store.session, BINDINGS_QUEUE, for_worker=True))
 
-    def __contains__(self, binding: Binding) -> bool:
+    def __contains__(self, binding: Route) -> bool:
         return self._queue.find_key(_digest(binding)) is not None
 
-    def add(self, binding: Binding) -> None:
+    def add(self, binding: Route) -> None:
         # Nearly every binding exists already, and reading is cheaper.
         if binding not in self:
             group, name = _digest(binding.exchange), _digest(binding.queue)
             self._queue.enqueue(list(binding), group=group, name=name, unique_key=_digest(binding), delay=_NEVER)
 
-    def remove(self, binding: Binding) -> None:
+    def remove(self, binding: Route) -> None:
         if (job_id := self._queue.find_key(_digest(binding))) is not None:
             self._queue.cancel(job_id)
 
@@ -66,9 +66,9 @@ class StoredBindings:
         for job in self._queue.jobs("pending", name=_digest(queue), limit=MAX_INT32):
             self._queue.cancel(job.id)
 
-    def of(self, exchange: str) -> list[Binding]:
+    def of(self, exchange: str) -> list[Route]:
         """Return an exchange's bindings."""
-        return [Binding(*job.payload) for job in self._queue.jobs("pending", group=_digest(exchange), limit=MAX_INT32)]
+        return [Route(*job.payload) for job in self._queue.jobs("pending", group=_digest(exchange), limit=MAX_INT32)]
 
 
 def _digest(value: object) -> str:

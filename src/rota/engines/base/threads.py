@@ -76,7 +76,7 @@ class AsyncThreadPool:
         """Call a function in a thread, and delay a cancellation until it has returned.
 
         asyncio cannot stop a thread. If a cancelled task just stopped waiting, a claim would still lease jobs that no
-        one receives, and a `BEGIN` would leave its locks behind. `asyncio.shield` does not help, because it returns at
+        one receives, and a `BEGIN` would leave its locks behind. `asyncio.shield` does not help, because it raises at
         once and drops the result. `asyncio.wait` never cancels what it waits for, so this waits again, undoes the
         call, and only then lets the cancellation through.
 

@@ -31,7 +31,7 @@ MAX_COOLDOWN = 2 * MAX_RETRY_DELAY
 
 
 class BaseTransaction(ABC):
-    """An `DatabaseRunner` whose operations join one transaction."""
+    """A `DatabaseRunner` whose operations join one transaction."""
 
     @abstractmethod
     def write(self, operation: Callable[[Database, *Ts], T], *args: *Ts) -> T:

@@ -77,7 +77,7 @@ def cancel_action(
     if state == "done":
         return None
     if state == "dead":
-        # Only once, because a parent repeats its request in every run, and an `on_dead` hook after every death.
+        # Only once, because a parent repeats its cancel request in every run, and an `on_dead` hook after every death.
         return "redrive" if has_started and not has_cancel_request else None
     if not has_started and not (is_child and is_running):
         return "delete"

@@ -202,7 +202,7 @@ async def _execute(
                 _check_transaction(run, key, tx)
                 bound = functools.partial(call.func.function, tx, *call.args, **call.keywords)
                 staged = add_digest(digest, encode(await _call(run, key, bound)))
-                await storage.stage(run, key, staged, tx)
+                await storage.save_in_tx(run, key, staged, tx)
             run.record_saved(key, staged)
             return None
         returned = await _call(run, key, call)
@@ -213,7 +213,7 @@ async def _execute(
         if not checks.is_failure(run, error) or (staged is not None and await storage.is_saved(run, key, staged)):
             raise
         failure = add_digest(digest, await _record_failure(run, key, errors.find_original(error)))
-        # A request that came during the last attempt has the same effect as during an earlier one.
+        # A cancel request that came during the last attempt has the same effect as during an earlier one.
         return CANCELLED if not is_shielded and await storage.is_cancel_requested(run) else failure
     await storage.save(run, key, add_digest(digest, encode(returned)))
     return None
