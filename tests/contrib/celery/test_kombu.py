@@ -136,14 +136,17 @@ def test_a_temporary_queue_that_expires_during_its_declaration_stays_temporary(u
 @on_servers
 def test_large_messages_arrive_over_a_slow_link(url: str, store: rota.Store) -> None:
     """Y3. Each takes longer than a call may be silent, and together they take longer than the lease."""
+    payloads = [[number, "x" * 1_000_000] for number in range(6)]
     with Connection(f"rota+{url}") as connection:
-        for number in range(6):
-            connection.SimpleQueue("images").put([number, "x" * 1_000_000])
+        for payload in payloads:
+            connection.SimpleQueue("images").put(payload)
 
     with proxy(url) as relay, Connection(f"rota+{relay.url}", transport_options={"lease": 6}) as connection:
         relay.bytes_per_second = 1_000_000
         images = connection.SimpleQueue("images")
         images.consumer.qos(prefetch_count=6)
-        for _ in range(6):
-            images.get(timeout=WAIT_TIMEOUT).ack()
+        for payload in payloads:
+            message = images.get(timeout=WAIT_TIMEOUT)
+            assert message.payload == payload
+            message.ack()
         until(lambda: not store.queue("images").jobs())
