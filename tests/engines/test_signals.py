@@ -1,5 +1,6 @@
 """A storm of real signals, whose handler raises like Ctrl-C, never leaves an operation half done. Contract: C11."""
 
+import itertools
 import random
 import signal
 import sys
@@ -9,6 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from types import FrameType
 from typing import Any
 
 import pytest
@@ -99,3 +101,39 @@ def test_interrupted_operations_are_atomic(
         url = request.getfixturevalue(f"{engine}_url")
 
     Fork(run_storm, url, interrupts_per_operation).finish()
+
+
+def interrupt_at_lock(number: int) -> None:
+    """Raise where a signal handler could: after the given acquisition of a `Condition`, before the block that frees it."""
+    acquisitions = itertools.count()
+
+    def profile(frame: FrameType, event: str, arg: object) -> None:
+        is_acquired = event == "c_return" and frame.f_code is threading.Condition.__enter__.__code__
+        if is_acquired and next(acquisitions) == number:
+            raise KeyboardInterrupt
+
+    sys.setprofile(profile)
+
+
+def leak_each_lock(url: str) -> None:
+    def send(store: rota.Store) -> None:
+        with store.transaction() as tx:
+            store.queue("mail").enqueue("first", tx=tx)
+        store.queue("mail").enqueue("second")
+
+    for number in itertools.count():
+        store = None
+        interrupt_at_lock(number)
+        try:
+            send(store := rota.open(url))
+        except KeyboardInterrupt:
+            send(store := store or rota.open(url))
+            store.close()
+        else:
+            assert number, "the driver's pool no longer uses a Condition"
+            return
+
+
+@pytest.mark.long
+def test_an_interrupt_that_leaks_a_lock_of_the_pool_leaves_the_process_usable(postgres_url: str) -> None:
+    Fork(leak_each_lock, postgres_url).finish()
