@@ -104,7 +104,7 @@ def test_interrupted_operations_are_atomic(
 
 
 def interrupt_at_lock(number: int) -> None:
-    """Raise where a signal handler could: after the given acquisition of a `Condition`, before the block that frees it."""
+    """Raise where a signal handler could: after a `Condition` takes its lock, and before the `with` block begins."""
     acquisitions = itertools.count()
 
     def profile(frame: FrameType, event: str, arg: object) -> None:
