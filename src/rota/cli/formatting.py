@@ -35,8 +35,7 @@ def format_attempts(job: JobRecord) -> str:
 
 def format_error(job: JobRecord) -> str:
     """Summarize a job's last error in one line."""
-    _, exception = tracebacks.split_error(job.last_error or job.reason or "")
-    summary = exception.partition("\n")[0]
+    summary = tracebacks.error_line(job.last_error or job.reason or "")
     if job.worker_lost:
         return f"worker lost ({summary})"
     if summary and job.state != "dead" and 0 < count_old_failures(job) == len(job.failures):

@@ -73,10 +73,15 @@ def parse_error(error: str) -> tuple[str | None, str]:
     return None, exception
 
 
+def error_line(error: str) -> str:
+    """Return the first line of an error's exception, such as `KeyError: 'id'`."""
+    _, exception = split_error(error)
+    return exception.partition("\n")[0]
+
+
 def error_message(error: str) -> str:
     """Return the first line of an error's message, without the exception type."""
-    _, exception = split_error(error)
-    return _EXCEPTION_TYPE.sub("", exception.partition("\n")[0], count=1)
+    return _EXCEPTION_TYPE.sub("", error_line(error), count=1)
 
 
 def error_cause(error: str) -> str:

@@ -26,20 +26,15 @@ def job_status(job: JobRecord, now: float, is_celery: bool = False) -> Status:
     if job.state == "done":
         return Status("Done", "success", at=job.done_at)
     if job.state == "dead":
-        detail = _error_line(job.last_error or job.reason)
+        detail = tracebacks.error_line(job.last_error or job.reason or "")
         return Status("Dead", "danger", f"Worker lost: {job.reason}" if job.worker_lost else detail, job.died_at)
     if job.state == "processing":
         if job.claim_expires_at is not None and job.claim_expires_at < now:
             return Status("Lease expired", "warning", job.worker_id, job.claim_expires_at)
         return Status("Running", "info", job.worker_id, job.claimed_at)
     if job.attempts:
-        return Status("Retrying", "warning", _error_line(job.last_error), job.run_at)
+        return Status("Retrying", "warning", tracebacks.error_line(job.last_error or ""), job.run_at)
     if job.run_at > now:
         return Status("Scheduled", "neutral", at=job.run_at)
     # Not "Ready", because its group or a limit may be blocking it.
     return Status("Pending", "neutral", at=max(job.run_at, job.enqueued_at))
-
-
-def _error_line(error: str | None) -> str:
-    _, exception = tracebacks.split_error(error or "")
-    return exception.partition("\n")[0]
