@@ -1,8 +1,8 @@
-"""The interface between a task's calls and its stored payloads."""
+"""What converting calls to payloads needs before pydantic is imported. The rest is in `signature`."""
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Any
 
 from rota.errors import PayloadError
 from rota.serialization.codecs import JSON
@@ -13,20 +13,6 @@ Kwargs = dict[str, Any]
 
 class PayloadMismatch(TypeError):
     """A job's payload does not match its task's signature. A custom validator's message may quote the payload."""
-
-
-class Signature(Protocol):
-    """What a producer needs to know about a task's parameters and result."""
-
-    returns_value: bool
-
-    def dump(self, args: Args, kwargs: Kwargs) -> dict[str, Any]:
-        """Return the payload for a call."""
-        ...
-
-    def load_result(self, data: Any) -> Any:
-        """Convert a stored result to the return type."""
-        ...
 
 
 class UnknownSignature:
