@@ -1,4 +1,4 @@
-"""What converting calls to payloads needs before pydantic is imported. The rest is in `signature`."""
+"""The parts of argument conversion that do not need pydantic. The rest is in `signature`."""
 
 from __future__ import annotations
 
