@@ -12,7 +12,7 @@ from rota.engines.memory.models import Batch, Job
 from rota.engines.memory.state import QueueState, StoreState
 from rota.engines.memory.writes import WriteSet, check_unlocked
 from rota.model import deferred, rules
-from rota.model.rows import BatchRow, NewBatch, NewJob
+from rota.model.rows import BatchRow, NewBatch, NewJob, convert
 
 
 class MemoryBatches:
@@ -152,16 +152,5 @@ def _find(store: StoreState, name: str | None, limit: int, before: int | None) -
 
 
 def _to_row(store: StoreState, batch: Batch) -> BatchRow:
-    return BatchRow(
-        id=batch.id,
-        name=batch.name,
-        queue=batch.queue,
-        when=batch.when,
-        enqueued_at=batch.enqueued_at,
-        total=batch.total,
-        open=len(_members(store, batch, dead=False)),
-        dead=len(_members(store, batch, dead=True)),
-        callback_queue=batch.callback_queue,
-        callback_id=batch.callback_id,
-        finished_at=batch.finished_at,
-    )
+    live, dead = _members(store, batch, dead=False), _members(store, batch, dead=True)
+    return convert(batch, BatchRow, open=len(live), dead=len(dead))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import asdict, fields
+from dataclasses import fields
 from typing import Any
 
 from rota.engines.memory import batches
@@ -21,7 +21,7 @@ from rota.model.dump import (
     DumpKind,
     GroupClaim,
 )
-from rota.model.rows import CheckpointRow, JobOptions
+from rota.model.rows import CheckpointRow, JobOptions, convert
 
 
 class MemoryDump:
@@ -89,7 +89,7 @@ def _group_claims(queue: QueueState, job: Job) -> list[GroupClaim]:
 def _load_job(store: StoreState, dumped: DumpedJob) -> None:
     row = dumped.row._asdict()
     job = Job(
-        options=JobOptions(*(row[name] for name in JobOptions._fields)),
+        options=convert(dumped.row, JobOptions),
         key_until=dumped.key_until,
         parked_until=dumped.parked_until,
         **{field.name: row[field.name] for field in fields(Job) if field.name in row},
@@ -153,17 +153,11 @@ def _load_rate(store: StoreState, dumped: DumpedRate) -> None:
 
 def _dump_batches(store: StoreState) -> Iterator[DumpedBatch]:
     for batch in store.batches.values():
-        values = asdict(batch)
-        if batch.callback is not None:
-            values["callback"] = deferred.encode(batch.callback)
-        yield DumpedBatch(**values)
+        yield convert(batch, DumpedBatch, callback=batch.callback and deferred.encode(batch.callback))
 
 
 def _load_batch(store: StoreState, dumped: DumpedBatch) -> None:
-    values = dumped._asdict()
-    if dumped.callback is not None:
-        values["callback"] = deferred.decode(dumped.callback)
-    batches.insert(store, Batch(**values))
+    batches.insert(store, convert(dumped, Batch, callback=dumped.callback and deferred.decode(dumped.callback)))
 
 
 def _dump_pauses(store: StoreState) -> Iterator[DumpedPause]:

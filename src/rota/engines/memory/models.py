@@ -8,7 +8,7 @@ from typing import Any, Literal, NamedTuple
 from rota.engines.memory.indexes import Heap, K
 from rota.model import rules
 from rota.model.rates import Rate
-from rota.model.rows import Claim, JobOptions, JobRow, NewJob, Reason, State, When
+from rota.model.rows import Claim, JobOptions, JobRow, NewJob, Reason, State, When, convert
 
 SortKey = tuple[int, ...]
 Resource = tuple[Literal["job", "expiry", "unique key", "schedule", "signal"], str, int | str]
@@ -107,32 +107,13 @@ class Job:
     def to_row(self) -> JobRow:
         """Return an immutable snapshot."""
         claim = self.claim
-        return JobRow(
-            id=self.id,
-            state=self.state,
-            group=self.group,
-            name=self.name,
-            payload=self.payload,
-            headers=self.headers,
-            priority=self.priority,
-            attempts=self.attempts,
-            releases=self.releases,
-            run_at=self.run_at,
-            enqueued_at=self.enqueued_at,
-            expires_at=self.expires_at,
+        return convert(
+            self,
+            JobRow,
             token=claim.token if claim else None,
             worker_id=claim.worker_id if claim else None,
             claimed_at=claim.claimed_at if claim else None,
             claim_expires_at=claim.claim_expires_at if claim else None,
-            unique_key=self.unique_key,
-            batch=self.batch,
-            last_error=self.last_error,
-            failures=self.failures,
-            progress=self.progress,
-            result=self.result,
-            reason=self.reason,
-            cause=self.cause,
-            finished_at=self.finished_at,
             **self.options._asdict(),
         )
 
