@@ -114,17 +114,7 @@ def _read_metrics(
 
 
 def _summarize(store: StoreState, queue: QueueState) -> OverviewRow:
-    stats = queries.stats(store, queue)
-    return OverviewRow(
-        name=queue.name,
-        ready=stats.ready,
-        running=stats.processing,
-        retrying=stats.retrying,
-        oldest_ready_at=stats.oldest_ready_at,
-        has_dead=stats.dead > 0,
-        has_paused_groups=any(group is not None for group in queue.pauses),
-        pause=stats.pause,
-    )
+    return rules.summarize(queue.name, queries.stats(store, queue), paused_groups=bool(queue.pauses.keys() - {None}))
 
 
 def _checkpointed(store: StoreState, limit: int, before: int | None) -> list[tuple[str, int]]:

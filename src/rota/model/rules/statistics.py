@@ -7,7 +7,7 @@ from functools import cache
 from typing import get_args
 
 from rota.model.metrics import interval_start
-from rota.model.rows import ErrorGroupRow, JobFilter, JobRow, State
+from rota.model.rows import ErrorGroupRow, JobFilter, JobRow, OverviewRow, State, StatsRow, convert
 from rota.model.rules.constants import COUNT_LIMIT, FAILED, HISTORY_MINUTES, MINUTE_COUNT_LIMIT
 from rota.model.rules.lifecycle import last_failure_time
 from rota.utils.tracebacks import error_cause
@@ -20,6 +20,12 @@ def cap_counts(counts: Iterable[int]) -> tuple[tuple[int, int, int, int], tuple[
     capped = tuple(state for state, count in by_state.items() if count > COUNT_LIMIT)
     pending, processing, done, dead = (min(count, COUNT_LIMIT) for count in by_state.values())
     return (pending, processing, done, dead), capped
+
+
+def summarize(name: str, stats: StatsRow, *, paused_groups: bool) -> OverviewRow:
+    """Derive a queue's overview, for engines whose full statistics are cheap."""
+    running, has_dead = stats.processing, stats.dead > 0
+    return convert(stats, OverviewRow, name=name, running=running, has_dead=has_dead, has_paused_groups=paused_groups)
 
 
 def first_minute(now: int, minutes: int) -> int:
