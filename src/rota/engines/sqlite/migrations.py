@@ -1,5 +1,6 @@
 """Schema migrations. Each numbered file in `sql/` is one schema version."""
 
+import re
 import sqlite3
 from collections.abc import Iterator
 from functools import cache
@@ -13,6 +14,11 @@ def load_migrations() -> tuple[str, ...]:
     """Return the migration scripts, oldest first."""
     scripts = sorted(files("rota.engines.sqlite").joinpath("sql").iterdir(), key=lambda script: script.name)
     return tuple(script.read_text(encoding="utf-8") for script in scripts if script.name.endswith(".sql"))
+
+
+def data_tables() -> list[str]:
+    """Return all of Rota's tables but `rota_meta`. The file cannot tell, as the application's may share the prefix."""
+    return [name for name in re.findall(r"CREATE TABLE (\w+)", "".join(load_migrations())) if name != "rota_meta"]
 
 
 def schema_version(connection: sqlite3.Connection, path: str) -> int:
