@@ -72,7 +72,7 @@ def cron(expression: str, zone_name: str) -> Trigger:
         ) from None
     minute, hour = fields[:2]
     find = _find_wildcard_match if minute.startswith("*") or hour.startswith("*") else _find_fixed_time
-    return lambda after: _to_microseconds(find(parsed, zone, _EPOCH + after * _MICROSECOND))
+    return lambda after: (find(parsed, zone, _EPOCH + after * _MICROSECOND) - _EPOCH) // _MICROSECOND
 
 
 def format_fire_time(fire_time: int) -> str:
@@ -135,10 +135,6 @@ def _next_transition(zone: tzinfo, after: datetime, until: datetime) -> datetime
             return step
         after = step
     return None
-
-
-def _to_microseconds(instant: datetime) -> int:
-    return (instant - _EPOCH) // _MICROSECOND
 
 
 def _no_match_error(parsed: CronSim) -> ValueError:

@@ -62,18 +62,14 @@ class ThreadEvent:
         return self._is_clear.acquire(timeout=max(seconds, 0))
 
 
-class ThreadWaiter:
+class ThreadWaiter(ThreadEvent):
     """Lets a thread wait for a wake-up. The usual loop is: `clear`, check the store, `wait`."""
 
-    def __init__(self, address: Address) -> None:
-        self.address = address
-        self._event = ThreadEvent()
-        self.clear = self._event.clear
-        self.wake = self._event.set
+    wake = ThreadEvent.set
 
-    def wait(self, seconds: float) -> None:
-        """Wait for a wake-up or the timeout."""
-        self._event.wait(seconds)
+    def __init__(self, address: Address) -> None:
+        super().__init__()
+        self.address = address
 
 
 class Notifier:
