@@ -4,15 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from rota.client import claims
 from rota.client._async import runtime
-from rota.client.claims import (
-    ClaimedJob,
-    announce_settlement,
-    check_job,
-    lease_lost,
-    record_heartbeat,
-    unsaved_progress,
-)
+from rota.client.claims import ClaimedJob
 from rota.client.context import QueueContext
 from rota.client.session import POLL_INTERVAL, Tx
 from rota.errors import EngineBusy
@@ -69,9 +63,9 @@ async def _claim_blocking(context: QueueContext, request: ClaimRequest, timeout:
             started_at = monotonic()
             remaining = deadline - started_at
             try:
-                claims = await _claim_once(context, request)
-                if claims or remaining <= 0:
-                    return claims
+                claimed = await _claim_once(context, request)
+                if claimed or remaining <= 0:
+                    return claimed
                 sleep = await _time_until_due(context, started_at)
             except EngineBusy:
                 if remaining <= 0:
@@ -97,9 +91,9 @@ async def _claim_with_autojump(
     """Advance the test clock instead of sleeping."""
     deadline = clock.now_microseconds() + timeout
     while True:
-        claims = await _claim_once(context, request)
-        if claims or clock.now_microseconds() >= deadline:
-            return claims
+        claimed = await _claim_once(context, request)
+        if claimed or clock.now_microseconds() >= deadline:
+            return claimed
         next_due = await runtime.call(context.session.engine, context.engine.next_due)
         clock.jump_to(deadline if next_due.due_at is None else min(next_due.due_at, deadline))
 
@@ -116,19 +110,19 @@ async def settle_many(context: QueueContext, entries: Sequence[tuple[ClaimedJob,
         return 0
     # Announce first, or the worker's heartbeat could mistake the settled job for a lost lease.
     for job, settlement in entries:
-        announce_settlement(job, settlement.outcome, tx)
+        claims.announce_settlement(job, settlement.outcome, tx)
     try:
         settlements = [settlement for _, settlement in entries]
         valid = await runtime.call(scope.runner, scope.bind(context.engine).settle, settlements, strict=tx is not None)
     except BaseException:
         for job, _ in entries:
-            announce_settlement(job, None, tx)
+            claims.announce_settlement(job, None, tx)
         raise
 
     addresses: set[Address] = set()
     for (job, settlement), is_valid in zip(entries, valid, strict=True):
         if not is_valid:
-            announce_settlement(job, None, tx)
+            claims.announce_settlement(job, None, tx)
             continue
         addresses.add(job.id)
         # Acking a job without a group unblocks no successor, so idle consumers can stay asleep.
@@ -145,7 +139,7 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
     jobs = [job for job in jobs if belongs_to(context, job, tx)]
     if not jobs:
         return set()
-    progress = [unsaved_progress(job) for job in jobs]
+    progress = [claims.unsaved_progress(job) for job in jobs]
     deadlines = await runtime.call(
         scope.runner,
         scope.bind(context.engine).heartbeat,
@@ -154,12 +148,12 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
         progress if any(progress) else (),
     )
     if tx is not None and None in deadlines:
-        raise lease_lost()
+        raise claims.lease_lost()
 
     renewed = set()
     for job, deadline, stored_progress in zip(jobs, deadlines, progress, strict=True):
         if deadline is not None:
-            record_heartbeat(job, deadline, stored_progress)
+            claims.record_heartbeat(job, deadline, stored_progress)
             renewed.add(job)
             if stored_progress is not None:
                 scope.wake(job.id)
@@ -168,7 +162,7 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
 
 def belongs_to(context: QueueContext, job: ClaimedJob, tx: Tx) -> bool:
     """Return whether a job was claimed from this queue. In a transaction, raise `LeaseLost` if it was not."""
-    is_own = context.is_same_queue(check_job(job).context)
+    is_own = context.is_same_queue(claims.check_job(job).context)
     if not is_own and tx is not None:
-        raise lease_lost()
+        raise claims.lease_lost()
     return is_own
