@@ -80,6 +80,11 @@ def inspection() -> dict[str, Any]:
     }
 
 
+def control(command: str, *arguments: Any) -> None:
+    inspect("ping")
+    getattr(app.control, command)(*arguments, **REPLY)
+
+
 def revoke(task_id: str) -> None:
     app.control.revoke(task_id, **REPLY)
 

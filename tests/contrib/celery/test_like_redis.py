@@ -138,6 +138,24 @@ def test_prefetch_settings_apply_to_all_queues_together(
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("url", ["redis", "sqlite"], indirect=True)
+@pytest.mark.parametrize(
+    ("options", "command"),
+    [("--pool=gevent", ["pool_grow", 2]), ("--autoscale=2,2 --pool=gevent", ["autoscale", 4, 4])],
+    ids=["pool_grow", "autoscale"],
+)
+def test_remote_control_resizes_the_pool(deploy: Deploy, options: str, command: list[Any]) -> None:
+    shop = deploy()
+    shop.worker(*options.split())
+
+    shop.call("control", *command)
+
+    for key in "abcd":
+        shop.call("send", "early", key, "gate")
+    shop.wait_for("start", *"abcd")
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("url", ["redis", "postgresql", "valkey"], indirect=True)
 def test_the_publish_retry_policy_bridges_an_outage(deploy: Deploy, url: str) -> None:
     """Y6."""

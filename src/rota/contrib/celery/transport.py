@@ -17,7 +17,7 @@ from rota.contrib.celery.broker import brokers
 from rota.contrib.celery.channel import Channel
 from rota.contrib.celery.consumer import TICK_INTERVAL
 from rota.contrib.celery.options import read_options
-from rota.contrib.celery.outages import try_store
+from rota.contrib.celery.outages import call_store
 from rota.errors import SchemaMismatch
 from rota.model.rules import BINDINGS_QUEUE
 from rota.utils.clock import monotonic
@@ -102,7 +102,7 @@ class Transport(virtual.Transport):
         # kombu only waits between retries while connecting fails. A worker at work waits in `call_store` instead.
         if not worker.is_at_work():
             try:
-                try_store(lambda: self.brokers.get().store().session.engine.poll([BINDINGS_QUEUE]))
+                call_store(lambda: self.brokers.get().store().session.engine.poll([BINDINGS_QUEUE]))
             except SchemaMismatch as error:
                 error.add_note("In Django, add rota.contrib.django to INSTALLED_APPS and run `manage.py migrate`.")
                 raise
