@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 import rota
-from rota.contrib.celery.bindings import Route, StoredBindings
+from rota.contrib.celery.bindings import QueueBinding, StoredBindings
 from rota.model.rules import BINDINGS_QUEUE
 from support.cli import Cli, Shell
 from support.dashboard import report
 from support.envelopes import BODY, CELERY_ID, HOSTILE_HEADERS, envelope, publish
 
-ROUTE = Route("orders", "topic", "order.#", "celery")
+BINDING = QueueBinding("orders", "topic", "order.#", "celery")
 
 
 def test_celery_module_as_app_suggests_url(shell: Shell) -> None:
@@ -65,7 +65,7 @@ def test_workers_are_listed_with_their_node_names(cli: Cli, store: rota.Store) -
 
 
 def test_bindings_are_hidden_and_left_alone(cli: Cli, store: rota.Store) -> None:
-    StoredBindings(store).add(ROUTE)
+    StoredBindings(store).add(BINDING)
     (binding,) = store.queue(BINDINGS_QUEUE).jobs()
 
     for command in ("stats", "top", "doctor", "failures"):
@@ -78,7 +78,7 @@ def test_bindings_are_hidden_and_left_alone(cli: Cli, store: rota.Store) -> None
 
 
 def test_copy_and_export_preserve_bindings(cli: Cli, store: rota.Store, tmp_path: Path) -> None:
-    StoredBindings(store).add(ROUTE)
+    StoredBindings(store).add(BINDING)
     publish(store)
     copied, imported, file = f"sqlite:///{tmp_path}/copied.db", f"sqlite:///{tmp_path}/imported.db", f"{tmp_path}/dump"
 
@@ -89,5 +89,5 @@ def test_copy_and_export_preserve_bindings(cli: Cli, store: rota.Store, tmp_path
 
     for url in (copied, imported):
         with rota.open(url) as target:
-            assert StoredBindings(target).of("orders") == [ROUTE]
-            assert ROUTE in StoredBindings(target)
+            assert StoredBindings(target).of("orders") == [BINDING]
+            assert BINDING in StoredBindings(target)

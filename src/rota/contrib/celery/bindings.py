@@ -1,4 +1,4 @@
-"""The routes from exchanges to queues, which every sender must know."""
+"""The bindings from exchanges to queues, which every sender must know."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from rota.utils.units import MAX_INT32
 _NEVER = 100 * 365 * 86_400
 
 
-class Route(NamedTuple):
+class QueueBinding(NamedTuple):
     """An AMQP binding to a queue. Every queue is also bound to the nameless exchange under its own name."""
 
     exchange: str
@@ -28,7 +28,7 @@ class Route(NamedTuple):
     queue: str
 
     @classmethod
-    def default(cls, queue: str) -> Route:
+    def default(cls, queue: str) -> QueueBinding:
         return cls("", "direct", queue, queue)
 
     def matches(self, routing_key: str) -> bool:
@@ -49,16 +49,16 @@ class StoredBindings:
         # A full store must not keep out the workers that would drain it.
         self._queue = Queue(QueueContext(store.session, BINDINGS_QUEUE, for_worker=True))
 
-    def __contains__(self, binding: Route) -> bool:
+    def __contains__(self, binding: QueueBinding) -> bool:
         return self._queue.find_key(_digest(binding)) is not None
 
-    def add(self, binding: Route) -> None:
+    def add(self, binding: QueueBinding) -> None:
         # Nearly every binding exists already, and reading is cheaper.
         if binding not in self:
             group, name = _digest(binding.exchange), _digest(binding.queue)
             self._queue.enqueue(list(binding), group=group, name=name, unique_key=_digest(binding), delay=_NEVER)
 
-    def remove(self, binding: Route) -> None:
+    def remove(self, binding: QueueBinding) -> None:
         if (job_id := self._queue.find_key(_digest(binding))) is not None:
             self._queue.cancel(job_id)
 
@@ -66,9 +66,11 @@ class StoredBindings:
         for job in self._queue.jobs("pending", name=_digest(queue), limit=MAX_INT32):
             self._queue.cancel(job.id)
 
-    def of(self, exchange: str) -> list[Route]:
+    def of(self, exchange: str) -> list[QueueBinding]:
         """Return an exchange's bindings."""
-        return [Route(*job.payload) for job in self._queue.jobs("pending", group=_digest(exchange), limit=MAX_INT32)]
+        return [
+            QueueBinding(*job.payload) for job in self._queue.jobs("pending", group=_digest(exchange), limit=MAX_INT32)
+        ]
 
 
 def _digest(value: object) -> str:

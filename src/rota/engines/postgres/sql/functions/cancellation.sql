@@ -6,7 +6,7 @@ BEGIN
     RETURN EXISTS (SELECT FROM checkpoints WHERE job_id = p_id AND queue = p_queue AND name = p_name);
 END $$;
 
--- Stores the request of a live job that the caller has locked, unless it has one.
+-- Stores the cancel request of a live job that the caller has locked, unless it has one.
 CREATE OR REPLACE FUNCTION _ask_to_stop(p_now bigint, j jobs) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO checkpoints VALUES (j.id, p_now, j.queue, {CANCEL}, '') ON CONFLICT DO NOTHING;
@@ -23,7 +23,7 @@ BEGIN
     END IF;
 END $$;
 
--- Redrives a dead job that the caller has locked, if it is a workflow without a request. Returns whether it did.
+-- Redrives a dead job that the caller has locked, if it is a workflow without a cancel request. Returns whether it did.
 CREATE OR REPLACE FUNCTION _redrive_to_stop(p_now bigint, p_queue text, p_id bigint, p_in_transaction boolean)
 RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
