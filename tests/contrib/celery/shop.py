@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
@@ -155,6 +156,14 @@ def forward(key: str, gate: str) -> None:
         early.delay(f"{key} forwarded")
     except Exception as error:
         record("error", f"{key}: {type(error).__name__}")
+
+
+@app.task(name="delegate")
+def delegate(key: str, gate: str, how: str) -> None:
+    if how == "apply":
+        forward.apply([key, gate])
+    else:
+        asyncio.run(asyncio.to_thread(forward.run, key, gate))
 
 
 @app.task(name="postpone", bind=True)
