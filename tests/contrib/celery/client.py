@@ -174,6 +174,10 @@ def start_links(key: str, gate: str) -> None:
     (early.si(key, gate) | early.si(f"{key} next")).delay()
 
 
+def send_with_errback(key: str, gate: str, time_limit: float) -> None:
+    send("early", key, gate, time_limit=time_limit, link_error=early.si(f"{key} errback"))
+
+
 def send_in_transaction(key: str, commit: bool) -> Any:
     """Return a worker's reply to a control message that is sent inside the same transaction."""
     from django.db import transaction
