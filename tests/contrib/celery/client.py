@@ -175,7 +175,8 @@ def start_links(key: str, gate: str) -> None:
 
 
 def send_with_errback(key: str, gate: str, time_limit: float) -> None:
-    send("early", key, gate, time_limit=time_limit, link_error=early.si(f"{key} errback"))
+    # Celery calls an errback directly, without sending it, if it takes more than one argument.
+    send("early", key, gate, time_limit=time_limit, link_error=echo.si(f"{key} errback"))
 
 
 def send_in_transaction(key: str, commit: bool) -> Any:
