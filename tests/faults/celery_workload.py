@@ -11,11 +11,11 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from celery import Celery
+from celery import Celery, signals
 from kombu.exceptions import OperationalError
 
 import rota.contrib.celery  # noqa: F401
-from faults.history import BACKLOG, BACKLOG_SIZE, Event, report
+from faults.history import BACKLOG, BACKLOG_SIZE, FROM_LOOP, Event, report
 
 LEASE = float(os.environ["FAULTS_LEASE"])
 
@@ -34,6 +34,19 @@ def work(key: str, seconds: float) -> None:
 
 
 TASKS = {name: app.task(name=name, acks_late=name == "late")(work) for name in ("early", "late")}
+
+
+def send_from_loop(sender: Any, request: Any, **kwargs: Any) -> None:
+    """Have the worker's main loop send a task a little later, which may be during an outage."""
+    number, *links = request.args[0].split("/")
+    if number.isdigit() and links == ["late"]:
+        key = f"{FROM_LOOP}-{number}/late"
+        record("send", key)
+        record("sent", key)
+        sender.timer.call_after(2, TASKS["late"].delay, (key, 0))
+
+
+signals.task_received.connect(send_from_loop)
 
 
 def send_forever() -> None:

@@ -68,9 +68,8 @@ class StoredBindings:
 
     def of(self, exchange: str) -> list[QueueBinding]:
         """Return an exchange's bindings."""
-        return [
-            QueueBinding(*job.payload) for job in self._queue.jobs("pending", group=_digest(exchange), limit=MAX_INT32)
-        ]
+        jobs = self._queue.jobs("pending", group=_digest(exchange), limit=MAX_INT32)
+        return [QueueBinding(*job.payload) for job in jobs]
 
 
 def _digest(value: object) -> str:
