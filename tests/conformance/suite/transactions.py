@@ -359,3 +359,18 @@ def test_lease_can_be_settled_only_once_per_transaction(store: Any, queue: Any) 
             job.ack(tx=tx)
 
     assert queue.jobs() == []
+
+
+def test_async_transactions_take_turns_with_a_unique_key(rota_url: str) -> None:
+    """There are more of them than the store has threads or connections. Contract: Q15, X2."""
+
+    async def enqueue(store: rota.AsyncStore) -> int:
+        async with store.transaction() as tx:
+            return await tx.enqueue("reports", "rebuild", unique_key="report:7")
+
+    async def enqueue_concurrently(store: rota.AsyncStore) -> set[int]:
+        return set(await asyncio.gather(*(enqueue(store) for _ in range(50))))
+
+    with rota.open(rota_url) as store:
+        job_ids = asyncio.run(enqueue_concurrently(store.as_async()))
+        assert [job.id for job in store.queue("reports").jobs()] == list(job_ids)

@@ -3,14 +3,17 @@
 import gc
 import sqlite3
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 import rota
 from support.sqlite import OpenStore
+from support.wait import FOREVER, WAIT_TIMEOUT
 
 
 def test_rolled_back_ids_are_not_reused(store: rota.Store, queue: Any) -> None:
@@ -89,3 +92,33 @@ def test_connection_state_does_not_outlive_the_transaction(
     open_store(busy_timeout=0).queue("mail").enqueue("first")
     queue.enqueue_many(range(100))
     assert queue.claim_one().payload == "first"
+
+
+@pytest.mark.parametrize("call", ["cancel", "cancel by ID", "send", "send by ID", "pause a schedule", "get_job"])
+def test_only_writes_wait_for_the_writer_after_a_plain_begin(sqlite_file: Path, call: str) -> None:
+    """Each of these calls starts with a read. Contract: X4."""
+    app, paid = rota.App(f"sqlite:///{sqlite_file}?durability=normal"), rota.Signal("paid", int)
+
+    @app.task
+    def ship() -> None: ...
+
+    result = ship.enqueue()
+    app.store.schedules.put("nightly", ship.item(), every=86400)
+    act = {
+        "cancel": result.cancel,
+        "cancel by ID": ship.get_result(result.id).cancel,
+        "send": partial(result.send, paid, 1),
+        "send by ID": partial(ship.get_result(result.id).send, paid, 1),
+        "pause a schedule": partial(app.store.schedules.pause, "nightly"),
+        "get_job": partial(app.store.queue("default").get_job, result.id),
+    }[call]
+
+    connection = sqlite3.connect(sqlite_file, FOREVER, check_same_thread=False)
+    with closing(app), closing(connection), ThreadPoolExecutor() as threads:
+        connection.execute("BEGIN")
+        with app.store.transaction() as writer:
+            writer.enqueue("other", "job")
+            outcome = threads.submit(act, tx=connection)
+            wait([outcome], WAIT_TIMEOUT if call == "get_job" else 0.05)
+            assert outcome.done() == (call == "get_job")
+        assert outcome.result()

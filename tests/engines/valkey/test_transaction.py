@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +15,7 @@ import rota
 from rota import JobSpec
 from rota.testing import ManualClock
 from support.valkey import Server
+from support.wait import FOREVER, WAIT_TIMEOUT, until
 
 
 @pytest.fixture
@@ -22,7 +25,7 @@ def clock() -> ManualClock:
 
 @pytest.fixture
 def store(valkey_url: str, clock: ManualClock) -> Iterator[Any]:
-    with rota.open(valkey_url, clock=clock) as store:
+    with rota.open(valkey_url, clock=clock, busy_timeout=0.1) as store:
         yield store
 
 
@@ -149,3 +152,46 @@ def test_locks_are_renewed_while_a_transaction_is_open(store: Any, clock: Manual
         assert in_other_thread(queue.claim_one) is None
 
     assert queue.jobs() == []
+
+
+def test_waiting_transactions_hold_no_thread_and_can_be_cancelled(valkey_server: Server, valkey_url: str) -> None:
+    """Contract: X2."""
+
+    async def enqueue(store: rota.AsyncStore, is_locked: asyncio.Event) -> int:
+        await is_locked.wait()
+        async with store.transaction() as tx:
+            return await tx.enqueue("mail", "waiter", unique_key="k")
+
+    async def main() -> None:
+        async with await rota.aopen(valkey_url, pool_size=1, busy_timeout=FOREVER) as store:
+            is_locked = asyncio.Event()
+            cancelled, *waiters = [asyncio.create_task(enqueue(store, is_locked)) for _ in range(3)]
+            async with store.transaction() as tx:
+                job_id = await tx.enqueue("mail", "holder", unique_key="k")
+                calls = valkey_server.calls()
+                is_locked.set()
+                await asyncio.to_thread(until, lambda: valkey_server.calls() > calls + 20)
+                cancelled.cancel()
+                await asyncio.wait([cancelled])
+            assert await asyncio.gather(*waiters) == [job_id, job_id]
+
+    asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
+
+
+def test_a_deadlock_ends_before_the_busy_timeout(valkey_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Contract: X2."""
+    monkeypatch.setattr("rota.engines.valkey.locks.DEADLOCK_TIMEOUT", 0.05)
+    both_hold_a_key = threading.Barrier(2)
+
+    def enqueue(first: str, second: str) -> None:
+        with store.transaction() as tx:
+            tx.enqueue("mail", first, unique_key=first)
+            both_hold_a_key.wait(WAIT_TIMEOUT)
+            tx.enqueue("mail", second, unique_key=second)
+
+    with rota.open(valkey_url, busy_timeout=FOREVER) as store, ThreadPoolExecutor() as threads:
+        calls = [threads.submit(enqueue, *keys) for keys in ("ab", "ba")]
+        errors = [type(call.exception(WAIT_TIMEOUT)) for call in calls]
+        assert rota.EngineBusy in errors
+        enqueue_in_transaction(store, store.queue("mail"), "a", "b")
+        assert store.queue("mail").stats().pending == 2

@@ -30,7 +30,9 @@ CONFIRMED = frozenset(
     | {"cancel", "request_cancel", "cancel_children", "cancel_batch", "purge"}
     | {"load", "advance_sequence", "clear_queue", "clear_store"}
 )
-# Workers call the confirmed functions under a second name, which is in neither set.
+# Transactions take their locks with these, and do their own waiting if another transaction is in the way.
+LOCKING = frozenset({"prepare_enqueue", "prepare_signal", "prepare_cancel", "lock_leases"})
+# Workers call the confirmed functions under a second name, which is in none of these sets.
 BY_WORKER = "_by_worker"
 MAX_IDLE_SECONDS = 7 * 86_400
 

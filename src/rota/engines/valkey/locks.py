@@ -1,0 +1,37 @@
+"""Waiting for the locks of other transactions.
+
+A Lua function cannot block, so the server refuses a call that meets a lock (lua/locks.lua), and the client polls.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+
+from rota.errors import EngineBusy
+
+MIN_POLL_INTERVAL = 0.002
+MAX_POLL_INTERVAL = 1.0
+DEADLOCK_TIMEOUT = 5.0
+
+
+class LockWait:
+    """The polling schedule of one call in a transaction.
+
+    Args:
+        timeout: Seconds after which to give up.
+        holds_locks: Whether the transaction has locks of its own. Only then can it be part of a deadlock, which the
+            server does not detect. It gives up sooner, and at a random time so that the other side can go on.
+    """
+
+    def __init__(self, timeout: float, *, holds_locks: bool) -> None:
+        self._started_at = time.monotonic()
+        self._timeout = min(timeout, DEADLOCK_TIMEOUT * random.uniform(1, 2)) if holds_locks else timeout
+
+    def delay_after(self, refusal: EngineBusy) -> float:
+        """Return the seconds until the next attempt, or raise `refusal` if there is to be none."""
+        waited = time.monotonic() - self._started_at
+        if not refusal.job_locked or waited >= self._timeout:
+            raise refusal
+        # The more transactions compete, the longer they wait. Polling less often then keeps their total load flat.
+        return min(MIN_POLL_INTERVAL + waited / 2, MAX_POLL_INTERVAL) * random.random()
