@@ -574,3 +574,36 @@ def test_stop_signal_may_arrive_after_the_subprocess_has_died(
     result = app.task(max_attempts=1)(in_thread if style == "sync" else on_loop).enqueue()
     asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
     assert (result.record().state, result.record().attempts, compensations) == ("pending", 0, [])
+
+
+@MEMORY
+@pytest.mark.parametrize("grace", [FOREVER, None])
+@pytest.mark.parametrize("ending", [{"burst": True}, {"max_jobs": 1}, {"max_memory": 1}], ids=str)
+def test_worker_that_ends_by_itself_has_a_grace_period_to_clean_up(
+    store: rota.Store, monkeypatch: pytest.MonkeyPatch, ending: dict[str, Any], grace: float | None
+) -> None:
+    """Contract: K16."""
+    # Leave next to no time beyond the grace period.
+    for name in ("SHUTDOWN_TIMEOUT", "EXIT_RESERVE"):
+        monkeypatch.setattr(f"rota.worker.worker.{name}", 0)
+    app, finished = rota.App(store), []
+
+    @app.resource
+    async def uploader() -> AsyncIterator[None]:
+        yield
+        await asyncio.sleep(0.05)
+        finished.append("resource")
+
+    @app.on_success
+    def report(*_: object) -> None:
+        time.sleep(0.05)
+        finished.append("hook")
+
+    @app.task
+    def export() -> None: ...
+
+    export.enqueue()
+    app.run(grace=grace, **ending)
+
+    assert finished == ["hook", "resource"]
+    assert store.queue("default").jobs() == []
