@@ -9,9 +9,19 @@ from __future__ import annotations
 
 from datetime import date
 
+import rota
+import rota.contrib.django
 from tasks.example import app, build_report, mailer, send_receipt
 
 MONTH = date(2026, 12, 1)
+
+# Names
+
+# Module has no attribute "curent_job"; maybe "current_job" or "CurrentJob"?
+rota.curent_job()  # type: ignore[attr-defined]
+
+# Module has no attribute "get_ap"; maybe "get_app"?
+rota.contrib.django.get_ap()  # type: ignore[attr-defined]
 
 # Arguments
 

@@ -34,10 +34,12 @@ __all__ = ["DjangoApp", "RotaBackend", "TaskAborted", "app", "get_app"]
 _MODULES = {"RotaBackend": "backend", "TaskAborted": "results"}
 
 
-def __getattr__(name: str) -> Any:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    # This import explains what to install if Django or django-tasks is missing.
-    import_module(f"{__name__}.framework")
-    module = import_module(f"{__name__}.{_MODULES.get(name, 'application')}")
-    return module.get_app() if name == "app" else getattr(module, name)
+if not TYPE_CHECKING:  # Type checkers would accept any name.
+
+    def __getattr__(name: str) -> Any:
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        # This import explains what to install if Django or django-tasks is missing.
+        import_module(f"{__name__}.framework")
+        module = import_module(f"{__name__}.{_MODULES.get(name, 'application')}")
+        return module.get_app() if name == "app" else getattr(module, name)
