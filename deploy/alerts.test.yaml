@@ -75,6 +75,44 @@ tests:
           - labels: ALERTS{alertname="RotaQueuePaused", alertstate="firing", queue="reports", severity="warning"}
             value: 1
 
+  - name: a backlog, a blocked queue, and a queue that only workers report on
+    interval: 1m
+    input_series:
+      - {series: 'rota_queue_oldest_ready_seconds{instance="web", queue="mails"}', values: 0+60x30}
+      - {series: 'rota_queue_runnable_jobs{instance="web", queue="mails"}', values: 40x30}
+      # One group is parked, and the jobs of the others come and go.
+      - {series: 'rota_queue_oldest_ready_seconds{instance="web", queue="orders"}', values: 0+60x30}
+      - {series: 'rota_queue_runnable_jobs{instance="web", queue="orders"}', values: 0x22 2 0 1 3 0 0 4 1}
+      - {series: 'rota_queue_oldest_ready_seconds{instance="a", queue="images"}', values: 0+60x30}
+      # A paused queue has its own alert.
+      - {series: 'rota_queue_oldest_ready_seconds{instance="web", queue="reports"}', values: 0+60x30}
+      - {series: 'rota_queue_runnable_jobs{instance="web", queue="reports"}', values: 0x30}
+      - {series: 'rota_queue_paused{instance="web", queue="reports"}', values: 1x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: RotaQueueLatencyHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: mails}
+            exp_annotations:
+              summary: The oldest ready job in queue mails has waited 30m 0s
+              description: >-
+                Jobs could start now, so the queue needs more workers or a higher concurrency.
+                Check `rota explain mails` and `rota top`.
+          - exp_labels: {severity: warning, queue: images}
+            exp_annotations:
+              summary: The oldest ready job in queue images has waited 30m 0s
+              description: >-
+                Its jobs are either blocked or waiting for a free slot. Check `rota explain images` and `rota top`.
+      - eval_time: 30m
+        alertname: RotaQueueBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: orders}
+            exp_annotations:
+              summary: Jobs in queue orders have been blocked for 30m 0s
+              description: >-
+                A parked or paused group, an earlier job of their group, or a limit holds them back, so scaling out
+                would not help. Check `rota explain orders`.
+
   - name: new dead letters and a capped count
     interval: 1m
     input_series:

@@ -22,17 +22,37 @@ groups:
             The worker reconnects automatically, but jobs whose leases expire meanwhile will run again.
             Run `rota doctor` to diagnose the store.
 
+      # If nothing was runnable at some point in the last five minutes, an older job was not waiting for a worker.
+      # Only the dashboard exports that gauge. Where it is not scraped, this alert fires for blocked queues too.
       - alert: RotaQueueLatencyHigh
         expr: >-
           max by (queue) (rota_queue_oldest_ready_seconds) > 300
           unless on (queue) max by (queue) (rota_queue_paused) == 1
+          unless on (queue) min_over_time(rota_queue_runnable_jobs[5m]) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: The oldest ready job in queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }}
           description: >-
-            The queue needs more workers, or a limit is throttling it. Check `rota explain {{ $labels.queue }}`
-            and `rota top`.
+            {{ if query (printf "rota_queue_runnable_jobs{queue=%q}" $labels.queue) -}}
+            Jobs could start now, so the queue needs more workers or a higher concurrency.
+            {{- else -}}
+            Its jobs are either blocked or waiting for a free slot.
+            {{- end }} Check `rota explain {{ $labels.queue }}` and `rota top`.
+
+      # `for` is shorter than the range, so that a queue which alternates between these two alerts still fires one.
+      - alert: RotaQueueBlocked
+        expr: >-
+          max by (queue) (rota_queue_oldest_ready_seconds) > 300
+          and on (queue) min_over_time(rota_queue_runnable_jobs[5m]) == 0
+          unless on (queue) max by (queue) (rota_queue_paused) == 1
+        for: 4m
+        labels: {severity: warning}
+        annotations:
+          summary: Jobs in queue {{ $labels.queue }} have been blocked for {{ $value | humanizeDuration }}
+          description: >-
+            A parked or paused group, an earlier job of their group, or a limit holds them back, so scaling out would
+            not help. Check `rota explain {{ $labels.queue }}`.
 
       - alert: RotaQueuePaused
         expr: max by (queue) (rota_queue_paused) == 1
