@@ -9,15 +9,19 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from conformance import summary
+from support import conda_forge, machine
 from support.journal import Journal
 
 if TYPE_CHECKING:
+    from xdist.workermanage import WorkerController
+
     from support.databases import Databases
     from support.postgres import Server
     from support.valkey import Server as ValkeyServer
@@ -33,6 +37,8 @@ sys.dont_write_bytecode = False
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+_SELECTION_HINT = pytest.StashKey[str]()
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="run only the tests marked long")
@@ -40,22 +46,45 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Compile Rota and find the servers once, instead of in every xdist worker."""
+
+    def announce(message: str) -> None:
+        with config.pluginmanager.getplugin("capturemanager").global_and_fixture_disabled():
+            print(message, file=sys.stderr, flush=True)
+
+    conda_forge.announce = announce
     if hasattr(config, "workerinput"):
+        conda_forge.failures |= config.workerinput["failed_downloads"]
         return
     Journal.register(config)
     compileall.compile_dir(Path(__file__).parents[1] / "src", quiet=2)
-    # A selection of tests may need no server, but the whole suite would repeat the error thousands of times.
-    if config.args_source is not pytest.Config.ArgsSource.ARGS:
-        from support import postgres, valkey
+    if config.args_source is pytest.Config.ArgsSource.ARGS or config.getoption("keyword"):
+        return  # A selection of tests may need no server.
+    from support import postgres, valkey
 
+    for find_server in (postgres.find_binaries, valkey.find_program):
         try:
-            valkey.find_program()
-            if "ROTA_TEST_POSTGRES_DSN" not in os.environ:
-                postgres.find_binaries()
-        except RuntimeError as error:
-            raise pytest.UsageError(str(error)) from None
+            find_server()
+        except machine.MissingServer as error:
+            if not machine.is_skipping_allowed():
+                raise pytest.UsageError(str(error)) from None
 
 
+def pytest_configure_node(node: WorkerController) -> None:
+    node.workerinput["failed_downloads"] = conda_forge.failures
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, Any]:
+    """Turn every skip into a failure in CI. Elsewhere, only a missing server excuses a conformance test."""
+    report = yield
+    if report.skipped:
+        is_excused = call.excinfo.errisinstance(machine.MissingServer) or not summary.is_marked(item)
+        if not (is_excused and machine.is_skipping_allowed()):
+            report.outcome, report.longrepr = "failed", f"this test must not be skipped: {call.excinfo.value}"
+    return report
+
+
+@pytest.hookimpl(trylast=True)  # After -k and -m.
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Select either the long tests or all the others, so that the two runs never overlap."""
     selected, deselected = [], []
@@ -68,6 +97,18 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = selected
     if deselected:
         config.hook.pytest_deselected(items=deselected)
+    if deselected and not selected:
+        hint = (
+            "None of these tests is long: drop --long."
+            if config.getoption("long")
+            else "These tests are all long: add --long."
+        )
+        config.stash[_SELECTION_HINT] = getattr(config, "workeroutput", {})["selection_hint"] = hint
+
+
+def pytest_testnodedown(node: WorkerController) -> None:
+    """Fetch the hint from an xdist worker, since the controller collects no tests."""
+    node.config.stash[_SELECTION_HINT] = getattr(node, "workeroutput", {}).get("selection_hint", "")
 
 
 def pytest_collection() -> None:
@@ -88,17 +129,21 @@ def seed(request: pytest.FixtureRequest) -> str:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print the conformance summary. The hook is here because xdist's controller loads no other conftest."""
-    from conformance.summary import count, table
-
+    """Summarize the conformance suite and whatever did not run. xdist's controller loads no other conftest."""
     stats = terminalreporter.stats
     reports = [report for outcome in ("passed", "failed", "error") for report in stats.get(outcome, ())]
     # Errors also include collection failures.
-    counts = count(report for report in reports if isinstance(report, pytest.TestReport))
+    counts = summary.count(report for report in reports if isinstance(report, pytest.TestReport))
     if counts:
         terminalreporter.section("conformance suite")
-        for line in table(counts):
+        for line in summary.table(counts):
             terminalreporter.write_line(line)
+    if skipped := stats.get("skipped"):
+        terminalreporter.section("skipped tests", yellow=True)
+        for line in machine.describe_skips(skipped):
+            terminalreporter.write_line(line)
+    if hint := terminalreporter.config.stash.get(_SELECTION_HINT, ""):
+        terminalreporter.write_line(hint, yellow=True)
 
 
 _store_numbers = itertools.count()

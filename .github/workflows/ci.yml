@@ -24,7 +24,7 @@ jobs:
     # .ci/run installs its system packages from Debian, and newer Pythons from conda-forge.
     container:
       image: python:3.11-bookworm
-      options: --init --shm-size=4g
+      options: --init
     steps:
       - uses: actions/checkout@v5
       - run: bash .ci/run ${{ matrix.group }}

@@ -14,6 +14,7 @@ from rota.cli.errors import ExitCode
 from rota.cli.main import cli as root_command
 from rota.cli.options import duration
 from support.cli import Cli, Shell
+from support.machine import LINUX_ONLY
 from support.wait import WAIT_TIMEOUT, until
 
 
@@ -103,6 +104,7 @@ def test_closed_pipe_exits_silently(shell: Shell) -> None:
     assert result.err == f"{ExitCode.BROKEN_PIPE}\n"
 
 
+@LINUX_ONLY
 def test_full_disk_is_reported_once(shell: Shell) -> None:
     shell.enqueue(1)
 

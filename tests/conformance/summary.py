@@ -48,5 +48,5 @@ def table(counts: Count) -> list[str]:
         rows[engine] = passed, failed
         lines.append(f"{engine:<12}" + "".join(f"{number:>7}" for number in passed) + f"{sum(failed):>9}")
     same = all(row == next(iter(rows.values())) for row in rows.values())
-    lines.append("equal numbers, none skipped" if same else "NOT the same numbers")
+    lines.append("equal numbers" if same else "NOT the same numbers")
     return lines

@@ -8,6 +8,7 @@ import pytest
 
 from conformance.suite import *  # noqa: F403
 from support import conda_forge
+from support.machine import MissingServer
 from support.valkey import Server
 
 pytestmark = pytest.mark.long
@@ -15,7 +16,11 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture(scope="session")
 def redis_server() -> Iterator[Server]:
-    server = Server(conda_forge.find_binaries("redis-server", "7.0") / "redis-server")
+    try:
+        binaries = conda_forge.find_binaries("redis-server", "7.0")
+    except ConnectionError as error:
+        raise MissingServer("Redis 7.0", error, "Run these tests where conda-forge is reachable.") from None
+    server = Server(binaries / "redis-server")
     yield server
     server.close()
 

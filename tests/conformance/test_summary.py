@@ -54,7 +54,7 @@ def test_run_ends_with_a_summary_table() -> None:
 
     head = lines.index(["passed", "sync", "async", "both", "failed"])
     assert lines[head + 1 : head + 5] == [[engine, "1", "1", "0", "0"] for engine in ENGINES]
-    assert lines[head + 5] == ["equal", "numbers,", "none", "skipped"]
+    assert lines[head + 5] == ["equal", "numbers"]
 
 
 def report(name: str, engine: str, outcome: str, when: str = "call") -> pytest.TestReport:
@@ -64,7 +64,7 @@ def report(name: str, engine: str, outcome: str, when: str = "call") -> pytest.T
 
 def test_different_numbers_are_reported() -> None:
     same = [report("a", "one", "passed"), report("a", "two", "passed")]
-    assert table(count(same))[-1] == "equal numbers, none skipped"
+    assert table(count(same))[-1] == "equal numbers"
     assert table(count([*same, report("b", "one", "passed")]))[-1] == "NOT the same numbers"
 
     counts = count([*same, report("a", "two", "failed", "teardown")])
@@ -74,17 +74,13 @@ def test_different_numbers_are_reported() -> None:
 
 @pytest.mark.long
 def test_skip_counts_as_a_failure(tmp_path: Path) -> None:
-    (tmp_path / "conftest.py").write_text(
-        f"import sys\nsys.path.insert(0, {str(HERE.parent)!r})\n"
-        "from conformance.conftest import pytest_itemcollected, pytest_runtest_makereport\n"
-    )
     (tmp_path / "test_skipping.py").write_text(
         "import pytest\nfrom conformance.suite import test_groups_are_served_round_robin\n"
         "@pytest.fixture(params=['skip', 'xfail'])\n"
         "def queue(request):\n    getattr(pytest, request.param)('not today')\n"
     )
 
-    done = run("-q", str(tmp_path), folder=tmp_path)
+    done = run("-q", "-p", "conftest", "-p", "conformance.conftest", str(tmp_path), folder=HERE.parent)
 
     assert done.returncode == 1
     assert done.stdout.splitlines()[-1].startswith("2 errors in")

@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 
 from faults.history import PIPE_VARIABLE
-from support.postgres import die_with_parent
+from support.machine import die_with_parent
 from support.wait import WAIT_TIMEOUT
 
 

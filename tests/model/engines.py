@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
@@ -11,15 +10,15 @@ from typing import Any
 
 from rota.engines import open_engine
 from rota.engines.protocol import Engine
+from support.machine import ram_disk
 
 ENGINES = ("memory", "sqlite", "postgresql", "valkey")
-_MEMORY_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
 @contextmanager
 def temporary_engine(name: str, clock: Callable[[], int], server_url: str = "") -> Iterator[Engine]:
     """Open an engine with the given clock."""
-    folder = tempfile.mkdtemp(prefix="rota-model-", dir=_MEMORY_DISK)
+    folder = tempfile.mkdtemp(prefix="rota-model-", dir=ram_disk())
     urls = {"memory": "memory://?codec=json", "sqlite": f"sqlite:///{folder}/model.db"}
     options = {
         "memory": {},

@@ -7,45 +7,52 @@ In order of preference: the running server at `ROTA_TEST_POSTGRES_DSN` (its role
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import itertools
 import os
 import pwd
+import re
 import shutil
 import signal
 import subprocess
 import tempfile
 import time
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
+import psutil
 import psycopg
 
 from support import conda_forge
+from support.machine import MissingServer, die_with_parent, ram_disk
 from support.ports import reserve_port
 from support.wait import WAIT_TIMEOUT
 
+OLDEST_VERSION = 14
 _numbers = itertools.count(1)
-# The tests create hundreds of databases, so keep them in memory if possible.
-RAM_DISK = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
+@cache
 def find_binaries() -> Path:
-    """Return the directory of `initdb` and `postgres`."""
+    """Return the directory of `initdb` and `postgres`, or skip the current test."""
     if given := os.environ.get("ROTA_TEST_PG_BINDIR"):
         return Path(given)
     candidates = [*Path("/usr/lib/postgresql").glob("*/bin/postgres"), *Path("/usr").glob("pgsql-*/bin/postgres")]
-    if candidates:
-        return max(candidates, key=lambda path: float(path.parts[-3].removeprefix("pgsql-"))).parent
     if on_path := shutil.which("postgres"):
-        return Path(on_path).resolve().parent
+        candidates.append(Path(on_path).resolve())
+    if candidates and _major_version(newest := max(candidates, key=_major_version)) >= OLDEST_VERSION:
+        return newest.parent
     try:
         return conda_forge.find_binaries()
-    except Exception as error:
-        raise RuntimeError(
-            "no PostgreSQL for the tests, and conda-forge is unavailable: install it (Debian: apt install "
-            "postgresql), or set ROTA_TEST_POSTGRES_DSN or ROTA_TEST_PG_BINDIR"
-        ) from error
+    except ConnectionError as error:
+        remedy = "Install it (Debian: apt install postgresql), or set ROTA_TEST_PG_BINDIR to its bin directory."
+        raise MissingServer(f"PostgreSQL {OLDEST_VERSION}+", error, remedy) from None
+
+
+@cache
+def _major_version(program: Path) -> int:
+    output = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
+    return int(match[0]) if (match := re.search(r"\d+", output)) else 0
 
 
 class Server:
@@ -59,19 +66,24 @@ class Server:
         self._external_dsn = None if durable or settings else os.environ.get("ROTA_TEST_POSTGRES_DSN")
         if self._external_dsn:
             return
+        self.binaries = find_binaries()
         fast = () if durable else ("fsync=off", "full_page_writes=off")
-        self._settings = (*fast, *settings)
+        # With mmap, nothing goes into /dev/shm, where a killed server would leave it.
+        self._settings = ("dynamic_shared_memory_type=mmap", *fast, *settings)
         # Crash tests need the data to survive on disk.
-        self.folder = Path(tempfile.mkdtemp(prefix="rota-pg-", dir=None if durable else RAM_DISK))
+        self.folder = Path(tempfile.mkdtemp(prefix="rota-pg-", dir=None if durable else ram_disk()))
         self.folder.chmod(0o755)
         self._user = _unprivileged_user()
-        self.binaries = find_binaries()
         if self._user is not None:
             os.chown(self.folder, self._user.pw_uid, self._user.pw_gid)
         self.data = self.folder / "data"
-        self._initialize()
         self.port = reserve_port()
-        self.start()
+        try:
+            self._initialize()
+            self.start()
+        except BaseException:
+            self.close()
+            raise
 
     def _initialize(self) -> None:
         """Create the data directory. `initdb` is slow, so its result is cached for each PostgreSQL build."""
@@ -102,7 +114,7 @@ class Server:
                 stderr=log,
                 cwd=self.folder,
                 env=os.environ | self._environment,
-                preexec_fn=die_with_parent,
+                preexec_fn=partial(die_with_parent, signal.SIGQUIT),
                 **self._identity(),
             )
         deadline = time.monotonic() + WAIT_TIMEOUT
@@ -115,12 +127,20 @@ class Server:
                     raise RuntimeError(f"the server did not start: {(self.folder / 'log').read_text()}") from None
                 time.sleep(0.02)
 
-    def stop(self, how: signal.Signals = signal.SIGINT) -> None:
-        """Stop the server. SIGINT is a fast shutdown, and SIGQUIT an immediate one."""
-        if self.process is not None:
-            self.process.send_signal(how)
-            self.process.wait(WAIT_TIMEOUT)
-            self.process = None
+    def stop(self, how: signal.Signals = signal.SIGINT, timeout: float = WAIT_TIMEOUT) -> None:
+        """Stop the server, or kill it after `timeout` seconds. SIGINT is a fast shutdown, SIGQUIT an immediate one."""
+        if self.process is None:
+            return
+        self.process.send_signal(how)
+        try:
+            self.process.wait(timeout)
+        except subprocess.TimeoutExpired:
+            # Each backend leads its own process group, so they have to be killed one by one.
+            for process in (*psutil.Process(self.process.pid).children(), self.process):
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    process.kill()
+            self.process.wait()
+        self.process = None
 
     def crash(self) -> None:
         """Stop without a checkpoint, so that the next start runs crash recovery."""
@@ -129,7 +149,7 @@ class Server:
     def close(self) -> None:
         """Stop the server and remove its data."""
         if not self._external_dsn:
-            self.stop()
+            self.stop(signal.SIGQUIT, timeout=5)
             shutil.rmtree(self.folder, ignore_errors=True)
 
     def dsn(self, database: str = "postgres") -> str:
@@ -191,9 +211,3 @@ def _unprivileged_user() -> pwd.struct_passwd | None:
         with contextlib.suppress(KeyError):
             return pwd.getpwnam(name)
     raise RuntimeError("run the tests as a normal user: there is neither a user postgres nor nobody for the server")
-
-
-def die_with_parent() -> None:
-    """Make this child process exit if the test run is killed. Linux only."""
-    with contextlib.suppress(OSError, AttributeError):
-        ctypes.CDLL(None).prctl(1, signal.SIGINT)

@@ -9,19 +9,20 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 import hiredis
 
 from support import conda_forge
+from support.machine import MissingServer, die_with_parent, ram_disk
 from support.ports import reserve_port
-from support.postgres import RAM_DISK, die_with_parent
 from support.wait import WAIT_TIMEOUT, until
 
 OLDEST_VERSION = 7
@@ -30,7 +31,7 @@ _SYNC_IMMEDIATELY = ("--repl-diskless-sync-delay", "0")
 
 @cache
 def find_program() -> Path:
-    """Return the server executable."""
+    """Return the server executable, or skip the current test."""
     if given := os.environ.get("ROTA_TEST_VALKEY"):
         return Path(given)
     for name in ("valkey-server", "redis-server"):
@@ -38,11 +39,9 @@ def find_program() -> Path:
             return Path(program)
     try:
         return conda_forge.find_binaries("valkey-server", 9) / "valkey-server"
-    except Exception as error:
-        raise RuntimeError(
-            f"no Valkey or Redis {OLDEST_VERSION} or newer for the tests, and conda-forge is unavailable: install one "
-            "(Debian: apt install redis-server), or set ROTA_TEST_VALKEY"
-        ) from error
+    except ConnectionError as error:
+        remedy = "Install one (Debian: apt install redis-server), or set ROTA_TEST_VALKEY to the program's path."
+        raise MissingServer(f"Valkey or Redis {OLDEST_VERSION}+", error, remedy) from None
 
 
 def _major_version(program: str) -> int:
@@ -57,7 +56,7 @@ class Server:
 
     def __init__(self, program: Path | None = None, *, durable: bool = False, settings: tuple[str, ...] = ()) -> None:
         self.program = program or find_program()
-        self.folder = Path(tempfile.mkdtemp(prefix="rota-valkey-", dir=None if durable else RAM_DISK))
+        self.folder = Path(tempfile.mkdtemp(prefix="rota-valkey-", dir=None if durable else ram_disk()))
         self.port = reserve_port()
         log = ("--appendonly", "yes", "--appendfsync", "always") if durable else ()
         self._settings = (*self._common, *log, *settings)
@@ -71,7 +70,7 @@ class Server:
                 [self.program, *self._config_file(), *address, *self._settings],
                 stdout=log,
                 stderr=log,
-                preexec_fn=die_with_parent,
+                preexec_fn=partial(die_with_parent, signal.SIGKILL),
             )
         until(self._is_up)
 

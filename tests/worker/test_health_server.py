@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
+import psutil
 import pytest
 
 import rota
@@ -186,11 +186,11 @@ def test_slow_clients_get_few_descriptors_and_do_not_block_probes(store: rota.St
     worker = HandlerApp(store)
     worker.handles("mails")(lambda payload: None)
     running(worker, health=0)
-    address, before = address_of(worker), len(os.listdir("/proc/self/fd"))
+    address, before = address_of(worker), psutil.Process().num_fds()
     with ExitStack() as stack:
         for number in range(200):
             client = stack.enter_context(socket.create_connection(address))
             client.sendall(b"GET /healthz HTTP/1.1\r\nX-Slow: " * (number % 2))
 
         assert get(address, "/healthz")[0] == 200
-        assert len(os.listdir("/proc/self/fd")) - before - 200 < 50
+        assert psutil.Process().num_fds() - before - 200 < 50

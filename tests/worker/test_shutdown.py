@@ -578,7 +578,7 @@ def test_stop_signal_may_arrive_after_the_subprocess_has_died(
 
 @MEMORY
 @pytest.mark.parametrize("grace", [FOREVER, None])
-@pytest.mark.parametrize("ending", [{"burst": True}, {"max_jobs": 1}, {"max_memory": 1}], ids=str)
+@pytest.mark.parametrize("ending", [{"burst": True}, {"max_jobs": 1}, {"max_memory": "1MB"}], ids=str)
 def test_worker_that_ends_by_itself_has_a_grace_period_to_clean_up(
     store: rota.Store, monkeypatch: pytest.MonkeyPatch, ending: dict[str, Any], grace: float | None
 ) -> None:

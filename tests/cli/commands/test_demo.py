@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 import signal
 from contextlib import suppress
-from pathlib import Path
 from urllib.error import URLError
 from urllib.request import HTTPCookieProcessor, build_opener
 
+import psutil
 import pytest
 
 from rota.cli.errors import ExitCode
@@ -33,9 +33,9 @@ def test_no_job_is_lost_and_the_suggested_command_works(shell: Shell) -> None:
 
 def test_interrupted_demo_stops_its_workers(shell: Shell) -> None:
     demo = shell.start("demo")
-    children = Path(f"/proc/{demo.pid}/task/{demo.pid}/children")
-    until(lambda: len(children.read_text().split()) == 4)
-    workers = [int(child) for child in children.read_text().split()]
+    children = psutil.Process(demo.pid).children
+    until(lambda: len(children()) == 4)
+    workers = [child.pid for child in children()]
 
     demo.terminate()
     demo.communicate(timeout=WAIT_TIMEOUT)
@@ -47,9 +47,9 @@ def test_interrupted_demo_stops_its_workers(shell: Shell) -> None:
 @pytest.mark.long
 def test_dashboard_demo_runs_until_ctrl_c(shell: Shell) -> None:
     demo = shell.start("demo", "--web")
-    children = Path(f"/proc/{demo.pid}/task/{demo.pid}/children")
+    children = psutil.Process(demo.pid).children
     address = next(line.strip() for line in demo.stdout if line.startswith("http"))
-    programs = [int(child) for child in children.read_text().split()]
+    programs = [child.pid for child in children()]
     assert len(programs) == 3
     browser = build_opener(HTTPCookieProcessor())
 

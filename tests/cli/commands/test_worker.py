@@ -15,6 +15,7 @@ import pytest
 import rota
 from rota.cli.errors import ExitCode
 from support.cli import Result, Shell, Terminal, is_alive
+from support.machine import LINUX_ONLY
 from support.wait import WAIT_TIMEOUT, until
 
 TASKS = """
@@ -138,6 +139,7 @@ def test_reload_runs_new_code_and_survives_errors(shell: Shell, shop: Path, term
     assert shell.job_states() == []
 
 
+@LINUX_ONLY
 def test_full_log_disk_does_not_stop_the_worker(shell: Shell) -> None:
     write_tasks(shell)
     shell.enqueue(1)

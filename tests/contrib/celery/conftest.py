@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from support.postgres import die_with_parent
+from support.machine import die_with_parent
 from support.valkey import Server
 from support.wait import WAIT_TIMEOUT, until
 

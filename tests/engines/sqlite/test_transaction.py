@@ -103,7 +103,7 @@ def test_only_writes_wait_for_the_writer_after_a_plain_begin(sqlite_file: Path, 
     def ship() -> None: ...
 
     result = ship.enqueue()
-    app.store.schedules.put("nightly", ship.item(), every=86400)
+    app.store.schedules.put("nightly", "0 3 * * *", ship.item())
     act = {
         "cancel": result.cancel,
         "cancel by ID": ship.get_result(result.id).cancel,
