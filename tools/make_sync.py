@@ -29,7 +29,7 @@ def generate(source: Path, target: Path) -> str:
         code = Path(directory, source.name).read_text(encoding="utf-8")
     # unasync leaves the examples in docstrings alone.
     code = re.sub(r"^( *(?:>>>|\.\.\.) .*?)(?:await|async) ", r"\1", code, flags=re.MULTILINE)
-    code = f"# Generated from _async/{source.name} by tools/make_sync.py. Do not edit.\n{code}"
+    code = f"# Generated from _async/{source.name} by tools/generate.py. Do not edit.\n{code}"
     for command in (["check", "--quiet", "--fix", "--unsafe-fixes", "--select=I,C416,UP028"], ["format"]):
         ruff = [sys.executable, "-m", "ruff", *command, "--stdin-filename", str(target)]
         code = subprocess.check_output(ruff, input=code, encoding="utf-8")
@@ -48,7 +48,7 @@ def main() -> None:
         if not check:
             target.write_text(code, encoding="utf-8")
         elif not target.exists() or target.read_text(encoding="utf-8") != code:
-            sys.exit(f"{target} is out of date: run python tools/make_sync.py")
+            sys.exit(f"{target} is out of date: run python tools/generate.py")
 
 
 if __name__ == "__main__":

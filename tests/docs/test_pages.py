@@ -91,8 +91,7 @@ def test_links_resolve() -> None:
         f"{path_of(page)} -> {target.name}#{anchor}"
         for page in PAGES
         for target, anchor in links(page)
-        # The line numbers in links to code are generated.
-        if not target.exists() or (anchor and target.suffix == ".md" and anchor not in anchors(target))
+        if not target.exists() or (anchor and anchor not in anchors(target))
     ]
 
     assert not broken, "\n".join(broken)
@@ -116,14 +115,17 @@ def test_reference_has_every_public_name() -> None:
 
 
 def test_every_behaviour_of_the_core_api_links_to_its_code_and_its_test() -> None:
-    page = (ROOT / "docs" / "guides" / "core-api.md").read_text(encoding="utf-8")
-    transport, queue = (re.findall(r"^\| (?!Behaviour).*", part, re.MULTILINE) for part in page.split("## Job queue"))
+    page = (ROOT / "CODE_MAP.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| (?!Behaviour).*", page, re.MULTILINE)
 
-    assert transport
-    assert queue
-    for row in transport + queue:
-        assert re.search(r"\| \[`\w+`\]\(\S+/src/\S+#L\d+\) .*\| \[`test_\w+`\]\(\S+#L\d+\)", row.replace(",", " "))
-    assert all("/in_memory.py#L" in row for row in transport)
+    assert rows
+    for row in rows:
+        definitions = re.findall(r"\[`(\w+)`\]\(([^)]+)\)", row)
+        assert {Path(file).parts[0] for _, file in definitions} == {"src", "tests"}, row
+        for name, file in definitions:
+            source = (ROOT / file).read_text(encoding="utf-8")
+            is_defined = re.search(rf"\b(def|class) {name}\b|^{name} =", source, re.MULTILINE)
+            assert is_defined, f"{file} does not define {name}: update CODE_MAP.md"
 
 
 def test_the_memory_engines_rules_name_existing_functions() -> None:
@@ -153,7 +155,7 @@ def without_blocks(page: Path) -> str:
 
 def test_generated_parts_are_up_to_date() -> None:
     process = subprocess.run(
-        [sys.executable, str(ROOT / "docs" / "generate.py"), "--check"], capture_output=True, text=True, check=False
+        [sys.executable, str(ROOT / "tools" / "make_docs.py"), "--check"], capture_output=True, text=True, check=False
     )
     assert process.returncode == 0, process.stdout + process.stderr
 

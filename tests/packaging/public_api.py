@@ -1,4 +1,4 @@
-"""Generate `public_api.txt`, a snapshot of the Python API and the CLI. Run this script after an intended change."""
+"""Generate `public_api.txt`, a snapshot of the Python API and the CLI. `tools/generate.py` runs this."""
 
 from __future__ import annotations
 

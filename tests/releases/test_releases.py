@@ -25,7 +25,7 @@ RELEASES = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit()
 ADVICE = """\
 The snapshot in tests/releases/{0} behaves differently from a new store.
 If {0} has been released, keep the snapshot and add a migration to the engine.
-Otherwise, regenerate it with `python tests/releases/write.py`."""
+Otherwise, regenerate it with `python tools/generate.py`."""
 
 # Job and batch IDs, which share a sequence. Audit entries have their own.
 _ID = re.compile(r"((?<!AuditEntry\()\b(?:id|batch|example|callback|last_job)=|\bjob )(\d+)")
@@ -99,4 +99,4 @@ def test_export_imports_like_a_new_one(release: str, tmp_path: Path) -> None:
 
 
 def test_current_release_has_a_snapshot() -> None:
-    assert rota.__version__ in RELEASES, "run `python tests/releases/write.py`"
+    assert rota.__version__ in RELEASES, "run `python tools/generate.py`"

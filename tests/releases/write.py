@@ -1,6 +1,7 @@
 """Write snapshots of a small store for the current version.
 
-Run this for each release. Never regenerate the snapshots of a published release: they stand for users' databases.
+`tools/generate.py` runs this. Once the changelog dates a version, its snapshots are kept, because they stand
+for users' databases.
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ from rota.testing import ManualClock
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent))
 
+# These differ in every run, which is no reason to change a snapshot.
+_VOLATILE = re.compile(r"(?<=rota.meta VALUES \(true, \d, \d, ).*|:memory_samples.*")
+
 
 def main() -> None:
     """Write a snapshot for each durable engine, and an export file."""
@@ -31,6 +35,9 @@ def main() -> None:
     from support.postgres import Server
 
     folder = HERE / rota.__version__
+    changelog = (HERE.parents[1] / "CHANGELOG.md").read_text(encoding="utf-8")
+    if folder.exists() and f"## {rota.__version__} (unreleased)" not in changelog:
+        return
     folder.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory) / "store.db"
@@ -91,7 +98,9 @@ def _commands(execute: Callable[..., Any]) -> Iterable[str]:
 
 
 def _save(path: Path, lines: Iterable[str]) -> None:
-    path.write_text("\n".join(lines) + "\n", encoding="utf-8")
+    text = "\n".join(lines) + "\n"
+    if not path.exists() or _VOLATILE.sub("", path.read_text(encoding="utf-8")) != _VOLATILE.sub("", text):
+        path.write_text(text, encoding="utf-8")
 
 
 if __name__ == "__main__":

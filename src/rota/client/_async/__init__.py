@@ -1,1 +1,1 @@
-"""The asyncio API. Run `python tools/make_sync.py` after editing it."""
+"""The asyncio API. Run `python tools/generate.py` after editing it."""

@@ -1,4 +1,4 @@
-# Generated from _async/batch.py by tools/make_sync.py. Do not edit.
+# Generated from _async/batch.py by tools/generate.py. Do not edit.
 """Batches of jobs with a callback."""
 
 from __future__ import annotations

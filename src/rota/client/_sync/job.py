@@ -1,4 +1,4 @@
-# Generated from _async/job.py by tools/make_sync.py. Do not edit.
+# Generated from _async/job.py by tools/generate.py. Do not edit.
 """Claimed jobs."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-# Generated from _async/listener.py by tools/make_sync.py. Do not edit.
+# Generated from _async/listener.py by tools/generate.py. Do not edit.
 """Subscriptions to notification channels."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-# Generated from _async/protocols.py by tools/make_sync.py. Do not edit.
+# Generated from _async/protocols.py by tools/generate.py. Do not edit.
 """What all event transports have in common, with or without a store."""
 
 from __future__ import annotations

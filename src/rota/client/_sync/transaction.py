@@ -1,4 +1,4 @@
-# Generated from _async/transaction.py by tools/make_sync.py. Do not edit.
+# Generated from _async/transaction.py by tools/generate.py. Do not edit.
 """Store transactions."""
 
 from __future__ import annotations

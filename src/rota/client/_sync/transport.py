@@ -1,4 +1,4 @@
-# Generated from _async/transport.py by tools/make_sync.py. Do not edit.
+# Generated from _async/transport.py by tools/generate.py. Do not edit.
 """The event transport in a store."""
 
 from __future__ import annotations

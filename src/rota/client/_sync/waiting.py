@@ -1,4 +1,4 @@
-# Generated from _async/waiting.py by tools/make_sync.py. Do not edit.
+# Generated from _async/waiting.py by tools/generate.py. Do not edit.
 """Ending the delay of many jobs at once, for the CLI and the dashboard."""
 
 from __future__ import annotations

@@ -1,16 +1,11 @@
-"""Regenerate the regions between `<!-- generated: NAME -->` and `<!-- end: NAME -->` in the documentation.
-
-Also update the line numbers in links to definitions, which look like [`name`](path.py#L1).
-"""
+"""Regenerate the regions between `<!-- generated: NAME -->` and `<!-- end: NAME -->` in the documentation."""
 
 from __future__ import annotations
 
-import ast
 import inspect
 import re
 import tomllib
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from pathlib import Path
 from textwrap import dedent, fill
 from typing import Any
@@ -22,7 +17,6 @@ from rota.cli.main import SECTIONS
 
 ROOT = Path(__file__).resolve().parent.parent
 _REGION = re.compile(r"(<!-- generated: (?P<name>[\w-]+) -->\n).*?(<!-- end: (?P=name) -->)", re.DOTALL)
-_DEFINITION_LINK = re.compile(r"\[`(?P<name>\w+)`\]\((?P<path>[^)#]+\.py)#L\d*\)")
 
 
 def table(header: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> str:
@@ -108,18 +102,6 @@ def _first_sentence(page: str) -> str:
     return re.split(r"(?<=[.:]) ", plain)[0].rstrip(".:") + "."
 
 
-def link_definition(page: Path, link: re.Match[str]) -> str:
-    """Point a link at the line that defines its text."""
-    tree = ast.parse((page.parent / link["path"]).read_text(encoding="utf-8"))
-    definitions = ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef
-    lines = [node.lineno for node in ast.walk(tree) if isinstance(node, definitions) and node.name == link["name"]]
-    constants = [target for node in tree.body if isinstance(node, ast.Assign) for target in node.targets]
-    lines += [target.lineno for target in constants if ast.unparse(target) == link["name"]]
-    if len(lines) != 1:
-        raise click.ClickException(f"{page.name} links to {link['name']}, which {link['path']} must define once")
-    return f"[`{link['name']}`]({link['path']}#L{lines[0]})"
-
-
 REGIONS: dict[str, Callable[[], str]] = {"commands": commands, "exit-codes": exit_codes, "pages": pages}
 
 
@@ -131,14 +113,13 @@ def main(check: bool) -> None:
     for page in (ROOT / "README.md", ROOT / "docs" / "llms.txt", *sorted((ROOT / "docs").rglob("*.md"))):
         text = page.read_text(encoding="utf-8")
         updated = _REGION.sub(lambda match: f"{match[1]}\n{REGIONS[match['name']]()}\n\n{match[3]}", text)
-        updated = _DEFINITION_LINK.sub(partial(link_definition, page), updated)
         if updated != text:
             outdated.append(str(page.relative_to(ROOT)))
             if not check:
                 page.write_text(updated, encoding="utf-8")
                 click.echo(f"Updated {outdated[-1]}")
     if check and outdated:
-        raise click.ClickException(f"out of date: {', '.join(outdated)}. Run `python docs/generate.py`.")
+        raise click.ClickException(f"out of date: {', '.join(outdated)}. Run `python tools/generate.py`.")
 
 
 if __name__ == "__main__":
