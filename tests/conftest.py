@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import compileall
+import fcntl
 import gc
 import itertools
 import os
@@ -114,6 +115,16 @@ def pytest_testnodedown(node: WorkerController) -> None:
 def pytest_collection() -> None:
     """Pause the garbage collector, which only slows down test collection."""
     gc.disable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, Any, Any]:
+    """Let one xdist worker at a time collect a module, so that the others find its rewritten bytecode in the cache."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as module:
+        fcntl.flock(module, fcntl.LOCK_EX)
+        return (yield)
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:

@@ -10,6 +10,7 @@ import tempfile
 from pathlib import Path
 
 import unasync
+from ruff import find_ruff_bin
 
 PACKAGE = Path(__file__).resolve().parent.parent / "src" / "rota"
 HAND_WRITTEN = {"__init__.py", "runtime.py"}
@@ -31,7 +32,7 @@ def generate(source: Path, target: Path) -> str:
     code = re.sub(r"^( *(?:>>>|\.\.\.) .*?)(?:await|async) ", r"\1", code, flags=re.MULTILINE)
     code = f"# Generated from _async/{source.name} by tools/generate.py. Do not edit.\n{code}"
     for command in (["check", "--quiet", "--fix", "--unsafe-fixes", "--select=I,C416,UP028"], ["format"]):
-        ruff = [sys.executable, "-m", "ruff", *command, "--stdin-filename", str(target)]
+        ruff = [find_ruff_bin(), *command, "--stdin-filename", str(target)]
         code = subprocess.check_output(ruff, input=code, encoding="utf-8")
     return code
 

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import importlib
 import logging
+import os
 import shutil
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import chdir
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 import rota
-from support.cli import Cli, Shell, Terminal
+from rota.cli import main
+from support.cli import Cli, Result, Shell, Terminal
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.long)])
@@ -38,6 +43,23 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
     shell = Shell(tmp_path)
     yield shell
     shell.close()
+
+
+@pytest.fixture
+def run_here(shell: Shell, capsys: pytest.CaptureFixture[str]) -> Callable[..., Result]:
+    """Like `shell.run`, but without the cost of a process. Each call imports the directory's modules afresh."""
+
+    def run(*args: str) -> Result:
+        capsys.readouterr()
+        importlib.invalidate_caches()
+        with chdir(shell.directory), mock.patch.dict(os.environ, shell.env, clear=True):
+            code = main(list(args))
+        local = {path.stem for path in shell.directory.iterdir() if path.is_dir() or path.suffix == ".py"}
+        for name in [name for name in sys.modules if name.partition(".")[0] in local]:
+            del sys.modules[name]
+        return Result(code, *capsys.readouterr())
+
+    return run
 
 
 @pytest.fixture

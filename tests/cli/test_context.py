@@ -41,6 +41,7 @@ os.chdir("/")
 """
 
 
+@pytest.mark.long
 def test_app_option_selects_the_store(shell: Shell) -> None:
     (shell.directory / "shop.py").write_text(APP)
 

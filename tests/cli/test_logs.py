@@ -21,7 +21,8 @@ def greet():
 TO_FILE = "logging.basicConfig(filename='log', level='INFO')"
 
 
-@pytest.mark.parametrize("processes", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("processes", [False, True])
 @pytest.mark.parametrize(
     ("setup", "late_setup"),
     [

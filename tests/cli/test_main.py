@@ -65,6 +65,7 @@ def test_usage_errors_mask_passwords(cli: Cli) -> None:
     assert "hunter2" not in result.err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("typed", "completed"), [("redr", "redrive"), ("schedules pa", "pause"), ("jobs q --state retr", "retrying")]
 )
@@ -95,6 +96,7 @@ def test_heavy_dependencies_are_imported_on_use(shell: Shell) -> None:
     assert {"rich", "pydantic", "asyncio", "watchfiles", "rota.worker"}.isdisjoint(modules)
 
 
+@pytest.mark.long
 def test_closed_pipe_exits_silently(shell: Shell) -> None:
     shell.enqueue(*(f"{'x' * 200}{n}" for n in range(1_000)))
 
@@ -113,6 +115,7 @@ def test_full_disk_is_reported_once(shell: Shell) -> None:
     assert (result.code, result.err) == (ExitCode.FAILED, "Error: [Errno 28] No space left on device\n")
 
 
+@pytest.mark.long
 def test_closed_standard_streams_act_as_empty(shell: Shell) -> None:
     assert shell.line("rota enqueue q 1 <&- >&- 2>&-").code == ExitCode.OK
     assert shell.line("rota enqueue q - <&-").code == ExitCode.USAGE

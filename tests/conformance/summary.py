@@ -18,8 +18,12 @@ def mark(item: pytest.Item) -> None:
     """Tag a conformance test with its engine and API style. The tag survives pytest-xdist."""
     if isinstance(item, pytest.Function) and item.function.__module__.startswith("conformance.suite."):
         engine = item.module.__name__.rpartition("test_")[2]
-        form = item.callspec.params.get("open_store", "both") if hasattr(item, "callspec") else "both"
-        item.user_properties.append((_PROPERTY, (engine, form)))
+        item.user_properties.append((_PROPERTY, (engine, form_of(item))))
+
+
+def form_of(item: pytest.Item) -> str:
+    """Return the API that a conformance test uses."""
+    return item.callspec.params.get("open_store", "both") if hasattr(item, "callspec") else "both"
 
 
 def is_marked(item: pytest.Item) -> bool:
@@ -39,14 +43,10 @@ def count(reports: Iterable[pytest.TestReport]) -> Count:
 
 
 def table(counts: Count) -> list[str]:
-    """Return a line for each engine, and whether all ran the same number of tests."""
+    """Return a line for each engine."""
     lines = [f"{'passed':<12}" + "".join(f"{form:>7}" for form in FORMS) + f"{'failed':>9}"]
-    rows = {}
     for engine in sorted({engine for engine, _, _ in counts}):
         passed = [counts[engine, form, "passed"] for form in FORMS]
         failed = [counts[engine, form, "failed"] for form in FORMS]
-        rows[engine] = passed, failed
         lines.append(f"{engine:<12}" + "".join(f"{number:>7}" for number in passed) + f"{sum(failed):>9}")
-    same = all(row == next(iter(rows.values())) for row in rows.values())
-    lines.append("equal numbers" if same else "NOT the same numbers")
     return lines

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 
 from conformance import suite
-from conformance.summary import count, table
+from conformance.summary import count
 
 HERE = Path(__file__).parent
 ENGINES = ["memory", "postgresql", "sqlite", "valkey"]
@@ -21,26 +22,35 @@ def run(*arguments: str, folder: Path = HERE.parent.parent) -> subprocess.Comple
     return subprocess.run(command, capture_output=True, text=True, cwd=folder, timeout=300)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("options", "engines"),
-    [((), ENGINES), (("--long",), ["cluster", "redis"])],
-    ids=["always", "long"],
-)
-def test_every_engine_runs_all_tests_with_both_apis(options: tuple[str, ...], engines: list[str]) -> None:
-    collected: dict[str, list[str]] = {engine: [] for engine in engines}
+def collect(*options: str) -> defaultdict[str, set[str]]:
+    """Return the IDs of each engine's tests."""
+    collected = defaultdict(set)
     for line in run("--collect-only", *options, str(HERE)).stdout.splitlines():
         file, _, test = line.partition("::")
-        engine = file.rpartition("test_")[2].removesuffix(".py")
-        if engine in collected:
-            # pytest escapes an identifier once more for each module that has the test.
-            collected[engine].append(test.replace("\\", ""))
+        # pytest escapes an identifier once more for each module that has the test.
+        collected[file.rpartition("test_")[2].removesuffix(".py")].add(test.replace("\\", ""))
+    return collected
 
-    first, *others = collected.values()
-    assert others == [first] * (len(engines) - 1)
-    assert {test.partition("[")[0] for test in first} == {name for name in suite.__all__ if name.startswith("test_")}
-    sync = sorted(test.replace("sync", "", 1) for test in first if "[sync" in test)
-    assert sync == sorted(test.replace("async", "", 1) for test in first if "[async" in test)
+
+def names(tests: set[str]) -> set[str]:
+    return {test.partition("[")[0] for test in tests}
+
+
+def clauses(tests: set[str]) -> set[str]:
+    return {clause for name in names(tests) for clause in suite.clauses_of(getattr(suite, name))}
+
+
+@pytest.mark.long
+def test_every_engine_runs_all_tests_and_the_quick_ones_cover_every_clause() -> None:
+    quick, long = collect(), collect("--long")
+    everything = quick["memory"] | long["memory"]
+
+    assert names(everything) == {name for name in suite.__all__ if name.startswith("test_")}
+    assert {test.replace("[sync", "[async") for test in everything} <= everything
+    for engine in ENGINES:
+        assert quick[engine] | long[engine] == everything
+        assert clauses(quick[engine]) == clauses(everything)
+    assert names(long["cluster"]) == names(long["redis"]) == names(everything)
 
 
 @pytest.mark.long
@@ -53,8 +63,8 @@ def test_run_ends_with_a_summary_table() -> None:
     ]
 
     head = lines.index(["passed", "sync", "async", "both", "failed"])
-    assert lines[head + 1 : head + 5] == [[engine, "1", "1", "0", "0"] for engine in ENGINES]
-    assert lines[head + 5] == ["equal", "numbers"]
+    assert lines[head + 1] == ["memory", "1", "1", "0", "0"]
+    assert lines[head + 2 : head + 5] == [[engine, "1", "0", "0", "0"] for engine in ENGINES[1:]]
 
 
 def report(name: str, engine: str, outcome: str, when: str = "call") -> pytest.TestReport:
@@ -62,14 +72,12 @@ def report(name: str, engine: str, outcome: str, when: str = "call") -> pytest.T
     return pytest.TestReport(f"{engine}::{name}", ("", 0, ""), {}, outcome, None, when, user_properties=properties)  # type: ignore[arg-type]
 
 
-def test_different_numbers_are_reported() -> None:
-    same = [report("a", "one", "passed"), report("a", "two", "passed")]
-    assert table(count(same))[-1] == "equal numbers"
-    assert table(count([*same, report("b", "one", "passed")]))[-1] == "NOT the same numbers"
+def test_a_failed_teardown_fails_its_test() -> None:
+    counts = count(
+        [report("a", "one", "passed"), report("a", "two", "passed"), report("a", "two", "failed", "teardown")]
+    )
 
-    counts = count([*same, report("a", "two", "failed", "teardown")])
     assert counts == {("one", "sync", "passed"): 1, ("two", "sync", "failed"): 1}
-    assert table(counts)[-1] == "NOT the same numbers"
 
 
 @pytest.mark.long

@@ -41,6 +41,7 @@ def setting(**options: Any) -> Any:
     return override_settings(TASKS={"default": {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": options}})
 
 
+@pytest.mark.long
 def test_newer_django_tasks_exception_names_are_supported() -> None:
     """After version 0.12 they are named as in Django 6."""
     code = """if True:
@@ -196,6 +197,7 @@ class DiskProject:
         return self.run("-c", _MANAGE, *commands)
 
 
+@pytest.mark.long
 def test_check_warns_without_the_application(tmp_path: Path) -> None:
     # Django reads TASKS only if an application uses tasks.
     (tmp_path / "shop.py").write_text("import rota.contrib.django.framework\n")
@@ -280,11 +282,12 @@ print([result.return_value for result in results])
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [
         ["-m", "django", "rota_worker"],
-        pytest.param(["-m", "rota", "worker", "shop:worker"], marks=pytest.mark.long),
+        ["-m", "rota", "worker", "shop:worker"],
     ],
 )
 def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:
@@ -304,6 +307,7 @@ def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:
     assert "worker_stopped" in logs
 
 
+@pytest.mark.long
 def test_a_check_and_wrong_options_open_no_store(tmp_path: Path) -> None:
     wrong = {"--queue other": "'other'", "--concurrency 0": "concurrency", "--backend other": "other"}
     status, output = DiskProject(tmp_path, "rota.contrib.django").manage(

@@ -39,6 +39,7 @@ def in_process() -> str:
 """
 
 
+@pytest.mark.long
 def test_the_cli_sets_up_django_for_a_plain_app(tmp_path: Path) -> None:
     shop = tmp_path / "shop"
     shop.mkdir()
@@ -63,6 +64,7 @@ def test_the_cli_sets_up_django_for_a_plain_app(tmp_path: Path) -> None:
             worker.wait(WAIT_TIMEOUT)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", ["", "settings", "elsewhere.settings"])
 def test_missing_django_settings_do_not_break_other_apps(tmp_path: Path, settings: str) -> None:
     (tmp_path / "plain.py").write_text("import rota\napp = rota.App()")
@@ -74,6 +76,7 @@ def test_missing_django_settings_do_not_break_other_apps(tmp_path: Path, setting
     )
 
 
+@pytest.mark.long
 def test_discovery_skips_the_optional_celery_tasks_of_other_applications(tmp_path: Path) -> None:
     write_files(tmp_path, {"plugin/tasks.py": "from celery import shared_task"})
     script = """

@@ -133,6 +133,7 @@ def test_tests_behave_like_production_and_leave_the_real_database_alone(tmp_path
     run_python(tmp_path, "-m", "django", "shell", "--settings", "settings", "-c", check)
 
 
+@pytest.mark.long
 def test_importing_the_app_in_the_projects_init_works_or_explains_itself(tmp_path: Path) -> None:
     files = {
         "site_/__init__.py": "from rota.contrib.django import app",

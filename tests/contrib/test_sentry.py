@@ -115,21 +115,18 @@ def summary(event: Any) -> tuple[str, str | None, list[str]]:
     return event["exception"]["values"][-1]["type"], event.get("user", {}).get("id"), crumbs
 
 
-@pytest.mark.parametrize("task", ["in_thread", "on_loop", "in_process", "drained", "saga", "saga_in_process"])
-def test_each_dead_letter_is_reported_once_with_only_its_own_data(events: dict[str, list[Any]], task: str) -> None:
-    assert sorted(map(summary, events[task]), key=str) == [
-        ("Fail", "fail", ["fail"]),
-        ("KeyError", None, ["anonymous"]),
-        ("PermissionError", "fail_on", ["fail_on"]),
-        ("ValueError", "unpicklable", ["unpicklable"]),
-    ]
-    for event in events[task]:
-        assert event["exception"]["values"][-1]["stacktrace"]["frames"][-1]["function"] == "work"
-
-
-@pytest.mark.parametrize(("task", "error"), [("hangs", "TimeoutError"), ("crashes", "WorkerLost")])
-def test_timeouts_and_crashes_are_reported(events: dict[str, list[Any]], task: str, error: str) -> None:
-    assert [summary(event) for event in events[task]] == [(error, None, [])]
+def test_each_dead_letter_is_reported_once_with_only_its_own_data(events: dict[str, list[Any]]) -> None:
+    for task in ("in_thread", "on_loop", "in_process", "drained", "saga", "saga_in_process"):
+        assert sorted(map(summary, events[task]), key=str) == [
+            ("Fail", "fail", ["fail"]),
+            ("KeyError", None, ["anonymous"]),
+            ("PermissionError", "fail_on", ["fail_on"]),
+            ("ValueError", "unpicklable", ["unpicklable"]),
+        ], task
+        for event in events[task]:
+            assert event["exception"]["values"][-1]["stacktrace"]["frames"][-1]["function"] == "work", task
+    for task, error in {"hangs": "TimeoutError", "crashes": "WorkerLost"}.items():
+        assert [summary(event) for event in events[task]] == [(error, None, [])]
 
 
 @pytest.mark.long

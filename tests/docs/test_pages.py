@@ -43,8 +43,8 @@ def has_examples(page: Path) -> bool:
 
 
 def marks_of(page: Path) -> list[pytest.MarkDecorator]:
-    """Examples start many processes, so only the introductory ones run by default."""
-    return [] if path_of(page).startswith(("README", "docs/getting-started")) else [pytest.mark.long]
+    """Examples start many processes, so only the README's run by default."""
+    return [] if path_of(page) == "README.md" else [pytest.mark.long]
 
 
 @pytest.mark.parametrize(

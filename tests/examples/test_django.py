@@ -22,6 +22,7 @@ sentry_sdk.init(
 """
 
 
+@pytest.mark.long
 def test_the_projects_own_tests_pass(example: Callable[[str], Example]) -> None:
     assert "Ran 3 tests" in example("django").run("python manage.py test")
 

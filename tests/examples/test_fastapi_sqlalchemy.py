@@ -82,6 +82,7 @@ def shop(example: Callable[[str], Example], request: pytest.FixtureRequest) -> S
     return Shop(example("fastapi_sqlalchemy"), request.param, request)
 
 
+@pytest.mark.long
 def test_an_order_and_its_job_commit_together(shop: Shop) -> None:
     with ThreadPoolExecutor(4) as pool:
         refused = pool.map(lambda number: shop.order(f"refused{number}", 1000).status, range(12))

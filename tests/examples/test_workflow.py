@@ -3,9 +3,12 @@
 import re
 from collections.abc import Callable
 
+import pytest
+
 from .programs import Example, until
 
 
+@pytest.mark.long
 def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example]) -> None:
     videos = example("workflow")
     videos.run("python videos.py")

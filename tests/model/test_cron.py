@@ -61,17 +61,17 @@ TRANSITIONS = [
     ("Europe/Prague", "2026-10-24", 3),
     pytest.param("America/New_York", "2026-03-07", 3, marks=LONG),
     pytest.param("America/New_York", "2026-10-31", 3, marks=LONG),
-    ("Europe/Dublin", "2026-10-24", 3),
+    pytest.param("Europe/Dublin", "2026-10-24", 3, marks=LONG),
     pytest.param("America/Havana", "2026-03-07", 3, marks=LONG),
-    ("America/Havana", "2026-10-31", 3),
+    pytest.param("America/Havana", "2026-10-31", 3, marks=LONG),
     pytest.param("America/Santiago", "2026-04-04", 3, marks=LONG),
     pytest.param("America/Santiago", "2026-09-05", 3, marks=LONG),
     pytest.param("Asia/Beirut", "2026-03-28", 3, marks=LONG),
     pytest.param("Australia/Lord_Howe", "2026-04-04", 3, marks=LONG),
-    ("Australia/Lord_Howe", "2026-10-03", 3),
-    ("Africa/Casablanca", "2026-02-14", 3),
-    ("Pacific/Apia", "2011-12-28", 5),
-    ("Asia/Kathmandu", "2026-05-01", 2),
+    pytest.param("Australia/Lord_Howe", "2026-10-03", 3, marks=LONG),
+    pytest.param("Africa/Casablanca", "2026-02-14", 3, marks=LONG),
+    pytest.param("Pacific/Apia", "2011-12-28", 5, marks=LONG),
+    pytest.param("Asia/Kathmandu", "2026-05-01", 2, marks=LONG),
 ]
 MINUTES = {"*": range(60), "*/20": range(0, 60, 20), "0": [0], "15,45": [15, 45]}
 HOURS = {"*": range(24), "*/5": range(0, 24, 5), "0": [0], "1": [1], "2": [2], "2,3": [2, 3], "23": [23]}

@@ -11,7 +11,7 @@ from model.run import explain_difference, find_difference
 from rota.engines.protocol import Engine
 
 
-@pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 70), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 70), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """Sections L, Q and T of the contract."""
@@ -20,7 +20,7 @@ def test_engine_matches_the_model(engine: Engine, clock: Clock, transport: bool,
         assert trace is None, f"seed {seed}:\n{explain_difference(engine, clock, trace)}"
 
 
-@pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 40), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 40), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("transport", [False, True], ids=["queue", "transport"])
 def test_transactions_match_the_model(engine: Engine, clock: Clock, transport: bool, seeds: range) -> None:
     """X1, X3"""

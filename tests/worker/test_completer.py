@@ -52,6 +52,7 @@ def test_failed_settlement_is_retried(store: rota.Store, running: Any, outcome: 
     assert (record(queue, job_id).state, seen) == (OUTCOMES[outcome], [("bad", 1)])
 
 
+@pytest.mark.long
 @MEMORY
 def test_unstorable_outcome_does_not_block_others(store: rota.Store, running: Any) -> None:
     """Its lease is left to expire, so the job runs again."""

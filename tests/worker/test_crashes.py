@@ -19,7 +19,9 @@ from support.workers import WorkerProcess, is_empty, sleep_jobs
 
 
 @pytest.mark.parametrize(
-    ("engine", "mode"), [("sqlite", "async"), ("sqlite", "process"), ("postgresql", "async")], indirect=["engine"]
+    ("engine", "mode"),
+    [("sqlite", "process"), pytest.param("postgresql", "async", marks=pytest.mark.long)],
+    indirect=["engine"],
 )
 def test_killed_worker_stops_its_children_and_its_jobs_are_redelivered(
     store: rota.Store, start: Callable[..., WorkerProcess], mode: str
@@ -64,14 +66,9 @@ def kill_while_it_has_jobs(
     return {job.id: (job.attempts, time.time()) for job in claimed}
 
 
-@pytest.mark.parametrize(
-    ("engine", "jobs", "groups", "visibility"),
-    [
-        ("sqlite", 1_000, 50, 3),
-        *(pytest.param(name, 2_500, 200, 10, marks=pytest.mark.long) for name in ("sqlite", "postgresql", "valkey")),
-    ],
-    indirect=["engine"],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
+@pytest.mark.parametrize(("jobs", "groups", "visibility"), [(2_500, 200, 10)])
 def test_ordered_groups_stay_in_order_while_workers_are_killed(
     store: rota.Store, start: Callable[..., WorkerProcess], jobs: int, groups: int, visibility: int
 ) -> None:

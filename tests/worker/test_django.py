@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from support.workers import run_script
 
 PERSISTENT_CONNECTIONS_APP = """
@@ -34,6 +36,7 @@ for thread, wrapper in used.items():
 """
 
 
+@pytest.mark.long
 def test_exiting_threads_close_their_persistent_connections(tmp_path: Path) -> None:
     result = run_script(tmp_path, PERSISTENT_CONNECTIONS_APP)
     assert result.stdout == "None\n" * 3, result.stderr

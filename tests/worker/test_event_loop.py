@@ -162,6 +162,7 @@ def test_exception_from_a_signal_handler_ends_the_run(store: rota.Store) -> None
         signal.signal(signal.SIGUSR1, before)
 
 
+@pytest.mark.long
 @MEMORY
 def test_eager_task_factory_does_not_nest_handlers(store: rota.Store) -> None:
     worker, seen = HandlerApp(store), list[Any]()

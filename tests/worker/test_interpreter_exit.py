@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import rota
 from support.wait import WAIT_TIMEOUT
 
@@ -45,6 +47,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_jobs_are_released_at_interpreter_exit(tmp_path: Path) -> None:
     program, url = tmp_path / "site_with_worker.py", f"sqlite:///{tmp_path}/rota.db"
     program.write_text(IN_A_DAEMON_THREAD)

@@ -143,9 +143,8 @@ def max_overlap(spans: list[tuple[float, float]]) -> int:
     return peak
 
 
-@pytest.mark.parametrize(
-    "engine", ["sqlite", "postgresql", pytest.param("valkey", marks=pytest.mark.long)], indirect=True
-)
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
 @pytest.mark.parametrize("storm", [0.1], indirect=True)
 def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.Store, storm: Storm) -> None:
     """Contract: R1, L10."""
@@ -171,14 +170,11 @@ def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.
     assert max_overlap([span for name in QUEUES for span in spans[name]]) <= 7
 
 
-@pytest.mark.parametrize(
-    "engine", ["sqlite", "postgresql", pytest.param("valkey", marks=pytest.mark.long)], indirect=True
-)
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgresql", "valkey"], indirect=True)
 @pytest.mark.parametrize("storm", [0.01], indirect=True)
 @pytest.mark.parametrize("seed", ["0"])
-@pytest.mark.parametrize(
-    ("rate", "seconds"), [("20/s burst 3", 3), pytest.param("60/m", 10, marks=pytest.mark.long)], ids=str
-)
+@pytest.mark.parametrize(("rate", "seconds"), [("20/s burst 3", 3), ("60/m", 10)], ids=str)
 def test_racing_processes_respect_a_shared_rate(store: rota.Store, storm: Storm, rate: str, seconds: float) -> None:
     """Contract: R2, L10."""
     store.limit("shared", rate=rate)

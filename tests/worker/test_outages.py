@@ -67,6 +67,7 @@ def test_worker_survives_dropped_traffic_and_reset_connections(url: str) -> None
         run.stop()
 
 
+@pytest.mark.long
 def test_no_job_is_lost_while_sessions_keep_being_terminated(
     postgres_url: str, postgres_server: Server, running: Any
 ) -> None:
@@ -103,6 +104,7 @@ def test_no_job_is_lost_while_sessions_keep_being_terminated(
     assert set(starts) == set(range(400))
 
 
+@pytest.mark.long
 @POSTGRES
 def test_worker_can_start_before_its_database(url: str, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
@@ -140,6 +142,7 @@ def test_end_of_an_outage_is_logged_once(store: rota.Store, running: Any, caplog
     assert [log.service for log in logged(caplog, "store_recovered")] == ["fetcher"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["postgresql", "valkey"], indirect=True)
 @pytest.mark.parametrize("is_pool_stuck", [False, True])
 def test_leases_survive_silent_connections(
@@ -230,6 +233,7 @@ def replace_password(request: pytest.FixtureRequest) -> Iterator[tuple[str, Call
         yield server.dsn().replace("postgres@", "ada:right@"), replace
 
 
+@pytest.mark.long
 def test_rejected_password_is_fatal_only_at_start_up(
     replace_password: tuple[str, Callable[[str], None]], caplog: pytest.LogCaptureFixture
 ) -> None:

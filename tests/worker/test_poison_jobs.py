@@ -80,6 +80,7 @@ def enqueue_suspects(queue: rota.Queue, clock: ManualClock, payloads: list[Any])
         clock.advance(2)
 
 
+@pytest.mark.long
 @SQLITE
 def test_poison_job_spares_its_slow_neighbours(store: rota.Store, url: str) -> None:
     """Contract: K2."""

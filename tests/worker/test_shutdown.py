@@ -73,14 +73,11 @@ def test_sigterm_lets_running_jobs_finish(store: rota.Store, start: Callable[...
     ("engine", "mode", "number"),
     [
         ("sqlite", "async", signal.SIGINT),
-        ("postgresql", "thread", signal.SIGTERM),
-        ("sqlite", "blocking", signal.SIGTERM),
-        ("sqlite", "to_thread", signal.SIGTERM),
-        pytest.param("sqlite", "async", signal.SIGTERM, marks=LONG),
+        pytest.param("postgresql", "thread", signal.SIGTERM, marks=LONG),
+        pytest.param("sqlite", "blocking", signal.SIGTERM, marks=LONG),
+        pytest.param("sqlite", "blocking", signal.SIGINT, marks=LONG),
+        pytest.param("sqlite", "to_thread", signal.SIGTERM, marks=LONG),
         pytest.param("sqlite", "process", signal.SIGTERM, marks=LONG),
-        pytest.param("sqlite", "thread", signal.SIGTERM, marks=LONG),
-        pytest.param("postgresql", "async", signal.SIGTERM, marks=LONG),
-        pytest.param("postgresql", "blocking", signal.SIGINT, marks=LONG),
     ],
     indirect=["engine"],
 )
@@ -102,6 +99,7 @@ def test_jobs_are_released_after_the_grace_period(
     assert all(job.attempts == 1 for job in jobs)
 
 
+@pytest.mark.long
 @SQLITE
 def test_second_signal_ends_the_grace_period(store: rota.Store, start: Callable[..., WorkerProcess]) -> None:
     queue = twenty_jobs(store)

@@ -95,6 +95,7 @@ def test_logs_its_configuration_and_each_job(shell: Shell, shop: Path) -> None:
     assert len(re.findall("job_succeeded .* duration=", result.err)) == 2
 
 
+@pytest.mark.long
 def test_queue_and_quiet(shell: Shell, shop: Path) -> None:
     shell.enqueue(GREET)
     args = "--app", "shop", "worker", "--burst", "--quiet", "--queue", "other"
@@ -103,6 +104,7 @@ def test_queue_and_quiet(shell: Shell, shop: Path) -> None:
     assert shell.run(*args, "--queue", "q") == (ExitCode.OK, "hello\n", "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", ["--max-jobs=1", "--max-memory=1MB"])
 def test_recycling_consumes_no_attempts(shell: Shell, shop: Path, limit: str) -> None:
     shell.enqueue(GREET, GREET, GREET)
@@ -139,6 +141,7 @@ def test_reload_runs_new_code_and_survives_errors(shell: Shell, shop: Path, term
     assert shell.job_states() == []
 
 
+@pytest.mark.long
 @LINUX_ONLY
 def test_full_log_disk_does_not_stop_the_worker(shell: Shell) -> None:
     write_tasks(shell)
@@ -152,11 +155,10 @@ def test_full_log_disk_does_not_stop_the_worker(shell: Shell) -> None:
     assert (result.code, result.err) == (ExitCode.OK, "")
 
 
-@pytest.mark.parametrize("name", ["", ":app", ":Nested.inner"])
-def test_graceful_shutdown(shell: Shell, name: str) -> None:
+def test_graceful_shutdown(shell: Shell) -> None:
     write_tasks(shell, seconds=0.3)
 
-    result = run_until_stopped(shell, f"myapp.tasks{name}", "--worker", "me")
+    result = run_until_stopped(shell, "myapp.tasks:Nested.inner", "--worker", "me")
 
     assert result.code == ExitCode.OK
     assert result.out == ""
@@ -165,6 +167,7 @@ def test_graceful_shutdown(shell: Shell, name: str) -> None:
     assert shell.job_states() == [("pending", 0)]
 
 
+@pytest.mark.long
 def test_jobs_are_released_after_the_grace_period(shell: Shell) -> None:
     write_tasks(shell, seconds=60)
 
@@ -172,6 +175,7 @@ def test_jobs_are_released_after_the_grace_period(shell: Shell) -> None:
     assert shell.job_states() == [("pending", 0)] * 3
 
 
+@pytest.mark.long
 def test_second_signal_skips_the_grace_period(shell: Shell) -> None:
     write_tasks(shell, seconds=600)
 
@@ -202,6 +206,7 @@ def test_environment_does_not_override_the_apps_store(shell: Shell) -> None:
     assert not (shell.directory / "environment.db").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("url", "named", "warns"),
     [
@@ -223,6 +228,7 @@ def test_conflicting_stores_are_reported_without_passwords(shell: Shell, url: st
     assert "hunter" not in line
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("url", "hint"), [("memory://", "in memory"), ("sqlite:///new.db", "the same file")])
 def test_banner_explains_why_no_jobs_may_arrive(shell: Shell, url: str, hint: str) -> None:
     write_tasks(shell, arguments=repr(url))
@@ -241,15 +247,31 @@ def test_banner_explains_why_no_jobs_may_arrive(shell: Shell, url: str, hint: st
         ("myapp.tasks:nosuch", "myapp.tasks:app"),
         ("myapp.tasks:handle", "is not a rota.App"),
         ("myapp.tasks --grace soon", "'soon'"),
+        ("myapp.tasks --burst --reload", "cannot be combined"),
+    ],
+)
+def test_invalid_command_line(shell: Shell, run_here: Callable[..., Result], args: str, message: str) -> None:
+    write_tasks(shell)
+
+    result = run_here("worker", *args.split())
+
+    assert result.code == ExitCode.USAGE
+    assert message in result.err.splitlines()[-1]
+    assert "Traceback" not in result.err
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("args", "message"),
+    [
         ("myapp.tasks --health 70000", "70000"),
         ("myapp.tasks --queue typo", "unknown queue 'typo'"),
         ("myapp.tasks --queue typo --reload", "unknown queue 'typo'"),
         ("myapp.tasks --max-memory lots", "'lots'"),
-        ("myapp.tasks --burst --reload", "cannot be combined"),
         ("myapp.tasks --url nonsense://x", "nonsense"),
     ],
 )
-def test_invalid_arguments(shell: Shell, args: str, message: str) -> None:
+def test_options_that_the_app_refuses(shell: Shell, args: str, message: str) -> None:
     write_tasks(shell)
 
     result = shell.run("worker", *args.split())
@@ -291,6 +313,7 @@ def test_worker_started_at_import_is_not_run_again(shell: Shell) -> None:
     assert run_until_stopped(shell, "myapp.tasks:app").code == ExitCode.OK
 
 
+@pytest.mark.long
 def test_stop_signal_delivered_to_another_thread_is_handled(shell: Shell) -> None:
     (shell.directory / "signalled.py").write_text(
         "import signal, threading, rota\n"

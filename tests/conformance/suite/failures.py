@@ -123,6 +123,7 @@ def test_job_that_is_not_dead_has_no_cause(queue: Any) -> None:
     assert queue.failures() == []
 
 
+@pytest.mark.long
 def test_error_group_counts_are_capped(large_queue: Any, clock: ManualClock) -> None:
     """The first and last timestamps stay exact. Contract: D2."""
     large_queue.enqueue_many([JobSpec("x", expires=0)] * 10_000)

@@ -90,15 +90,16 @@ def test_huge_limit_is_accepted(queue: Any) -> None:
         assert [job.id for job in queue.claim_batch("worker", n) if job.release()] == [number]
 
 
-def test_bulk_operations_handle_50_000_jobs(large_queue: Any) -> None:
+@pytest.mark.parametrize("count", [2_500, pytest.param(50_000, marks=pytest.mark.long)])
+def test_bulk_operations_have_no_size_limit(large_queue: Any, count: int) -> None:
     """Contract: C6."""
-    ids = large_queue.enqueue_many(range(50_000))
+    ids = large_queue.enqueue_many(range(count))
     assert ids == sorted(set(ids))
 
-    jobs = large_queue.claim_batch("worker", 50_001)
+    jobs = large_queue.claim_batch("worker", count + 1)
     assert [job.id for job in jobs] == ids
     assert large_queue.heartbeat_batch(jobs) == []
-    assert large_queue.ack_batch(jobs, "worker") == 50_000
+    assert large_queue.ack_batch(jobs, "worker") == count
 
 
 def test_claim_skips_thousands_of_unclaimable_jobs(large_queue: Any, clock: ManualClock) -> None:

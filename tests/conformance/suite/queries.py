@@ -181,6 +181,7 @@ def test_retrying_jobs_are_counted(store: Any, options: Any) -> None:
     assert queue.stats().retrying == store.overview()[0].retrying == 0
 
 
+@pytest.mark.long
 def test_retrying_job_is_on_the_first_page_behind_a_backlog(large_queue: Any) -> None:
     """Contract: Q14, C8."""
     large_queue.enqueue_many([JobSpec("scheduled", delay=60)] * 21_000)
@@ -206,6 +207,7 @@ def test_jobs_are_paginated(queue: Any) -> None:
     assert queue.jobs("done") == queue.jobs(after=ids[-1]) == []
 
 
+@pytest.mark.long
 def test_pagination_reaches_a_rare_job(large_queue: Any) -> None:
     """Task names are not indexed, so a page may be empty. Contract: Q14."""
     ids = large_queue.enqueue_many([1] * 20_000 + [JobSpec(2, name="rare")])

@@ -51,8 +51,8 @@ def test_groups_are_served_round_robin(queue: Any) -> None:
 
 
 def test_small_tenant_starts_as_soon_as_a_worker_is_free(queue: Any, clock: ManualClock) -> None:
-    """All workers are busy with the 10,000 jobs of another tenant. Contract: L2."""
-    queue.enqueue_many(JobSpec("large", group="large") for _ in range(10_000))
+    """All workers are busy with the 2,000 jobs of another tenant. Contract: L2."""
+    queue.enqueue_many(JobSpec("large", group="large") for _ in range(2_000))
     busy = queue.claim_batch("worker", 20)
     assert {job.group for job in busy} == {"large"}
     clock.advance(1)

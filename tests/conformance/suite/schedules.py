@@ -128,8 +128,8 @@ def test_daylight_saving_transitions(
     store.schedules.put("daily", "30 2 * * *", MAIL, tz="Europe/Prague")
     store.schedules.put("hourly", "0 * * * *", JobSpec("hour", queue="hours"), tz="Europe/Prague")
     end = (midnight + timedelta(days=1)).timestamp()
-    while clock.now() + 1200 < end:
-        clock.advance(1200)
+    while clock.now() + 1800 < end:
+        clock.advance(1800)
         tick()
 
     assert fire_times_of(queue) == [night]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -35,7 +36,7 @@ def url(engine: str, tmp_path: Path, request: pytest.FixtureRequest) -> str:
     """A private database for the test."""
     if engine == "postgresql":
         return str(request.getfixturevalue("warm_postgres_url"))
-    return f"sqlite:///{tmp_path}/store.db"
+    return f"sqlite:///{shutil.copy(request.getfixturevalue('new_sqlite_store'), tmp_path / 'store.db')}"
 
 
 @pytest.fixture

@@ -152,6 +152,7 @@ store = loop.run_until_complete(main())
 """
 
 
+@pytest.mark.long
 def test_apis_that_windows_lacks_are_not_needed(url: str) -> None:
     """The program also exits quietly without closing its store."""
     result = subprocess.run([sys.executable, "-c", WITHOUT_POSIX_APIS, url], capture_output=True, text=True)

@@ -50,6 +50,7 @@ assert queue.stats().pending == 41
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("language", ["python", "c"])
 def test_children_leave_the_parents_connections_alone(network: Proxy, language: str) -> None:
     subprocess.run([sys.executable, "-c", PROGRAM, network.url, language], check=True, timeout=WAIT_TIMEOUT)

@@ -94,6 +94,7 @@ def test_first_call_after_an_outage_succeeds(url: str, network: Proxy, caplog: p
     assert not caplog.records
 
 
+@pytest.mark.long
 def test_one_timeout_replaces_all_silent_connections(network: Proxy) -> None:
     with rota.open(network.url, socket_timeout=2, pool_size=3) as store:
         queue = store.queue("mail")

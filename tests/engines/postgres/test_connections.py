@@ -46,6 +46,7 @@ def test_terminated_sessions_are_replaced(postgres_url: str, postgres_server: Se
         assert payloads(store) == [0, 0, 1, 1, 2, 2]
 
 
+@pytest.mark.long
 def test_store_survives_a_server_crash() -> None:
     with closing(Server(durable=True)) as server, rota.open(server.dsn(), create=True) as store:
         store.queue("mail").enqueue("before")

@@ -77,6 +77,7 @@ def test_failed_migration_leaves_nothing(empty_postgres_url: str, monkeypatch: p
         assert connection.execute("SELECT count(*) FROM pg_namespace WHERE nspname = 'rota'").fetchone() == (0,)
 
 
+@pytest.mark.long
 def test_concurrent_migrations(empty_postgres_url: str) -> None:
     with PROCESSES.Pool(4) as pool:
         assert sorted(pool.map(open_and_enqueue, [empty_postgres_url] * 4, chunksize=1)) == [1, 2, 3, 4]

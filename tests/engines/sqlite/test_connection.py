@@ -137,6 +137,7 @@ store = rota.open("sqlite:///rota.db")
     assert count_jobs_externally(path) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("patch", ["before opening", "after opening"])
 def test_greenlets_wait_for_locks_cooperatively(path: Path, patch: str) -> None:
     """With `gunicorn --preload`, gevent patches the standard library after the store was opened."""

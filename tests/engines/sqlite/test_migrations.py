@@ -50,6 +50,7 @@ def open_and_enqueue(path: Path, start_at: float) -> None:
         store.queue().enqueue("job")
 
 
+@pytest.mark.long
 def test_processes_can_race_to_create_the_schema(open_store: OpenStore, path: Path) -> None:
     start_at = time.time() + 1
     for process in [Fork(open_and_enqueue, path, start_at) for _ in range(6)]:

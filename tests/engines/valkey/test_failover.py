@@ -85,6 +85,7 @@ def test_unknown_master_name(sentinel: Sentinel) -> None:
         rota.open(sentinel.url().replace("mymaster", "other"), connect_timeout=0.1)
 
 
+@pytest.mark.long
 def test_call_waits_for_the_election(primary: Server, replica: Server, sentinel: Sentinel) -> None:
     enqueue_replicated(primary)
     with rota.open(sentinel.url(), connect_timeout=WAIT_TIMEOUT) as store:
@@ -136,6 +137,7 @@ def fail_over_with_a_pause(primary: Server, sentinel: Sentinel) -> None:
     primary.execute("CLIENT", "UNPAUSE")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fail_over", [fail_over_coordinated, fail_over_with_a_pause])
 def test_planned_failover_loses_no_job(primary: Server, replica: Server, fail_over: Any) -> None:
     acknowledged: list[int] = []
@@ -168,6 +170,7 @@ def test_planned_failover_loses_no_job(primary: Server, replica: Server, fail_ov
             until(lambda: enqueue(1) or len(acknowledged) > count)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("required", "warning"), [(0, "asynchronous"), (1, None), (2, "1 of 2 required")])
 def test_doctor_compares_required_and_connected_replicas(
     primary: Server, replica: Server, required: int, warning: str | None

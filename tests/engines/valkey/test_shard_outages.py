@@ -59,7 +59,8 @@ def down(server: ClusterServer, fault: str = "killed") -> Iterator[None]:
         server.start() if fault == "killed" else server.process.send_signal(signal.SIGCONT)
 
 
-@pytest.mark.parametrize("fault", ["killed", pytest.param("frozen", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["killed", "frozen"])
 def test_new_processes_start_without_a_shard(
     cluster: Cluster, victim: ClusterServer, lost: set[int], fault: str
 ) -> None:
@@ -81,6 +82,7 @@ def test_new_processes_start_without_a_shard(
     app.close()
 
 
+@pytest.mark.long
 def test_store_opens_without_any_other_shard(cluster: Cluster) -> None:
     """The client's first command goes to a node of its own choice."""
     for server in cluster.servers:
@@ -117,6 +119,7 @@ def test_outcomes_for_a_dead_shard_wait_aside(cluster: Cluster, victim: ClusterS
     app.close()
 
 
+@pytest.mark.long
 def test_streams_on_other_shards_keep_flowing(cluster: Cluster, victim: ClusterServer, lost: set[int]) -> None:
     app, started = rota.App(cluster.url()), list[int]()
     may_emit, may_finish = threading.Event(), threading.Event()
@@ -152,6 +155,7 @@ def test_claim_that_a_frozen_shard_runs_too_late_costs_no_attempt(cluster: Clust
         assert [(job.id, job.state, job.attempts) for job in queue.jobs()] == [(job_id, "pending", 0)]
 
 
+@pytest.mark.long
 def test_changed_options_reach_a_shard_after_its_return(cluster: Cluster, victim: ClusterServer) -> None:
     with rota.open(cluster.url()) as store:
         queue = store.queue("imports", partitions=16)
@@ -165,6 +169,7 @@ def test_changed_options_reach_a_shard_after_its_return(cluster: Cluster, victim
         assert sorted(job.group for job in queue.claim_batch("worker", 100)) == sorted(GROUPS)
 
 
+@pytest.mark.long
 def test_operators_see_what_is_left(
     cluster: Cluster,
     victim: ClusterServer,

@@ -36,6 +36,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_timeout_runs_finally_blocks_before_the_kill(tmp_path: Path) -> None:
     """Contract: K4."""
     result = run_script(tmp_path, TIMEOUT_APP)
@@ -63,6 +64,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_subprocess_is_not_suspended_by_the_workers_terminal(tmp_path: Path) -> None:
     controller, terminal = pty.openpty()
     with open(controller), open(terminal):
@@ -215,6 +217,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_child_has_the_workers_modules_and_start_method(tmp_path: Path) -> None:
     (tmp_path / "plugin.py").touch()
     result = run_script(tmp_path, ENVIRONMENT_APP)
@@ -254,6 +257,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_hooks_get_the_tasks_own_exception_despite_custom_constructors_and_signal_handlers(tmp_path: Path) -> None:
     assert run_script(tmp_path, ERRORS_APP).stdout.splitlines() == [
         "FileNotFoundError: [Errno 2] gone: 'a'",

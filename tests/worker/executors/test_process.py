@@ -76,6 +76,7 @@ def test_unfinished_work_is_an_error(running: Callable[..., WorkerThread]) -> No
         assert message in record(result).last_error
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["timeout", "lost"])
 @pytest.mark.usefixtures("frequent_renewals")
 def test_interrupted_child_is_killed_with_its_subprocesses(
@@ -161,6 +162,7 @@ def test_spawn_failure_stops_the_worker_without_consuming_attempts(monkeypatch: 
     assert (record(job).state, record(job).attempts) == ("pending", 0)
 
 
+@pytest.mark.long
 def test_script_without_a_main_guard_gets_advice(sqlite_file: Path, url: str) -> None:
     program = sqlite_file.with_name("script.py")
     program.write_text(UNGUARDED.format(url=url))
@@ -171,6 +173,7 @@ def test_script_without_a_main_guard_gets_advice(sqlite_file: Path, url: str) ->
         assert [(job.state, job.attempts) for job in store.queue("default").jobs()] == [("pending", 0)]
 
 
+@pytest.mark.long
 def test_unimportable_main_module_gets_advice(tmp_path: Path) -> None:
     (tmp_path / "__main__.py").write_text(UNGUARDED.format(url=f"sqlite:///{tmp_path / 'rota.db'}"))
     ended = subprocess.run(
@@ -195,6 +198,7 @@ app.run()
 """
 
 
+@pytest.mark.long
 def test_program_can_exit_while_its_worker_has_children(tmp_path: Path) -> None:
     ended = run_script(tmp_path, IN_THREAD)
     assert (ended.returncode, ended.stdout) == (0, "7\n"), ended.stderr

@@ -119,6 +119,7 @@ def test_job_that_lost_its_worker_is_logged_and_counted_once(
         assert (log["queue"], log["job_id"], log["job_name"], log["group"]) == ("q", lost.id, "send", "ada")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"], indirect=True)
 def test_killed_worker_is_listed_as_lost(url: str, start: Callable[..., WorkerProcess]) -> None:
     """Contract: W1."""
