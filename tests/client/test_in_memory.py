@@ -107,7 +107,7 @@ def test_both_transports_follow_the_protocols_and_keep_their_leases_apart(transp
         assert all(isinstance(each, rota.Transport) for each in (transport, stored))
         assert all(isinstance(each, rota.Lease) for each in (lease, stored_lease))
         assert not transport.ack(stored_lease)
-        with pytest.raises(TypeError, match="must be a claimed job"):
+        with pytest.raises(TypeError, match="must be a lease"):
             stored.ack(lease)
         with pytest.raises(TypeError, match="tx"):
             transport.ack(lease, tx=object())

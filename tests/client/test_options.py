@@ -31,7 +31,7 @@ import rota
             lambda queue: queue.purge("dead", where=rota.DeadLetterFilter(cause="")),
         ),
         (ValueError, "state must be one of", lambda queue: queue.purge("retrying")),
-        (TypeError, "use enqueue", lambda queue: queue.enqueue_many("text")),
+        (TypeError, "must be a list of payloads", lambda queue: queue.enqueue_many("text")),
         (ValueError, "worker_id must not be empty", lambda queue: queue.claim_one("")),
         (ValueError, "wait must be 0 seconds or more, got -1", lambda queue: queue.claim_one(wait=-1)),
         (TypeError, "n must be an int, got 1.5", lambda queue: queue.claim_batch("worker", 1.5)),

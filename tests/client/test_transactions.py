@@ -40,7 +40,7 @@ def test_write_without_tx_is_rejected_inside_a_transaction(store: Any, queue: An
     queue.enqueue("x")
     job = queue.claim_one()
 
-    with store.transaction(), pytest.raises(TransactionError, match="pass tx="):
+    with store.transaction(), pytest.raises(TransactionError, match="inside an open transaction"):
         call(store, job)
 
     assert job.ack()

@@ -22,3 +22,17 @@ def test_transport_stays_usable_after_close(store: Any) -> None:
 
     seq = transport.publish("ada", "event")
     assert transport.claim().seq == seq
+
+
+def test_event_keeps_its_identity_on_every_route(open_store: Any) -> None:
+    """Contract: T6."""
+    store, other, event = open_store("memory://routes"), open_store("memory://routes"), object()
+    queue = store.queue("events", max_running=5)
+    transport = store.transport("events")
+
+    queue.enqueue(event, group="first write")
+    other.queue("events").enqueue(event, group="other client")
+    with store.transaction() as tx:
+        tx.enqueue("events", event, group="transaction")
+
+    assert [lease.event for lease in transport.claim_batch(n=9)] == [event] * 3

@@ -224,7 +224,7 @@ def test_failures_are_logged_with_a_traceback_and_next_steps(
         assert app.drain(raises=False) == 2
     failed, dead, paused = [log for log in caplog.records if log.levelno >= logging.WARNING]
     assert [vars(log)["event"] for log in (failed, dead, paused)] == ["job_failed", "job_dead", "group_paused"]
-    assert all(f"see='rota show {id}'" in log.getMessage() for log in (failed, dead))
+    assert all(f"rota show {id} --url" in log.getMessage() for log in (failed, dead))
     assert [vars(failed)[name] for name in ("job_id", "job_name", "attempts")] == [id, "send", 1]
     assert f"rota redrive default {id} --resume" in paused.getMessage()
     # The traceback begins in the task, and the log omits its arguments.

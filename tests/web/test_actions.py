@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import html
+import re
 import shlex
 from pathlib import Path
 from unittest.mock import patch
@@ -159,3 +161,32 @@ def test_an_error_group_can_be_retried_now(client: Client, store: rota.Store) ->
     page = client.perform("run-now", queue="mails", cause="no connection", state="retrying", all=1)
     assert "Queued 2 jobs. rota run-now mails --state retrying --cause 'no connection'" in page
     assert [job.last_error for job in queue.peek(9)] == ["no connection"] * 2
+
+
+@pytest.mark.parametrize(("state", "button"), [("pending", "Delete all"), ("scheduled", "Run all now")])
+def test_bulk_button_is_hidden_by_a_filter_that_it_does_not_know(
+    client: Client, store: rota.Store, state: str, button: str
+) -> None:
+    store.queue("mails").enqueue(1, group="a", delay=60)
+    page = f"/jobs?queue=mails&state={state}&group=a&order=oldest&search="
+
+    assert client.link(page, button)
+    assert not client.link(f"{page}&priority=5", button)
+
+
+@pytest.mark.parametrize(("button", "action"), [("Delete", "purge"), ("Retry", "redrive"), ("Retry now", "run-now")])
+def test_error_group_buttons_keep_the_search(client: Client, store: rota.Store, button: str, action: str) -> None:
+    queue = store.queue("mails")
+    for group in "searched", "spared":
+        for max_attempts in [1] * 11 + [2]:
+            queue.enqueue(1, group=group, max_attempts=max_attempts)
+            error = f'Traceback (most recent call last):\n  File "a.py", line 1, in f\nOSError: {group}'
+            queue.claim_one().retry(error, delay=60)
+    searched, spared = queue.jobs(group="searched"), queue.jobs(group="spared")
+
+    form = client.get(str(client.link("/failures?error=searched", button))).text.rpartition("<form")[2]
+    fields = {name: html.unescape(value) for name, value in re.findall(r'name="(\w+)"[^>]* value="([^"]*)"', form)}
+    client.submit(f"/actions/{action}", **fields)
+
+    assert queue.jobs(group="searched") != searched
+    assert queue.jobs(group="spared") == spared

@@ -32,12 +32,12 @@ def test_other_queues_are_served_until_the_conflict_is_resolved(
     until(lambda: is_empty(store.queue()))
 
     status, _, text = get(address_of(app), "/readyz")
-    assert (status, "rota purge ledger" in text) == (503, True)
+    assert (status, "finish with ordered=False" in text) == (503, True)
     assert get(address_of(app), "/healthz")[0] == 200
-    until(lambda: any("rota purge ledger" in worker.conflicts.get("ledger", "") for worker in store.workers()))
+    until(lambda: any("finish with ordered=False" in worker.conflicts.get("ledger", "") for worker in store.workers()))
     assert ledger.stats().pending == 1
 
-    ledger.purge()
+    assert ledger.ack_batch(ledger.claim_batch(n=1)) == 1
     until(lambda: get(address_of(app), "/readyz")[0] == 200)
     assert ledger.context.engine.options().ordered
     ledger.enqueue({}, name="book", group="acme")

@@ -137,8 +137,8 @@ def test_expired_jobs_are_logged_once(store: rota.Store, caplog: pytest.LogCaptu
     worker.drain()
     worker.drain()
     # The CLI cannot open an in-memory store.
-    see = "" if "memory:" in repr(store) else " see='rota dead q'"
-    assert [record.getMessage() for record in caplog.records] == [f"jobs_expired queue=q count=3{see}"]
+    assert ("rota dead q --url" in caplog.text) == ("memory:" not in repr(store))
+    assert [message.partition(" see=")[0] for message in caplog.messages] == ["jobs_expired queue=q count=3"]
 
 
 @MEMORY

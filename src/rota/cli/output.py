@@ -10,9 +10,7 @@ import dataclasses
 import json
 import os
 import re
-import shlex
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -65,17 +63,6 @@ def style(text: str, *, err: bool = False, **styles: Any) -> str:
     """Escape text, and apply `click.style` if stdout (with `err`, stderr) uses colour."""
     is_styled = any(styles.values()) and uses_color(sys.stderr if err else sys.stdout)
     return click.style(escape(text), **styles) if is_styled else escape(text)
-
-
-def shell_join(*words: object) -> str:
-    """Quote a command line for this platform's shell."""
-    args = [str(word) for word in words]
-    return subprocess.list2cmdline(args) if sys.platform == "win32" else shlex.join(args)
-
-
-def inline_command(*words: object) -> str:
-    """Format a `rota` command for use in a sentence."""
-    return f"`{shell_join('rota', *words)}`"
 
 
 # Messages

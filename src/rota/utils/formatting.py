@@ -76,3 +76,8 @@ def format_time(instant: float | None, now: float | None = None, *, seconds: boo
 
 def _format_amount(amount: float) -> str:
     return f"{round(amount, 1):g}" if amount < 10 else f"{amount:.0f}"
+
+
+def format_iso(timestamp: float) -> str:
+    """Format POSIX seconds exactly, as the CLI's options take them."""
+    return datetime.fromtimestamp(timestamp, UTC).isoformat().replace("+00:00", "Z")

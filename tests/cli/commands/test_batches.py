@@ -70,4 +70,4 @@ def test_unknown_batch(cli: Cli, batch: rota.Batch) -> None:
     result = cli("batches", "show", "99999")
 
     assert result.code == ExitCode.NOT_FOUND
-    assert "`rota batches list`" in result.err
+    assert f"`rota batches list --url {cli.url}`" in result.err

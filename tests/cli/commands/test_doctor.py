@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -76,12 +77,25 @@ def test_text_output(
     assert (text.count("Warning: "), "No problems found." in text) == (2, False)
 
 
-def test_readable_sqlite_file(tmp_path: Path, warnings: Doctor) -> None:
-    path = tmp_path / "rota.db"
-    rota.open(f"sqlite:///{path}").close()
+@pytest.mark.parametrize("is_open", [False, True])
+def test_readable_sqlite_files(tmp_path: Path, warnings: Doctor, is_open: bool) -> None:
+    path = tmp_path / "my shop.db"
+    path.touch()
     path.chmod(0o644)
 
-    assert f"other users can read the database (mode 0644): run chmod 600 {path}" in warnings(f"sqlite:///{path}")
+    def remedies() -> list[str]:
+        return [text.splitlines()[-1] for text in warnings(f"sqlite:///{path}") if "other users can read" in text]
+
+    with rota.open(f"sqlite:///{path}") as store:
+        store.queue().enqueue("secret")
+        if is_open:
+            path.chmod(0o600)  # The WAL stays readable.
+        else:
+            store.close()
+        subprocess.run(["sh", "-c", remedies()[0]], check=True)
+
+        assert [file for file in tmp_path.glob("my shop.db*") if file.stat().st_mode & 0o077] == []
+        assert remedies() == []
 
 
 def test_unsafe_settings(warnings: Doctor, configure: Callable[..., None], server: Server, database: str) -> None:

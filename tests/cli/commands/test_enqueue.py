@@ -204,3 +204,14 @@ def test_transport_requires_a_group(cli: Cli, store: rota.Store) -> None:
     result = cli("enqueue", "orders", '"paid"')
     assert result.code == ExitCode.USAGE
     assert "group" in result.err
+
+
+def test_event_gets_the_attempts_of_its_transport(cli: Cli, store: rota.Store) -> None:
+    """Contract: T5."""
+    store.transport("events").claim()
+
+    assert "every job needs a group;" in cli("enqueue", "events", "1").err
+    cli.ok("enqueue", "events", "1", "--group", "a")
+    cli.ok("enqueue", "events", "2", "--group", "a", "--max-attempts", "3")
+
+    assert [job.max_attempts for job in store.queue("events").jobs()] == [None, 3]

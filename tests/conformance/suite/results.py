@@ -74,7 +74,7 @@ def test_result_requires_keep_done(queue: Any) -> None:
         queue.result(job_id, wait=TIMEOUT)
     assert queue.claim_one().ack(17)
     for missing in (job_id, 10**9):
-        with pytest.raises(ValueError, match="keep_done="):
+        with pytest.raises(ValueError, match="no longer kept"):
             queue.result(missing, wait=TIMEOUT)
 
 

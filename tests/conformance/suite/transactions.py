@@ -195,7 +195,7 @@ def test_calls_that_would_bypass_the_transaction_are_rejected(store: Any, queue:
 
     with store.transaction():
         for call in (lambda: queue.enqueue("y"), queue.claim_one, job.ack, job.heartbeat, queue.sweep_expired):
-            with pytest.raises(TransactionError, match="pass tx="):
+            with pytest.raises(TransactionError, match="inside an open transaction"):
                 call()
         assert [job.payload for job in queue.jobs()] == ["x"]
 

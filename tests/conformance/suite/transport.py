@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
 
+from rota import JobSpec
 from rota.errors import LeaseLost, PayloadError
 from rota.testing.clock import ManualClock
 
@@ -264,6 +267,32 @@ def test_transport_can_limit_the_attempts(store: Any, clock: ManualClock) -> Non
     assert len(store.queue("events").dead_letters()) == 2
 
 
+def test_attempts_are_those_of_the_producer_or_else_the_latest_stored(open_store: Callable[..., Any]) -> None:
+    """Contract: T5."""
+    consumer, producer = open_store(), open_store()
+    queue = producer.queue("events", ordered=True)
+    for limit in (2, math.inf, 5):
+        consumer.transport("events", max_attempts=limit).claim()
+        producer.transport("events").publish("a", None)
+    queue.enqueue_batch([], JobSpec("callback"))
+    queue.enqueue(None, group="a", max_attempts=1)
+    producer.queue("events", max_attempts=3).enqueue(None, group="a")
+
+    assert [job.max_attempts for job in queue.jobs()] == [2, None, 5, 5, 1, 3]
+
+
+def test_repeated_publish_is_dropped_while_its_key_is_held(store: Any, clock: ManualClock) -> None:
+    """Contract: Q15."""
+    transport = store.transport("events")
+    deposit = partial(transport.publish, "a", "deposit", unique_key="deposit-7", unique_for=300)
+
+    seq = deposit()
+    assert (deposit(), consume(transport)) == (seq, ["a"])
+    assert (deposit(), consume(transport)) == (seq, [])
+    clock.advance(300)
+    assert deposit() > seq
+
+
 def test_event_is_encoded_like_a_payload(store: Any) -> None:
     """The memory engine encodes only if a codec is set. Contract: T6, P1."""
     transport = store.transport("events")
@@ -290,7 +319,7 @@ def test_rules_of_a_transport_apply_to_every_handle(open_store: Callable[..., An
     assert first.ack()
     queue.enqueue("c", group="c", priority=9)
     assert [job.group for job in queue.claim_batch("worker", 9)] == ["b", "c", "a"]
-    with pytest.raises(ValueError, match="group="):
+    with pytest.raises(ValueError, match="needs a group"):
         queue.enqueue("x")
     with pytest.raises(ValueError, match="a transport is always ordered"):
         open_store().queue("events", ordered=False).enqueue("x", group="a")

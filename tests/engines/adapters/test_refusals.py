@@ -92,7 +92,7 @@ def test_sync_call_rejects_an_async_connection(postgres_url: str) -> None:
         connection = await asyncpg.connect(postgres_url)
         with (
             rota.open(postgres_url) as store,
-            pytest.raises(TypeError, match=r"needs an async call: `await task.aenqueue\(…\)`"),
+            pytest.raises(TypeError, match=r"needs an async call, such as `await task.aenqueue\(…\)`"),
         ):
             store.queue("mail").enqueue("job", tx=connection)
         await connection.close()

@@ -71,6 +71,22 @@ def test_write_is_not_repeated_after_a_lost_reply(network: Proxy, open_store: Ca
     assert payloads(queue) == ["first", "without key", "with key"]
 
 
+def test_only_a_call_that_takes_a_key_advises_one(network: Proxy, open_store: Callable[..., Any]) -> None:
+    transport = open_store(network.url).transport("events")
+    transport.claim()
+
+    network.cut_reply_to = lambda data: b"deposit" in data
+    with pytest.raises(rota.OutcomeUnknown, match="a unique_key with unique_for makes a retry safe"):
+        transport.publish("a", "deposit", unique_key="key", unique_for=300)
+    assert transport.ack(transport.claim())
+    transport.publish("a", "deposit", unique_key="key", unique_for=300)
+    assert transport.claim() is None
+
+    network.cut_reply_to = lambda data: b"deposit" in data
+    with pytest.raises(rota.OutcomeUnknown, match=r"may or may not have happened$"):
+        transport.publish_many([("a", "deposit")])
+
+
 def test_read_is_repeated_after_a_lost_reply(network: Proxy, open_store: Callable[..., Any]) -> None:
     queue = open_store(network.url).queue("mail")
     queue.enqueue("job")

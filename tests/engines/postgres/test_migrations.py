@@ -22,7 +22,7 @@ def open_and_enqueue(url: str) -> int:
 
 
 def test_missing_schema(empty_postgres_url: str) -> None:
-    with pytest.raises(SchemaMismatch, match=r"has no schema 'rota'.*run `rota migrate --url \S+`.*migrate=True"):
+    with pytest.raises(SchemaMismatch, match=r"has no schema 'rota'.*run `rota migrate --url \S+`.*migrate=true"):
         rota.open(empty_postgres_url)
 
     rota.open(empty_postgres_url, create=True).close()

@@ -55,7 +55,7 @@ def test_transaction_pooler_is_reported_once(
     monkeypatch.setattr("rota.engines.postgres.notifier.PROBE_TIMEOUT", 0.1)
     with pooler(postgres_url) as pooled, rota.open(pooled.url) as store:
         for _ in range(2):
-            with pytest.raises(rota.EngineUnavailable, match="listen_url"):
+            with pytest.raises(rota.EngineUnavailable, match=r"set listen_url= to the server's direct address$"):
                 store.listen("news")
         store.queue("mail").enqueue("job", delay=0.1)
 

@@ -220,3 +220,16 @@ def test_only_granted_roles_can_enqueue_and_they_cannot_read(empty_postgres_url:
                 db.execute("SELECT FROM rota.jobs")
         finally:
             db.execute("RESET ROLE; DROP OWNED BY billing; DROP ROLE billing")
+
+
+@pytest.mark.parametrize("limit", [None, 2])
+def test_event_gets_the_attempts_of_its_transport(
+    store: rota.Store, db: psycopg.Connection[Any], limit: int | None
+) -> None:
+    """Contract: T5."""
+    store.transport("events", max_attempts=limit).claim()
+
+    enqueue(db, queue="events", group="a")
+    enqueue(db, queue="events", group="a", max_attempts=3)
+
+    assert [job.max_attempts for job in store.queue("events").jobs()] == [limit, 3]

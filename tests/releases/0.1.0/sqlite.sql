@@ -292,7 +292,7 @@ INSERT INTO "rota_queues" VALUES(1,'mails','{}');
 INSERT INTO "rota_queues" VALUES(2,'steps','{"on_dead": "pause", "ordered": true}');
 INSERT INTO "rota_queues" VALUES(3,'calls','{"limits": ["api"], "max_running": 5, "max_running_per_group": 2, "rate_per_group": "1/s"}');
 INSERT INTO "rota_queues" VALUES(4,'paused','{}');
-INSERT INTO "rota_queues" VALUES(5,'events','{"on_dead": "pause", "transport": true}');
+INSERT INTO "rota_queues" VALUES(5,'events','{"max_attempts": 2, "on_dead": "pause", "transport": true}');
 INSERT INTO "rota_queues" VALUES(6,'parts','{}');
 CREATE TABLE rota_ready_samples (
     resolution TEXT NOT NULL,
@@ -320,9 +320,9 @@ CREATE TABLE rota_schedules (
     last_fire_time INTEGER,
     last_job INTEGER
 ) WITHOUT ROWID;
-INSERT INTO "rota_schedules" VALUES('digest',82,'mails','{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}',0,1800000033000000,1800252000000000,NULL,NULL,NULL,81);
-INSERT INTO "rota_schedules" VALUES('poll',79,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
-INSERT INTO "rota_schedules" VALUES('report',83,'mails','{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": 3, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}',0,1800000033000000,1801440000000000,1800000033000000,'the printer is out of paper',NULL,NULL);
+INSERT INTO "rota_schedules" VALUES('digest',82,'mails','{"when": "0 7 * * mon-fri", "job": {"payload": "\"digest\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "Europe/Prague", "missed": "all", "within": null, "overlap": "allow", "jitter": 0}',0,1800000033000000,1800252000000000,NULL,NULL,NULL,81);
+INSERT INTO "rota_schedules" VALUES('poll',79,'mails','{"when": 3600000000, "job": {"payload": "\"poll\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": "poll", "unique_for": 0, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": 86400000000, "overlap": "skip", "jitter": 0}',0,1800000033000000,1800003633000000,NULL,NULL,NULL,NULL);
+INSERT INTO "rota_schedules" VALUES('report',83,'mails','{"when": "@monthly", "job": {"payload": "\"report\"", "options": {"visibility": 300000000, "max_attempts": -2147483647, "backoff": 5000000, "keep_done": 0, "keep_dead": null}, "group": null, "name": null, "delay": null, "run_at": null, "priority": 0, "expires": null, "unique_key": null, "unique_for": null, "on_conflict": "return", "headers": null}, "tz": "UTC", "missed": "latest", "within": null, "overlap": "allow", "jitter": 60000000}',0,1800000033000000,1801440000000000,1800000033000000,'the printer is out of paper',NULL,NULL);
 CREATE TABLE rota_task_metrics (
     resolution TEXT NOT NULL,  -- "minute", "hour" or "day"
     at INTEGER NOT NULL,

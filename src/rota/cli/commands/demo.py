@@ -19,8 +19,8 @@ from rota.cli.context import CliContext
 def demo(ctx: CliContext, with_dashboard: bool) -> int:
     """Kill a busy worker and verify that no job is lost.
 
-    The demo uses a temporary SQLite file unless you pass --url or --app. It ignores ROTA_URL, which may point at real
-    data.
+    The demo uses a temporary SQLite file unless you pass --url or --app. It ignores ROTA_URL and ROTA_APP, which may
+    point at real data.
     """
     from rota.cli.demo import crash, dashboard
 

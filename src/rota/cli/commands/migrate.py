@@ -16,14 +16,16 @@ def migrate(ctx: CliContext, sql: bool) -> None:
     """Create or upgrade the database schema.
 
     This is idempotent and safe to run concurrently, for example on every deployment. On Redis and Valkey, it loads
-    Rota's server functions.
+    Rota's server functions. A store is only created if --url, --app, ROTA_URL or ROTA_APP names it.
     """
     if sql:
         click.echo(_pending_sql(ctx))
         return
-    store = ctx.open(migrate=True)
+    is_created = ctx.create_if_named(migrate=True)
+    store = ctx.store
     version = store.diagnostics().get("schema_version")
-    ctx.print_result({"schema_version": version}, f"The schema of {store.url} is up to date.")
+    text = f"Created the store {store.url}." if is_created else f"The schema of {store.url} is up to date."
+    ctx.print_result({"schema_version": version, "created": is_created}, text)
 
 
 def _pending_sql(ctx: CliContext) -> str:

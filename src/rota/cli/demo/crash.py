@@ -14,6 +14,7 @@ from rota.cli import output
 from rota.cli.errors import ExitCode, signal_exit_code
 from rota.cli.supervisor import Supervisor
 from rota.records import JobRecord
+from rota.utils.commands import Command, StoreSelector, shell_join
 
 _JOBS = 1_000
 _CUSTOMERS = 40
@@ -45,7 +46,7 @@ def run(store: rota.Store, url: str) -> int:
         output.echo(f"4. The other workers took over and finished after {time.monotonic() - started_at:.1f} s.")
 
     is_correct = _report(queue.jobs("done", after=ids[0] - 1, limit=_JOBS))
-    _print_next_steps(store.url)
+    _print_next_steps(url)
     return ExitCode.OK if is_correct else ExitCode.FAILED
 
 
@@ -94,8 +95,8 @@ def _count_out_of_order(jobs: list[JobRecord]) -> int:
 
 def _print_next_steps(url: str) -> None:
     # The virtual environment may not be activated.
-    program = ["rota"] if shutil.which("rota") else [sys.executable, "-m", "rota"]
+    prefix = "" if shutil.which("rota") else f"{shell_join(sys.executable)} -m "
     output.echo()
     output.echo("Inspect the jobs, or explore the dashboard:")
-    for args in (["--url", url, "jobs", "demo", "--limit", "5"], ["demo", "--web"]):
-        output.echo(f"  {output.shell_join(*program, *args)}", fg="cyan")
+    for line in (StoreSelector.for_url(url).line(Command("jobs", "demo", limit=5)), "rota demo --web"):
+        output.echo(f"  {prefix}{line}", fg="cyan")

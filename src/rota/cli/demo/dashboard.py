@@ -30,7 +30,7 @@ def run(url: str, preferred_port: int) -> int:
     location = StoreUrl(url)
     os.chdir(directory)
     sys.path.insert(0, str(directory))
-    environment = os.environ | {"ROTA_URL": location.resolve()}
+    environment = os.environ | {"ROTA_URL": location.resolve(), "ROTA_APP": ""}
 
     output.echo("Generating a week of history for a sample shop.")
     create_history(location.resolve(), import_module("shop"))

@@ -37,7 +37,7 @@ async def claim(
         None if min_priority is None else units.priority(min_priority, "min_priority"),
     )
     timeout = units.not_negative(wait, "wait")
-    session.check_outside_transaction()
+    session.check_outside_transaction("claims cannot join one, so claim first")
     if n <= 0:
         return []
     if timeout == 0:

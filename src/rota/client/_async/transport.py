@@ -10,7 +10,7 @@ from rota.client._async import leases
 from rota.client._async.job import AsyncJob
 from rota.client._async.protocols import AsyncLease, AsyncTransport
 from rota.client._async.queue import AsyncQueue
-from rota.client.claims import check_job
+from rota.client.claims import ClaimedJob
 from rota.client.session import Tx
 from rota.model.job_spec import JobSpec
 from rota.utils import units, validation
@@ -54,22 +54,37 @@ class AsyncStoredTransport(AsyncTransport):
     def __init__(self, queue: AsyncQueue) -> None:
         self._queue = queue
 
-    async def publish(self, group_id: str, event: Any, priority: int = 0, *, tx: Tx = None) -> int:
+    async def publish(
+        self,
+        group_id: str,
+        event: Any,
+        priority: int = 0,
+        *,
+        unique_key: str | None = None,
+        unique_for: Duration | None = None,
+        tx: Tx = None,
+    ) -> int:
         """Append an event to a group.
 
         Args:
             group_id: The ordering key, such as an order or account ID.
             event: Any value that the codec can encode. On `memory://` without a codec, the object itself is delivered.
             priority: The group's priority, which `claim` can filter on. It only applies if the group is empty.
+            unique_key: Deduplication key. While one event of the transport holds it, no other is stored with it.
+            unique_for: Hold the key until the event is acked or dead, and for at least this many seconds from now.
+                Set it to retry safely, since a consumer may already have handled the first copy.
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
-            The event's sequence number.
+            The sequence number of the new event, or of the earlier one that holds `unique_key`.
 
         Raises:
             PayloadError: If the event cannot be encoded or is too large.
         """
-        return await self._queue.enqueue(event, group=validation.name(group_id, "group_id"), priority=priority, tx=tx)
+        group = validation.name(group_id, "group_id")
+        return await self._queue.enqueue(
+            event, group=group, priority=priority, unique_key=unique_key, unique_for=unique_for, tx=tx
+        )
 
     async def publish_many(self, events: Iterable[options.Event], *, tx: Tx = None) -> list[int]:
         """Append several events atomically, in one operation.
@@ -197,4 +212,6 @@ class AsyncStoredTransport(AsyncTransport):
 
 
 def _as_job(lease: AsyncLease) -> AsyncJob:
-    return cast(AsyncJob, check_job(lease))
+    if not isinstance(lease, ClaimedJob):
+        raise TypeError(f"lease must be a lease that this transport's claim() returned, got {lease!r}")
+    return cast(AsyncJob, lease)

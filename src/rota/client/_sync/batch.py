@@ -52,7 +52,7 @@ class Batch(AwaitGuard):
         Returns:
             The number of jobs deleted.
         """
-        scope = self._session.scope(None, runtime.IS_ASYNC)
+        scope = self._session.autocommit()
         deleted = runtime.call(scope.runner, self._session.engine.batches.cancel, self.id)
         scope.wake(queue_address(self.queue))
         workflows.delete_descendants(QueueContext(self._session, self.queue), "cancel")

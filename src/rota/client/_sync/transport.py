@@ -11,7 +11,7 @@ from rota.client._sync import leases
 from rota.client._sync.job import Job
 from rota.client._sync.protocols import Lease, Transport
 from rota.client._sync.queue import Queue
-from rota.client.claims import check_job
+from rota.client.claims import ClaimedJob
 from rota.client.session import Tx
 from rota.model.job_spec import JobSpec
 from rota.utils import units, validation
@@ -55,22 +55,37 @@ class StoredTransport(Transport):
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
 
-    def publish(self, group_id: str, event: Any, priority: int = 0, *, tx: Tx = None) -> int:
+    def publish(
+        self,
+        group_id: str,
+        event: Any,
+        priority: int = 0,
+        *,
+        unique_key: str | None = None,
+        unique_for: Duration | None = None,
+        tx: Tx = None,
+    ) -> int:
         """Append an event to a group.
 
         Args:
             group_id: The ordering key, such as an order or account ID.
             event: Any value that the codec can encode. On `memory://` without a codec, the object itself is delivered.
             priority: The group's priority, which `claim` can filter on. It only applies if the group is empty.
+            unique_key: Deduplication key. While one event of the transport holds it, no other is stored with it.
+            unique_for: Hold the key until the event is acked or dead, and for at least this many seconds from now.
+                Set it to retry safely, since a consumer may already have handled the first copy.
             tx: A store transaction or your own database connection to commit with.
 
         Returns:
-            The event's sequence number.
+            The sequence number of the new event, or of the earlier one that holds `unique_key`.
 
         Raises:
             PayloadError: If the event cannot be encoded or is too large.
         """
-        return self._queue.enqueue(event, group=validation.name(group_id, "group_id"), priority=priority, tx=tx)
+        group = validation.name(group_id, "group_id")
+        return self._queue.enqueue(
+            event, group=group, priority=priority, unique_key=unique_key, unique_for=unique_for, tx=tx
+        )
 
     def publish_many(self, events: Iterable[options.Event], *, tx: Tx = None) -> list[int]:
         """Append several events atomically, in one operation.
@@ -198,4 +213,6 @@ class StoredTransport(Transport):
 
 
 def _as_job(lease: Lease) -> Job:
-    return cast(Job, check_job(lease))
+    if not isinstance(lease, ClaimedJob):
+        raise TypeError(f"lease must be a lease that this transport's claim() returned, got {lease!r}")
+    return cast(Job, lease)

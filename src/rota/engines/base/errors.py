@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, StoreClosed
+from rota.utils.commands import StoreSelector
 from rota.utils.redaction import clear_locals
 
 MAX_REDACTED_TOKENS = 16
@@ -17,6 +18,7 @@ class ErrorTranslator(ABC):
 
     def __init__(self, url: str, secrets: Iterable[object]) -> None:
         self.url = url
+        self.selector = StoreSelector.for_url(url)
         self.has_logged_in = False
         """After the first login, a rejected password is treated as temporary: it is probably being rotated."""
         self._secrets = [secret for secret in secrets if secret and isinstance(secret, str)]
@@ -64,15 +66,13 @@ class ErrorTranslator(ABC):
 
     def unknown(self, error: BaseException) -> OutcomeUnknown:
         """Report a write that may have taken effect."""
-        return OutcomeUnknown(
-            f"{self.describe(error)}: the change may or may not have happened; a unique_key makes a retry safe"
-        )
+        return OutcomeUnknown(f"{self.describe(error)}: the change may or may not have happened")
 
     def pool_exhausted(self, timeout: float) -> EngineBusy:
         """Report that no connection became available."""
         return EngineBusy(
             f"{self.url}: all connections were in use for {timeout:g} seconds, so nothing was changed; "
-            "open the store with a larger pool_size"
+            "raise the store's pool_size option"
         )
 
     def closed(self) -> StoreClosed:

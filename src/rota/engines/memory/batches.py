@@ -91,7 +91,7 @@ def _check_completion(store: StoreState, batch: Batch) -> None:
         return
     queue = store.queue(batch.callback_queue, create=True)
     callback = deferred.callback_job(batch.callback, batch.id, needs_group=queue.options.transport)
-    job = create_job(store.next_id(), callback, store.now)
+    job = create_job(queue, store.next_id(), callback, store.now)
     queue.insert(job)
     batch.callback_id = job.id
     _finish(store, batch)

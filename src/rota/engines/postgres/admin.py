@@ -77,6 +77,7 @@ def _update_options(now: int | None, queue: str, update: Callable[[dict[str, Any
             "ordered": options.ordered,
             "transport": options.transport,
             "pause_on_dead": options.on_dead == "pause",
+            "default_attempts": rules.default_attempts(options),
             "max_running_per_group": options.max_running_per_group,
             "limit_keys": rules.limit_keys(queue, options) or None,
             **limits.rate_columns("group_rate", options.rate_per_group),

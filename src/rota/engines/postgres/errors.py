@@ -8,6 +8,7 @@ import psycopg
 
 from rota import errors
 from rota.engines.base.errors import ErrorTranslator
+from rota.utils.commands import Command
 
 READ_ONLY = "25006"
 LOCK_NOT_AVAILABLE = "55P03"
@@ -68,7 +69,7 @@ class PostgresErrors(ErrorTranslator):
         if code == LOCK_NOT_AVAILABLE:
             return errors.EngineBusy(
                 f"{text}: another transaction has locked these rows, so nothing was changed; "
-                "rota doctor lists long-running transactions",
+                f"{self.selector.inline(Command('doctor'))} lists long-running transactions",
                 job_locked=True,
             )
         if code == QUERY_CANCELED:
@@ -77,7 +78,8 @@ class PostgresErrors(ErrorTranslator):
             return errors.EngineFull(f"{text}: the server is out of disk space or memory, so nothing was stored")
         if code in UNDEFINED_OBJECT:
             return errors.SchemaMismatch(
-                f"{text}: the schema {self._schema!r} does not match this version of Rota; run: rota migrate --url URL"
+                f"{text}: the schema {self._schema!r} does not match this version of Rota; "
+                f"run {self.selector.inline(Command('migrate'))}"
             )
         if code == INSUFFICIENT_PRIVILEGE:
             return errors.EngineUnavailable(

@@ -26,8 +26,8 @@ def collect(db: Database, file: DatabaseFile) -> dict[str, Any]:
         "synchronous": SYNCHRONOUS_LEVELS[db.scalar("PRAGMA synchronous")],
         "fullfsync": bool(db.scalar("PRAGMA fullfsync")),
         "file_mode": f"{mode:04o}",
-        # Windows uses ACLs, so its mode bits mean nothing.
-        "readable_by_others": sys.platform != "win32" and bool(mode & 0o077),
+        # Recent jobs are in the WAL, which keeps the mode that the database had when it was opened.
+        "readable_by_others": any(_is_exposed(file.path + suffix) for suffix in ("", "-wal", "-shm")),
         "schema_version": db.scalar("SELECT schema_version FROM rota_meta"),
         "newest_schema_version": len(migrations.load_migrations()),
         "page_size": db.scalar("PRAGMA page_size"),
@@ -36,3 +36,8 @@ def collect(db: Database, file: DatabaseFile) -> dict[str, Any]:
         "wal_bytes": wal.wal_size(file.path),
         "quick_check": db.column("PRAGMA quick_check"),
     }
+
+
+def _is_exposed(path: str) -> bool:
+    # Windows uses ACLs, so its mode bits mean nothing.
+    return sys.platform != "win32" and os.path.exists(path) and bool(os.stat(path).st_mode & 0o077)

@@ -5,6 +5,7 @@ import sqlite3
 
 from rota import errors
 
+OWN_LOCK_ADVICE = "try again once that transaction has ended (if it is yours, only calls that take tx= can join it)"
 PERMANENT_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_PERM, sqlite3.SQLITE_AUTH)
 
 
@@ -31,8 +32,7 @@ def translate(error: sqlite3.Error, path: str, *, committing: bool = False) -> e
         return errors.TransactionError(f"{summary}: fetch the remaining rows of your RETURNING statement first")
     if is_busy(error):
         return errors.EngineBusy(
-            f"{summary}: another connection holds the write lock, so nothing was changed: try again when its "
-            "transaction has ended, or pass it as tx= if it is yours"
+            f"{summary}: another connection holds the write lock, so nothing was changed: {OWN_LOCK_ADVICE}"
         )
     if code == sqlite3.SQLITE_FULL:
         return errors.EngineFull(f"{summary}: nothing was stored: free some disk space, or raise max_page_count")
@@ -40,9 +40,7 @@ def translate(error: sqlite3.Error, path: str, *, committing: bool = False) -> e
         # A deferred foreign key in the application's tables failed, before anything was written.
         return errors.TransactionAborted(f"{summary}: the transaction was rolled back, run it again")
     if committing:
-        return errors.OutcomeUnknown(
-            f"{summary}: the commit may or may not have succeeded: use a unique_key to retry safely"
-        )
+        return errors.OutcomeUnknown(f"{summary}: the commit may or may not have succeeded")
     if code == sqlite3.SQLITE_NOTADB:
         return errors.EngineUnavailable(
             f"{summary}: use the path of a SQLite database or of a new file", permanent=True

@@ -61,8 +61,8 @@ class DatabaseFile:
         if os.path.exists(path):
             return
         if not self._create:
-            message = f"{path} does not exist: the first command that stores something creates it"
-            raise EngineUnavailable(message) from FileNotFoundError(path)
+            message = f"{path} does not exist: the first enqueue or worker creates it"
+            raise EngineUnavailable(message, missing=True) from FileNotFoundError(path)
         if not os.path.isdir(directory):
             raise EngineUnavailable(
                 f"the directory {directory} does not exist: create it, or use a path other than {path}", permanent=True
@@ -104,7 +104,7 @@ class DatabaseFile:
         is_new = migrations.schema_version(connection, self.path) == 0
         if is_new and not self._create:
             raise EngineUnavailable(
-                f"{self.path} has no Rota tables: the first command that stores something creates them"
+                f"{self.path} has no Rota tables: the first enqueue or worker creates them", missing=True
             )
         connection.execute(f"PRAGMA synchronous = {self.durability}")
         # On macOS, a plain fsync does not flush the drive's cache. Other systems ignore these two.

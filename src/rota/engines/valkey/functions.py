@@ -73,7 +73,7 @@ class Functions:
             if error_code(error) in ("OOM", "NOPERM") or is_unknown_command(error):
                 logger.warning(
                     "Falling back to slower Lua scripts: FUNCTION LOAD was refused (%s). To use functions, run "
-                    "`rota migrate` as an administrator and restart this process",
+                    "`rota migrate` with an administrator's URL for this store, and restart this process",
                     error_code(error),
                 )
                 self._as_scripts = True

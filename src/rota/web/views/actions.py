@@ -33,11 +33,13 @@ async def perform(context: Context) -> Page | Response:
         return await _confirmation_page(context, action, form, error)
     context.dashboard.cache.clear()
     try:
-        await context.store.log_action(context.user, action.command, queue=action.queue, outcome=message, ids=job_ids)
+        await context.store.log_action(
+            context.user, action.command.format(), queue=action.queue, outcome=message, ids=job_ids
+        )
     except RotaError as error:
         message += f" The audit log could not be updated: {error}"
     response = RedirectResponse(context.url(action.next_page.path, **action.next_page.query), 303)
-    set_flash(context, response, Flash(message, action.command))
+    set_flash(context, response, Flash(message, context.command_line(action.command)))
     return response
 
 
@@ -58,6 +60,7 @@ async def _confirmation_page(context: Context, action: Action, form: Form, error
         preview, error = None, invalid
     values = {
         "action": action,
+        "command": context.command_line(action.command),
         "form": form,
         "error": error,
         "preview": preview,

@@ -8,7 +8,8 @@ from functools import partial
 from starlette.exceptions import HTTPException
 
 from rota import AsyncStore, DeadLetterFilter
-from rota.web.actions import command_line
+from rota.utils.commands import Command
+from rota.web.actions import filter_options
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.error_groups import ErrorReport, load_errors
 from rota.web.health import has_worker
@@ -31,6 +32,8 @@ async def failure_list(context: Context) -> Page:
         "dead": dead,
         "queues": await store.queues(),
         "is_filtered": queue is not None or where != DeadLetterFilter(),
+        "can_run_now": context.filters_only_by("queue", "error"),
+        "can_change_dead": context.filters_only_by("queue", "error", "since"),
         "allowed": await context.allowed("redrive", "purge", "run-now"),
     }
     return Page("failures.html", "Failures", values, auto_refresh=where.error is None)
@@ -61,7 +64,7 @@ async def redrive(context: Context) -> Page:
     queue, cause = context.store.queue(context.required_name("queue")), context.text("cause")
     if cause is None:
         raise HTTPException(400, "Invalid URL: cause is required.")
-    where = DeadLetterFilter(cause=cause, since=context.failed_since)
+    where = DeadLetterFilter(cause=cause, error=context.text("error"), since=context.failed_since)
     groups = await queue.failures(where)
     dry_run = await queue.redrive(where=where, limit=_DRY_RUN_LIMIT, dry_run=True)
     sample = [await queue.get_job(id) for id in context.integers("sample")[:_SAMPLE_SIZE]]
@@ -77,8 +80,8 @@ async def redrive(context: Context) -> Page:
         "failed_again": [job for job in sample if job and job.attempts and job.state in ("pending", "dead")],
         "has_worker": await has_worker(context.store, queue.name),
         "rate": _DEFAULT_RATE,
-        "command": command_line(
-            "redrive", queue.name, cause=cause, since=context.text("since"), rate=f"{_DEFAULT_RATE}/s"
+        "command": context.command_line(
+            Command("redrive", queue.name, **filter_options(where), rate=f"{_DEFAULT_RATE}/s")
         ),
         "is_allowed": await context.is_allowed("redrive"),
     }

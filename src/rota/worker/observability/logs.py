@@ -28,6 +28,7 @@ logger = logging.getLogger("rota.worker")
 
 DEBUG, INFO, WARNING, ERROR = logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR
 MAX_FIELD_LENGTH = 200
+_COMMAND_FIELDS = ("see", "reset")
 
 
 def log(level: int, event: str, exception: BaseException | None = None, /, **fields: Any) -> None:
@@ -37,7 +38,7 @@ def log(level: int, event: str, exception: BaseException | None = None, /, **fie
     try:
         if isinstance(error := fields.get("error"), BaseException):
             fields["error"] = f"{type(error).__name__}: {error}"
-        text = " ".join(f"{name}={_format_value(value)}" for name, value in fields.items() if value is not None)
+        text = " ".join(f"{name}={_format_field(name, value)}" for name, value in fields.items() if value is not None)
         exc_info = None if exception is None else (type(exception), exception, user_traceback(exception))
         # Error trackers group records by their format string, so the event name has to be part of it.
         logger.log(level, event + " %s", text, extra={"event": event, **fields}, exc_info=exc_info)
@@ -51,6 +52,11 @@ def _is_enabled(level: int) -> bool:
     # at any time, for example when a task calls Alembic.
     logger.disabled = False
     return logger.isEnabledFor(level)
+
+
+def _format_field(name: str, value: Any) -> str:
+    # A command must survive pasting. Cut short, it could name another store.
+    return repr(value) if name in _COMMAND_FIELDS else _format_value(value)
 
 
 def _format_value(value: Any) -> str:
@@ -144,7 +150,7 @@ class JobLogger:
         with suppress(RotaError):
             if self._session.engine.queue(queue, {}).options().on_dead == "pause":
                 for execution in dead:
-                    see = self._session.command("redrive", queue, execution.claim.id, "--resume")
+                    see = self._session.command("redrive", queue, execution.claim.id, resume=True)
                     log_job(WARNING, "group_paused", execution, see=see)
 
 

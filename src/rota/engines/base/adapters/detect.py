@@ -36,9 +36,9 @@ def adapt(
     connection, package, is_async = _identify(connection)
     if is_async != asynchronous:
         remedy = (
-            "an async call: `await task.aenqueue(…)`, or store.as_async()"
+            "an async call, such as `await task.aenqueue(…)` or one on store.as_async()"
             if is_async
-            else "a sync call: `task.enqueue(…)`, or store.as_sync()"
+            else "a sync call, such as `task.enqueue(…)` or one on store.as_sync()"
         )
         raise TypeError(f"tx= is a {_type_name(connection)}, which needs {remedy}")
     if package == "sqlalchemy":

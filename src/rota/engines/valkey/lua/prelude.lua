@@ -18,6 +18,8 @@ local context
 local dispatch, idle_seconds
 
 local NEVER = 2 ^ 62
+-- Mirrors rota.model.rules.
+local DEFAULT_ATTEMPTS, UNSET_ATTEMPTS = 3, 1 - 2 ^ 31
 
 -- A call blocks the whole server, so long operations work in chunks of this many jobs.
 local SCAN_LIMIT = 1000

@@ -6,7 +6,7 @@ local MAX_PARTITIONS = 16
 local MAX_SEQUENCE_LAG = 1000
 
 -- Stands in for the configuration of a queue that has not been created. admin.py builds the real one.
-local DEFAULT_CONFIG = {max_running_per_group = NEVER, shared_limits = {}}
+local DEFAULT_CONFIG = {default_attempts = DEFAULT_ATTEMPTS, max_running_per_group = NEVER, shared_limits = {}}
 
 -- Makes queue.keys.<name> evaluate to "<prefix><name>".
 local KEY_NAMES = {

@@ -1,0 +1,99 @@
+"""Each test provokes an error, does what its message says, and checks the result."""
+
+import inspect
+from typing import Any
+
+import pytest
+
+import rota
+
+
+def test_purge_with_group_and_filter_spares_other_groups(queue: Any) -> None:
+    for group in "ab":
+        queue.enqueue(group, group=group)
+        queue.claim_one().fail("timeout")
+
+    with pytest.raises(ValueError, match=r"move it into DeadLetterFilter\(group='a'"):
+        queue.purge("dead", group="a", where=rota.DeadLetterFilter(error="timeout"))
+    queue.purge("dead", where=rota.DeadLetterFilter(group="a", error="timeout"))
+
+    assert [job.group for job in queue.dead_letters()] == ["b"]
+
+
+@pytest.mark.parametrize("option", ["ordered", "transport"])
+def test_changing_the_order_of_a_busy_queue_loses_no_job(store: Any, queue: Any, option: str) -> None:
+    queue.enqueue_many(["dead", "pending"])
+    queue.claim_one().fail()
+    change = store.transport("mail").claim if option == "transport" else lambda: store.configure("mail", ordered=True)
+
+    with pytest.raises(ValueError, match=r"(consume them through store.queue\('mail'\)|finish with ordered=False)$"):
+        change()
+    assert store.queue("mail").claim_one().ack()
+    change()
+
+    assert queue.options()[option]
+    assert [job.payload for job in queue.jobs()] == ["dead"]
+
+
+def test_rate_per_group_needs_another_queue(store: Any) -> None:
+    store.transport("events").publish("a", 1)
+
+    with pytest.raises(ValueError, match="use an ordered queue with another name"):
+        store.configure("events", rate_per_group="1/m")
+
+    assert store.queue("other", ordered=True, rate_per_group="1/m").enqueue(1, group="a")
+
+
+def test_transport_asks_for_a_group_and_for_its_own_leases(store: Any) -> None:
+    transport, queue = store.transport("events"), store.queue("events")
+
+    with pytest.raises(ValueError, match=r"every job needs a group$"):
+        queue.enqueue_many([1])
+    (seq,) = queue.enqueue_many([rota.JobSpec(1, group="a")])
+    with pytest.raises(TypeError, match=r"transport's claim\(\)"):
+        transport.ack(seq)
+
+    assert transport.ack(transport.claim())
+
+
+def test_only_calls_that_take_tx_ask_for_it() -> None:
+    with rota.open("memory://") as store:
+        queue, transport = store.queue("mail"), store.transport("events")
+        batch = queue.enqueue_batch([1], rota.JobSpec(2))
+        calls: list[tuple[Any, ...]] = [
+            *[(call,) for call in (queue.pause, queue.resume, queue.purge, queue.sweep_expired, batch.cancel)],
+            *[(call,) for call in (queue.claim_one, transport.claim)],
+            *[(call, 1) for call in (queue.enqueue, queue.cancel, queue.request_cancel, queue.run_now)],
+            *[(call, "x") for call in (store.configure, store.limit, store.notify, store.schedules.delete)],
+            *[(call, "x", "y") for call in (store.log_action, transport.publish)],
+            (queue.redrive, [1]),
+            (queue.end_wait, 1, "nap"),
+            (store.close,),
+        ]
+        for call, *args in calls:
+            with store.transaction() as tx:
+                with pytest.raises(rota.TransactionError) as caught:
+                    call(*args)
+                assert ("tx=" in str(caught.value)) == ("tx" in inspect.signature(call).parameters), call
+                if "tx=" in str(caught.value):
+                    call(*args, tx=tx)
+            call(*args)
+
+
+def test_unopened_transaction_names_the_statement_that_opens_it(store: Any, queue: Any) -> None:
+    keyword = "with" if isinstance(store, rota.Store) else "async with"
+
+    with pytest.raises(rota.TransactionError, match=f"`{keyword} store.transaction"):
+        queue.enqueue(1, tx=store.transaction())
+    with store.transaction() as tx:
+        queue.enqueue(1, tx=tx)
+
+    assert queue.stats().pending == 1
+
+
+def test_result_of_a_cancelled_job_does_not_blame_its_retention(queue: Any) -> None:
+    job_id = queue.enqueue(1, keep_done=60)
+    queue.cancel(job_id)
+
+    with pytest.raises(ValueError, match=r"it was cancelled, or is no longer kept$"):
+        queue.result(job_id)
