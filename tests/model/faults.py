@@ -335,6 +335,13 @@ class CancelledWorkflowAbsorbsDuplicates(Model):
         return super().resolve_conflict(new, holder, run_at)
 
 
+class SleepIgnoresItsSignal(Model):
+    """F7"""
+
+    def awaited(self, job: Job) -> set[str | None]:
+        return {job.waits_for}
+
+
 class RollbackKeepsRequests(Model):
     """X1"""
 

@@ -60,6 +60,9 @@ class Job:
     """The model has no callbacks, so a batch is only a label."""
     checkpoints: frozenset[str] = frozenset()
     """Only their names."""
+    waits_for: str | None = None
+    until: frozenset[tuple[str, str]] = frozenset()
+    """F7: each sleep that has a signal, with that signal."""
     is_interrupted: bool = False
     """F16: a cancel request has come during a run, and ends the next wait."""
 

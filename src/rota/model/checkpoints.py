@@ -6,7 +6,8 @@
 | `step:NAME`        | The encoded return value                                                         |
 | `loop:NAME`        | A `LoopState`                                                                    |
 | `signal:NAME`      | The encoded signal, or `NO_VALUE` after the timeout                              |
-| `sleep:NAME`       | `NO_VALUE`, once the sleep is over                                               |
+| `sleep:NAME`       | The key of the signal that ended the sleep, or else `NO_VALUE` once it is over   |
+| `until:KEY`        | The key of the signal that also ends the sleep `KEY`. The engine reads this.     |
 | `deadline:KEY`     | When the signal or sleep `KEY` times out                                         |
 | `children:NAME`    | The `Children` that a gather has enqueued                                        |
 | `settled:NAME:N`   | `NO_VALUE`, signalled by the callback of that gather's batch number `N`          |
@@ -16,6 +17,7 @@
 | `cancel`           | `NO_VALUE`, once a cancellation has been requested                               |
 | `failed:cancel`    | The first `KEY` that raised `Cancelled`, once the workflow has acted on that     |
 | `work`             | The keys of the steps, loops and gathers that were stored before that, as JSON   |
+| `handler:KEY`      | `NO_VALUE`, if `KEY` began while an error from outside the steps was handled     |
 | `cancelled:KEY`    | The `ChildOutcome`s of the gather `KEY`, once it has raised `Cancelled`          |
 | `shielded:KEY`     | `NO_VALUE`, which tells other processes that a wait is shielded                  |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
@@ -31,7 +33,7 @@ failure of a step may follow a line with the digest of its arguments.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 NO_VALUE = ""
@@ -41,6 +43,7 @@ STARTED = "workflow"
 CANCEL = "cancel"
 CANCEL_RAISED = f"failed:{CANCEL}"
 WORK = "work"
+UNTIL_PREFIX = "until:"
 WAKE_TASK = "rota.wake"
 """The name of the batch callback that wakes a parent."""
 PARENT_HEADER = "rota-parent"
@@ -140,6 +143,19 @@ def split_digest(text: str) -> tuple[str | None, str]:
         return None, text
     digest, _, value = text.removeprefix(_DIGEST_PREFIX).partition("\n")
     return digest, value
+
+
+def wakes_job(name: str, wait: str | None, get: Callable[[str], str | None]) -> bool:
+    """Return whether a new checkpoint wakes a job that last waited for `wait`. `get` reads the job's checkpoints.
+
+    The signal of a sleep counts only until that sleep is over. Any later delay is a backoff or a snooze.
+    """
+    return wait is not None and (name == wait or (name == get(UNTIL_PREFIX + wait) and get(wait) is None))
+
+
+def is_wait_over(wait: str, get: Callable[[str], str | None]) -> bool:
+    """Return whether a job already has a checkpoint that ends a wait. `get` reads the job's checkpoints."""
+    return any(get(name) is not None for name in (wait, get(UNTIL_PREFIX + wait)) if name)
 
 
 def label(key: str) -> str:

@@ -114,6 +114,11 @@ class QueueState:
         if state == "dead" or job.options.keep_done:
             self.insert(job)
 
+    def get_checkpoint(self, job_id: int, name: str) -> str | None:
+        """Return the value of a job's checkpoint."""
+        row = self.checkpoints.get(job_id, {}).get(name)
+        return None if row is None else row.value
+
     def put_checkpoint(self, checkpoint: rows.CheckpointRow) -> None:
         """Insert or replace a checkpoint."""
         self.checkpoints.setdefault(checkpoint.job_id, {})[checkpoint.name] = checkpoint
