@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import django
 import pytest
 
 from support.workers import run_script
@@ -40,3 +41,48 @@ for thread, wrapper in used.items():
 def test_exiting_threads_close_their_persistent_connections(tmp_path: Path) -> None:
     result = run_script(tmp_path, PERSISTENT_CONNECTIONS_APP)
     assert result.stdout == "None\n" * 3, result.stderr
+
+
+POOL_APP = """
+import sys, django, psycopg, rota
+from django.conf import settings
+from django.db import connection
+
+options = psycopg.conninfo.conninfo_to_dict(sys.argv[1]) | {"pool": {"min_size": 1, "timeout": 10}}
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
+settings.configure(DATABASES={"default": database})
+django.setup()
+app = rota.App("memory://", task_defaults={"max_attempts": 1})
+
+def query() -> int:
+    return connection.cursor().execute("SELECT 1").fetchone()[0]
+
+@app.around
+def middleware():
+    query()
+    yield
+    query()
+
+@app.task
+def flow() -> int:
+    return sum(rota.current_job().parallel({name: query for name in "abcde"}))
+
+@app.microbatch(size=1, max_attempts=2)
+def batched(items: list[int]) -> list[int]:
+    return [query()]
+
+for concurrency in (3, 1):
+    results = [flow.enqueue(), batched.enqueue(0)]
+    app.run(burst=True, concurrency=concurrency)
+    print([result.get(0) for result in results])
+"""
+
+
+@pytest.mark.long
+@pytest.mark.skipif(django.VERSION < (5, 1), reason="Django has no connection pool")
+def test_a_small_pool_is_reported_and_waiting_jobs_do_not_hold_it(tmp_path: Path, postgres_url: str) -> None:
+    result = run_script(tmp_path, POOL_APP, postgres_url.partition("?")[0])
+
+    assert result.stdout == "[5, 1]\n" * 2, result.stderr
+    assert result.stderr.count("django_pool_too_small") == 1
+    assert "database=default pool_size=1 threads=3" in result.stderr

@@ -125,3 +125,17 @@ def close_connections() -> None:
     if db := sys.modules.get("django.db"):
         with suppress(Exception):
             db.connections.close_all()
+
+
+def release_connections() -> None:
+    """Return the calling thread's pooled Django connections, and drop broken ones, unless they are in a transaction.
+
+    Call this before waiting for other threads. If the waiting threads held the whole pool, those could never finish.
+    """
+    if db := sys.modules.get("django.db"):
+        with suppress(Exception):
+            for connection in db.connections.all(initialized_only=True):
+                if connection.connection is None or connection.in_atomic_block or not connection.get_autocommit():
+                    continue
+                if getattr(connection, "pool", None) or (connection.errors_occurred and not connection.is_usable()):
+                    connection.close()
