@@ -26,6 +26,19 @@ def start_review(store: rota.Store) -> tuple[rota.App, rota.Result[bool | None]]
     return app, result
 
 
+def start_reminder(store: rota.Store) -> tuple[rota.App, rota.Result[bool]]:
+    """Run a workflow until it sleeps at "week", which the signal "paid" ends."""
+    app = rota.App(store)
+
+    @app.task
+    def remind() -> bool:
+        return rota.current_job().sleep("week", timedelta(days=7), until=rota.Signal("paid", bool))
+
+    result = remind.enqueue()
+    app.drain()
+    return app, result
+
+
 def start_sagas(store: rota.Store, text: str = "card declined", queue: str = "sagas") -> dict[str, int]:
     """Return the IDs of a workflow that sleeps after handling a failed step, and of one that is dead.
 

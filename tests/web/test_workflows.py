@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 import rota
-from support.workflows import start_review, start_sagas
+from support.workflows import start_reminder, start_review, start_sagas
 
 from .conftest import Client
 
@@ -74,3 +74,16 @@ def test_a_dead_workflow_can_be_cancelled(client: Client, store: rota.Store) -> 
 
     assert [step.state for step in store.queue("sagas").steps(dead) if step.kind == "cancellation"] == ["in progress"]
     assert "Cancel and clean up" not in client.text(f"/jobs/{dead}")
+
+
+def test_a_sleep_offers_to_send_its_signal(client: Client, store: rota.Store) -> None:
+    app, result = start_reminder(store)
+    path = f"/jobs/{result.id}"
+    assert "Sleeping at 'week' and waiting for the signal 'paid'" in client.text("/workflows")
+    assert "Waiting for the signal paid" in client.text(path)
+    assert "name=paid" in client.link(path, "Send signal")
+
+    client.perform("signal", queue="default", id=result.id, name="paid", value="true")
+    app.drain()
+
+    assert "Ended by the signal paid" in client.text(path)

@@ -6,6 +6,7 @@ reaches, at least 15 for each workflow, so that the test can kill it at any of t
 
 import math
 import os
+import random
 import sys
 import time
 from collections.abc import Iterator
@@ -66,8 +67,9 @@ async def double(number: int) -> int:
 
 @app.task
 def send_bonus(job_id: int) -> None:
-    report("signal")
-    flow.get_result(job_id).send(bonus, 100)
+    with app.store.transaction() as tx:
+        flow.get_result(job_id).send(bonus, 100, tx=tx)
+        report("signal")
 
 
 @app.task
@@ -75,9 +77,17 @@ def flow(number: int) -> int:
     job = rota.current_job()
     number = job.step("first", add_one, "first", number)
     job.loop("ledger", book, 1)
-    job.sleep("rest", 0.05)
+    if job.sleep("rest", 0.05, until=bonus):
+        raise rota.Fail("a replay has changed the outcome of a sleep")
     total = sum(job.gather("doubles", [double.item(number), double.item(1)]))
     job.step("request", lambda: send_bonus.enqueue(job.id).id)
+    # Each job has its own series of sleeps, which race with the signal. A lost wake-up leaves it in the last one.
+    rng = random.Random(number)
+    durations = [rng.random() / 20 for _ in range(rng.randrange(3))] + [3600] * rng.randrange(2)
+    for turn, duration in enumerate(durations):
+        if job.sleep(f"turn {turn}", duration, until=bonus):
+            break
+        job.step(f"remind {turn}", add_one, f"remind {turn}", turn)
     return job.step("last", add_one, "last", total + job.receive(bonus, timeout=3600))
 
 

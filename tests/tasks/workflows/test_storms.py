@@ -171,7 +171,8 @@ def test_a_racing_signal_is_never_lost(store: rota.Store, rival: str) -> None:
     queues = [store.queue("plain"), store.queue("ordered", ordered=True)]
 
     def wait(job: rota.Job) -> bool:
-        return job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on="signal:go")])[0]
+        name = random.choice(["signal:go", "sleep:a"])
+        return job.context.engine.settle([Settlement(job.claim, "release", HOUR, wake_on=name)])[0]
 
     def send(queue: rota.Queue, job_id: int) -> bool:
         with store.transaction() if random.random() < 0.3 else nullcontext() as tx:
@@ -185,6 +186,7 @@ def test_a_racing_signal_is_never_lost(store: rota.Store, rival: str) -> None:
             queue = random.choice(queues)
             queue.enqueue("x", group=random.choice([None, "a"]))
             job = queue.claim_one()
+            job.context.engine.save_checkpoint(job.claim, "until:sleep:a", "signal:go")
             signal, redrive = partial(send, queue, job.id), partial(queue.redrive, [job.id])
             if rival == "wait":
                 assert all(race(signal, partial(wait, job)))

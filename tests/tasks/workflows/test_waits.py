@@ -15,6 +15,7 @@ from support.workers import logged
 
 DUE = rota.Signal("due", date)
 DAY = date(2030, 1, 2)
+MEMORY = pytest.mark.parametrize("engine", ["memory"], indirect=True)
 
 
 @pytest.fixture(params=["sync", "async"])
@@ -200,3 +201,87 @@ def test_an_async_task_can_wait_under_a_plain_decorator(app: rota.App, jobs: Any
     app.drain()
 
     assert result.get(0) == DAY
+
+
+@MEMORY
+@pytest.mark.parametrize("weeks", range(4))
+def test_a_signal_stays_open_between_reminders(app: rota.App, jobs: Any, weeks: int, caplog: Any) -> None:
+    """Contract: F7, F14."""
+    reminders: list[int] = []
+    caplog.set_level("INFO")
+
+    @app.task
+    def collect() -> date | None:
+        job = current_job()
+        for week in range(3):
+            if job.sleep(f"week {week}", timedelta(days=7), until=DUE):
+                break
+            job.step(f"remind {week}", reminders.append, week)
+        return job.receive(DUE, timeout=0)
+
+    result = collect.enqueue()
+    app.drain()
+    for _ in range(weeks):
+        jobs.clock.advance(timedelta(days=7))
+        app.drain()
+    assert result.send(DUE, DAY) is (weeks < 3)
+    app.drain()
+
+    assert (result.get(0), reminders) == (DAY if weeks < 3 else None, list(range(weeks)))
+    assert "waits_for='sleep:week 0' until=signal:due" in caplog.text
+    assert not logged(caplog, "signal_not_received")
+
+
+@MEMORY
+@pytest.mark.parametrize("change", ["closed", "removed"])
+def test_a_signal_that_no_longer_counts_does_not_wake_a_sleep(app: rota.App, jobs: Any, change: str) -> None:
+    """Contract: F4, F7."""
+    until: Any = DUE
+
+    @app.task
+    def flow() -> bool:
+        if change == "closed":
+            current_job().receive(DUE, timeout=0)
+        return current_job().sleep("rest", 60, until=until)
+
+    result = flow.enqueue()
+    if change == "removed":
+        app.drain()
+        until = None
+        result.send(DUE, DAY)
+
+    assert [app.drain_one(), app.drain_one()] == [True, False]
+    jobs.clock.advance(60)
+    app.drain()
+    assert result.get(0) is False
+
+
+@MEMORY
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("ending", ["return", "fail", "cancel", "receive", "sleep"])
+def test_an_unseen_signal_is_logged(app: rota.App, jobs: Any, ending: str, is_async: bool, caplog: Any) -> None:
+    """Contract: F7."""
+
+    def flow() -> None:
+        job = current_job()
+        job.sleep("rest", 0, until=DUE)
+        result.send(DUE, DAY)
+        match ending:
+            case "fail":
+                raise rota.Fail
+            case "cancel":
+                result.cancel()
+                job.step("next", int)
+            case "receive":
+                job.receive(DUE, timeout=0)
+            case "sleep":
+                job.sleep("again", 60, until=DUE)
+
+    async def aflow() -> None:
+        await asyncio.to_thread(flow)
+
+    result = app.task(aflow if is_async else flow).enqueue()
+    app.drain(raises=False)
+
+    unseen = [record.step for record in logged(caplog, "signal_not_received")]
+    assert unseen == ([] if ending in ("receive", "sleep") else ["due"])

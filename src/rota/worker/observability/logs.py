@@ -127,7 +127,8 @@ class JobLogger:
         if decision.is_cancelled:
             log_job(INFO, "job_cancelled", execution, duration=duration)
         elif decision.wait is not None:
-            log_job(INFO, "job_suspended", execution, duration=duration, waits_for=decision.wait.key, delay=delay)
+            key, signal = decision.wait.key, decision.wait.signal
+            log_job(INFO, "job_suspended", execution, duration=duration, waits_for=key, until=signal, delay=delay)
             if decision.exception is not None:
                 self._log_failure(WARNING, "error_during_suspension", execution)
         elif isinstance(decision.exception, UnknownTask):
