@@ -166,6 +166,24 @@ def test_password_comes_from_the_variable(empty_postgres_url: str, monkeypatch: 
     assert not Path("rota.db").exists()
 
 
+def test_variable_of_another_store_is_not_suggested(empty_postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = empty_postgres_url.replace("@", ":hunter2@")
+    run(f"rota migrate --url {url}")
+    monkeypatch.setenv("ROTA_URL", URL)
+
+    (command,) = suggestions(run(f"rota schedules run unknown --url {url}", expected=None))
+
+    assert run(command.replace("$OTHER_ROTA_URL", url)).startswith("No schedules")
+
+
+def test_default_store_is_named_when_rota_app_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ROTA_APP", "advised")
+    with rota.open() as store:
+        job_id = store.queue().enqueue("in the default store")
+
+        assert "in the default store" in run(str(store.session.command("show", job_id)))
+
+
 @pytest.mark.long
 def test_missing_schema_can_be_created_from_the_url(empty_postgres_url: str) -> None:
     with pytest.raises(rota.SchemaMismatch, match="add migrate=true to the query string"):

@@ -1,6 +1,7 @@
 """Each test provokes an error, does what its message says, and checks the result."""
 
 import inspect
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -97,3 +98,36 @@ def test_result_of_a_cancelled_job_does_not_blame_its_retention(queue: Any) -> N
 
     with pytest.raises(ValueError, match=r"it was cancelled, or is no longer kept$"):
         queue.result(job_id)
+
+
+def test_single_item_goes_in_a_list(queue: Any) -> None:
+    with pytest.raises(TypeError, match=r"write \[item\] for one"):
+        queue.enqueue_many("hello")
+    queue.enqueue_many(["hello"])
+
+    assert [job.payload for job in queue.jobs()] == ["hello"]
+
+
+def test_nested_transaction_becomes_a_savepoint() -> None:
+    with rota.open("memory://") as store:
+        with store.transaction() as tx:
+            with pytest.raises(rota.TransactionError, match=r"savepoint\(\)"), store.transaction():
+                pass
+            with tx.savepoint():
+                tx.enqueue("mail", 1)
+
+        assert store.queue("mail").stats().pending == 1
+
+
+def test_celery_send_is_moved_out_of_the_transaction(tmp_path: Path) -> None:
+    celery = pytest.importorskip("celery")
+    pytest.importorskip("rota.contrib.celery")
+    url = f"sqlite:///{tmp_path}/broker.db?durability=normal"
+    app = celery.Celery(broker=f"rota+{url}", set_as_current=False, fixups=[])
+    with rota.open(url) as store, app, app.connection_for_write() as connection:
+        for _ in range(2):  # The first send also stores a binding.
+            with store.transaction(), pytest.raises(rota.TransactionError, match="so move it outside the block"):
+                app.send_task("ping", connection=connection)
+            app.send_task("ping", connection=connection)
+
+        assert store.queue("celery").stats().pending == 2

@@ -260,3 +260,10 @@ def test_signals(make: Callable[..., Project]) -> None:
         ("finished", backend, "arefuse", "FAILED"),
     ]
     assert site.jobs.calls == [(1, 2)]
+
+
+def test_enqueue_is_moved_out_of_a_store_transaction(site: Project) -> None:
+    with site.store.transaction(), pytest.raises(rota.TransactionError, match="so move it outside the block"):
+        site.jobs.add.enqueue(1)
+    site.jobs.add.enqueue(1)
+    assert site.drain() == 1

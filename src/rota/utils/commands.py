@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from rota.utils.redaction import redact_url
 
-_URL_VARIABLE = '"%ROTA_URL%"' if sys.platform == "win32" else '"$ROTA_URL"'
+_VARIABLE = '"%{}%"' if sys.platform == "win32" else '"${}"'
 
 
 def shell_join(*words: object) -> str:
@@ -62,12 +62,12 @@ class StoreSelector(NamedTuple):
         return cls(shell_join("--app", target))
 
     @classmethod
-    def for_url(cls, url: str, *, lacks_password: bool = False) -> StoreSelector:
-        """Select a store by its URL, without revealing a password."""
+    def for_url(cls, url: str, *, lacks_password: bool = False, variable: str = "ROTA_URL") -> StoreSelector:
+        """Select a store by its URL, or through an environment variable if the URL has a password."""
         url = redact_url(url)
         if "***" in url or lacks_password:
             # The CLI refuses an empty --url, so forgetting the variable cannot select the default store.
-            return cls(f"--url {_URL_VARIABLE}", f"set ROTA_URL to {url} with its password")
+            return cls(f"--url {_VARIABLE.format(variable)}", f"set {variable} to {url} with its password")
         return cls(shell_join("--url", url))
 
     def line(self, command: Command) -> str:

@@ -55,6 +55,7 @@ class StoredBindings:
     def add(self, binding: QueueBinding) -> None:
         # Nearly every binding exists already, and reading is cheaper.
         if binding not in self:
+            self._queue.context.session.check_outside_transaction()  # `enqueue` would advise tx=.
             group, name = _digest(binding.exchange), _digest(binding.queue)
             self._queue.enqueue(list(binding), group=group, name=name, unique_key=_digest(binding), delay=_NEVER)
 
