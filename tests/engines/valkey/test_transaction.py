@@ -195,3 +195,24 @@ def test_a_deadlock_ends_before_the_busy_timeout(valkey_url: str, monkeypatch: p
         assert rota.EngineBusy in errors
         enqueue_in_transaction(store, store.queue("mail"), "a", "b")
         assert store.queue("mail").stats().pending == 2
+
+
+def test_plain_calls_that_wait_for_a_lock_do_not_delay_its_holder(valkey_server: Server, valkey_url: str) -> None:
+    """Contract: X2."""
+
+    async def enqueue(store: rota.AsyncStore, is_locked: asyncio.Event) -> int:
+        await is_locked.wait()
+        return await store.queue("mail").enqueue("waiter", unique_key="k")
+
+    async def main() -> None:
+        async with await rota.aopen(valkey_url, pool_size=1) as store:
+            is_locked = asyncio.Event()
+            waiters = [asyncio.create_task(enqueue(store, is_locked)) for _ in range(2)]
+            async with store.transaction() as tx:
+                job_id = await tx.enqueue("mail", "holder", unique_key="k")
+                calls = valkey_server.calls()
+                is_locked.set()
+                await asyncio.to_thread(until, lambda: valkey_server.calls() > calls + 2)
+            assert await asyncio.gather(*waiters) == [job_id, job_id]
+
+    asyncio.run(main())
