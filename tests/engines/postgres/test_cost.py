@@ -12,6 +12,7 @@ import pytest
 
 from rota.engines import open_engine
 from rota.engines.base.statements import Statement
+from rota.engines.postgres.channels import READ_NOTIFICATIONS
 from rota.model.rows import Claim, ClaimRequest, JobFilter, NewJob, Outcome, Settlement, WorkerReport
 from rota.model.rules import DEFAULT_JOB_OPTIONS
 from rota.testing import ManualClock
@@ -265,18 +266,23 @@ def test_peek_dead_letters_nothing_while_catching_up(engine: Any, clock: ManualC
     assert queue.claim(ClaimRequest("worker", 1)).dead_ids == (exhausted.id,)
 
 
-def test_sweep_deletes_free_keys_without_writing_those_in_use(engine: Any, postgres_url: str) -> None:
-    queue = engine.queue("mail", {})
-    queue.enqueue([JOB._replace(unique_key=f"a{number}") for number in range(1_100)])
-    with psycopg.connect(postgres_url, autocommit=True) as connection:
-        versions = "SELECT unique_key, xmin::text, xmax::text FROM rota.unique_keys ORDER BY unique_key"
-        in_use = connection.execute(versions).fetchall()
-        queue.enqueue([JOB._replace(unique_key="b", priority=1)])
-        settle(queue, claim(queue))
+def test_a_listener_reads_only_new_notifications(engine: Any, postgres_url: str) -> None:
+    """The plan is cached while the table is nearly empty, and a transaction was open at the last read."""
+    send = "INSERT INTO rota.notifications (channel) SELECT 'news' FROM generate_series(1, %s)"
+    with psycopg.connect(postgres_url, autocommit=True) as sender, psycopg.connect(postgres_url) as slow_sender:
 
-        queue.sweep()
+        def read(snapshot: str | None) -> Any:
+            return engine.executor.execute(READ_NOTIFICATIONS, ("news", snapshot), read_only=True)
 
-        assert connection.execute(versions).fetchall() == in_use
+        sender.execute(send, [1])
+        sender.execute("ANALYZE rota.notifications")
+        read(None)
+        slow_sender.execute(send, [1])
+        sender.execute(send, [2_000])
+        ((snapshot,),) = read(None)
+
+    assert len(read(snapshot)) == 2
+    assert cost(engine, lambda: read(snapshot), INDEX_ENTRIES, 1) < 10
 
 
 def test_empty_groups_are_deleted_without_a_sweep(engine: Any, clock: ManualClock, postgres_url: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any
 
 from rota.engines.base.bulk import bulk_step
@@ -20,7 +20,7 @@ PURGE_CHUNK = Statement(
     FROM {{schema}}.list_jobs(%s, %s, {JSON}, {rules.CHUNK_SIZE}, %s, false) WHERE id < %s"""
 )
 SWEEP = Statement("SELECT * FROM {schema}.sweep(%s, %s)")
-SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s, %s)")
+SWEEP_KEYS = Statement("SELECT * FROM {schema}.sweep_keys(%s, %s, %s)")
 STORE_OPTIONS = Statement(f"SELECT {{schema}}.store_options(%s, %s, {JSON}, {JSON}, %s)")
 
 
@@ -43,10 +43,10 @@ def sweep(queue: Handle) -> Steps[int]:
         with bulk_step("sweep", has_changes=total > 0):
             ((expired, has_more),) = yield SWEEP, (queue.now(), queue.name)
         total += expired
-    cursor: Sequence[Any] = (-1, "")
-    while cursor[0] is not None:
+    cursor: int | None = 0
+    while cursor is not None:
         with bulk_step("sweep", has_changes=total > 0):
-            (cursor,) = yield SWEEP_KEYS, (queue.now(), queue.name, *cursor)
+            ((cursor,),) = yield SWEEP_KEYS, (queue.now(), queue.name, cursor)
     return total
 
 

@@ -56,7 +56,7 @@ _LOADS: dict[DumpKind, str] = {
     "job": f"SELECT {{schema}}.load_jobs(now, {JSON}) FROM clock",
     "checkpoint": f"SELECT {{schema}}.load_checkpoints({JSON})",
     "key": f"""INSERT INTO {{schema}}.unique_keys
-        SELECT queue, unique_key, job, coalesce(until, 0)
+        SELECT queue, unique_key, job, coalesce(until, 0), 0 AS sweep_at
         FROM json_to_recordset({JSON}) AS k (queue text, unique_key text, job bigint, until bigint)
         ON CONFLICT DO NOTHING""",
     "rate": f"SELECT {{schema}}.load_rates(now, {JSON}) FROM clock",

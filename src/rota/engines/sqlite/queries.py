@@ -38,6 +38,18 @@ POLL = f"""
     FROM json_each(:names) AS wanted CROSS JOIN rota_queues AS q ON q.name = wanted.value
     WHERE EXISTS (SELECT 1 FROM rota_jobs WHERE queue_id = q.id)"""
 
+# A group with ready jobs has a head that is claimable or has a timer, unless it is at its limit or paused. This leaves
+# out the groups that only have delayed jobs, of which there may be one per job.
+GROUPS_WITH_READY_JOBS = f"""
+    SELECT DISTINCT group_id AS id FROM (
+        SELECT group_id FROM {CLAIMABLE_JOBS}
+        UNION ALL
+        SELECT group_id FROM {TIMERS} AND stage IN ('active', 'ready') AND sequence IS NULL
+        UNION ALL
+        SELECT g.id FROM rota_pauses AS p CROSS JOIN rota_groups AS g ON g.queue_id = p.queue_id AND name = group_name
+        WHERE p.queue_id = :queue_id
+        LIMIT {2 * rules.COUNT_LIMIT})"""
+
 # Ready jobs are claimable, have become due since the last claim, or wait behind the head of their group.
 COUNT_READY = f"""
     SELECT count(*), min(run_at) FROM (
@@ -49,7 +61,7 @@ COUNT_READY = f"""
         UNION ALL
         SELECT run_at FROM (
             SELECT run_at, expires_at, token
-            FROM (SELECT id FROM rota_groups WHERE queue_id = :queue_id LIMIT {rules.COUNT_LIMIT}) AS g
+            FROM ({GROUPS_WITH_READY_JOBS}) AS g
             CROSS JOIN rota_jobs ON group_id = g.id AND stage = 'ready'
             WHERE sequence IS NULL LIMIT {rules.COUNT_LIMIT})
         WHERE {IS_READY}

@@ -184,8 +184,11 @@ CREATE TABLE rota_unique_keys (
     unique_key TEXT NOT NULL,
     job_id INTEGER NOT NULL,
     until INTEGER,  -- NULL: released at the first claim
+    sweep_at INTEGER NOT NULL,  -- when to check whether the row can be deleted
     PRIMARY KEY (queue_id, unique_key)
 ) WITHOUT ROWID;
+
+CREATE INDEX rota_unique_keys_sweep ON rota_unique_keys (queue_id, sweep_at);
 
 CREATE TABLE rota_limits (
     id INTEGER PRIMARY KEY,

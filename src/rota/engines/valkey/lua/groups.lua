@@ -73,6 +73,20 @@ function groups.register(queue, job)
     end
 end
 
+-- A delayed job is not in its group's backlog, so listing the group needs another index. The job stays in it for as
+-- long as it is live. Indexing all grouped jobs would be simpler, but would slow down transports.
+function groups.record_delay(queue, job)
+    db.write('ZADD', queue.keys.group_delays, '0', job.group .. '\0' .. job.ref)
+end
+
+-- Undoes register() and record_delay().
+function groups.unregister(queue, job)
+    local group = groups.load(queue, job.group)
+    group.size = group.size - 1
+    db.write('ZREM', queue.keys.group_delays, job.group .. '\0' .. job.ref)
+    groups.advance(queue, group)
+end
+
 function groups.has_free_slot(queue, group)
     return group.running < queue.config.max_running_per_group
 end
@@ -191,6 +205,26 @@ function groups.first_queued(queue, group, limit)
         'ZRANGEBYLEX', queue.keys.backlog, '(' .. group.name .. '\0', '(' .. group.name .. '\1', 'LIMIT', 0, limit)
     local backlog = util.map(members, function(member) return decode_summary(member:sub(-SUMMARY_SIZE)) end)
     return util.extend({group.head or nil}, backlog)
+end
+
+-- Returns the IDs of all live jobs of a group, or false if some are in neither of its indexes, as running ones may be.
+function groups.list_ids(queue, group)
+    local low, high = '(' .. group.name .. '\0', '(' .. group.name .. '\1'
+    local delayed = db.call('ZRANGEBYLEX', queue.keys.group_delays, low, high)
+    if groups.count_queued(group) + #delayed < group.size then
+        return false
+    end
+    local ids, is_queued = {}, {}
+    for position, job in ipairs(groups.first_queued(queue, group, group.waiting)) do
+        ids[position], is_queued[job.id] = job.id, true
+    end
+    for _, member in ipairs(delayed) do
+        local id = util.to_id(member:sub(#group.name + 2))
+        if not is_queued[id] then
+            ids[#ids + 1] = id
+        end
+    end
+    return #ids == group.size and ids
 end
 
 function groups.demote_head(queue, group)

@@ -69,12 +69,8 @@ local function read_indexes(queue, filter, after, descending)
 
     local keys = queue.keys
     local function live()
-        -- A group's backlog lacks its running and delayed jobs, so it only serves if there are none.
         local group = filter.group and groups.load(queue, filter.group)
-        if group and group.size == groups.count_queued(group) and group.size <= MAX_UNSORTED then
-            return util.map(groups.first_queued(queue, group, MAX_UNSORTED), function(job) return job.id end)
-        end
-        return page(keys.live)
+        return group and group.size <= MAX_UNSORTED and groups.list_ids(queue, group) or page(keys.live)
     end
 
     if filter.ids then

@@ -20,7 +20,9 @@ BEGIN
     RETURN QUERY SELECT payload FROM (
         SELECT * FROM notifications WHERE channel = p_channel AND xid >= pg_snapshot_xmax(p_snapshot)
         UNION ALL
-        SELECT * FROM notifications WHERE channel = p_channel AND xid = ANY (ARRAY(SELECT pg_snapshot_xip(p_snapshot)))
+        -- With `xid = ANY (...)`, a plan that was made for a nearly empty table would filter the whole channel.
+        SELECT sent.* FROM pg_snapshot_xip(p_snapshot) AS open_xid,
+            LATERAL (SELECT * FROM notifications WHERE channel = p_channel AND xid = open_xid OFFSET 0) sent
         OFFSET 0) unread
     WHERE sent_at > _notification_cutoff() ORDER BY sent_at, id;
 END $$;
