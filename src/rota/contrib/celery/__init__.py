@@ -9,7 +9,8 @@ The modules, from the outside in:
 - `broker` has what the connections of one process share: the store, and the services below.
 - `bindings` stores which queues an exchange routes to.
 - `consumer` claims the messages that are jobs, `leases` renews and settles them, and `reporter` reports on them.
-- `gate` holds back a prefetched task while the store is behind, and `outages` decides which calls wait for the store.
+- `prefetch` makes workers share a burst, and `gate` holds back a prefetched task while the store is behind.
+- `outages` decides which calls wait for the store, and `outbox` sends for the worker's loop, which must not wait.
 - `revocations` applies `revoke` to delayed tasks, which no worker holds yet.
 - `mailboxes` carries the other messages as notifications: remote control, events, replies and broadcasts.
 - `worker` tells the others what Celery's worker is doing.
