@@ -6,6 +6,7 @@ import json
 import sys
 import threading
 import time
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from celery import chord, group
@@ -23,6 +24,16 @@ REPLY: dict[str, Any] = {"destination": [NODE], "reply": True, **WAIT}
 
 def send(name: str, *args: Any, **options: Any) -> str:
     return str(app.tasks[name].apply_async(args, **options).id)
+
+
+def send_many(name: str, keys: list[str], *args: Any, delay: float = 0) -> list[str]:
+    """Send a task for each key. With a delay, all become ready at the same instant."""
+    eta = datetime.now(UTC) + timedelta(seconds=delay) if delay else None
+    return [send(name, key, *args, eta=eta) for key in keys]
+
+
+def failure(task_id: str) -> str:
+    return type(app.AsyncResult(task_id).get(propagate=False, **WAIT)).__name__
 
 
 def get(name: str, *args: Any, **options: Any) -> Any:
@@ -85,10 +96,6 @@ def control(command: str, *arguments: Any) -> None:
     getattr(app.control, command)(*arguments, **REPLY)
 
 
-def revoke(task_id: str) -> None:
-    app.control.revoke(task_id, **REPLY)
-
-
 def revocation() -> list[Any]:
     inspect("ping")
     result = early.apply_async(["revoked"], queue="later")
@@ -123,13 +130,17 @@ def routing() -> dict[str, int]:
     return {key: recorded("start").count(key) for key in expected}
 
 
+def length(queue: str) -> int:
+    with app.connection() as connection:
+        return int(connection.default_channel.queue_declare(queue, passive=True).message_count)
+
+
 def lengths() -> list[int]:
     for _ in range(7):
         send("echo", "unwanted", queue="idle")
     with app.connection() as connection:
         channel = connection.default_channel
-        length = channel.queue_declare("idle", passive=True).message_count
-        return [length, channel.queue_purge("idle"), channel.queue_declare("idle", durable=True).message_count]
+        return [length("idle"), channel.queue_purge("idle"), channel.queue_declare("idle", durable=True).message_count]
 
 
 def priorities() -> list[str]:
@@ -148,6 +159,12 @@ def rate_limits() -> int:
 def extensions() -> bool:
     until((FOLDER / "alive").exists)
     return bool(get("describe")["is_set_up"])
+
+
+def commands_during_a_backlog() -> Any:
+    for _ in range(8):
+        send("endless")
+    return inspect("ping")
 
 
 def broadcasts(workers: int, declares: bool) -> list[int]:
@@ -174,9 +191,9 @@ def start_links(key: str, gate: str) -> None:
     (early.si(key, gate) | early.si(f"{key} next")).delay()
 
 
-def send_with_errback(key: str, gate: str, time_limit: float) -> None:
+def send_with_errback(key: str, gate: str, time_limit: float, **route: str) -> str:
     # Celery calls an errback directly, without sending it, if it takes more than one argument.
-    send("early", key, gate, time_limit=time_limit, link_error=echo.si(f"{key} errback"))
+    return send("early", key, gate, time_limit=time_limit, link_error=echo.si(f"{key} errback").set(**route))
 
 
 def send_in_transaction(key: str, commit: bool) -> Any:

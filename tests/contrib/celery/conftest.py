@@ -71,8 +71,8 @@ class Shop:
         return process
 
     def recorded(self, event: str) -> list[Any]:
-        lines = map(json.loads, (self.folder / "events").read_text().splitlines())
-        return [key for name, key in lines if name == event]
+        lines = (self.folder / "events").read_text().splitlines()
+        return [json.loads(line)[1] for line in lines if line.startswith(f'["{event}"')]
 
     def wait_for(self, event: str, *keys: str) -> None:
         until(lambda: set(keys) <= set(self.recorded(event)))
@@ -105,6 +105,14 @@ class Shop:
         return process
 
 
+Deploy = Callable[..., Shop]
+
+
+def on(*brokers: str) -> pytest.MarkDecorator:
+    """Select the values of the `url` fixture. What does not depend on the engine runs on only one."""
+    return pytest.mark.parametrize("url", brokers, indirect=True)
+
+
 def redis_url(url: str) -> str:
     """Return a Valkey store's URL as Celery's own Redis support writes it."""
     return f"redis://{urlsplit(url).netloc}{urlsplit(url).path}"
@@ -120,7 +128,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 @pytest.fixture
-def deploy(url: str, valkey_server: Server, tmp_path: Path) -> Iterator[Callable[..., Shop]]:
+def deploy(url: str, valkey_server: Server, tmp_path: Path) -> Iterator[Deploy]:
     """A function that deploys the application with some settings, by default with `url` as its broker."""
 
     def deploy(broker: str = url, environment: dict[str, str] | None = None, **settings: Any) -> Shop:

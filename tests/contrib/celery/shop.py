@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import json
 import os
 import signal
@@ -43,9 +44,9 @@ def record(event: str, key: object) -> None:
         file.write(json.dumps([event, key]) + "\n")
 
 
-def recorded(event: str, folder: Path = FOLDER) -> list[Any]:
-    lines = map(json.loads, (folder / "events").read_text().splitlines())
-    return [key for name, key in lines if name == event]
+def recorded(event: str) -> list[Any]:
+    lines = (FOLDER / "events").read_text().splitlines()
+    return [json.loads(line)[1] for line in lines if line.startswith(f'["{event}"')]
 
 
 class Liveness(bootsteps.StartStopStep):
@@ -71,6 +72,7 @@ def record_ready(**kwargs: Any) -> None:
 @signals.task_received.connect
 def record_received(request: Any, **kwargs: Any) -> None:
     record("received", str(request.args[0])[:40] if request.args else None)
+    record(request.hostname, request.id)
 
 
 @app.task(name="echo")
@@ -88,12 +90,16 @@ def describe(self: Any) -> dict[str, Any]:
     return {"node": self.request.hostname, "process": os.getpid(), "is_set_up": setup["is_done"]}
 
 
+def wait_for(gate: str | None) -> None:
+    while gate and not (FOLDER / gate).exists():
+        time.sleep(0.05)
+
+
 def run(key: str, gate: str | None = None, seconds: float = 0) -> str:
     """Record a run, which lasts for some seconds and until the gate's file exists."""
     record("start", key)
     time.sleep(seconds)
-    while gate and not (FOLDER / gate).exists():
-        time.sleep(0.02)
+    wait_for(gate)
     record("end", key)
     return key
 
@@ -101,6 +107,18 @@ def run(key: str, gate: str | None = None, seconds: float = 0) -> str:
 early = app.task(name="early")(run)
 late = app.task(name="late", acks_late=True)(run)
 limited = app.task(name="limited", rate_limit="20/s")(run)
+
+
+def block(key: str, seconds: float, gate: str | None = None) -> None:
+    """Spend time in C, as psycopg2 does. That blocks gevent's loop."""
+    record("start", key)
+    wait_for(gate)
+    ctypes.CDLL(None).usleep(round(seconds * 1e6))
+    record("end", key)
+
+
+block_early = app.task(name="block_early", ignore_result=True)(block)
+block_late = app.task(name="block_late", ignore_result=True, acks_late=True)(block)
 
 
 class BrokenBackend(DisabledBackend):

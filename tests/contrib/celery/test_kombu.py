@@ -17,8 +17,7 @@ from rota.model.rules import BINDINGS_QUEUE
 from support.proxy import proxy
 from support.wait import WAIT_TIMEOUT, until
 
-on_sqlite = pytest.mark.parametrize("url", ["sqlite"], indirect=True)
-on_servers = pytest.mark.parametrize("url", ["postgresql", "valkey"], indirect=True)
+from .conftest import on
 
 # Interrupts the first send at one in every 40 of the modules that it imports, each time in a new process.
 INTERRUPTED_SENDS = """
@@ -53,7 +52,7 @@ def store(url: str) -> Iterator[rota.Store]:
         yield store
 
 
-@on_servers
+@on("postgresql", "valkey")
 def test_a_send_whose_reply_is_lost_stores_one_job(url: str, store: rota.Store) -> None:
     """Y6."""
     with proxy(url) as relay, Celery(broker=f"rota+{relay.url}", set_as_current=False) as app:
@@ -67,12 +66,13 @@ def test_a_send_whose_reply_is_lost_stores_one_job(url: str, store: rota.Store) 
 
 
 @pytest.mark.long
-@on_servers
+@on("postgresql", "valkey")
 def test_an_interrupted_first_send_leaves_the_process_usable(url: str) -> None:
     """Y6."""
     subprocess.run([sys.executable, "-c", INTERRUPTED_SENDS, url], check=True, timeout=WAIT_TIMEOUT)
 
 
+@on("sqlite")
 def test_a_delayed_task_overtakes_its_equals_unless_it_is_a_retry(url: str, store: rota.Store) -> None:
     """Y1."""
     queue = store.queue("celery")
@@ -87,7 +87,7 @@ def test_a_delayed_task_overtakes_its_equals_unless_it_is_a_retry(url: str, stor
     assert [job.name for job in queue.claim_batch(n=4)] == ["urgent", "delayed", "backlog", "retry"]
 
 
-@on_sqlite
+@on("sqlite")
 def test_a_consumer_without_a_prefetch_count_takes_only_what_it_asks_for(url: str, store: rota.Store) -> None:
     """Y3."""
     with Connection(f"rota+{url}") as one, Connection(f"rota+{url}") as other:
@@ -101,7 +101,7 @@ def test_a_consumer_without_a_prefetch_count_takes_only_what_it_asks_for(url: st
             assert (message.payload, store.queue("orders").stats().pending) == (order, 19 - order)
 
 
-@on_sqlite
+@on("sqlite")
 def test_requeues_count_towards_max_attempts_and_an_unreadable_message_is_dead(url: str, store: rota.Store) -> None:
     """Y4."""
     queue = store.queue("orders")
@@ -119,7 +119,7 @@ def test_requeues_count_towards_max_attempts_and_an_unreadable_message_is_dead(u
     ]
 
 
-@on_sqlite
+@on("sqlite")
 def test_a_temporary_queue_that_expires_during_its_declaration_stays_temporary(url: str, store: rota.Store) -> None:
     """Y2."""
     with Connection(f"rota+{url}") as connection:
@@ -133,7 +133,7 @@ def test_a_temporary_queue_that_expires_during_its_declaration_stays_temporary(u
 
 
 @pytest.mark.long
-@on_servers
+@on("postgresql", "valkey")
 def test_large_messages_arrive_over_a_slow_link(url: str, store: rota.Store) -> None:
     """Y3. Each takes longer than a call may be silent, and together they take longer than the lease."""
     payloads = [[number, "x" * 1_000_000] for number in range(6)]

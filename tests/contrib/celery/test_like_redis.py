@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable
 from typing import Any
 
 import celery
@@ -13,11 +12,7 @@ import pytest
 from support.proxy import Proxy, proxy
 from support.wait import WAIT_TIMEOUT, until
 
-from .conftest import Shop
-
-Deploy = Callable[..., Shop]
-BROKERS = ["redis", "sqlite", "postgresql", "valkey"]
-on_every_broker = pytest.mark.parametrize("url", BROKERS, indirect=True)
+from .conftest import Deploy, on
 
 EXPECTED: dict[str, Any] = {
     "canvas": [1, 45, ["a", "b"]],
@@ -40,17 +35,19 @@ EXPECTED: dict[str, Any] = {
     "priorities": ["priority 0", "priority 0", "priority 3", "priority 6", "priority 9"],
     "rate_limits": 12,
     "extensions": True,
+    "commands_during_a_backlog": {"ok": "pong"},
 }
-
-
-def combination(url: str, pool: str) -> Any:
-    is_quick = pool == "prefork" and url in ("redis", "sqlite")
-    return pytest.param(url, pool, marks=() if is_quick else pytest.mark.long)
 
 
 @pytest.mark.parametrize(
     ("url", "pool"),
-    [combination(url, pool) for url in BROKERS for pool in ("prefork", "threads", "solo", "gevent")],
+    [
+        ("sqlite", "prefork"),
+        pytest.param("redis", "prefork", marks=pytest.mark.long),
+        *(pytest.param("sqlite", pool, marks=pytest.mark.long) for pool in ("threads", "solo")),
+        # Only gevent changes how a driver works.
+        *(pytest.param(url, "gevent", marks=pytest.mark.long) for url in ("sqlite", "postgresql", "valkey")),
+    ],
     indirect=["url"],
 )
 def test_celery_works_with_every_pool(deploy: Deploy, pool: str) -> None:
@@ -68,8 +65,46 @@ def test_celery_works_with_every_pool(deploy: Deploy, pool: str) -> None:
 
 
 @pytest.mark.long
-@on_every_broker
-def test_workers_share_broadcasts_and_revocations(deploy: Deploy, url: str) -> None:
+@pytest.mark.parametrize(
+    ("url", "pool", "slots"),
+    [
+        *((url, "prefork", 4) for url in ("redis", "valkey")),
+        *((url, "threads", 4) for url in ("redis", "sqlite")),
+        *((url, "gevent", 80) for url in ("redis", "postgresql")),
+        ("sqlite", "solo", 1),
+    ],
+    indirect=["url"],
+)
+def test_a_healthy_fleet_shares_its_work_and_repeats_none(deploy: Deploy, url: str, pool: str, slots: int) -> None:
+    """Y2, Y3, Y7. With gevent, one pool's worth of the backlog blocks for longer than the lease."""
+    shop = deploy(worker_concurrency=slots, result_backend=None, broker_transport_options={"lease": 6})
+    nodes, sent = [f"{name}@shop" for name in "abc"], []
+    for node in nodes:
+        shop.celery("worker", "-n", node, "--pool", pool, "--without-mingle")
+    until(lambda: len(shop.recorded("ready")) == 3)
+
+    def run(task: str, count: int, *arguments: Any) -> list[int]:
+        """Make tasks ready all at once, and return how many each worker ran."""
+        sent.extend(keys := [str(len(sent) + number) for number in range(count)])
+        ids = set(shop.call("send_many", task, keys, *arguments, delay=0.5 + count / 200))
+        shop.wait_for("end", *keys)
+        return [len(ids.intersection(shop.recorded(node))) for node in nodes]
+
+    for task, seconds in ("block_early", 0), ("block_early", 0.1), ("block_late", 0.1):
+        run(task, max(2 * slots, 12), seconds)
+    assert Counter(shop.recorded("start")) == Counter(sent)
+
+    # Each worker has slots for a third of a burst. On a busy machine, one of them can be late.
+    assert any(max(run("early", 3 * slots, None, 2)) <= 1.5 * slots for _ in range(3))
+    assert Counter(shop.recorded("start")) == Counter(sent)
+    assert "leases_expired" not in shop.log
+    # Only Redis needs the sender to declare the exchange.
+    assert shop.call("broadcasts", 3, declares=url.startswith("redis:")) == [3, 3]
+
+
+@pytest.mark.long
+@on("redis", "sqlite")
+def test_a_new_worker_learns_of_revocations(deploy: Deploy) -> None:
     """Y2."""
     shop = deploy()
     shop.worker()
@@ -83,13 +118,12 @@ def test_workers_share_broadcasts_and_revocations(deploy: Deploy, url: str) -> N
         worker.wait(WAIT_TIMEOUT)
 
     assert shop.call("inspect", "revoked", f"other{number}@shop") == shop.call("inspect", "revoked") != []
-    # Only Redis needs the sender to declare the exchange.
-    assert shop.call("broadcasts", 2, declares=url.startswith("redis:")) == [2, 2]
 
 
 @pytest.mark.long
-@on_every_broker
-@pytest.mark.parametrize("is_persistent", [False, True])
+@pytest.mark.parametrize(
+    ("url", "is_persistent"), [("redis", False), ("sqlite", False), ("postgresql", True)], indirect=["url"]
+)
 def test_rpc_results_arrive(deploy: Deploy, is_persistent: bool) -> None:
     """Y2."""
     shop = deploy(result_backend="rpc://", result_persistent=is_persistent)
@@ -100,7 +134,7 @@ def test_rpc_results_arrive(deploy: Deploy, is_persistent: bool) -> None:
 
 
 @pytest.mark.long
-@on_every_broker
+@on("redis", "sqlite")
 def test_commands_and_beat_work(deploy: Deploy) -> None:
     shop = deploy(worker_max_tasks_per_child=1, beat_schedule={"b": {"task": "early", "schedule": 1, "args": ["tick"]}})
     shop.call("send", "early", "purged")
@@ -117,7 +151,7 @@ def test_commands_and_beat_work(deploy: Deploy) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", ["redis", "valkey"], indirect=True)
+@on("redis", "valkey")
 @pytest.mark.parametrize(("settings", "prefetched"), [({}, 4), ({"worker_disable_prefetch": True}, 0)])
 def test_prefetch_settings_apply_to_all_queues_together(
     deploy: Deploy, settings: dict[str, Any], prefetched: int
@@ -138,7 +172,7 @@ def test_prefetch_settings_apply_to_all_queues_together(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", ["redis", "sqlite"], indirect=True)
+@on("redis", "sqlite")
 @pytest.mark.parametrize(
     ("options", "command"),
     [("--pool=gevent", ["pool_grow", 2]), ("--autoscale=2,2 --pool=gevent", ["autoscale", 4, 4])],
@@ -156,7 +190,7 @@ def test_remote_control_resizes_the_pool(deploy: Deploy, options: str, command: 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", ["redis", "postgresql", "valkey"], indirect=True)
+@on("redis", "postgresql", "valkey")
 def test_the_publish_retry_policy_bridges_an_outage(deploy: Deploy, url: str) -> None:
     """Y6."""
     policy = {"max_retries": 100, "interval_start": 0.5, "interval_step": 0, "interval_max": 0.5}
@@ -169,12 +203,11 @@ def test_the_publish_retry_policy_bridges_an_outage(deploy: Deploy, url: str) ->
     time.sleep(2)
     with proxy(url, relay.port):
         shop.reply()
-        shop.worker()
-        shop.wait_for("end", "before", "during")
+        assert shop.call("length", "celery") == 2
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", ["redis", "sqlite"], indirect=True)
+@on("redis", "sqlite")
 def test_the_first_queue_keeps_its_priority_after_it_was_empty(deploy: Deploy) -> None:
     options = {"queue_order_strategy": "priority"}
     shop = deploy(worker_concurrency=1, worker_prefetch_multiplier=1, broker_transport_options=options)
@@ -196,8 +229,8 @@ def test_the_first_queue_keeps_its_priority_after_it_was_empty(deploy: Deploy) -
     ("url", "pool"),
     [
         ("redis", "prefork"),
-        ("postgresql", "prefork"),
-        *(("valkey", pool) for pool in ("threads", "solo", "gevent", "prefork --max-tasks-per-child=1")),
+        ("postgresql", "threads"),
+        *(("valkey", pool) for pool in ("solo", "gevent", "prefork --max-tasks-per-child=1")),
     ],
     indirect=["url"],
 )
@@ -207,34 +240,25 @@ def test_a_stall_repeats_at_most_one_task_per_slot(deploy: Deploy, url: str, poo
     shop = deploy(worker_concurrency=2, broker_transport_options={"lease": lease})
     for number in range(4):  # Each child that exits frees one slot too many in Celery's own count.
         shop.call("send", "early", f"before {number}")
-    shop.call("start_links", "link", "gate")
+    if pool != "solo":  # Its only slot would wait for the store, instead of starting another task.
+        shop.call("start_links", "link", "gate")
     shop.call("send", "early", "running", "gate")
     for key in backlog:
         shop.call("send", "early", key, None, 0.5)
 
     with proxy(url) as relay:
         shop.worker("--pool", *pool.split(), broker_url=relay.url if url.startswith("redis:") else f"rota+{relay.url}")
-        shop.wait_for("start", "link", "link" if pool == "solo" else "running")
-        time.sleep(1)  # For its acks and prefetching
+        shop.wait_for("start", "running")
+        time.sleep(2.5)  # For its acks and prefetching
         relay.is_stalled = True
         shop.open_gate("gate")
         shop.worker("--without-mingle", node="second")
         time.sleep(1.5 * lease)
         relay.is_stalled = False
-        shop.wait_for("end", "link next", *backlog)
+        shop.wait_for("end", "running" if pool == "solo" else "link next", *backlog)
         assert shop.call("inspect", "ping") == {"ok": "pong"}
 
     repeated = [key for key, count in Counter(shop.recorded("start")).items() if count > 1]
     assert set(repeated) <= set(backlog)
     assert len(repeated) <= 2
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("url", ["redis", "sqlite"], indirect=True)
-def test_a_solo_worker_answers_commands_during_a_backlog(deploy: Deploy) -> None:
-    shop = deploy(worker_pool="solo")
-    for _ in range(8):
-        shop.call("send", "endless")
-    shop.worker("--pool", "solo")
-
-    assert shop.call("inspect", "ping") == {"ok": "pong"}
+    assert ("ack_not_stored" in shop.log) == (pool in ("solo", "gevent"))

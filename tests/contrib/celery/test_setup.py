@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -14,11 +13,7 @@ import rota.contrib.celery
 from support.wait import WAIT_TIMEOUT, until
 
 from ..project import database_settings
-from .conftest import ClientError, Shop
-
-Deploy = Callable[..., Shop]
-on_sqlite = pytest.mark.parametrize("url", ["sqlite"], indirect=True)
-on_postgresql = pytest.mark.parametrize("url", ["postgresql"], indirect=True)
+from .conftest import ClientError, Deploy, on
 
 
 @pytest.mark.parametrize(
@@ -49,7 +44,8 @@ def test_a_connection_and_its_clones_keep_the_password_to_themselves(url: str) -
         assert connection.as_uri(include_password=True) == f"rota+{url}"
 
 
-@on_sqlite
+@pytest.mark.long
+@on("sqlite")
 def test_an_unroutable_task_raises_and_priorities_can_be_reversed(deploy: Deploy, url: str) -> None:
     """Y1, Y2."""
     environment = {"CELERY_LOADER": "rota.contrib.celery:Loader"}  # Instead of the import
@@ -66,7 +62,7 @@ def test_an_unroutable_task_raises_and_priorities_can_be_reversed(deploy: Deploy
 
 
 @pytest.mark.long
-@on_postgresql
+@on("postgresql")
 @pytest.mark.parametrize("has_import", [True, False])
 def test_a_worker_shows_no_password(deploy: Deploy, url: str, has_import: bool) -> None:
     url = url.replace("@", ":hunter2@")
@@ -81,7 +77,7 @@ def test_a_worker_shows_no_password(deploy: Deploy, url: str, has_import: bool) 
 
 
 @pytest.mark.long
-@on_postgresql
+@on("postgresql")
 def test_a_worker_without_a_driver_stops_with_advice(deploy: Deploy, tmp_path: Any) -> None:
     (tmp_path / "psycopg.py").write_text("raise ImportError(name='psycopg')")
     shop = deploy(environment={"PYTHONPATH": str(tmp_path)})
@@ -91,7 +87,7 @@ def test_a_worker_without_a_driver_stops_with_advice(deploy: Deploy, tmp_path: A
 
 
 @pytest.mark.long
-@on_postgresql
+@on("postgresql")
 @pytest.mark.parametrize("atomic", [True, False])
 def test_django_creates_the_schema_and_tasks_can_join_its_transactions(
     deploy: Deploy, empty_postgres_url: str, atomic: bool
