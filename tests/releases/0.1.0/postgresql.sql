@@ -295,6 +295,7 @@ CREATE FUNCTION rota._execute_plans(p_options rota.queues, p_plans rota.group_pl
 CREATE FUNCTION rota._fail_jobs(p_now bigint, p_queue text, p_ids bigint[], p_reasons text[], p_in_transaction boolean DEFAULT false) RETURNS void LANGUAGE plpgsql STRICT AS '';
 CREATE FUNCTION rota._finish_jobs(p_now bigint, p_queue text, p_ids bigint[], p_state text, p_details text[], p_in_transaction boolean DEFAULT false) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota._first_key(r rota.key_range) RETURNS numeric LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._get_checkpoint(p_queue text, p_id bigint, p_name text) RETURNS text LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._group_jobs(p_group_key text, p_stage text, p_from numeric DEFAULT '-Infinity'::numeric) RETURNS SETOF rota.jobs LANGUAGE sql STABLE AS '';
 CREATE FUNCTION rota._group_key(p_queue text, p_group text) RETURNS text LANGUAGE sql IMMUTABLE
     AS $$
@@ -379,9 +380,9 @@ CREATE TABLE rota.unique_keys (
     queue text NOT NULL COLLATE pg_catalog."C",
     unique_key text NOT NULL COLLATE pg_catalog."C",
     job_id bigint,
-    until bigint DEFAULT 0 NOT NULL
+    until bigint DEFAULT 0 NOT NULL,
+    sweep_at bigint
 );
-CREATE FUNCTION rota._key_has_job(k rota.unique_keys) RETURNS boolean LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._key_holder(p_now bigint, k rota.unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._key_time(p_key numeric) RETURNS bigint LANGUAGE sql IMMUTABLE
     AS $$
@@ -576,6 +577,7 @@ CREATE FUNCTION rota._metric_intervals(p_now bigint) RETURNS TABLE(resolution te
         ('day', p_now - p_now % 86400000000, p_now - 604800000000)
 $$;
 CREATE FUNCTION rota._next_dirty_group_start(p_now bigint, p_options rota.queues) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
+CREATE FUNCTION rota._next_key_sweep(p_now bigint, k rota.unique_keys) RETURNS bigint LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota._next_start(p_now bigint, p_full_at bigint, p_interval bigint, p_burst bigint, p_debt bigint DEFAULT 0) RETURNS bigint LANGUAGE sql IMMUTABLE
     AS $$
     SELECT least(p_full_at, p_now + p_burst * p_interval + p_debt) - (p_burst - 1) * p_interval
@@ -739,7 +741,7 @@ CREATE FUNCTION rota.spend(p_now bigint, p_queue text, p_key text, p_amount bigi
 CREATE FUNCTION rota.stats(p_now bigint, p_queue text, OUT o_now bigint, OUT o_counts bigint[], OUT o_ready bigint, OUT o_oldest_at bigint, OUT o_retrying bigint, OUT o_due_at bigint, OUT o_pause text) RETURNS record LANGUAGE plpgsql STABLE AS '';
 CREATE FUNCTION rota.store_options(p_now bigint, p_expected text, p_options json, p_own_limit json, p_requires_empty boolean) RETURNS text LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sweep(p_now bigint, p_queue text, OUT o_expired bigint, OUT o_has_more boolean) RETURNS record LANGUAGE plpgsql AS '';
-CREATE FUNCTION rota.sweep_keys(p_now bigint, p_queue text, INOUT p_until bigint, INOUT p_key text) RETURNS record LANGUAGE plpgsql AS '';
+CREATE FUNCTION rota.sweep_keys(p_now bigint, p_queue text, INOUT p_from bigint) RETURNS bigint LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.watch_job(p_queue text, p_id bigint, p_channel text) RETURNS SETOF rota.all_jobs LANGUAGE plpgsql AS '';
 CREATE TABLE rota.audit_log (
     id bigint NOT NULL,
@@ -917,7 +919,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, 'bac2c69068952169', '2026-12-27 13:02:09.814109+00', false, '2026-12-27 13:02:09.227147+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '27107019804e69c9', '2026-12-27 13:52:18.545996+00', false, '2026-12-27 13:52:18.335904+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
@@ -1001,8 +1003,8 @@ INSERT INTO rota.schedules VALUES ('report', 83, 'mails', '{"when": "@monthly", 
 INSERT INTO rota.task_metrics VALUES ('minute', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('hour', 1800000000000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
 INSERT INTO rota.task_metrics VALUES ('day', 1799971200000000, 'mails', 'send_receipt', 3, 2, 1, 1500000, '{}');
-INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 15, 1800086431000000);
-INSERT INTO rota.unique_keys VALUES ('mails', 'once', 26, 0);
+INSERT INTO rota.unique_keys VALUES ('mails', 'retried', 15, 1800086431000000, 1800086431000000);
+INSERT INTO rota.unique_keys VALUES ('mails', 'once', 26, 0, 1800000033000000);
 SELECT pg_catalog.setval('rota.audit_log_id_seq', 1, true);
 SELECT pg_catalog.setval('rota.id_sequence', 83, true);
 SELECT pg_catalog.setval('rota.version_sequence', 34, true);
@@ -1065,7 +1067,7 @@ CREATE INDEX notifications_by_age ON rota.notifications USING btree (sent_at);
 CREATE INDEX notifications_by_transaction ON rota.notifications USING btree (channel, xid);
 CREATE INDEX scan_ranges_by_xid ON rota.scan_ranges USING btree (queue, xid);
 CREATE INDEX schedules_due ON rota.schedules USING btree (next_at) WHERE (paused_at IS NULL);
-CREATE INDEX unique_keys_by_expiry ON rota.unique_keys USING btree (queue, until, unique_key) WHERE (until IS NOT NULL);
+CREATE INDEX unique_keys_to_sweep ON rota.unique_keys USING btree (queue, sweep_at) WHERE (sweep_at IS NOT NULL);
 CREATE INDEX workflows ON rota.checkpoints USING btree (job_id) WHERE (name < '~'::text);
 CREATE TRIGGER record_insert AFTER INSERT ON rota.dirty_groups REFERENCING NEW TABLE AS new_rows FOR EACH STATEMENT EXECUTE FUNCTION rota.record_table_range();
 ALTER TABLE rota.dirty_groups ENABLE ALWAYS TRIGGER record_insert;

@@ -343,10 +343,11 @@ CREATE TABLE rota_unique_keys (
     unique_key TEXT NOT NULL,
     job_id INTEGER NOT NULL,
     until INTEGER,  -- NULL: released at the first claim
+    sweep_at INTEGER NOT NULL,  -- when to check whether the row can be deleted
     PRIMARY KEY (queue_id, unique_key)
 ) WITHOUT ROWID;
-INSERT INTO "rota_unique_keys" VALUES(1,'once',26,NULL);
-INSERT INTO "rota_unique_keys" VALUES(1,'retried',15,1800086431000000);
+INSERT INTO "rota_unique_keys" VALUES(1,'once',26,NULL,1800000033000000);
+INSERT INTO "rota_unique_keys" VALUES(1,'retried',15,1800086431000000,1800086431000000);
 CREATE TABLE rota_workers (
     id TEXT PRIMARY KEY,
     started_at INTEGER NOT NULL,
@@ -372,6 +373,7 @@ CREATE INDEX rota_dead_time ON rota_finished_jobs (queue_id, cause, finished_at,
 CREATE INDEX rota_dead_group ON rota_finished_jobs (queue_id, group_name, cause, finished_at, name)
     WHERE cause IS NOT NULL AND group_name IS NOT NULL;
 CREATE INDEX rota_workflows ON rota_checkpoints (job_id) WHERE name < '~';
+CREATE INDEX rota_unique_keys_sweep ON rota_unique_keys (queue_id, sweep_at);
 CREATE INDEX rota_group_rates_time ON rota_group_rates (queue_id, full_at);
 CREATE INDEX rota_batches_name ON rota_batches (name) WHERE name IS NOT NULL;
 CREATE INDEX rota_batches_finished ON rota_batches (finished_at) WHERE finished_at IS NOT NULL;
