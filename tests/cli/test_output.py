@@ -76,6 +76,7 @@ def test_undecodable_payload_shows_the_reason(cli: Cli, store: rota.Store) -> No
     assert "not JSON" in cli.ok("jobs", "q").out
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["stats", "jobs q", "dead q", "groups q"])
 def test_tables_fit_a_narrow_terminal(shell: Shell, terminal: Callable[..., Terminal], command: str) -> None:
     with shell.open() as store:
@@ -92,6 +93,7 @@ def test_tables_fit_a_narrow_terminal(shell: Shell, terminal: Callable[..., Term
     assert ("Widen the terminal" if command == "jobs q" else " rota ") in text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["--help", "stats", "failures"])
 def test_color_honors_no_color(shell: Shell, terminal: Callable[..., Terminal], command: str) -> None:
     with shell.open() as store:

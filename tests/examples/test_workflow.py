@@ -24,6 +24,7 @@ def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example])
     assert "probing" not in second.output
 
 
+@pytest.mark.long
 def test_the_saga_undoes_its_bookings_after_a_failure_or_cancellation(example: Callable[[str], Example]) -> None:
     trips = example("workflow")
     trips.run("python trips.py")

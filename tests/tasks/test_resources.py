@@ -242,6 +242,7 @@ def test_effect_result_and_ack_in_one_commit(app: rota.App, run: Callable[[str],
     engine.dispose()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
 def test_child_processes_open_their_own_resources(url: str, sqlite_file: Path) -> None:
     """They import all modules with resources, and use the app's store."""

@@ -20,6 +20,7 @@ from support.workers import MEMORY, HandlerApp, as_style, counts, record
 VISIBILITY = 5
 
 
+@pytest.mark.long
 def test_long_handlers_keep_their_leases(store: rota.Store, running: Any) -> None:
     """Each outlasts the visibility and has one renewal fail, while another worker waits."""
     starts, renewed = list[Any](), set[int]()

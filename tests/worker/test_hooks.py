@@ -82,7 +82,7 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.parametrize("mode", ["run", "drain", "adrain"])
+@pytest.mark.parametrize("mode", [pytest.param("run", marks=pytest.mark.long), "drain", "adrain"])
 def test_sync_and_async_hooks_fire_once_in_every_executor(tmp_path: Path, mode: str) -> None:
     events = ["on_success 1 {7}", "on_retry 1 KeyError", "on_dead 2 KeyError"]
     expected = [f"{task} {event}" for task in ("thread", "loop", "process") for event in events]

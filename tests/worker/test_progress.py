@@ -38,6 +38,7 @@ def test_progress_is_stored_before_the_lease_needs_renewal(
     assert (last.result, last.progress) == (100, (1.0, ""))
 
 
+@pytest.mark.long
 @SQLITE
 def test_child_process_can_report_progress(store: rota.Store, running: Callable[..., WorkerThread]) -> None:
     app.bind(store)

@@ -70,6 +70,7 @@ def test_max_memory_bounds_a_leak(store: rota.Store, url: str, tmp_path: Path, e
     assert max(job.result[1] for job in jobs) <= 150 + 3 * 5
 
 
+@pytest.mark.long
 @SQLITE
 def test_max_jobs_replaces_child_processes(store: rota.Store, url: str, tmp_path: Path) -> None:
     queue = store.queue(keep_done=FOREVER)

@@ -514,6 +514,7 @@ print(app.store.queue("default").stats().dead)
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("target", "dead"), [("0", 0), ("$$", 1)], ids=["process-group", "subprocess-only"])
 def test_subprocess_terminated_with_the_worker_costs_no_attempt(tmp_path: Path, target: str, dead: int) -> None:
     """Contract: K6."""

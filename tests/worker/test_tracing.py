@@ -136,6 +136,7 @@ def test_cancellation_at_shutdown_is_not_an_error(store: rota.Store, spans: Span
     assert spans.one("process mail").status.is_unset
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("keep_waiting_jobs")
 def test_worker_creates_the_span_for_a_child_process(store: rota.Store, spans: Spans, running: Start) -> None:
     app = process_app.app.bind(store)

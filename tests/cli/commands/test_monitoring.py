@@ -119,6 +119,7 @@ def test_top_rejects_a_zero_interval(cli: Cli) -> None:
     assert cli("top", "--interval", "0").code == ExitCode.USAGE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("end", "code"), [("q", ExitCode.OK), ("ctrl-c", ExitCode.OK), ("sigterm", 128 + signal.SIGTERM)]
 )

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 import rota
 from rota.cli.errors import ExitCode
 from support.cli import Cli, Shell, Terminal
@@ -79,6 +81,7 @@ def test_export_does_not_overwrite_the_store(shell: Shell) -> None:
     assert shell.job_states() == [("pending", 0)]
 
 
+@pytest.mark.long
 def test_progress_bars_on_a_terminal(shell: Shell, terminal: Callable[..., Terminal]) -> None:
     shell.enqueue(1, 2, 3)
 

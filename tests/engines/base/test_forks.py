@@ -58,6 +58,7 @@ def test_children_leave_the_parents_connections_alone(network: Proxy, language: 
     assert network.connections >= 4
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_fork_while_other_threads_use_the_store(url: str) -> None:
     stop = threading.Event()

@@ -372,6 +372,7 @@ def test_poll_and_claim_find_a_late_commit_from_a_savepoint(postgres_url: str, o
         assert payloads(queue.claim_batch("worker", 2)) == ["late"]
 
 
+@pytest.mark.long
 def test_order_holds_after_more_enqueues_than_a_reader_merges(store: Any, postgres_url: str) -> None:
     """Transactions do no bookkeeping, so it all awaits the first claim. Contract: C8, L1."""
     queue = store.queue("mail")

@@ -84,6 +84,7 @@ def churn(queue: Any, job: NewJob = JOB) -> None:
         settle(queue, claim(queue, 1_000))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("long_transaction")
 def test_worker_operations_skip_dead_rows(engine: Any, clock: ManualClock) -> None:
     """Contract: C8, X8."""
@@ -145,6 +146,7 @@ def test_busy_group_skips_its_dead_rows(engine: Any, options: dict[str, Any], ba
     assert cost(engine, cycle, INDEX_ENTRIES, 30) < fresh + 150
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("long_transaction")
 def test_releasing_an_old_job_does_not_rewind_over_dead_rows(engine: Any) -> None:
     queue = engine.queue("mail", {})
@@ -158,7 +160,7 @@ def test_releasing_an_old_job_does_not_rewind_over_dead_rows(engine: Any) -> Non
 
 
 @pytest.mark.parametrize("group", [None, "ada"])
-@pytest.mark.parametrize("analyzed_at", [None, 0, 3])
+@pytest.mark.parametrize("analyzed_at", [0, *(pytest.param(rows, marks=pytest.mark.long) for rows in (None, 3))])
 def test_operations_do_not_read_the_backlog(engine: Any, group: str | None, analyzed_at: int | None) -> None:
     """The plans are cached while the tables are still tiny. Contract: C8, Q14."""
     queue = engine.queue("mail", {})

@@ -89,6 +89,7 @@ def test_server_replaced_behind_a_pooler(postgres_url: str) -> None:
         until(lambda: queue.enqueue("second") > first + 1_000_000_000)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("data_only", [False, True], ids=["tables recreated", "tables emptied"])
 def test_dump_restored_without_a_restart(postgres_url: str, postgres_server: Server, data_only: bool) -> None:
     """The server's start time does not reveal this restore."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from .storm import Storm
@@ -22,9 +20,9 @@ STORMS = {
 }
 
 
-@pytest.mark.parametrize("name", STORMS)
-def test_storm(postgres_url: str, name: str, seed: str) -> None:
+@pytest.mark.parametrize(
+    ("name", "seconds"), [("ordered", 0.5), *(pytest.param(name, 2.5, marks=pytest.mark.long) for name in STORMS)]
+)
+def test_storm(postgres_url: str, name: str, seconds: float) -> None:
     """Contract: L3, L5, L10, L11, Q13."""
-    storm = replace(STORMS[name], seed=int(seed))
-
-    assert storm.run(postgres_url, 0.5 if seed == "0" else 2.5) == []
+    assert STORMS[name].run(postgres_url, seconds) == []

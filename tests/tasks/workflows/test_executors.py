@@ -32,6 +32,7 @@ def test_a_workflow_runs_in_a_child_process(worker: WorkerThread, caplog: pytest
     assert [record.attempts for record in logged(caplog, "job_failed")] == [1, 1]
 
 
+@pytest.mark.long
 def test_a_stopping_worker_releases_workflows_between_rounds(worker: WorkerThread) -> None:
     """Contract: F11."""
     queue = worker.app.store.queue("default")

@@ -58,6 +58,7 @@ def test_every_outcome_crosses_the_process_boundary(running: Callable[..., Worke
     assert "a Unloadable, cannot be stored" in record(jobs["result that cannot be received"]).last_error
 
 
+@pytest.mark.long
 def test_one_child_runs_tasks_of_the_app_and_its_libraries(
     store: rota.Store, running: Callable[..., WorkerThread]
 ) -> None:
@@ -68,6 +69,7 @@ def test_one_child_runs_tasks_of_the_app_and_its_libraries(
     assert len(set(pids)) == 1
 
 
+@pytest.mark.long
 def test_unfinished_work_is_an_error(running: Callable[..., WorkerThread]) -> None:
     running(app)
     for number, (what, message) in enumerate(results.MESSAGES.items(), 1):
