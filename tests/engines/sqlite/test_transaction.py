@@ -113,7 +113,7 @@ def test_only_writes_wait_for_the_writer_after_a_plain_begin(sqlite_file: Path, 
         "get_job": partial(app.store.queue("default").get_job, result.id),
     }[call]
 
-    connection = sqlite3.connect(sqlite_file, FOREVER, check_same_thread=False)
+    connection = sqlite3.connect(sqlite_file, timeout=FOREVER, check_same_thread=False)
     with closing(app), closing(connection), ThreadPoolExecutor() as threads:
         connection.execute("BEGIN")
         with app.store.transaction() as writer:
