@@ -1,6 +1,8 @@
 """Each test provokes an error, does what its message says, and checks the result."""
 
 import inspect
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -131,3 +133,66 @@ def test_celery_send_is_moved_out_of_the_transaction(tmp_path: Path) -> None:
             app.send_task("ping", connection=connection)
 
         assert store.queue("celery").stats().pending == 2
+
+
+def test_purge_with_a_filter_needs_the_dead_state(queue: Any) -> None:
+    queue.enqueue_many(["dead", "pending"])
+    queue.claim_one().fail("timeout")
+    where = rota.DeadLetterFilter(error="timeout")
+
+    with pytest.raises(ValueError, match='state must be "dead"'):
+        queue.purge("pending", where=where)
+    queue.purge("dead", where=where)
+
+    assert [job.payload for job in queue.jobs()] == ["pending"]
+
+
+def test_conflicting_option_is_changed_with_configure(store: Any) -> None:
+    store.configure("images", max_running=1)
+
+    with pytest.raises(ValueError, match=r"store.configure\('images', max_running=2\)"):
+        store.queue("images", max_running=2).enqueue(1)
+    store.configure("images", max_running=2)
+    store.queue("images", max_running=2).enqueue(1)
+
+    assert store.queue("images").stats().pending == 1
+
+
+def test_unknown_limit_is_created_first(store: Any, queue: Any) -> None:
+    with pytest.raises(ValueError, match=r"store.limit\('api', max_running=10\)"):
+        store.configure("mail", limits=["api"])
+    store.limit("api", max_running=10)
+    store.configure("mail", limits=["api"])
+
+    assert queue.options()["limits"] == ["api"]
+
+
+def test_claim_comes_before_the_transaction() -> None:
+    with rota.open("memory://") as store:
+        queue = store.queue("mail")
+        queue.enqueue(1)
+
+        with store.transaction(), pytest.raises(rota.TransactionError, match="claim first"):
+            queue.claim_one()
+        job = queue.claim_one()
+        assert job
+        with store.transaction() as tx:
+            job.ack(tx=tx)
+
+        assert not list(queue.jobs())
+
+
+def test_locked_store_is_joined_or_tried_again(tmp_path: Path) -> None:
+    path = tmp_path / "jobs.db"
+    with rota.open(f"sqlite:///{path}?busy_timeout=0.05") as store, closing(sqlite3.connect(path)) as connection:
+        queue = store.queue("mail")
+        queue.enqueue("before")
+        connection.execute("BEGIN IMMEDIATE")
+
+        with pytest.raises(rota.EngineBusy, match=r"try again once that transaction has ended .* tx="):
+            queue.enqueue("refused")
+        queue.enqueue("joined", tx=connection)
+        connection.commit()
+        queue.enqueue("after")
+
+        assert {job.payload for job in queue.jobs()} == {"before", "joined", "after"}

@@ -90,11 +90,12 @@ def test_another_engine_is_rejected(engine: str, queue: Any, tmp_path: Path, emp
 def test_sync_call_rejects_an_async_connection(postgres_url: str) -> None:
     async def enqueue() -> None:
         connection = await asyncpg.connect(postgres_url)
-        with (
-            rota.open(postgres_url) as store,
-            pytest.raises(TypeError, match=r"needs an async call, such as `await task.aenqueue\(…\)`"),
-        ):
-            store.queue("mail").enqueue("job", tx=connection)
+        with rota.open(postgres_url) as store:
+            async with connection.transaction():
+                with pytest.raises(TypeError, match=r"needs an async call, .* on store.as_async\(\)"):
+                    store.queue("mail").enqueue("refused", tx=connection)
+                await store.as_async().queue("mail").enqueue("job", tx=connection)
+            assert [job.payload for job in store.queue("mail").jobs()] == ["job"]
         await connection.close()
 
     asyncio.run(enqueue())

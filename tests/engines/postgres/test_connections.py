@@ -140,6 +140,17 @@ def test_transactions_have_their_own_pool(postgres_url: str) -> None:
             pass
 
 
+def test_larger_pool_admits_a_second_transaction(postgres_url: str) -> None:
+    def enqueue() -> None:
+        with store.transaction() as tx:
+            tx.enqueue("mail", "job")
+
+    with rota.open(postgres_url, pool_size=2) as store, ThreadPoolExecutor(1) as thread:
+        with store.transaction():
+            thread.submit(enqueue).result()
+        assert store.queue("mail").stats().pending == 1
+
+
 def test_threads_share_connections_at_the_servers_limit(postgres_url: str) -> None:
     url = postgres_url.replace("postgres@", "limited@")
     with psycopg.connect(postgres_url, autocommit=True) as admin:

@@ -57,6 +57,9 @@ def test_create_false_creates_no_file(open_store: OpenStore, tmp_path: Path) -> 
         open_store(create=False)
     assert list(tmp_path.iterdir()) == []
 
+    open_store().queue().enqueue("first")
+    assert open_store(create=False).queue().stats().pending == 1
+
 
 def test_create_false_leaves_an_unrelated_database_unchanged(open_store: OpenStore, path: Path) -> None:
     with connect(path) as connection:
@@ -66,6 +69,9 @@ def test_create_false_leaves_an_unrelated_database_unchanged(open_store: OpenSto
     with pytest.raises(rota.EngineUnavailable, match="no Rota tables"):
         open_store(create=False)
     assert path.read_bytes() == before
+
+    open_store().queue().enqueue("first")
+    assert open_store(create=False).queue().stats().pending == 1
 
 
 def test_a_text_file_is_refused(open_store: OpenStore, path: Path) -> None:
