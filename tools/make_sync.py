@@ -18,7 +18,7 @@ CLASSES = ["Batch", "Job", "JobHandle", "Lease", "Listener", "Queue", "Schedules
 CLASSES += ["StoredLease", "StoredTransport", "StoreOperations"]
 REPLACEMENTS = {f"Async{name}": name for name in CLASSES} | {
     "_async": "_sync",
-    "aprepare": "prepare",
+    "aapply_hooks": "apply_hooks",
     "asynccontextmanager": "contextmanager",
 }
 
