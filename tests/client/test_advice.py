@@ -1,6 +1,9 @@
 """Each test provokes an error, does what its message says, and checks the result."""
 
+import asyncio
 import inspect
+import re
+import shlex
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -9,6 +12,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.cli import main
 
 
 def test_purge_with_group_and_filter_spares_other_groups(queue: Any) -> None:
@@ -196,3 +200,43 @@ def test_locked_store_is_joined_or_tried_again(tmp_path: Path) -> None:
         queue.enqueue("after")
 
         assert {job.payload for job in queue.jobs()} == {"before", "joined", "after"}
+
+
+def test_a_job_without_a_consumer_leads_to_a_handler(url: str) -> None:
+    with closing(rota.App(url)) as app:
+        queue = app.store.queue("mail", keep_done=60)
+        job_id = queue.enqueue("hello")
+
+        with pytest.raises(TimeoutError, match="Start a consumer"):
+            queue.result(job_id)
+        with pytest.raises(RuntimeError, match=r"use @app\.handler"):
+            app.run(burst=True, signals=False)
+        app.handler("mail")(lambda job: job.payload.upper())
+        app.run(burst=True, signals=False)
+
+        assert queue.result(job_id) == "HELLO"
+
+
+def test_a_sync_connection_works_through_the_sync_view(sqlite_file: Path) -> None:
+    with rota.open(f"sqlite:///{sqlite_file}") as opened, closing(sqlite3.connect(sqlite_file)) as connection:
+        store = opened.as_async()
+
+        with pytest.raises(TypeError, match=r"store\.as_sync\(\)"):
+            asyncio.run(store.queue("mail").enqueue("hello", tx=connection))
+        store.as_sync().queue("mail").enqueue("hello", tx=connection)
+        connection.commit()
+
+        assert [job.payload for job in opened.queue("mail").jobs()] == ["hello"]
+
+
+def test_a_schema_that_disappears_is_restored_by_the_suggested_command(postgres_server: Any, postgres_url: str) -> None:
+    with rota.open(postgres_url) as store:
+        postgres_server.execute("DROP SCHEMA rota CASCADE", postgres_url.rpartition("/")[2])
+
+        with pytest.raises(rota.SchemaMismatch) as error:
+            store.queue("mail").enqueue("hello")
+        (command,) = re.findall("`rota (.*?)`", str(error.value))
+        assert main(shlex.split(command)) == 0
+
+    with rota.open(postgres_url) as store:
+        assert store.queue("mail").enqueue("hello")
