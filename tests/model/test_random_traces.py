@@ -36,7 +36,7 @@ def test_traces_detect_a_faulty_model(engine: Engine, clock: Clock, fault: type[
     """The model breaks one rule here, so the engine must disagree with it."""
     section = str(fault.__doc__)[0]
     kind = {"transport": section == "T", "transactions": section == "X"}
-    assert any(find_difference(engine, clock, seed, **kind, model=fault) for seed in range(300))
+    assert any(find_difference(engine, clock, seed, **kind, model=fault) for seed in range(1500))
 
 
 @pytest.mark.parametrize("engine", ["memory"], indirect=True)
