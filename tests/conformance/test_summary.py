@@ -91,4 +91,4 @@ def test_skip_counts_as_a_failure(tmp_path: Path) -> None:
     done = run("-q", "-p", "conftest", "-p", "conformance.conftest", str(tmp_path), folder=HERE.parent)
 
     assert done.returncode == 1
-    assert done.stdout.splitlines()[-1].startswith("2 errors in")
+    assert "2 errors in" in done.stdout.splitlines()[-1]
