@@ -77,7 +77,9 @@ def test_celery_works_with_every_pool(deploy: Deploy, pool: str) -> None:
 )
 def test_a_healthy_fleet_shares_its_work_and_repeats_none(deploy: Deploy, url: str, pool: str, slots: int) -> None:
     """Y2, Y3, Y7. With gevent, one pool's worth of the backlog blocks for longer than the lease."""
-    shop = deploy(worker_concurrency=slots, result_backend=None, broker_transport_options={"lease": 6})
+    # With its default of ten connections, the Redis transport fails when many greenlets ack at once.
+    options = {"max_connections": 1000} if url.startswith("redis:") else {"lease": 6}
+    shop = deploy(worker_concurrency=slots, result_backend=None, broker_transport_options=options)
     nodes, sent = [f"{name}@shop" for name in "abc"], []
     for node in nodes:
         shop.celery("worker", "-n", node, "--pool", pool, "--without-mingle")
