@@ -24,7 +24,12 @@ class PrefetchRamp:
         self.restart()
 
     def restart(self) -> None:
-        self._began_at, self._earlier_starts = monotonic(), self._gate.starts
+        self._began_at = monotonic()
+        self._full_after_starts = self._gate.starts + self._gate.size
+
+    def has_reached(self, prefetch_count: float) -> bool:
+        """Return whether fast tasks have earned the whole prefetch. This is much cheaper to check than `room`."""
+        return self._gate.prefetches and self._gate.starts - self._full_after_starts >= prefetch_count
 
     @property
     def room(self) -> int:
@@ -32,8 +37,7 @@ class PrefetchRamp:
         gate = self._gate
         if not gate.prefetches:
             return gate.free_slots
-        size = gate.size
-        return gate.free_slots + self._steps * size + max(gate.starts - self._earlier_starts - size, 0)
+        return gate.free_slots + self._steps * gate.size + max(gate.starts - self._full_after_starts, 0)
 
     @property
     def next_step_at(self) -> float:
