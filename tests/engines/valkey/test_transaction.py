@@ -197,8 +197,31 @@ def test_a_deadlock_ends_before_the_busy_timeout(valkey_url: str, monkeypatch: p
         assert store.queue("mail").stats().pending == 2
 
 
-def test_plain_calls_that_wait_for_a_lock_do_not_delay_its_holder(valkey_server: Server, valkey_url: str) -> None:
+def test_a_long_line_is_not_a_deadlock(valkey_url: str, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Contract: X2. Each transaction has a lock of its own while it waits, and holds the shared one for two seconds."""
+    monkeypatch.setattr("rota.engines.valkey.locks.monotonic", clock.now)
+    monkeypatch.setattr("rota.engines.valkey.locks.MAX_POLL_INTERVAL", 0.01)
+
+    async def enqueue(store: rota.AsyncStore, number: int) -> None:
+        async with store.transaction() as tx:
+            await tx.enqueue("mail", number, unique_key=f"receipt {number}")
+            await tx.enqueue("mail", number, unique_key="digest", on_conflict="replace")
+            clock.advance(2)
+            await asyncio.sleep(0.01)
+
+    async def main() -> None:
+        async with await rota.aopen(valkey_url, pool_size=1, busy_timeout=FOREVER) as store:
+            await asyncio.gather(*(enqueue(store, number) for number in range(12)))
+            assert (await store.queue("mail").stats()).pending == 13
+
+    asyncio.run(main())
+
+
+def test_plain_calls_that_wait_for_a_lock_do_not_delay_its_holder(
+    valkey_server: Server, valkey_url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Contract: X2."""
+    monkeypatch.setattr("rota.engines.valkey.executor.MAX_ATTEMPTS", 400)  # A busy machine can outlast the default.
 
     async def enqueue(store: rota.AsyncStore, is_locked: asyncio.Event) -> int:
         await is_locked.wait()

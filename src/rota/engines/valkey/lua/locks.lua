@@ -88,17 +88,30 @@ function locks.release_expired(queue)
     end
 end
 
+-- Returns the transaction that holds a lock.
+local function find_holder(queue, name)
+    for _, member in ipairs(db.call('ZRANGE', queue.keys.locks, '0', '-1')) do
+        local transaction, held = member:match('^(%x+):(.*)$')
+        if held == name then
+            return transaction
+        end
+    end
+end
+
 -- Aborts the call with an error that the client retries. No part of the request may have been applied yet.
-local function refuse(queue, subject)
+-- A waiting transaction also learns who holds the lock, to tell a long line from a deadlock (locks.py).
+local function refuse(queue, subject, name)
+    local holder = context.transaction and find_holder(queue, name)
     locks.release_expired(queue)
     queues.flush()
-    error({err = 'LOCKED ' .. subject .. ' is locked by an open transaction'})
+    local detail = holder and ' (' .. holder .. ')' or ''
+    error({err = 'LOCKED ' .. subject .. ' is locked by an open transaction' .. detail})
 end
 
 -- Aborts the call if another transaction has locked the job.
 function locks.check_job(queue, job)
     if job.is_locked and not (context.transaction and locks.is_held(queue, job_lock(job))) then
-        refuse(queue, 'job ' .. util.format_int(job.id))
+        refuse(queue, 'job ' .. util.format_int(job.id), job_lock(job))
     end
 end
 
@@ -106,6 +119,6 @@ end
 function locks.check_key(queue, key)
     local record = unique.get(queue, key)
     if record and record.transaction and record.transaction ~= context.transaction then
-        refuse(queue, 'the unique key ' .. key)
+        refuse(queue, 'the unique key ' .. key, 'key:' .. key)
     end
 end
