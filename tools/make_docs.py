@@ -66,7 +66,7 @@ def _describe_option(option: click.Option, context: click.Context) -> tuple[str,
 
 def _quote_options(text: str) -> str:
     """Put options and environment variables in backticks, unless they already are."""
-    return re.sub(r"`[^`]*`|--[a-z-]+|ROTA_\w+", lambda match: f"`{match[0].strip('`')}`", text)
+    return re.sub(r"`[^`]*`|--[a-z-]+|\$?ROTA_\w+", lambda match: f"`{match[0].strip('`')}`", text)
 
 
 def _code_block(text: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -29,6 +30,22 @@ def test_url_precedence(tmp_path: Path, capsys: pytest.CaptureFixture[str], monk
     monkeypatch.setenv("ROTA_URL", "sqlite:///env.db")
     assert main(["stats"]) == ExitCode.UNAVAILABLE
     assert "/env.db does not exist" in capsys.readouterr().err
+
+
+def test_missing_module_names_the_variable_that_chose_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "elsewhere.py").write_text("import rota\napp = rota.App('sqlite:///shop.db')")
+    monkeypatch.setattr(sys, "path", sys.path.copy())
+    monkeypatch.setenv("ROTA_APP", "elsewhere:app")
+
+    assert main(["migrate"]) == ExitCode.USAGE
+    assert "run this in the app's directory, or change ROTA_APP" in capsys.readouterr().err
+
+    monkeypatch.chdir(tmp_path)
+    assert main(["migrate"]) == ExitCode.OK
+    assert (tmp_path / "shop.db").exists()
+    del sys.modules["elsewhere"]
 
 
 APP = """

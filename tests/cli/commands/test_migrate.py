@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
+import pytest
+
+import rota
+from rota.cli import main
 from rota.cli.errors import ExitCode
 from support.cli import Cli
 
@@ -18,3 +24,18 @@ def test_migrate_creates_the_schema(empty_postgres_url: str, cli: Cli) -> None:
         assert cli.ok(*command, "migrate", "--json").json["schema_version"] >= 1
     assert cli.ok(*command, "migrate", "--sql").out == "-- The schema is up to date.\n"
     cli.ok(*command, "stats")
+
+
+def test_sql_does_not_report_on_a_stray_default_store(
+    empty_postgres_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("ROTA_URL", raising=False)
+    monkeypatch.delenv("ROTA_APP", raising=False)
+    rota.open().close()
+
+    assert main(["migrate", "--sql"]) == ExitCode.USAGE
+    assert "--url URL" in capsys.readouterr().err
+
+    assert main(["migrate", "--sql", "--url", empty_postgres_url]) == ExitCode.OK
+    assert "CREATE TABLE" in capsys.readouterr().out

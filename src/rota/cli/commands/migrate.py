@@ -29,6 +29,8 @@ def migrate(ctx: CliContext, sql: bool) -> None:
 
 
 def _pending_sql(ctx: CliContext) -> str:
+    if not ctx.names_store:
+        raise ValueError("--sql needs a PostgreSQL store, but none was named: pass --app MODULE or --url URL")
     try:
         ctx.open(create=False, migrate=None)
     except rota.SchemaMismatch as error:
