@@ -51,6 +51,8 @@ def test_following_the_dead_letters_advice_cleans_up(app: rota.App, jobs: Any, c
     app.drain(raises=False)
     for advice in ("stored step 'room'", "restore removed ones", "inside job.shield()", "live data"):
         assert advice in result.record().last_error
+    (group,) = jobs.store.queue().failures()
+    assert group.cause.endswith("its steps have changed, or depend on live data.")
 
     version = "fixed"
     jobs.store.queue().redrive([result.id])

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import date, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import partial, wraps
 from typing import Any
 
@@ -285,3 +285,33 @@ def test_an_unseen_signal_is_logged(app: rota.App, jobs: Any, ending: str, is_as
 
     unseen = [record.step for record in logged(caplog, "signal_not_received")]
     assert unseen == ([] if ending in ("receive", "sleep") else ["due"])
+
+
+@MEMORY
+@pytest.mark.parametrize("parameter", ["duration", "until"])
+def test_following_the_advice_for_a_datetime_wakes_at_that_time(app: rota.App, jobs: Any, parameter: str) -> None:
+    def now() -> datetime:
+        return datetime.fromtimestamp(jobs.store.now(), UTC)
+
+    when, is_fixed = now() + timedelta(hours=1), False
+    mistake: dict[str, Any] = {"duration": 60, parameter: when}
+
+    @app.task
+    def launch() -> datetime:
+        if is_fixed:
+            current_job().sleep("embargo", when - now())
+        else:
+            current_job().sleep("embargo", **mistake)
+        return now()
+
+    result = launch.enqueue()
+    app.drain(raises=False)
+    assert "write sleep(name, when - datetime.now(UTC))" in result.record().last_error
+
+    is_fixed = True
+    jobs.store.queue().redrive([result.id])
+    for _ in range(3):
+        app.drain()
+        jobs.clock.advance(1800)
+
+    assert result.get(0) == when

@@ -7,6 +7,7 @@ import inspect
 import json
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext
+from datetime import datetime
 from typing import Any
 
 from rota.client._async import runtime
@@ -107,7 +108,9 @@ async def _finish_all(run: Run, steps: list[_Step], limit: int, *, keep_going: b
         if fatal or step.key in failures or (failures and not keep_going) or (retryable and is_cut_short):
             return
         try:
-            if is_cut_short and keep_going:  # Earlier attempts may have stopped here too, so the rest need their own.
+            if is_cut_short and keep_going:
+                # Earlier attempts may have been cut short before this step too. Storing the failures now resets the
+                # job's attempts, so that this step's first call is not also its last.
                 await _store_failures(run, failures)
             if (failure := await step.finish()) and failure != CANCELLED:
                 failures[step.key] = failure
@@ -170,6 +173,8 @@ async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, 
 async def sleep(run: Run, name: str, duration: Duration, until: Signal[Any] | None) -> bool:
     """Suspend the run until a deadline or a signal, and return whether the signal came."""
     with run.validating("sleep"):
+        if when := next((value for value in (duration, until) if isinstance(value, datetime)), None):
+            raise TypeError(f"got the time {when}: to wake then, write sleep(name, when - datetime.now(UTC))")
         timeout = units.duration(duration, "duration")
         signal_key = None if until is None else f"signal:{check_signal(until, 'until').name}"
     with run.enter("sleep", name) as (key,):
@@ -223,6 +228,7 @@ async def _find_ending(run: Run, key: str, deadline: int, until: str | None) -> 
     sent = None if until is None else await storage.fetch(run, until)
     if sent in (NO_VALUE, CANCELLED):  # A `receive` has closed the signal. Its checkpoint would keep waking the job.
         until = None
+    # Tell the engine which signal wakes the job. A deployment can add, change or remove `until` during the sleep.
     if run.stored.get(UNTIL_PREFIX + key, NO_VALUE) != (until or NO_VALUE):
         await storage.save(run, UNTIL_PREFIX + key, until or NO_VALUE)
     if until and sent and (run.is_shielded() or not sent.startswith(LATE)):
