@@ -48,7 +48,7 @@ def _describe_command(path: str, command: click.Command) -> Iterator[str]:
             yield _code_block(dedent(paragraph.removeprefix("\b\n")))
         else:
             yield fill(_quote_options(paragraph), 120, break_on_hyphens=False)
-    options = [param for param in command.params if isinstance(param, click.Option)]
+    options = [param for param in command.params if isinstance(param, click.Option) and not param.hidden]
     if rows := [_describe_option(option, context) for option in options if option.name not in ("url", "app")]:
         yield table(("Option", "Description"), rows)
 

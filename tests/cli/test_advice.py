@@ -11,6 +11,7 @@ from contextlib import closing, redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import Any
 
+import psycopg
 import pytest
 
 import rota
@@ -20,6 +21,8 @@ from rota.testing import ManualClock
 from rota.worker.maintenance import reporter
 from support.dashboard import report
 from support.faults import Faults
+from support.postgres import Server as PostgresServer
+from support.valkey import Server as ValkeyServer
 from support.wait import until
 from support.workers import WorkerThread, logged
 
@@ -84,7 +87,12 @@ def incident(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, 
             job = rota.current_job()
             job.receive(APPROVED, timeout=3e9) if for_signal else job.sleep("nap", 3e9)
 
+        @app.task
+        def remind() -> None:
+            rota.current_job().sleep("nap", 3e9, until=APPROVED)
+
         ids |= {"sleeping": wait.enqueue(False).id, "receiving": wait.enqueue(True).id}
+        ids["reminding"] = remind.enqueue().id
         app.drain()
     return path, ids
 
@@ -115,6 +123,7 @@ SCENARIOS = [
     "redrive --all --dry-run -- -orders",
     "run-now {dead}",
     "signal {sleeping} unknown",
+    "signal {reminding} approved",
     "batches show {batch}",
     "batches show 999",
     "schedules run unknown",
@@ -143,7 +152,7 @@ def test_suggestions_keep_their_scope(incident: tuple[Path, dict[str, int]], sce
 
     assert commands
     for command in commands:
-        assert value in shlex.split(command)
+        assert ("/my shop.db" if value == URL else "--app advised") in command
         shutil.copy(path, "my shop.db")
         run(command.replace(" JSON", " true"))
         assert contents(URL, "spared") == spared, command
@@ -166,22 +175,150 @@ def test_password_comes_from_the_variable(empty_postgres_url: str, monkeypatch: 
     assert not Path("rota.db").exists()
 
 
-def test_variable_of_another_store_is_not_suggested(empty_postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    url = empty_postgres_url.replace("@", ":hunter2@")
-    run(f"rota migrate --url {url}")
+@pytest.mark.parametrize(("server", "option"), [("postgres_url", "schema"), ("valkey_url", "prefix")])
+def test_logged_command_refuses_the_variable_of_another_store(
+    server: str, option: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = request.getfixturevalue(server).partition("?")[0]
+    url = url.replace("@", ":hunter2@") if "@" in url else url.replace("//", "//default:hunter2@")
+    with rota.open(url) as store:
+        queue = store.queue()
+        command = str(store.session.command("cancel", queue.enqueue(1)))
+        assert "hunter2" not in command
+
+        for other in "", URL, f"{url}?{option}=other", f"{url}1":
+            monkeypatch.setenv("ROTA_URL", other)
+            assert "ROTA_URL" in run(command, ExitCode.USAGE)
+        assert queue.stats().pending == 1
+        monkeypatch.setenv("ROTA_URL", f"{url}?pool_size=2")
+        run(command)
+
+        assert queue.stats().pending == 0
+        assert "--expect-store" not in str(store.audit_log())
+
+
+def test_suggested_migration_creates_no_other_store(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(rota.SchemaMismatch, match="set ROTA_URL") as caught:
+        rota.open(postgres_url, schema="missing", password="hunter2")
     monkeypatch.setenv("ROTA_URL", URL)
 
-    (command,) = suggestions(run(f"rota schedules run unknown --url {url}", expected=None))
+    run(suggestions(str(caught.value))[0], ExitCode.USAGE)
 
-    assert run(command.replace("$OTHER_ROTA_URL", url)).startswith("No schedules")
+    assert not Path("my shop.db").exists()
 
 
-def test_default_store_is_named_when_rota_app_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("ROTA_APP", "advised")
+@pytest.mark.parametrize(("variable", "value"), [("ROTA_APP", "advised"), ("ROTA_URL", URL)])
+def test_default_store_is_found_from_another_shell(
+    new_sqlite_store: Path, variable: str, value: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shutil.copy(new_sqlite_store, "rota.db")
     with rota.open() as store:
         job_id = store.queue().enqueue("in the default store")
+        store.queue().claim_one().fail()
+        commands = [str(store.session.command("show", job_id)), suggestions(run("rota dead default"))[0]]
+    monkeypatch.setenv(variable, value)
+    os.mkdir("elsewhere")
+    os.chdir("elsewhere")
 
-        assert "in the default store" in run(str(store.session.command("show", job_id)))
+    for command in commands:
+        assert "in the default store" in run(command)
+
+
+def test_app_that_reads_the_environment_keeps_its_store(
+    incident: tuple[Path, dict[str, int]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, ids = incident
+    shutil.copy(path, "rota.db")
+    shutil.copy(path, "my shop.db")
+    untouched = contents(URL)
+    Path("advised.py").write_text("import rota\napp = rota.App(max_payload_bytes=1000)")
+    monkeypatch.setenv("ROTA_URL", URL)
+    (command,) = suggestions(run(f"rota explain {ids['dead']} --app advised"))
+
+    monkeypatch.delenv("ROTA_URL")
+    assert "same directory and environment variables" in run(command, ExitCode.USAGE)
+    monkeypatch.setenv("ROTA_URL", URL)
+    run(command)
+
+    assert contents("sqlite:///rota.db") == untouched != contents(URL)
+
+
+@pytest.mark.parametrize("command", ["purge", "redrive", "run-now"])
+def test_unset_variable_does_not_widen_a_filter(incident: tuple[Path, dict[str, int]], command: str) -> None:
+    shutil.copy(incident[0], "my shop.db")
+    untouched, spared = contents(URL), contents(URL, "spared")
+    line = f"rota {command} mail --name new --app advised"
+
+    for option in "--error", "--cause":
+        assert "check that the variable is set" in run(f"{line} {option} ''", ExitCode.USAGE)
+    assert contents(URL) == untouched
+    run(f"{line} --error new")
+
+    assert contents(URL) != untouched
+    assert contents(URL, "spared") == spared
+
+
+def test_limit_needs_a_name(app: rota.App) -> None:
+    name = run("rota limit --rate 1/s --app advised", ExitCode.USAGE).partition("such as ")[2].split()[0]
+    run(f"rota limit {name} --rate 1/s --app advised")
+
+    assert [limit.name for limit in app.store.limits()] == ["openai"]
+
+
+# Servers
+
+
+def test_owner_runs_the_sql_of_a_refused_migration(postgres_server: PostgresServer, empty_postgres_url: str) -> None:
+    postgres_server.execute("CREATE ROLE advised LOGIN")
+    url = f"{empty_postgres_url}?schema=shop"
+    try:
+        text = run(f"rota migrate --url {url.replace('postgres@', 'advised@')}", ExitCode.UNAVAILABLE)
+        sql = run(suggestions(text)[0])
+    finally:
+        postgres_server.execute("DROP ROLE advised")
+    with psycopg.connect(empty_postgres_url, autocommit=True) as owner:
+        owner.execute(sql)
+
+    with rota.open(url) as store:
+        assert store.queue().enqueue(1)
+
+
+def test_doctor_lists_the_transaction_that_holds_a_lock(postgres_url: str) -> None:
+    with rota.open(postgres_url) as store, psycopg.connect(postgres_url) as holder:
+        queue = store.queue()
+        job_id = queue.enqueue(1)
+        queue.claim_one().ack(tx=holder)
+        with pytest.raises(rota.EngineBusy) as caught:
+            queue.cancel(job_id)
+
+        assert f"transaction {holder.info.backend_pid} (open for" in run(suggestions(str(caught.value))[0])
+
+
+@pytest.mark.parametrize("advice", ["an administrator's URL", "raise maxmemory", "functions=false"])
+def test_fallback_to_scripts_names_the_remedy_for_its_cause(advice: str, caplog: pytest.LogCaptureFixture) -> None:
+    def start_process(url: str) -> str:
+        caplog.clear()
+        with rota.open(url) as store:
+            assert store.queue().stats().pending == 0
+        return caplog.text
+
+    settings = ("--rename-command", "FUNCTION", "HIDDEN") if advice == "functions=false" else ()
+    with closing(ValkeyServer(settings=settings)) as server:
+        url = server.url().partition("?")[0]
+        if advice == "an administrator's URL":
+            server.execute("ACL", "SETUSER", "shop", "on", ">secret", "~*", "&*", "+@all", "-function")
+            url = url.replace("//", "//shop:secret@")
+            assert advice in start_process(url)
+            run(f"rota migrate --url {server.url()}")
+        elif advice == "raise maxmemory":
+            server.execute("CONFIG", "SET", "maxmemory", 1)
+            assert advice in start_process(url)
+            server.execute("CONFIG", "SET", "maxmemory", "100mb")
+        else:
+            assert advice in start_process(url)
+            url += "?functions=false"
+
+        assert "Falling back" not in start_process(url)
 
 
 @pytest.mark.long
@@ -246,6 +383,22 @@ def test_logged_commands_work_from_another_directory(app: rota.App, caplog: pyte
     assert [job.group for job in queue.claim_batch(n=2) if job.group] == ["a"]
 
 
+def test_logged_command_is_not_escaped(
+    valkey_url: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ROTA_URL", valkey_url.replace("//", "//default:hunter2@"))
+    with closing(rota.App()) as app:
+        app.queue("bulk mail", on_dead="pause")
+        app.handler("bulk mail")(lambda job: 1 / 0)
+        queue = app.store.queue("bulk mail")
+        queue.enqueue(1, group="a", max_attempts=1)
+        app.drain(raises=False)
+
+        run(logged(caplog, "group_paused")[0].getMessage().partition(" see=")[2])
+
+        assert queue.claim_one()
+
+
 def test_command_keeps_the_options_that_identify_a_store(valkey_url: str) -> None:
     server, _, database = valkey_url.partition("?")[0].rpartition("/")
     with rota.open(f"{server}?db={database}", prefix="shop") as store:
@@ -257,8 +410,12 @@ def test_command_keeps_the_options_that_identify_a_store(valkey_url: str) -> Non
     assert "bounced" in run(suggestions(str(caught.value))[0])
 
 
-def test_test_store_that_is_in_use_is_the_one_to_purge(app: rota.App) -> None:
-    app.store.queue("mail").enqueue(1)
+@pytest.mark.parametrize("content", ["job", "schedule"])
+def test_test_store_that_is_in_use_is_the_one_to_purge(app: rota.App, content: str) -> None:
+    if content == "job":
+        app.store.queue("mail").enqueue(1)
+    else:
+        app.store.schedules.put("nightly", "0 3 * * *", rota.JobSpec(1))
     with pytest.raises(ValueError, match="needs an empty store") as caught, rota.App().testing(URL):
         pass
 

@@ -5,6 +5,7 @@ import inspect
 import re
 import shlex
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -73,6 +74,10 @@ def test_only_calls_that_take_tx_ask_for_it() -> None:
             *[(call, 1) for call in (queue.enqueue, queue.cancel, queue.request_cancel, queue.run_now)],
             *[(call, "x") for call in (store.configure, store.limit, store.notify, store.schedules.delete)],
             *[(call, "x", "y") for call in (store.log_action, transport.publish)],
+            *[(call, []) for call in (queue.heartbeat_batch, queue.ack_batch, queue.enqueue_many)],
+            *[(call, []) for call in (transport.publish_many, transport.ack_batch)],
+            *[(call, "x") for call in (store.schedules.pause, store.schedules.resume, store.schedules.run_now)],
+            (queue.signal, 1, "approved", True),
             (queue.redrive, [1]),
             (queue.end_wait, 1, "nap"),
             (store.close,),
@@ -104,6 +109,23 @@ def test_result_of_a_cancelled_job_does_not_blame_its_retention(queue: Any) -> N
 
     with pytest.raises(ValueError, match=r"it was cancelled, or is no longer kept$"):
         queue.result(job_id)
+
+
+@pytest.mark.parametrize("is_cancelled", [True, False])
+def test_missing_result_only_blames_retention_for_a_success(is_cancelled: bool) -> None:
+    def five() -> int:
+        return 5
+
+    with closing(rota.App("memory://")) as app:
+        result = app.task(name="before", keep_done=0)(five).enqueue()
+        assert app.store.queue().cancel(result.id) if is_cancelled else app.drain()
+
+        with pytest.raises(ValueError, match=r"it was cancelled, or .* If it succeeded, .* set keep_done=3600"):
+            result.get(0)
+        result = app.task(name="after", keep_done=3600)(five).enqueue()
+        app.drain()
+
+        assert result.get(0) == 5
 
 
 def test_single_item_goes_in_a_list(queue: Any) -> None:
@@ -162,6 +184,16 @@ def test_conflicting_option_is_changed_with_configure(store: Any) -> None:
     assert store.queue("images").stats().pending == 1
 
 
+def test_conflicting_partitions_can_only_be_adopted(store: Any) -> None:
+    store.queue("images", partitions=2).enqueue(1)
+
+    with pytest.raises(ValueError, match=r"has partitions=2.* use the stored value$"):
+        store.queue("images", partitions=4).enqueue(2)
+    store.queue("images", partitions=2).enqueue(2)
+
+    assert store.queue("images").stats().pending == 2
+
+
 def test_unknown_limit_is_created_first(store: Any, queue: Any) -> None:
     with pytest.raises(ValueError, match=r"store.limit\('api', max_running=10\)"):
         store.configure("mail", limits=["api"])
@@ -202,6 +234,18 @@ def test_locked_store_is_joined_or_tried_again(tmp_path: Path) -> None:
         assert {job.payload for job in queue.jobs()} == {"before", "joined", "after"}
 
 
+def test_store_that_another_thread_keeps_busy_is_joined_or_tried_again(sqlite_file: Path) -> None:
+    with rota.open(f"sqlite:///{sqlite_file}?busy_timeout=0.05") as store, ThreadPoolExecutor(1) as thread:
+        queue = store.queue("mail")
+        with store.transaction() as tx:
+            with pytest.raises(rota.EngineBusy, match=r"kept the store busy.* try again once .* tx="):
+                thread.submit(queue.enqueue, "refused").result()
+            thread.submit(queue.enqueue, "joined", tx=tx).result()
+        thread.submit(queue.enqueue, "after").result()
+
+        assert {job.payload for job in queue.jobs()} == {"joined", "after"}
+
+
 def test_a_job_without_a_consumer_leads_to_a_handler(url: str) -> None:
     with closing(rota.App(url)) as app:
         queue = app.store.queue("mail", keep_done=60)
@@ -240,3 +284,18 @@ def test_a_schema_that_disappears_is_restored_by_the_suggested_command(postgres_
 
     with rota.open(postgres_url) as store:
         assert store.queue("mail").enqueue("hello")
+
+
+def test_celery_creates_a_missing_schema_from_its_broker_url(empty_postgres_url: str) -> None:
+    kombu = pytest.importorskip("kombu")
+    pytest.importorskip("rota.contrib.celery")
+
+    with (
+        kombu.Connection(f"rota+{empty_postgres_url}") as connection,
+        pytest.raises(rota.SchemaMismatch, match="add migrate=true"),
+    ):
+        connection.connect()
+    with kombu.Connection(f"rota+{empty_postgres_url}?migrate=true") as connection:
+        connection.connect()
+
+    rota.open(empty_postgres_url).close()

@@ -10,7 +10,7 @@ from unittest.mock import ANY
 
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
-from django.db import models
+from django.db import models, transaction
 from django.utils.safestring import mark_safe
 
 import rota
@@ -267,3 +267,19 @@ def test_enqueue_is_moved_out_of_a_store_transaction(site: Project) -> None:
         site.jobs.add.enqueue(1)
     site.jobs.add.enqueue(1)
     assert site.drain() == 1
+
+
+def test_postponed_enqueue_is_refused_before_django_commits(make: Callable[..., Project]) -> None:
+    site = make(url="memory://")
+    native = site.app.task(name="native")(lambda: None)
+
+    with site.store.transaction() as tx, transaction.atomic(using=site.alias):
+        with pytest.raises(rota.TransactionError, match="so move it outside the block"):
+            site.jobs.add.enqueue(1)
+        with pytest.raises(rota.TransactionError, match="pass tx="):
+            native.enqueue()
+        native.using(tx=tx).enqueue()
+    with transaction.atomic(using=site.alias):
+        site.jobs.add.enqueue(1)
+
+    assert site.drain() == 2

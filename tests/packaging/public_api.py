@@ -154,7 +154,7 @@ def describe_command(path: str, command: click.Command) -> Iterator[str]:
     shared = [f"--{param.name}" for param in command.params if param.name in SHARED_OPTIONS]
     yield " ".join([path, *command.collect_usage_pieces(context), *shared])
     for param in command.params:
-        if isinstance(param, click.Option) and param.name not in SHARED_OPTIONS:
+        if isinstance(param, click.Option) and param.name not in SHARED_OPTIONS and not param.hidden:
             names, _ = param.get_help_record(context)
             default = f" (default {param.default})" if type(param.default) in (str, int) else ""
             yield f"{path} {names}{default}"

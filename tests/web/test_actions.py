@@ -14,6 +14,7 @@ import pytest
 import rota
 import rota.web
 from rota.cli import main
+from rota.cli.errors import ExitCode
 from rota.testing import ManualClock
 from support.dashboard import Shop
 
@@ -190,3 +191,12 @@ def test_error_group_buttons_keep_the_search(client: Client, store: rota.Store, 
 
     assert queue.jobs(group="searched") != searched
     assert queue.jobs(group="spared") == spared
+
+
+def test_command_of_a_memory_store_does_not_reach_the_default_store(
+    client: Client, sqlite_file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ROTA_URL", f"sqlite:///{sqlite_file}")
+    (command,) = re.findall(r">rota (pause [^<]*)", client.get("/actions/pause?queue=mails").text)
+
+    assert main(shlex.split(html.unescape(command))) == ExitCode.USAGE

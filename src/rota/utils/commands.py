@@ -1,7 +1,8 @@
 """Builds every `rota` command that an error, a log line, the CLI or the dashboard suggests.
 
-People paste these commands, often into another shell. One that does not name its store would act on `rota.db`, where
-the same queue names and job IDs may exist.
+People paste these commands into other shells, whose directory and variables may select another store with the same
+queue names and job IDs. So every command names its store. Where that depends on the shell, as an app's URL or a URL
+with a password does, `--expect-store` makes the command fail rather than act on the wrong one.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import NamedTuple
 
 from rota.utils.redaction import redact_url
 
-_VARIABLE = '"%{}%"' if sys.platform == "win32" else '"${}"'
+_URL_VARIABLE = '"%ROTA_URL%"' if sys.platform == "win32" else '"$ROTA_URL"'
 
 
 def shell_join(*words: object) -> str:
@@ -50,33 +51,30 @@ class Command:
 
 
 class StoreSelector(NamedTuple):
-    """How a command selects one store. Without arguments, it selects the default one."""
+    """How a command selects one store."""
 
-    option: str = ""
+    options: str
     setup: str = ""
-    """What the user must do first, if anything."""
+    """What the user must do first, if anything. If they have not, the command's error says so too."""
 
     @classmethod
-    def for_app(cls, target: str) -> StoreSelector:
+    def for_app(cls, target: str, store_id: str) -> StoreSelector:
         """Select the store of `MODULE[:APP]`."""
-        return cls(shell_join("--app", target))
+        return cls(shell_join("--app", target, "--expect-store", store_id))
 
     @classmethod
-    def for_url(cls, url: str, *, lacks_password: bool = False, variable: str = "ROTA_URL") -> StoreSelector:
-        """Select a store by its URL, or through an environment variable if the URL has a password."""
+    def for_url(cls, url: str, store_id: str, *, needs_password: bool = False) -> StoreSelector:
+        """Select a store by its URL, or through `ROTA_URL` if it needs a password."""
         url = redact_url(url)
-        if "***" in url or lacks_password:
-            # The CLI refuses an empty --url, so forgetting the variable cannot select the default store.
-            return cls(f"--url {_VARIABLE.format(variable)}", f"set {variable} to {url} with its password")
+        if "***" in url or needs_password:
+            options = f"--url {_URL_VARIABLE} {shell_join('--expect-store', store_id)}"
+            return cls(options, f"set ROTA_URL to {url} with its password")
         return cls(shell_join("--url", url))
 
     def line(self, command: Command) -> str:
-        """Format a command that stands alone, as in a log field."""
-        return self._with_setup(command.format(self.option))
+        """Format a command that can be pasted whole, as in a log field."""
+        return command.format(self.options)
 
     def inline(self, command: Command) -> str:
         """Format a command for use in a sentence."""
-        return self._with_setup(f"`{command.format(self.option)}`")
-
-    def _with_setup(self, text: str) -> str:
-        return f"{text} (first {self.setup})" if self.setup else text
+        return f"`{self.line(command)}`" + (f" (first {self.setup})" if self.setup else "")

@@ -13,15 +13,17 @@ from support.sqlite import OpenStore, writer_of
 
 
 @pytest.fixture
-def fail_statement(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, int], None]:
+def fail_statement(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     """Make the next statement with a prefix fail with a result code. Applies to stores opened afterwards."""
-    failures: list[tuple[str, int]] = []
+    failures: list[tuple[str, int, bool]] = []
 
     class Cursor(sqlite3.Cursor):
         def execute(self, sql: str, params: Any = ()) -> Any:
             if failures and sql.lstrip().startswith(failures[0][0]):
                 error = sqlite3.OperationalError("injected failure")
-                _, error.sqlite_errorcode = failures.pop(0)
+                _, error.sqlite_errorcode, takes_effect = failures.pop(0)
+                if takes_effect:
+                    super().execute(sql, params)
                 raise error
             return super().execute(sql, params)
 
@@ -30,7 +32,7 @@ def fail_statement(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, int], None
             return super().cursor(factory)
 
     monkeypatch.setattr(sqlite3, "connect", partial(sqlite3.connect, factory=Connection))
-    return lambda prefix, code: failures.append((prefix, code))
+    return lambda prefix, code, takes_effect=False: failures.append((prefix, code, takes_effect))
 
 
 @pytest.mark.parametrize(
@@ -60,6 +62,22 @@ def test_a_failed_write_is_rolled_back(
 
     queue.enqueue("stored")
     assert [job.payload for job in queue.jobs()] == ["stored"]
+
+
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_a_keyed_publish_is_safe_to_repeat_after_a_failed_commit(
+    fail_statement: Any, open_store: OpenStore, is_committed: bool
+) -> None:
+    transport = open_store().transport("events")
+    transport.claim()
+    fail_statement("COMMIT", sqlite3.SQLITE_IOERR_FSYNC, takes_effect=is_committed)
+
+    with pytest.raises(rota.OutcomeUnknown, match="a unique_key with unique_for makes a retry safe"):
+        transport.publish("a", "deposit", unique_key="key", unique_for=300)
+    assert transport.ack_batch(transport.claim_batch(n=2)) == is_committed
+    transport.publish("a", "deposit", unique_key="key", unique_for=300)
+
+    assert transport.ack_batch(transport.claim_batch(n=2)) == (not is_committed)
 
 
 def test_a_checkpoint_makes_room_for_an_ack_on_a_full_disk(fail_statement: Any, queue: Any, path: Path) -> None:

@@ -14,7 +14,7 @@ from rota.cli import output
 from rota.cli.errors import ExitCode, signal_exit_code
 from rota.cli.supervisor import Supervisor
 from rota.records import JobRecord
-from rota.utils.commands import Command, StoreSelector, shell_join
+from rota.utils.commands import shell_join
 
 _JOBS = 1_000
 _CUSTOMERS = 40
@@ -46,7 +46,7 @@ def run(store: rota.Store, url: str) -> int:
         output.echo(f"4. The other workers took over and finished after {time.monotonic() - started_at:.1f} s.")
 
     is_correct = _report(queue.jobs("done", after=ids[0] - 1, limit=_JOBS))
-    _print_next_steps(url)
+    _print_next_steps(store)
     return ExitCode.OK if is_correct else ExitCode.FAILED
 
 
@@ -93,10 +93,10 @@ def _count_out_of_order(jobs: list[JobRecord]) -> int:
     )
 
 
-def _print_next_steps(url: str) -> None:
+def _print_next_steps(store: rota.Store) -> None:
     # The virtual environment may not be activated.
     prefix = "" if shutil.which("rota") else f"{shell_join(sys.executable)} -m "
     output.echo()
     output.echo("Inspect the jobs, or explore the dashboard:")
-    for line in (StoreSelector.for_url(url).line(Command("jobs", "demo", limit=5)), "rota demo --web"):
+    for line in (store.session.command("jobs", "demo", limit=5), "rota demo --web"):
         output.echo(f"  {prefix}{line}", fg="cyan")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from rota.client._async import paging
 from rota.client._async.queue import AsyncQueue
-from rota.client.options import job_filter
+from rota.client.options import check_error_filters, job_filter
 from rota.model.rows import Waiting
 from rota.model.rules import FAILED
 from rota.utils.tracebacks import error_cause
@@ -22,6 +22,7 @@ async def run_matching(
     cause: str | None = None,
 ) -> list[int]:
     """Make the matching jobs ready, and return their IDs. `error` and `cause` work as in `DeadLetterFilter`."""
+    check_error_filters(error, cause)
     readied: list[int] = []
     after = None
     while True:

@@ -12,6 +12,8 @@ from kombu.transport.virtual.exchange import STANDARD_EXCHANGE_TYPES
 from rota.client._sync.queue import Queue
 from rota.client.context import QueueContext
 from rota.client.stores import Store
+from rota.contrib.celery.enqueue import enqueue
+from rota.model.job_spec import JobSpec
 from rota.model.rules import BINDINGS_QUEUE
 from rota.utils.units import MAX_INT32
 
@@ -55,9 +57,8 @@ class StoredBindings:
     def add(self, binding: QueueBinding) -> None:
         # Nearly every binding exists already, and reading is cheaper.
         if binding not in self:
-            self._queue.context.session.check_outside_transaction()  # `enqueue` would advise tx=.
-            group, name = _digest(binding.exchange), _digest(binding.queue)
-            self._queue.enqueue(list(binding), group=group, name=name, unique_key=_digest(binding), delay=_NEVER)
+            group, name, key = _digest(binding.exchange), _digest(binding.queue), _digest(binding)
+            enqueue(self._queue, JobSpec(list(binding), group=group, name=name, unique_key=key, delay=_NEVER))
 
     def remove(self, binding: QueueBinding) -> None:
         if (job_id := self._queue.find_key(_digest(binding))) is not None:

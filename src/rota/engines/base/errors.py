@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from rota.errors import EngineBusy, EngineUnavailable, OutcomeUnknown, StoreClosed
-from rota.utils.commands import StoreSelector
 from rota.utils.redaction import clear_locals
 
 MAX_REDACTED_TOKENS = 16
@@ -18,7 +17,6 @@ class ErrorTranslator(ABC):
 
     def __init__(self, url: str, secrets: Iterable[object]) -> None:
         self.url = url
-        self.selector = StoreSelector.for_url(url)
         self.has_logged_in = False
         """After the first login, a rejected password is treated as temporary: it is probably being rotated."""
         self._secrets = [secret for secret in secrets if secret and isinstance(secret, str)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import re
 from dataclasses import dataclass
 from typing import Any
@@ -14,6 +15,7 @@ from psycopg.conninfo import conninfo_to_dict
 from rota.engines.base.executor import PoolConfig
 from rota.engines.base.options import BOOLEANS, Options
 from rota.engines.base.urls import parse_url
+from rota.utils.commands import StoreSelector
 from rota.utils.redaction import redact_url
 
 DEFAULT_SCHEMA = "rota"
@@ -87,7 +89,13 @@ class Config:
         """Identifies the stored data."""
         get = self.parameters.get
         host = get("host") or get("hostaddr") or get("service", "")
-        return f"postgresql:{host}:{get('port', '')}/{get('dbname', '')}:{self.schema}"
+        port = get("port") or os.environ.get("PGPORT", 5432)
+        return f"postgresql:{host}:{port}/{get('dbname', '')}:{self.schema}"
+
+    @property
+    def selector(self) -> StoreSelector:
+        """How a suggested command selects this store."""
+        return StoreSelector.for_url(self.url, self.store_id, needs_password=bool(self.parameters.get("password")))
 
     @property
     def secrets(self) -> list[object]:

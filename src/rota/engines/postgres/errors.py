@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 import psycopg
 
 from rota import errors
 from rota.engines.base.errors import ErrorTranslator
+from rota.engines.postgres.config import Config
 from rota.utils.commands import Command
 
 READ_ONLY = "25006"
@@ -46,9 +45,10 @@ def may_have_committed(error: psycopg.Error, connection: psycopg.Connection[obje
 class PostgresErrors(ErrorTranslator):
     """Builds the Rota exceptions for one schema."""
 
-    def __init__(self, url: str, schema: str, secrets: Iterable[object]) -> None:
-        super().__init__(url, secrets)
-        self._schema = schema
+    def __init__(self, config: Config) -> None:
+        super().__init__(config.url, config.secrets)
+        self.selector = config.selector
+        self._schema = config.schema
 
     def message(self, error: BaseException) -> str:
         """Return the primary message only, because the details may quote payloads."""

@@ -35,6 +35,12 @@ LOCKING = frozenset({"prepare_enqueue", "prepare_signal", "prepare_cancel", "loc
 # Workers call the confirmed functions under a second name, which is in none of these sets.
 BY_WORKER = "_by_worker"
 MAX_IDLE_SECONDS = 7 * 86_400
+_LOAD_REMEDIES = {
+    "NOPERM": (
+        "To use functions, run `rota migrate` with an administrator's URL for this store, and restart this process"
+    ),
+    "OOM": "To use functions, drain the queues or raise maxmemory, and restart this process",
+}
 
 
 class Functions:
@@ -70,11 +76,11 @@ class Functions:
             send("FUNCTION", "LOAD", _library())
         except ResponseError as error:
             # Scripts load even on a full server, so a new release can still drain it.
-            if error_code(error) in ("OOM", "NOPERM") or is_unknown_command(error):
+            if (code := error_code(error)) in _LOAD_REMEDIES or is_unknown_command(error):
                 logger.warning(
-                    "Falling back to slower Lua scripts: FUNCTION LOAD was refused (%s). To use functions, run "
-                    "`rota migrate` with an administrator's URL for this store, and restart this process",
-                    error_code(error),
+                    "Falling back to slower Lua scripts: FUNCTION LOAD was refused (%s). %s",
+                    code,
+                    _LOAD_REMEDIES.get(code, "To silence this, add functions=false to the query string of the URL"),
                 )
                 self._as_scripts = True
                 self.load(send)

@@ -55,8 +55,11 @@ def _is_enabled(level: int) -> bool:
 
 
 def _format_field(name: str, value: Any) -> str:
-    # A command must survive pasting. Cut short, it could name another store.
-    return repr(value) if name in _COMMAND_FIELDS else _format_value(value)
+    if name not in _COMMAND_FIELDS:
+        return _format_value(value)
+    # A command must survive pasting. Cut short, it could name another store, and escapes would change its arguments.
+    # It is the last field of its line, so it can do without quotes.
+    return str(value) if "\\" in repr(value) and value.isprintable() else repr(value)
 
 
 def _format_value(value: Any) -> str:
