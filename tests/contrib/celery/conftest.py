@@ -71,7 +71,7 @@ class Shop:
         return process
 
     def recorded(self, event: str) -> list[Any]:
-        lines = (self.folder / "events").read_text().splitlines()
+        lines = (self.folder / "events").read_text().split("\n")[:-1]  # The last may be half written.
         return [json.loads(line)[1] for line in lines if line.startswith(f'["{event}"')]
 
     def wait_for(self, event: str, *keys: str) -> None:

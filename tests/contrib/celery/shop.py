@@ -45,7 +45,7 @@ def record(event: str, key: object) -> None:
 
 
 def recorded(event: str) -> list[Any]:
-    lines = (FOLDER / "events").read_text().splitlines()
+    lines = (FOLDER / "events").read_text().split("\n")[:-1]  # The last may be half written.
     return [json.loads(line)[1] for line in lines if line.startswith(f'["{event}"')]
 
 

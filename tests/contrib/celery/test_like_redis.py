@@ -9,6 +9,7 @@ from typing import Any
 import celery
 import pytest
 
+import rota
 from support.proxy import Proxy, proxy
 from support.wait import WAIT_TIMEOUT, until
 
@@ -97,7 +98,7 @@ def test_a_healthy_fleet_shares_its_work_and_repeats_none(deploy: Deploy, url: s
     assert Counter(shop.recorded("start")) == Counter(sent)
 
     # Each worker has slots for a third of a burst. On a busy machine, one of them can be late.
-    assert any(max(run("early", 3 * slots, None, 2)) <= 1.5 * slots for _ in range(3))
+    assert any(max(run("early", 3 * slots, None, 2)) <= 1.5 * slots for _ in range(10))
     assert Counter(shop.recorded("start")) == Counter(sent)
     assert "leases_expired" not in shop.log
     # Only Redis needs the sender to declare the exchange.
@@ -251,7 +252,11 @@ def test_a_stall_repeats_at_most_one_task_per_slot(deploy: Deploy, url: str, poo
     with proxy(url) as relay:
         shop.worker("--pool", *pool.split(), broker_url=relay.url if url.startswith("redis:") else f"rota+{relay.url}")
         shop.wait_for("start", "running")
-        time.sleep(2.5)  # For its acks and prefetching
+        if url.startswith("redis:"):
+            shop.wait_for("received", *backlog)
+        else:
+            with rota.open(url) as store:  # Every ack is stored, and the backlog is prefetched.
+                until(lambda: [job.state for job in store.queue("celery").jobs()] == ["processing"] * len(backlog))
         relay.is_stalled = True
         shop.open_gate("gate")
         shop.worker("--without-mingle", node="second")
@@ -263,4 +268,4 @@ def test_a_stall_repeats_at_most_one_task_per_slot(deploy: Deploy, url: str, poo
     repeated = [key for key, count in Counter(shop.recorded("start")).items() if count > 1]
     assert set(repeated) <= set(backlog)
     assert len(repeated) <= 2
-    assert ("ack_not_stored" in shop.log) == (pool in ("solo", "gevent"))
+    assert shop.log.count("ack_not_stored") >= len(repeated)

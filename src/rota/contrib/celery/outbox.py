@@ -12,6 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 
 from kombu.exceptions import ConnectionError
 
@@ -27,6 +28,7 @@ MAX_WAIT = 0.5
 class _Send:
     operation: Callable[[], object]
     is_expendable: bool
+    result: object = None
     done: threading.Event = field(default_factory=threading.Event)
 
 
@@ -41,14 +43,15 @@ class Outbox(Service):
         self._sending_since = math.inf
         self.start()
 
-    def send(self, operation: Callable[[], object], *, is_expendable: bool = False) -> None:
-        """Queue an operation that is safe to repeat.
+    def send(self, operation: Callable[[], object], *, is_expendable: bool = False) -> Any:
+        """Queue an operation that is safe to repeat. Return its result, or `None` if it has not succeeded yet.
 
         This waits unless the store is slow, so that a busy worker cannot outrun the thread.
         """
         self._sends.append(send := _Send(operation, is_expendable))
         self.wake()
         send.done.wait(MAX_WAIT - max(monotonic() - self._sending_since, 0))
+        return send.result
 
     def drain(self, deadline: float) -> None:
         """Give the remaining sends until a monotonic deadline, because the worker is about to exit."""
@@ -60,7 +63,7 @@ class Outbox(Service):
         while self._sends:
             self._sending_since = min(self._sending_since, monotonic())
             try:
-                try_briefly(self._sends[0].operation, self._failures)
+                self._sends[0].result = try_briefly(self._sends[0].operation, self._failures)
             except ConnectionError:
                 for send in list(self._sends)[:-1]:  # The newest stays, to detect the end of the outage.
                     if send.is_expendable:
