@@ -36,6 +36,11 @@ if os.environ.get("SHOP_ROUTES"):  # Senders do not know these queues.
 app.conf.update(accept_content=["json", "pickle"], worker_direct=True, broker_connection_retry_on_startup=True)
 app.conf.update(SETTINGS)
 
+if seconds := os.environ.get("SHOP_PREFETCH_STEP"):
+    from rota.contrib.celery import prefetch
+
+    prefetch.STEP_SECONDS = float(seconds)
+
 setup = {"is_done": False}
 
 

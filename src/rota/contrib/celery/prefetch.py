@@ -26,6 +26,7 @@ class PrefetchRamp:
     def restart(self) -> None:
         self._began_at = monotonic()
         self._full_after_starts = self._gate.starts + self._gate.size
+        self._gate.in_timer.clear()  # What is still there waits for a rate limit, and must not hold up new work.
 
     def has_reached(self, prefetch_count: float) -> bool:
         """Return whether fast tasks have earned the whole prefetch. This is much cheaper to check than `room`."""
@@ -37,7 +38,8 @@ class PrefetchRamp:
         gate = self._gate
         if not gate.prefetches:
             return gate.free_slots
-        return gate.free_slots + self._steps * gate.size + max(gate.starts - self._full_after_starts, 0)
+        free_slots = gate.free_slots - len(gate.in_timer)
+        return free_slots + self._steps * gate.size + max(gate.starts - self._full_after_starts, 0)
 
     @property
     def next_step_at(self) -> float:
