@@ -239,3 +239,28 @@ def test_plain_calls_that_wait_for_a_lock_do_not_delay_its_holder(
             assert await asyncio.gather(*waiters) == [job_id, job_id]
 
     asyncio.run(main())
+
+
+def test_a_call_that_outlives_its_transaction_takes_no_lock(valkey_server: Server, valkey_url: str) -> None:
+    """Contract: X2."""
+
+    async def abandon_call(store: rota.AsyncStore, is_locked: asyncio.Event) -> None:
+        await is_locked.wait()
+        async with store.transaction() as tx:
+            calls = valkey_server.calls()
+            call = asyncio.create_task(tx.enqueue("mail", "late", unique_key="k"))
+            await asyncio.to_thread(until, lambda: valkey_server.calls() > calls + 5)
+        with pytest.raises(rota.TransactionError, match="finish every call inside its with block"):
+            await call
+
+    async def main() -> None:
+        async with await rota.aopen(valkey_url, busy_timeout=FOREVER) as store:
+            waiter = asyncio.create_task(abandon_call(store, is_locked := asyncio.Event()))
+            async with store.transaction() as tx:
+                job_id = await tx.enqueue("mail", "holder", unique_key="k")
+                is_locked.set()
+                await waiter
+            async with store.transaction() as tx:
+                assert await tx.enqueue("mail", "in time", unique_key="k") == job_id
+
+    asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
