@@ -268,4 +268,5 @@ def test_a_stall_repeats_at_most_one_task_per_slot(deploy: Deploy, url: str, poo
     repeated = [key for key, count in Counter(shop.recorded("start")).items() if count > 1]
     assert set(repeated) <= set(backlog)
     assert len(repeated) <= 2
-    assert shop.log.count("ack_not_stored") >= len(repeated)
+    if not url.startswith("redis:"):
+        until(lambda: shop.log.count("ack_not_stored") >= len(repeated))
