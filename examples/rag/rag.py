@@ -91,7 +91,7 @@ async def answer(question: str) -> str:
 
 
 if __name__ == "__main__":
-    app.store.limit("tokens", rate=QUOTA)
+    app.store.set_limit("tokens", rate=QUOTA)
     with app.store.transaction() as tx:
         tx.connection.execute(SCHEMA)
         tx.connection.execute("INSERT INTO documents (body) SELECT unnest(%s::text[])", [SAMPLES])

@@ -74,7 +74,7 @@ def incident(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, 
             retrying.retry(error=error, delay=3e9)
             clock.advance(86_400)
         assert len(mail.failures()) == 1
-        ids["batch"] = orders.enqueue_batch([rota.JobSpec(1, group=group) for group in "ab"], rota.JobSpec(0)).id
+        ids["batch"] = orders.start_batch([rota.JobSpec(1, group=group) for group in "ab"], rota.JobSpec(0)).id
         for job in orders.claim_batch(n=2):
             job.fail()
         store.queue("paused").enqueue(1)
@@ -449,7 +449,7 @@ def test_worker_logs_limits_that_differ_from_its_code(
     """Contract: K17."""
     monkeypatch.setattr(reporter, "INTERVAL", 0.01)
     store, queue = app.store, app.store.queue("mail")
-    store.limit("api", max_running=5)
+    store.set_limit("api", max_running=5)
     store.configure("mail", rate="1/m", limits=["api"])
     app.queue("mail", ordered=True, max_running=2, rate_per_group=rota.Rate(60, per=60, burst=9))
     calls = Faults(store).calls

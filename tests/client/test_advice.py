@@ -67,12 +67,12 @@ def test_transport_asks_for_a_group_and_for_its_own_leases(store: Any) -> None:
 def test_only_calls_that_take_tx_ask_for_it() -> None:
     with rota.open("memory://") as store:
         queue, transport = store.queue("mail"), store.transport("events")
-        batch = queue.enqueue_batch([1], rota.JobSpec(2))
+        batch = queue.start_batch([1], rota.JobSpec(2))
         calls: list[tuple[Any, ...]] = [
             *[(call,) for call in (queue.pause, queue.resume, queue.purge, queue.sweep_expired, batch.cancel)],
             *[(call,) for call in (queue.claim_one, transport.claim)],
             *[(call, 1) for call in (queue.enqueue, queue.cancel, queue.request_cancel, queue.run_now)],
-            *[(call, "x") for call in (store.configure, store.limit, store.notify, store.schedules.delete)],
+            *[(call, "x") for call in (store.configure, store.set_limit, store.notify, store.schedules.delete)],
             *[(call, "x", "y") for call in (store.log_action, transport.publish)],
             *[(call, []) for call in (queue.heartbeat_batch, queue.ack_batch, queue.enqueue_many)],
             *[(call, []) for call in (transport.publish_many, transport.ack_batch)],
@@ -195,9 +195,9 @@ def test_conflicting_partitions_can_only_be_adopted(store: Any) -> None:
 
 
 def test_unknown_limit_is_created_first(store: Any, queue: Any) -> None:
-    with pytest.raises(ValueError, match=r"store.limit\('api', max_running=10\)"):
+    with pytest.raises(ValueError, match=r"store.set_limit\('api', max_running=10\)"):
         store.configure("mail", limits=["api"])
-    store.limit("api", max_running=10)
+    store.set_limit("api", max_running=10)
     store.configure("mail", limits=["api"])
 
     assert queue.options()["limits"] == ["api"]

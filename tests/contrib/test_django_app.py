@@ -24,8 +24,8 @@ def enqueue_in_every_way(site: Project, task: Any) -> list[Any]:
         task.enqueue(),
         async_to_sync(task.aenqueue)(),
         *site.app.enqueue_many([task.item(), task.using(queue="mails").item()]),
-        site.app.enqueue_batch([task.item()], then=task.item()),
-        async_to_sync(site.app.aenqueue_batch)([task.item()], then=task.item()),
+        site.app.start_batch([task.item()], then=task.item()),
+        async_to_sync(site.app.astart_batch)([task.item()], then=task.item()),
     ]
 
 

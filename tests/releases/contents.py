@@ -76,7 +76,7 @@ def _write_jobs(store: rota.Store, clock: ManualClock) -> None:
 
 
 def _write_groups(store: rota.Store, clock: ManualClock) -> None:
-    store.limit("api", max_running=2, rate="100/m")
+    store.set_limit("api", max_running=2, rate="100/m")
     store.queue("steps", ordered=True, on_dead="pause", keep_dead=90 * DAY).enqueue_many(
         [JobSpec([group, number], group=group) for number in range(3) for group in ("a", "b", "c", "d")]
     )
@@ -102,11 +102,11 @@ def _write_groups(store: rota.Store, clock: ManualClock) -> None:
 
 def _write_batches(store: rota.Store) -> None:
     parts = store.queue("parts", keep_done=30 * DAY, max_attempts=1)
-    done = parts.enqueue_batch([1, 2], JobSpec("sum", queue="parts"), name="ended")
+    done = parts.start_batch([1, 2], JobSpec("sum", queue="parts"), name="ended")
     parts.ack_batch([job.id for job in parts.claim_batch("worker", 2)], "worker")
     assert done.stats().finished_at is not None
-    parts.enqueue_batch([3, 4], JobSpec("sum", queue="parts"), name="open")
-    parts.enqueue_batch([5, 6], JobSpec("sum", queue="parts"), name="held up", when="done")
+    parts.start_batch([3, 4], JobSpec("sum", queue="parts"), name="open")
+    parts.start_batch([5, 6], JobSpec("sum", queue="parts"), name="held up", when="done")
     parts.claim_batch("worker", 6)[-1].fail("no such part")
 
 

@@ -78,7 +78,7 @@ class Shop:
         images.claim_one("blue-1").retry(OSError("image file is truncated"), delay=0)
         images.claim_one("blue-2")
 
-        self.batch = reports.enqueue_batch([JobSpec(11, group="customer-1"), 12], JobSpec("merge"), name="monthly").id
+        self.batch = reports.start_batch([JobSpec(11, group="customer-1"), 12], JobSpec("merge"), name="monthly").id
         reports.pause(reason="maintenance")
         store.schedules.put("close-books", "0 4 * * *", JobSpec({}, queue="reports"), tz="Europe/Berlin")
         store.schedules.run_now("close-books")
@@ -115,7 +115,7 @@ def store_hostile_text(store: rota.Store, text: str) -> list[str]:
     sagas = start_sagas(store, text, queue=f"{text[:200]}2")
     spec = JobSpec({text: text}, queue=text, group=text, name=text)
     job_id = queue.enqueue({text: text}, group=text, name=text, unique_key=text)
-    queue.enqueue_batch([spec] * 3, spec, name=text)
+    queue.start_batch([spec] * 3, spec, name=text)
     queue.claim_one(text).fail(text)
     queue.claim_one(text).retry(text, delay=600)
     queue.claim_one(text)

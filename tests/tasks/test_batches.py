@@ -32,7 +32,7 @@ def item(app: rota.App, name: str, *arguments: Any) -> rota.JobSpec[Any]:
 
 
 def test_the_callback_runs_after_all_members(app: rota.App, jobs: Any, ran: list[Any]) -> None:
-    batch = app.enqueue_batch(
+    batch = app.start_batch(
         [item(app, "import_row", row) for row in range(3)], then=item(app, "summarize", "all"), name="import-42"
     )
     assert {job.max_attempts for job in jobs.records()} == {None}
@@ -45,7 +45,7 @@ def test_the_callback_runs_after_all_members(app: rota.App, jobs: Any, ran: list
 
 def test_async_batches(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     async def run() -> None:
-        batch = await app.aenqueue_batch([item(app, "import_row", 1)], then=item(app, "summarize", "all"))
+        batch = await app.astart_batch([item(app, "import_row", 1)], then=item(app, "summarize", "all"))
         assert (await batch.stats()).open == 1
         assert await app.adrain() == 2
 
@@ -62,7 +62,7 @@ def test_drain_completes_batches_acked_in_transactions(app: rota.App, jobs: Any,
         with app.store.transaction() as tx:
             assert rota.current_job().ack(tx=tx)
 
-    app.enqueue_batch([pay.item(row) for row in range(3)], then=item(app, "summarize", "all"))
+    app.start_batch([pay.item(row) for row in range(3)], then=item(app, "summarize", "all"))
 
     assert app.drain() == 4
     assert ran == ["all"]
@@ -70,7 +70,7 @@ def test_drain_completes_batches_acked_in_transactions(app: rota.App, jobs: Any,
 
 def test_drain_settles_a_batch_with_an_expired_member(app: rota.App, jobs: Any, ran: list[Any]) -> None:
     expiring = app.by_name("import_row").using(expires=60)
-    app.enqueue_batch([expiring.item(1)], then=item(app, "summarize", "all"), when="settled")
+    app.start_batch([expiring.item(1)], then=item(app, "summarize", "all"), when="settled")
     jobs.clock.advance(61)
 
     assert app.drain() == 1
@@ -81,11 +81,11 @@ def test_members_must_share_a_queue(app: rota.App, jobs: Any, ran: list[Any]) ->
     row, summary = item(app, "import_row", 1), item(app, "summarize", "all")
 
     with pytest.raises(ValueError, match="got items for 'imports' and 'reports'"):
-        app.enqueue_batch([row, summary], then=summary)
+        app.start_batch([row, summary], then=summary)
     with pytest.raises(TypeError, match=r"task\.item"):
-        app.enqueue_batch([1], then=summary)  # type: ignore[list-item]
+        app.start_batch([1], then=summary)  # type: ignore[list-item]
     with pytest.raises(TypeError, match="then"):
-        app.enqueue_batch([row], then=1)  # type: ignore[arg-type]
+        app.start_batch([row], then=1)  # type: ignore[arg-type]
 
     assert jobs.records() == []
 
@@ -94,7 +94,7 @@ def test_a_callback_may_be_the_first_job_of_an_ordered_queue(app: rota.App, jobs
     app.queue("reports", ordered=True)
     summarize = app.by_name("summarize")
 
-    app.enqueue_batch([], then=summarize.using(group="ada").item("all"))
+    app.start_batch([], then=summarize.using(group="ada").item("all"))
 
     assert app.drain() == 1
 
@@ -102,8 +102,8 @@ def test_a_callback_may_be_the_first_job_of_an_ordered_queue(app: rota.App, jobs
 def test_testing_deletes_batches_afterwards(app: rota.App, url: str, ran: list[Any]) -> None:
     for _ in range(2):
         with app.testing(url) as jobs:
-            app.enqueue_batch([item(app, "import_row", 1)], then=item(app, "summarize", "all"))
-            app.enqueue_batch([], then=item(app, "summarize", "all"))
+            app.start_batch([item(app, "import_row", 1)], then=item(app, "summarize", "all"))
+            app.start_batch([], then=item(app, "summarize", "all"))
             assert len(jobs.records()) == 2
 
 
@@ -121,9 +121,9 @@ def test_only_a_settled_callback_runs_after_a_failure_and_it_can_count_them(app:
         reports.append((batch.name, batch.stats().done, batch.stats().dead))
 
     items = [divide.item(number) for number in range(3)]
-    app.enqueue_batch(items, then=report.item(), name="default")
-    asyncio.run(app.aenqueue_batch(items, then=report.item(), name="async default"))
-    app.enqueue_batch(items, then=report.item(), name="settled", when="settled")
+    app.start_batch(items, then=report.item(), name="default")
+    asyncio.run(app.astart_batch(items, then=report.item(), name="async default"))
+    app.start_batch(items, then=report.item(), name="settled", when="settled")
     app.drain(raises=False)
 
     assert reports == [("settled", 2, 1)]

@@ -116,7 +116,7 @@ def test_task_that_can_never_run_is_refused(app: rota.App, eager: bool) -> None:
             ("delay=60", late.enqueue),
             ("delay=60", lambda: asyncio.run(late.aenqueue())),
             ("delay=60", lambda: app.enqueue_many([remind.item(), late.item()])),
-            ("delay=60", lambda: app.enqueue_batch([remind.item()], then=late.item())),
+            ("delay=60", lambda: app.start_batch([remind.item()], then=late.item())),
             ("delay=60", lambda: app.schedule("@daily", late.item())),
             ("delay=60", lambda: app.store.schedules.put("late", "@daily", late.item())),
             ("run_at=", remind.using(run_at=deadline).enqueue),
@@ -129,7 +129,7 @@ def test_task_that_can_never_run_is_refused(app: rota.App, eager: bool) -> None:
         remind.using(delay=59.999999).enqueue()
         remind.using(run_at=deadline - 0.001).enqueue()
         # A callback's expiry counts from the end of its batch.
-        app.enqueue_batch([remind.item()], then=remind.using(run_at=deadline).item())
+        app.start_batch([remind.item()], then=remind.using(run_at=deadline).item())
 
 
 def test_enqueue_many_is_atomic(app: rota.App, jobs: Any, send: Any) -> None:
@@ -352,8 +352,8 @@ def test_awaiting_a_sync_call_only_warns(app: rota.App, jobs: Any, send: Any) ->
         assert warned[0].filename == __file__
         with pytest.warns(RuntimeWarning, match=r"app\.aenqueue_many"):
             assert len(await app.enqueue_many([send.item(2), send.item(3)])) == 2  # type: ignore[misc]
-        with pytest.warns(RuntimeWarning, match=r"use app\.aenqueue_batch"):
-            assert (await app.enqueue_batch([send.item(4)], then=send.item(5))).stats().total == 1  # type: ignore[misc]
+        with pytest.warns(RuntimeWarning, match=r"use app\.astart_batch"):
+            assert (await app.start_batch([send.item(4)], then=send.item(5))).stats().total == 1  # type: ignore[misc]
 
     asyncio.run(main())
     assert len(jobs.enqueued()) == 4

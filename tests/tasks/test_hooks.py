@@ -25,8 +25,8 @@ PATHS: dict[str, Callable[[rota.App, Any], Any]] = {
     "by_name": lambda app, task: app.by_name("send").enqueue(order=2),
     "enqueue_many": lambda app, task: app.enqueue_many([task.item(1), task.item(2)]),
     "aenqueue_many": lambda app, task: asyncio.run(app.aenqueue_many([task.item(1), task.using(queue="b").item(2)])),
-    "enqueue_batch": lambda app, task: app.enqueue_batch([task.item(1)], then=task.item(2)),
-    "aenqueue_batch": lambda app, task: asyncio.run(app.aenqueue_batch([task.item(1)], then=task.item(2))),
+    "start_batch": lambda app, task: app.start_batch([task.item(1)], then=task.item(2)),
+    "astart_batch": lambda app, task: asyncio.run(app.astart_batch([task.item(1)], then=task.item(2))),
 }
 
 

@@ -19,7 +19,7 @@ from support.workers import WorkerThread, is_empty
 
 
 def llm_app(store: rota.Store, rate: str | rota.Rate, **queue_options: Any) -> rota.App:
-    store.limit("tokens", rate=rate)
+    store.set_limit("tokens", rate=rate)
     app = rota.App(store)
     app.queue("default", limits=["tokens"], **queue_options)
     return app
@@ -111,7 +111,7 @@ for name, options in {"thread": {}, "timeout": {"timeout": FOREVER}, "process": 
 def test_timeout_or_shutdown_releases_a_waiting_job(sqlite_file: Path, name: str) -> None:
     app = overdrawn_app
     with rota.open(f"sqlite:///{sqlite_file}") as store:
-        store.limit("tokens", rate="1/s")
+        store.set_limit("tokens", rate="1/s")
         app.bind(store)
         result = app.by_name(name).enqueue()
         worker = WorkerThread(app, grace=FOREVER)

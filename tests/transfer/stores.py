@@ -24,7 +24,7 @@ QUEUES: dict[str, dict[str, Any]] = {
 def fill(store: rota.Store, clock: ManualClock, seed: int, steps: int = 300) -> None:
     """Apply a random mix of producer, consumer and admin operations to queues of every kind."""
     rng = random.Random(seed)
-    store.limit("api", max_running=5, rate="100/m")
+    store.set_limit("api", max_running=5, rate="100/m")
     queues = [store.queue(name, backoff=3, keep_done=600, **options) for name, options in QUEUES.items()]
     events = store.transport("events", max_attempts=4)
     claimed: list[Any] = []
@@ -102,10 +102,10 @@ def _administer(store: rota.Store, queue: rota.Queue, rng: random.Random) -> Non
 
 
 def _batches(store: rota.Store, queue: rota.Queue) -> None:
-    queue.enqueue_batch([1, 2, 3], then=rota.JobSpec("after all", queue="plain"), name="open")
-    queue.enqueue_batch([], then=rota.JobSpec("at once", queue="plain"), name="empty")
+    queue.start_batch([1, 2, 3], then=rota.JobSpec("after all", queue="plain"), name="open")
+    queue.start_batch([], then=rota.JobSpec("at once", queue="plain"), name="empty")
     failing = store.queue("failing", max_attempts=1, keep_dead=10)
-    failing.enqueue_batch([4], then=rota.JobSpec("if done", queue="plain"), when="done")
+    failing.start_batch([4], then=rota.JobSpec("if done", queue="plain"), when="done")
     failing.claim_batch("worker", 1)[0].fail("no")
 
 

@@ -41,7 +41,7 @@ def test_range_selector(
 
 def test_batch_progress(client: Client, store: rota.Store) -> None:
     queue = store.queue("reports")
-    batch = queue.enqueue_batch([1, 2], JobSpec("merge"), name="monthly")
+    batch = queue.start_batch([1, 2], JobSpec("merge"), name="monthly")
     queue.enqueue("unrelated", delay=60)
     assert len(client.job_ids(f"/jobs?queue=reports&batch={batch.id}")) == 2
     queue.claim_one().ack()
@@ -51,7 +51,7 @@ def test_batch_progress(client: Client, store: rota.Store) -> None:
     queue.redrive(where=rota.DeadLetterFilter())
     queue.claim_one().ack()
     assert "Finished Callback enqueued 2 of 2 jobs" in client.text("/batches")
-    queue.enqueue_batch([1, 2, 3], JobSpec("merge")).cancel()
+    queue.start_batch([1, 2, 3], JobSpec("merge")).cancel()
     assert "Cancelled The callback will not run 3 jobs" in client.text("/batches")
 
 

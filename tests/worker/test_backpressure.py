@@ -27,7 +27,7 @@ def in_thread() -> None:
     job.gather("parts", [child.item()])
     job.emit("token")
     app.store.queue("ledger").signal(child.enqueue().id, "go", 1)
-    app.enqueue_batch([child.item()], then=child.item())
+    app.start_batch([child.item()], then=child.item())
     app.store.queue("ledger").enqueue({}, name=child.name)
     with app.store.transaction() as tx:
         child.using(tx=tx).enqueue()

@@ -40,7 +40,7 @@ def test_burst_runs_newly_enqueued_jobs_but_not_delayed_ones(store: rota.Store) 
             count_down.enqueue(number - 1)
 
     count_down.using(delay=FOREVER).enqueue(100)
-    app.enqueue_batch([count_down.item(3)], then=count_down.item(0))
+    app.start_batch([count_down.item(3)], then=count_down.item(0))
     app.run(burst=True)
     assert (sorted(seen), app.stop_reason) == ([0, 1, 2, 3], "burst")
 

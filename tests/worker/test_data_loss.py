@@ -26,7 +26,7 @@ def app(server: Server, running: Any, monkeypatch: pytest.MonkeyPatch) -> Iterat
     """An app whose worker has stored its declarations."""
     monkeypatch.setattr(reporter, "INTERVAL", 0.02)
     with closing(rota.App(server.url())) as app:
-        app.store.limit("api", rate="5/s")
+        app.store.set_limit("api", rate="5/s")
         app.queue("limited", max_running=1, limits=["api"])
         app.queue("ordered", ordered=True, partitions=2, on_dead="pause")
 
@@ -77,7 +77,7 @@ def test_operators_removals_are_not_undone(app: rota.App) -> None:
 
 def test_only_what_is_missing_is_restored(app: rota.App, server: Server) -> None:
     app.store.configure("limited", max_running=7, limits=None)
-    app.store.limit("api", rate="9/s")
+    app.store.set_limit("api", rate="9/s")
     app.store.schedules.put("yearly", "@monthly", rota.JobSpec("changed"))
     changed = app.store.schedules.get("yearly")
     app.store.schedules.delete("often")

@@ -148,7 +148,7 @@ def max_overlap(spans: list[tuple[float, float]]) -> int:
 @pytest.mark.parametrize("storm", [0.1], indirect=True)
 def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.Store, storm: Storm) -> None:
     """Contract: R1, L10."""
-    store.limit("shared", max_running=7)
+    store.set_limit("shared", max_running=7)
     for name in QUEUES:
         store.queue(name, max_running=5, limits=["shared"]).enqueue_many(
             [rota.JobSpec(1, group="ab"[n % 2] if n % 3 else None, max_attempts=1000) for n in range(3000)]
@@ -177,7 +177,7 @@ def test_killed_workers_neither_exceed_nor_leak_a_concurrency_limit(store: rota.
 @pytest.mark.parametrize(("rate", "seconds"), [("20/s burst 3", 3), ("60/m", 10)], ids=str)
 def test_racing_processes_respect_a_shared_rate(store: rota.Store, storm: Storm, rate: str, seconds: float) -> None:
     """Contract: R2, L10."""
-    store.limit("shared", rate=rate)
+    store.set_limit("shared", rate=rate)
     for name in QUEUES:
         store.queue(name, limits=["shared"]).enqueue_many(range(500))
     for _ in range(4):

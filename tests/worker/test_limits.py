@@ -83,7 +83,7 @@ def test_snooze_can_pause_its_queue(manual_store: rota.Store, clock: ManualClock
 
 def test_declared_limits_replace_stored_ones(store: rota.Store, running: Any) -> None:
     """Contract: L9."""
-    store.limit("api", max_running=3)
+    store.set_limit("api", max_running=3)
     store.queue("q", max_running=7).enqueue("x")
     worker = HandlerApp(store)
     worker.handles("q", max_running=2, rate="60/m burst 9", limits=["api"])(print)
@@ -108,7 +108,7 @@ def test_testing_defines_shared_limits_automatically() -> None:
         for number in range(3):
             locate.enqueue(number)
         assert app.drain() == 3
-        jobs.store.limit("api", rate="1/m")
+        jobs.store.set_limit("api", rate="1/m")
         for number in range(3):
             locate.enqueue(number)
         assert app.drain() == 1

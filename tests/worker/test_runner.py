@@ -145,7 +145,7 @@ def test_signal_ends_the_wait_for_the_store(number: signal.Signals) -> None:
     sender.start()
     worker.run()
     sender.join()
-    assert worker.stopped_by == (number,)
+    assert worker.stop_reason == "signal"
     assert worker.health().state == "idle"
     assert signal.getsignal(number) is earlier
 

@@ -252,7 +252,7 @@ def test_signal_stops_arun_and_the_previous_handler_is_restored(store: rota.Stor
 
     store.queue("q").enqueue(1)
     asyncio.run(asyncio.wait_for(worker.arun(), WAIT_TIMEOUT))
-    assert worker.stopped_by == (signal.SIGTERM,)
+    assert worker.stop_reason == "signal"
     assert signal.getsignal(signal.SIGTERM) is earlier
     assert store.queue("q").stats().processing == 0
 
@@ -333,7 +333,7 @@ def test_duplicated_signal_does_not_end_the_grace_period(store: rota.Store, monk
 
     store.queue("q").enqueue(1)
     asyncio.run(asyncio.wait_for(worker.arun(), WAIT_TIMEOUT))
-    assert (done, worker.stopped_by) == ([1], (signal.SIGTERM,))
+    assert (done, worker.stop_reason) == ([1], "signal")
 
 
 @MEMORY
@@ -350,7 +350,7 @@ def test_signal_stops_all_workers_in_the_process(store: rota.Store) -> None:
         await running
 
     asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
-    assert [worker.stopped_by for worker in workers] == [(signal.SIGTERM,)] * 2
+    assert [worker.stop_reason for worker in workers] == ["signal"] * 2
 
 
 @MEMORY

@@ -58,7 +58,7 @@ JOB_OPTIONS = {
     "countdown": "use .using(delay=...)",
     "eta": "use .using(run_at=...)",
     "kwargs": "pass the arguments directly to .enqueue(...)",
-    "link": "use app.enqueue_batch([...], then=...)",
+    "link": "use app.start_batch([...], then=...)",
     "link_error": "use @task.on_dead, which applies to all jobs of the task",
     "routing_key": "use .using(queue=...)",
     "task_id": "use .using(unique_key=...) to deduplicate jobs",

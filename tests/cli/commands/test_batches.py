@@ -12,7 +12,7 @@ from support.cli import Cli
 @pytest.fixture
 def batch(store: rota.Store) -> rota.Batch:
     queue = store.queue("imports")
-    batch = queue.enqueue_batch(range(4), rota.JobSpec("sum", queue="reports"), name="import-42", when="done")
+    batch = queue.start_batch(range(4), rota.JobSpec("sum", queue="reports"), name="import-42", when="done")
     done, dead = queue.claim_batch("worker", 2)
     assert done.ack()
     assert dead.fail("no price")
@@ -20,7 +20,7 @@ def batch(store: rota.Store) -> rota.Batch:
 
 
 def test_list_shows_progress(cli: Cli, store: rota.Store, batch: rota.Batch) -> None:
-    other = store.queue("imports").enqueue_batch([], rota.JobSpec("sum"))
+    other = store.queue("imports").start_batch([], rota.JobSpec("sum"))
 
     head, newest, oldest = cli.ok("batches").out.splitlines()
 
@@ -58,7 +58,7 @@ def test_cancel_deletes_pending_jobs(cli: Cli, batch: rota.Batch) -> None:
 
 
 def test_finished_batch_cannot_be_cancelled(cli: Cli, store: rota.Store) -> None:
-    batch = store.queue("imports").enqueue_batch([], rota.JobSpec("sum"))
+    batch = store.queue("imports").start_batch([], rota.JobSpec("sum"))
     assert "and the callback" in cli.ok("batches", "cancel", str(batch.id), "--yes").out
 
     assert cli.ok("batches", "cancel", str(batch.id)).out == (

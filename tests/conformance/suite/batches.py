@@ -26,7 +26,7 @@ def maintain(store: Any) -> None:
 
 def test_callback_is_enqueued_when_all_members_finish(queue: Any) -> None:
     """Contract: B1."""
-    queue.enqueue_batch(["a", "b", "c"], JobSpec("then"))
+    queue.start_batch(["a", "b", "c"], JobSpec("then"))
 
     assert drain(queue) == ["a", "b", "c", "then"]
 
@@ -35,7 +35,7 @@ def test_callback_uses_the_options_of_its_spec(store: Any, queue: Any, clock: Ma
     """Its delay starts when the last member finishes. Contract: B1."""
     spec = JobSpec({"n": 1}, queue="reports", group="a", name="sum", delay=20, priority=3, expires=60, max_attempts=7)
     spec.visibility, spec.backoff, spec.keep_done, spec.keep_dead, spec.headers = 11, 12, 13, 14, {"trace": "1"}
-    batch = queue.enqueue_batch(["x"], spec)
+    batch = queue.start_batch(["x"], spec)
     clock.advance(100)
 
     assert drain(queue) == ["x"]
@@ -51,7 +51,7 @@ def test_batch_members_keep_their_options(queue: Any) -> None:
     """Contract: B1."""
     specs = [JobSpec("low"), JobSpec("high", priority=1, group="a"), JobSpec("later", delay=5)]
 
-    batch = queue.enqueue_batch(specs, JobSpec("then"))
+    batch = queue.start_batch(specs, JobSpec("then"))
 
     assert claimed(queue) == ["high", "low"]
     assert [(job.payload, job.batch) for job in queue.jobs()] == [(spec.payload, batch.id) for spec in specs]
@@ -60,14 +60,14 @@ def test_batch_members_keep_their_options(queue: Any) -> None:
 def test_batch_is_enqueued_in_one_commit(store: Any, queue: Any) -> None:
     """Contract: B1, X1."""
     with store.transaction() as tx:
-        queue.enqueue_batch(["lost"], JobSpec("lost"), tx=tx)
-        queue.enqueue_batch([], JobSpec("lost"), tx=tx)
+        queue.start_batch(["lost"], JobSpec("lost"), tx=tx)
+        queue.start_batch([], JobSpec("lost"), tx=tx)
         tx.rollback()
     assert (queue.jobs(), store.batches()) == ([], [])
 
     with store.transaction() as tx:
-        queue.enqueue_batch(["a"], JobSpec("then"), tx=tx)
-        queue.enqueue_batch([], JobSpec("at once"), tx=tx)
+        queue.start_batch(["a"], JobSpec("then"), tx=tx)
+        queue.start_batch([], JobSpec("at once"), tx=tx)
         assert queue.jobs() == []
 
     assert drain(queue) == ["a", "at once", "then"]
@@ -76,9 +76,9 @@ def test_batch_is_enqueued_in_one_commit(store: Any, queue: Any) -> None:
 def test_invalid_member_stores_no_batch(store: Any, queue: Any) -> None:
     """Contract: B1, P1."""
     with pytest.raises(rota.PayloadError, match="nan is not"):
-        queue.enqueue_batch(["a", float("nan")], JobSpec("then"))
+        queue.start_batch(["a", float("nan")], JobSpec("then"))
     with pytest.raises(rota.PayloadError, match="nan is not"):
-        queue.enqueue_batch(["a"], JobSpec(float("nan")))
+        queue.start_batch(["a"], JobSpec(float("nan")))
 
     assert (queue.jobs(), store.batches()) == ([], [])
 
@@ -93,11 +93,11 @@ def test_invalid_batch_arguments_are_rejected(queue: Any) -> None:
     ]
     for invalid, message in cases:
         with pytest.raises((TypeError, ValueError), match=message):
-            queue.enqueue_batch(["a"], **invalid)
+            queue.start_batch(["a"], **invalid)
     with pytest.raises(ValueError, match="queue 'other'"):
-        queue.enqueue_batch([JobSpec("a", queue="other")], JobSpec("sum"))
+        queue.start_batch([JobSpec("a", queue="other")], JobSpec("sum"))
     with pytest.raises(TypeError, match="got None"):
-        queue.enqueue_batch(None, JobSpec("sum"))
+        queue.start_batch(None, JobSpec("sum"))
 
     assert queue.jobs() == []
 
@@ -110,7 +110,7 @@ def test_duplicate_member_stores_nothing(store: Any, queue: Any, duplicate: str,
     specs = [JobSpec("a"), JobSpec("b", unique_key="sibling"), JobSpec("c", unique_key=duplicate)]
 
     with store.transaction() if in_transaction else nullcontext() as tx, pytest.raises(rota.DuplicateJob):
-        queue.enqueue_batch(specs, JobSpec("then"), tx=tx)
+        queue.start_batch(specs, JobSpec("then"), tx=tx)
 
     assert (store.batches(), queue.find_key("sibling")) == ([], None)
     assert drain(queue) == ["earlier"]
@@ -118,7 +118,7 @@ def test_duplicate_member_stores_nothing(store: Any, queue: Any, duplicate: str,
 
 def test_member_cannot_be_replaced(queue: Any) -> None:
     """The callback would otherwise run although the member's work was never done. Contract: B1, Q15."""
-    queue.enqueue_batch([JobSpec("member", unique_key="k")], JobSpec("then"))
+    queue.start_batch([JobSpec("member", unique_key="k")], JobSpec("then"))
 
     with pytest.raises(rota.DuplicateJob):
         queue.enqueue("replacement", unique_key="k", on_conflict="replace")
@@ -131,8 +131,8 @@ def test_callback_in_a_transport_has_a_group(store: Any, queue: Any) -> None:
     transport = store.transport("events")
     transport.publish("a", "first")
 
-    batch = queue.enqueue_batch([], JobSpec("then", queue="events"))
-    queue.enqueue_batch([], JobSpec("then", queue="events", group="b"))
+    batch = queue.start_batch([], JobSpec("then", queue="events"))
+    queue.start_batch([], JobSpec("then", queue="events", group="b"))
 
     assert [transport.claim().group_id for _ in range(3)] == ["a", str(batch.id), "b"]
 
@@ -205,7 +205,7 @@ def test_every_final_outcome_settles_a_member(store: Any, clock: ManualClock, fi
         for kind, options in kinds.items():
             queue, then = store.queue(f"{size} {kind}"), store.queue(f"after {size} {kind}")
             specs = [JobSpec(n, expires=DAY, **options) for n in range(size)]
-            batch = queue.enqueue_batch(specs, JobSpec("then", queue=then.name), when="settled")
+            batch = queue.start_batch(specs, JobSpec("then", queue=then.name), when="settled")
             assert then.jobs() == []
 
             finish(store, queue, clock)
@@ -217,7 +217,7 @@ def test_every_final_outcome_settles_a_member(store: Any, clock: ManualClock, fi
 
 def test_empty_batch_finishes_immediately(queue: Any) -> None:
     """Contract: B2."""
-    batch = queue.enqueue_batch([], JobSpec("then"))
+    batch = queue.start_batch([], JobSpec("then"))
 
     assert batch.stats().total == 0
     assert claimed(queue) == ["then"]
@@ -225,7 +225,7 @@ def test_empty_batch_finishes_immediately(queue: Any) -> None:
 
 def test_requeued_member_is_still_open(queue: Any, clock: ManualClock) -> None:
     """Contract: B2."""
-    queue.enqueue_batch(["a"], JobSpec("then"))
+    queue.start_batch(["a"], JobSpec("then"))
 
     assert queue.claim_one().retry(delay=0)
     assert queue.claim_one().release()
@@ -238,7 +238,7 @@ def test_requeued_member_is_still_open(queue: Any, clock: ManualClock) -> None:
 def test_concurrent_acks_enqueue_one_callback(store: Any, queue: Any, in_thread: Any) -> None:
     """Contract: B2."""
     for _ in range(20):
-        queue.enqueue_batch(range(4), JobSpec("then", queue="then"))
+        queue.start_batch(range(4), JobSpec("then", queue="then"))
         acks = [in_thread(job.ack) for job in queue.claim_batch("worker", 4)]
         assert all(finish.result(TIMEOUT) for finish in acks)
     maintain(store)
@@ -248,7 +248,7 @@ def test_concurrent_acks_enqueue_one_callback(store: Any, queue: Any, in_thread:
 
 def test_open_transaction_does_not_block_other_members(store: Any, queue: Any, in_thread: Any) -> None:
     """Except on single-writer engines. Contract: B2."""
-    batch = queue.enqueue_batch(range(4), JobSpec("then"))
+    batch = queue.start_batch(range(4), JobSpec("then"))
     *others, last = queue.claim_batch("worker", 4)
     with store.transaction() as tx:
         assert last.ack(tx=tx)
@@ -265,7 +265,7 @@ def test_open_transaction_does_not_block_other_members(store: Any, queue: Any, i
 
 def test_rolled_back_ack_does_not_finish_a_batch(store: Any, queue: Any) -> None:
     """Contract: B2, X2."""
-    queue.enqueue_batch(["a"], JobSpec("then"))
+    queue.start_batch(["a"], JobSpec("then"))
     job = queue.claim_one()
     with store.transaction() as tx:
         assert job.ack(tx=tx)
@@ -280,7 +280,7 @@ def test_rolled_back_ack_does_not_finish_a_batch(store: Any, queue: Any) -> None
 
 def test_redrive_does_not_enqueue_a_second_callback(store: Any, queue: Any) -> None:
     """Contract: B2."""
-    batch = queue.enqueue_batch(["a", "b"], JobSpec("then"), when="settled")
+    batch = queue.start_batch(["a", "b"], JobSpec("then"), when="settled")
     for _ in range(2):
         assert queue.claim_one().fail()
     queue.redrive([job.id for job in queue.dead_letters()])
@@ -298,7 +298,7 @@ def test_redrive_does_not_enqueue_a_second_callback(store: Any, queue: Any) -> N
 @pytest.mark.parametrize("position", ["original", "tail"])
 def test_dead_job_blocks_the_callback_until_it_succeeds(queue: Any, position: str) -> None:
     """Contract: B1."""
-    batch = queue.enqueue_batch(["a", "b"], JobSpec("then"), when="done")
+    batch = queue.start_batch(["a", "b"], JobSpec("then"), when="done")
     assert queue.claim_one().ack()
     for _ in range(2):
         assert queue.claim_one().fail()
@@ -313,7 +313,7 @@ def test_by_default_only_success_triggers_the_callback(
     store: Any, queue: Any, clock: ManualClock, outcome: str
 ) -> None:
     """Contract: B1."""
-    queue.enqueue_batch([JobSpec(n, expires=DAY) for n in range(2)], JobSpec("then", queue="then"))
+    queue.start_batch([JobSpec(n, expires=DAY) for n in range(2)], JobSpec("then", queue="then"))
 
     OUTCOMES[outcome](store, queue, clock)
     maintain(store)
@@ -327,7 +327,7 @@ def test_by_default_only_success_triggers_the_callback(
 def test_removing_a_member_cancels_the_callback(store: Any, queue: Any, removal: str) -> None:
     """The other members still run. Contract: B1."""
     action, state = removal.split()
-    batch = queue.enqueue_batch([JobSpec("a", group="a"), "b"], JobSpec("then"))
+    batch = queue.start_batch([JobSpec("a", group="a"), "b"], JobSpec("then"))
     job = queue.jobs()[0] if state == "pending" else queue.claim_one()
     if state == "dead":
         assert job.fail()
@@ -342,7 +342,7 @@ def test_removing_a_member_cancels_the_callback(store: Any, queue: Any, removal:
 
 def test_purging_a_successful_member_keeps_the_callback(queue: Any) -> None:
     """Contract: B1."""
-    queue.enqueue_batch([JobSpec("a", keep_done=60), "b"], JobSpec("then"))
+    queue.start_batch([JobSpec("a", keep_done=60), "b"], JobSpec("then"))
     assert queue.claim_one().ack()
 
     assert queue.purge("done") == 1
@@ -352,7 +352,7 @@ def test_purging_a_successful_member_keeps_the_callback(queue: Any) -> None:
 
 def test_dead_member_is_retained_while_it_blocks_the_callback(queue: Any, clock: ManualClock) -> None:
     """Contract: B1."""
-    batch = queue.enqueue_batch([JobSpec("member", keep_dead=10)], JobSpec("then"))
+    batch = queue.start_batch([JobSpec("member", keep_dead=10)], JobSpec("then"))
     queue.enqueue("other", keep_dead=10)
     for _ in range(2):
         assert queue.claim_one().fail()
@@ -368,7 +368,7 @@ def test_dead_member_is_retained_while_it_blocks_the_callback(queue: Any, clock:
 
 def test_settled_callback_sees_failures_despite_short_retention(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: B1, B3."""
-    queue.enqueue_batch([JobSpec(n, keep_dead=0) for n in range(3)], JobSpec("then"), when="settled")
+    queue.start_batch([JobSpec(n, keep_dead=0) for n in range(3)], JobSpec("then"), when="settled")
     for outcome in ("fail", "ack", "fail"):
         assert getattr(queue.claim_one(), outcome)()
         clock.advance(60)
@@ -390,7 +390,7 @@ def test_settled_callback_sees_failures_despite_short_retention(store: Any, queu
 
 def test_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
-    batch = queue.enqueue_batch([*range(5)], JobSpec("then", queue="reports"), name="import-42", when="settled")
+    batch = queue.start_batch([*range(5)], JobSpec("then", queue="reports"), name="import-42", when="settled")
     queue.enqueue("other")
     acked, failed, _ = queue.claim_batch("worker", 3)
     assert acked.ack()
@@ -406,9 +406,9 @@ def test_batch_counts_its_jobs(queue: Any, clock: ManualClock) -> None:
 
 def test_batches_can_be_looked_up_by_id_and_name(store: Any, open_store: Any, queue: Any) -> None:
     """Contract: B3."""
-    first = queue.enqueue_batch(["a"], JobSpec("then"), name="import")
-    second = queue.enqueue_batch(["b"], JobSpec("then"))
-    third = store.queue("other").enqueue_batch(["c"], JobSpec("then"), name="import")
+    first = queue.start_batch(["a"], JobSpec("then"), name="import")
+    second = queue.start_batch(["b"], JobSpec("then"))
+    third = store.queue("other").start_batch(["c"], JobSpec("then"), name="import")
     other = open_store()
 
     fetched = other.batch(first.id)
@@ -423,7 +423,7 @@ def test_batches_can_be_looked_up_by_id_and_name(store: Any, open_store: Any, qu
 
 def test_cancelling_a_batch_deletes_the_pending_jobs_and_the_callback(store: Any, queue: Any) -> None:
     """Running members are unaffected. Contract: B3."""
-    batch = queue.enqueue_batch([JobSpec(n, unique_key=str(n)) for n in range(5)], JobSpec("then"))
+    batch = queue.start_batch([JobSpec(n, unique_key=str(n)) for n in range(5)], JobSpec("then"))
     queue.enqueue("other")
     running = queue.claim_one()
 
@@ -441,7 +441,7 @@ def test_cancelling_a_batch_deletes_a_pending_callback(store: Any, queue: Any) -
     """A running callback is unaffected. Contract: B3."""
     then = store.queue("then")
     for is_running in (True, False):
-        batch = queue.enqueue_batch([], JobSpec("then", queue="then"))
+        batch = queue.start_batch([], JobSpec("then", queue="then"))
         job = then.claim_one() if is_running else None
 
         assert batch.cancel() == 0
@@ -452,8 +452,8 @@ def test_cancelling_a_batch_deletes_a_pending_callback(store: Any, queue: Any) -
 
 def test_batch_is_deleted_a_week_after_it_finishes(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
-    ended = queue.enqueue_batch([], JobSpec("then"))
-    waiting = queue.enqueue_batch(["a"], JobSpec("then"))
+    ended = queue.start_batch([], JobSpec("then"))
+    waiting = queue.start_batch(["a"], JobSpec("then"))
     clock.advance(7 * DAY - 1)
     maintain(store)
     assert ended.stats().total == 0

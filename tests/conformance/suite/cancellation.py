@@ -22,7 +22,7 @@ STATES = ["waiting", "running", "lease expired", "expired", "dead", "done"]
 def prepare(queue: Any, clock: ManualClock, state: str, has_started: bool) -> tuple[int, Any]:
     """Return a batch and its only member, in a state."""
     member = rota.JobSpec("x", expires=60, max_attempts=1, keep_done=3600)
-    batch = queue.enqueue_batch([member], then=rota.JobSpec("then", queue="callbacks"), when="settled")
+    batch = queue.start_batch([member], then=rota.JobSpec("then", queue="callbacks"), when="settled")
     job = queue.claim_one(visibility=30)
     if has_started:
         assert job.context.engine.signal(job.id, "workflow", "")
@@ -135,7 +135,7 @@ def test_cancelling_children_waits_for_an_open_transaction(
 def test_deleting_the_children_settles_their_batch(store: Any, queue: Any) -> None:
     """Contract: B1, F16."""
     members = [rota.JobSpec(number) for number in range(CHUNK_SIZE + 1)]
-    batch = queue.enqueue_batch(members, then=rota.JobSpec("then"), when="settled")
+    batch = queue.start_batch(members, then=rota.JobSpec("then"), when="settled")
     other = queue.enqueue("other")
 
     assert queue.context.engine.cancel_children(batch.id) == []

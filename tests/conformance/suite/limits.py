@@ -67,7 +67,7 @@ def test_exhausted_job_frees_capacity(store: Any, clock: ManualClock) -> None:
 
 def test_queues_share_a_limit(store: Any, clock: ManualClock) -> None:
     """Each queue's own limit still applies. Contract: R1."""
-    store.limit("api", max_running=3)
+    store.set_limit("api", max_running=3)
     mail = store.queue("mail", limits=["api"])
     reports = store.queue("reports", limits=["api"], max_running=2)
     mail.enqueue_many([1, 2, 3, 4, 5])
@@ -84,7 +84,7 @@ def test_queues_share_a_limit(store: Any, clock: ManualClock) -> None:
 
 def test_lease_expiry_frees_shared_capacity(store: Any, clock: ManualClock) -> None:
     """Contract: R1."""
-    store.limit("api", max_running=1)
+    store.set_limit("api", max_running=1)
     mail, reports = store.queue("mail", limits=["api"]), store.queue("reports", limits=["api"])
     mail.enqueue(1)
     reports.enqueue(2)
@@ -101,24 +101,24 @@ def test_lease_expiry_frees_shared_capacity(store: Any, clock: ManualClock) -> N
 
 def test_limit_changes_while_jobs_run(store: Any) -> None:
     """Lowering it blocks claims until enough jobs finish. Contract: R1, L9."""
-    store.limit("api", max_running=1)
+    store.set_limit("api", max_running=1)
     queue = store.queue("jobs", limits=["api"])
     queue.enqueue_many(range(9))
     running = queue.claim_batch("worker", 9)
     assert len(running) == 1
 
-    store.limit("api", max_running=4)
+    store.set_limit("api", max_running=4)
     running += queue.claim_batch("worker", 9)
     assert len(running) == 4
 
-    store.limit("api", max_running=2)
+    store.set_limit("api", max_running=2)
     for job in running[:2]:
         assert job.ack()
         assert queue.claim_one() is None
     assert running[2].ack()
     assert claimed(queue) == [4]
 
-    store.limit("api")
+    store.set_limit("api")
     assert claimed(queue) == [5, 6, 7, 8]
 
 
@@ -133,7 +133,7 @@ def test_new_limit_counts_running_jobs(store: Any) -> None:
     assert running[0].ack()
     assert claimed(queue) == [2]
 
-    store.limit("api", max_running=1)
+    store.set_limit("api", max_running=1)
     store.configure("jobs", max_running=None, limits=["api"])
     assert running[1].ack()
     assert queue.claim_one() is None
@@ -141,7 +141,7 @@ def test_new_limit_counts_running_jobs(store: Any) -> None:
 
 def test_joining_a_shared_limit_counts_running_jobs(store: Any) -> None:
     """Contract: R1, L10."""
-    store.limit("api", max_running=2)
+    store.set_limit("api", max_running=2)
     old, new = store.queue("old", limits=["api"]), store.queue("new")
     for queue in (old, new):
         queue.enqueue_many([1, 2, 3])
@@ -166,7 +166,7 @@ def test_round_robin_applies_under_a_queue_limit(store: Any) -> None:
 
 def test_unknown_limit_is_rejected(store: Any) -> None:
     """Contract: R1."""
-    with pytest.raises(ValueError, match=r"limit 'api', which does not exist.*store\.limit"):
+    with pytest.raises(ValueError, match=r"limit 'api', which does not exist.*store\.set_limit"):
         store.queue("jobs", limits=["api"]).enqueue(1)
     assert store.queue("jobs").jobs() == []
 
@@ -185,7 +185,7 @@ def test_blocking_call_returns_when_the_rate_allows_a_job(open_store: Callable[.
 
 def test_explain_and_stats_report_the_blocking_limit(store: Any, clock: ManualClock) -> None:
     """Contract: R3, Q14."""
-    store.limit("api", max_running=2, rate=Rate(6, per=60, burst=2))
+    store.set_limit("api", max_running=2, rate=Rate(6, per=60, burst=2))
     queue = store.queue("jobs", limits=["api"])
     queue.enqueue_many([1, 2, 3])
     jobs = queue.claim_batch("worker", 3)

@@ -84,9 +84,9 @@ def test_configure_changes_options_of_a_handle_that_enqueues_batches(store: Any,
     queue.enqueue(1)
     store.configure("jobs", max_running=limit)
 
-    queue.enqueue_batch([JobSpec(2)], then=JobSpec("last"))
+    queue.start_batch([JobSpec(2)], then=JobSpec("last"))
     with store.transaction() as tx:
-        queue.enqueue_batch([JobSpec(3)], then=JobSpec("last"), tx=tx)
+        queue.start_batch([JobSpec(3)], then=JobSpec("last"), tx=tx)
 
     assert claimed(queue) == [1, 2, 3]
 

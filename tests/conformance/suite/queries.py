@@ -132,7 +132,7 @@ def list_ids(engine: Engine, newest_first: bool = False, **where: Any) -> list[i
 
 def test_job_filters_work_in_both_directions(store: Any, engine: Engine, queue: Any) -> None:
     """Contract: Q14."""
-    batch = queue.enqueue_batch([JobSpec(n, group="a", keep_done=60) for n in range(4)], JobSpec("then"))
+    batch = queue.start_batch([JobSpec(n, group="a", keep_done=60) for n in range(4)], JobSpec("then"))
     jobs = queue.claim_batch("worker", 4)
     assert all([jobs[0].ack(), jobs[1].fail(), jobs[2].retry(delay=60)])
     done, dead, retrying, running = members = [job.id for job in jobs]
@@ -394,7 +394,7 @@ def test_purge_deletes_jobs_of_one_state_or_group(queue: Any) -> None:
 
 def test_purge_spares_jobs_enqueued_while_it_runs(large_queue: Any) -> None:
     """Such as the callback of a batch that it settles. Contract: Q14, B1."""
-    large_queue.enqueue_batch(["a", "b"], then=JobSpec("then"), when="settled")
+    large_queue.start_batch(["a", "b"], then=JobSpec("then"), when="settled")
     large_queue.enqueue_many(["x"] * 2000)
 
     assert large_queue.purge() == 2002

@@ -81,14 +81,14 @@ def test_every_claim_counts_against_the_rate_limit(store: Any, clock: ManualCloc
 
 def test_queues_share_a_rate(store: Any, clock: ManualClock) -> None:
     """A new rate takes effect immediately. Contract: R2."""
-    store.limit("api", rate="1/h")
+    store.set_limit("api", rate="1/h")
     mail, reports = store.queue("mail", limits=["api"]), store.queue("reports", limits=["api"])
     mail.enqueue_many([1, 2])
     reports.enqueue_many([1, 2])
     assert (claimed(mail), claimed(reports)) == ([1], [])
 
     clock.advance(60)
-    store.limit("api", rate="1/s")
+    store.set_limit("api", rate="1/s")
     clock.advance(1)
 
     assert (claimed(reports), claimed(mail)) == ([1], [])

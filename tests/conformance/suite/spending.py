@@ -19,7 +19,7 @@ def spend(queue: Any, amount: int, max_wait: int | None = None, limit: str = "to
 @pytest.mark.parametrize("rate", [Rate(2_000_000, per=60, burst=50_000), Rate(7_000_000, per=60, burst=900)], ids=str)
 def test_spending_agrees_with_a_token_bucket(store: Any, clock: ManualClock, rate: Rate) -> None:
     """Contract: R6."""
-    store.limit("tokens", rate=rate)
+    store.set_limit("tokens", rate=rate)
     queue = store.queue("llm", limits=["tokens"])
     queue.enqueue("prompt")
     rng, per_second, balance = random.Random(0), Fraction(rate.count) / Fraction(rate.per), Fraction(rate.burst)
@@ -34,11 +34,11 @@ def test_spending_agrees_with_a_token_bucket(store: Any, clock: ManualClock, rat
 
 def test_debt_stops_claims_until_it_is_repaid(store: Any, clock: ManualClock) -> None:
     """Contract: R6."""
-    store.limit("tokens", rate="10/s burst 10")
+    store.set_limit("tokens", rate="10/s burst 10")
     queue = store.queue("llm", limits=["tokens"])
     job_id = queue.enqueue("prompt")
     assert spend(queue, 1_010) == (0, True)
-    store.limit("tokens", rate="10/s burst 10", max_running=5)
+    store.set_limit("tokens", rate="10/s burst 10", max_running=5)
 
     assert spend(queue, 5, max_wait=99_000_000) == (100_000_000, False)
     assert queue.explain(job_id).until == queue.stats().next_due_at == pytest.approx(clock.now() + 100.1)
@@ -50,13 +50,13 @@ def test_debt_stops_claims_until_it_is_repaid(store: Any, clock: ManualClock) ->
 
 def test_changed_rate_forgives_debt(store: Any, clock: ManualClock) -> None:
     """Contract: R6."""
-    store.limit("tokens", rate="1/d")
+    store.set_limit("tokens", rate="1/d")
     queue = store.queue("llm", limits=["tokens"])
     queue.enqueue("prompt")
     spend(queue, 2**31 - 1)
     assert spend(queue, 0).wait == 36_499 * 86_400_000_000
 
-    store.limit("tokens", rate="10/s")
+    store.set_limit("tokens", rate="10/s")
     clock.advance(0.1)
 
     assert queue.claim_one() is not None
@@ -64,8 +64,8 @@ def test_changed_rate_forgives_debt(store: Any, clock: ManualClock) -> None:
 
 def test_only_a_listed_rate_limit_can_be_spent(store: Any) -> None:
     """Contract: R6."""
-    store.limit("tokens", rate="10/s")
-    store.limit("slots", max_running=1)
+    store.set_limit("tokens", rate="10/s")
+    store.set_limit("slots", max_running=1)
     queue = store.queue("llm", limits=["slots"])
     queue.enqueue("prompt")
 

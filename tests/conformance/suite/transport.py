@@ -274,7 +274,7 @@ def test_attempts_are_those_of_the_producer_or_else_the_latest_stored(open_store
     for limit in (2, math.inf, 5):
         consumer.transport("events", max_attempts=limit).claim()
         producer.transport("events").publish("a", None)
-    queue.enqueue_batch([], JobSpec("callback"))
+    queue.start_batch([], JobSpec("callback"))
     queue.enqueue(None, group="a", max_attempts=1)
     producer.queue("events", max_attempts=3).enqueue(None, group="a")
 

@@ -27,7 +27,7 @@ def callbacks(store: rota.Store) -> int:
 def test_ack_from_an_old_snapshot_completes_the_batch(store: rota.Store, postgres_url: str) -> None:
     """Contract: B2."""
     queue = store.queue("parts")
-    queue.enqueue_batch(range(2), rota.JobSpec("then", queue="then"))
+    queue.start_batch(range(2), rota.JobSpec("then", queue="then"))
     first, last = queue.claim_batch("worker", 2)
     with psycopg.connect(postgres_url) as connection:
         connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
@@ -45,7 +45,7 @@ def test_batches_work_when_serializable_is_the_default(
     alter_database(postgres_url, "SET default_transaction_isolation = 'serializable'")
     with rota.open(postgres_url) as strict:
         queue = strict.queue("parts")
-        queue.enqueue_batch(range(3), rota.JobSpec("then", queue="then"))
+        queue.start_batch(range(3), rota.JobSpec("then", queue="then"))
         last, *others = reversed(queue.claim_batch("worker", 3))
         assert last.ack()
         assert callbacks(strict) == 0
@@ -57,7 +57,7 @@ def test_batches_work_when_serializable_is_the_default(
 def test_rolled_back_callback_is_enqueued_by_the_next_ack(store: rota.Store) -> None:
     """Contract: B2."""
     queue = store.queue("parts")
-    queue.enqueue_batch(["x"], rota.JobSpec("then", queue="then"))
+    queue.start_batch(["x"], rota.JobSpec("then", queue="then"))
     job = queue.claim_one()
     assert job is not None
     with store.transaction() as tx:
@@ -76,7 +76,7 @@ def test_cancel_racing_with_the_last_ack_never_runs_the_callback(
 ) -> None:
     """Contract: B1."""
     queue = store.queue("parts")
-    queue.enqueue_batch(range(2), rota.JobSpec("then", queue="then"))
+    queue.start_batch(range(2), rota.JobSpec("then", queue="then"))
     cancelled, acked = queue.claim_batch("worker", 2)
     with psycopg.connect(postgres_url) as connection:
         if commits_last == "ack":
@@ -93,7 +93,7 @@ def test_cancel_racing_with_the_last_ack_never_runs_the_callback(
 def test_batch_that_is_cancelled_during_its_check_has_no_callback(store: rota.Store, postgres_url: str) -> None:
     """The check reads the batch, and locks it in a later statement. Contract: B2."""
     queue = store.queue("parts")
-    batch = queue.enqueue_batch(["x"], rota.JobSpec("then", queue="then"))
+    batch = queue.start_batch(["x"], rota.JobSpec("then", queue="then"))
     (job,) = queue.claim_batch("worker", 1)
     with ThreadPoolExecutor() as threads, psycopg.connect(postgres_url) as connection:
         connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ

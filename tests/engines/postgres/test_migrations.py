@@ -228,7 +228,7 @@ def test_insert_only_role_can_enqueue(postgres_url: str) -> None:
             with rota.open(postgres_url.replace("postgres@", "producer@")) as store:
                 queue = store.queue("mail")
                 queue.enqueue_many(rota.JobSpec(number, group="ada") for number in range(600))
-                queue.enqueue_batch(["part"], rota.JobSpec("callback"))
+                queue.start_batch(["part"], rota.JobSpec("callback"))
                 assert queue.stats().pending == 601
         finally:
             connection.execute("DROP OWNED BY producer; DROP ROLE producer")

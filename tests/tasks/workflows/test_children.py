@@ -246,7 +246,7 @@ def test_removing_a_workflow_cancels_its_descendants(app: rota.App, jobs: Any, r
 
     for name in ("level-1", "level-2"):
         app.queue(name)
-    batch = app.enqueue_batch([tree.using(group="doomed").item(2)], then=tree.item(0))
+    batch = app.start_batch([tree.using(group="doomed").item(2)], then=tree.item(0))
     (root,) = queue.jobs()
     app.drain()
     running, bystander = leaves.claim_one(), leaves.enqueue("bystander")

@@ -197,7 +197,7 @@ class WorkerLog(logging.Handler):
 
 
 def instrument(app: rota.App, *queues: str) -> None:
-    app.store.limit("tokens", rate="1000000/s")
+    app.store.set_limit("tokens", rate="1000000/s")
     for queue in queues:
         app.queue(queue, limits=["tokens"])
     if SETUP["middleware"]:

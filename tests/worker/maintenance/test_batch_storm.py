@@ -62,7 +62,7 @@ def test_each_batch_gets_exactly_one_callback(store: rota.Store, url: str, batch
     workers = Workers(url)
     for number in range(batches):
         items = [make_item(rng.choice(ENDS)) for _ in range(rng.choice(SIZES))]
-        queue.enqueue_batch(items, rota.JobSpec(number, queue="then"), when="settled")
+        queue.start_batch(items, rota.JobSpec(number, queue="then"), when="settled")
         if number % 20 == 19:
             workers.kill_one(queue)
             ended = [stats for batch in store.batches() if (stats := batch.stats()).finished_at is not None]

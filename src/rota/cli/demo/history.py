@@ -41,7 +41,7 @@ def create_history(url: str, shop: ModuleType) -> None:
             simulation.run_minute(minute)
             clock.advance(60)
         photos = [shop.resize.using(priority=1).item(image) for image in range(24)]
-        shop.app.enqueue_batch(photos, then=shop.publish_catalog.item(), name="spring-catalog")
+        shop.app.start_batch(photos, then=shop.publish_catalog.item(), name="spring-catalog")
         shop.app.enqueue_many([shop.notify_warehouse.item(order) for order in range(1, 13)])
         for order, customer in enumerate(_RETURNING_CUSTOMERS, start=7_001):
             result = shop.return_order.enqueue(order, customer)

@@ -34,7 +34,7 @@ class MemoryBatches:
         return self._run(_prune)
 
 
-def enqueue_batch(writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], batch: NewBatch) -> int:
+def start_batch(writes: WriteSet, queue: QueueState, jobs: Sequence[NewJob], batch: NewBatch) -> int:
     """Stage a batch and its members, and return its ID."""
     store = writes.store
     stored = Batch(

@@ -19,7 +19,7 @@ BATCH_ROW = select_list(
 )
 
 
-def enqueue_batch(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch: NewBatch) -> int:
+def start_batch(db: Database, queue: StoredQueue, jobs: Sequence[NewJob], batch: NewBatch) -> int:
     QueueHandle(batch.queue, batch.options).open(db)
     queue = QueueHandle(queue.name).open(db)  # The callback's options may have changed this queue too.
     batch_id = db.allocate_ids()

@@ -119,7 +119,7 @@ function batches.retains(job)
 end
 
 -- Request: batch, callback, specs (all with on_conflict "raise")
-function api.enqueue_batch(queue, request)
+function api.start_batch(queue, request)
     local rejection = enqueue.validate(queue, request.specs)
     if rejection then
         return rejection
