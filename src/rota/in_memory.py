@@ -16,10 +16,10 @@ from __future__ import annotations
 import itertools
 import threading
 from collections import defaultdict, deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
-from typing import Any
+from typing import Any, Generic
 
 from rota.client import options
 from rota.client._sync.protocols import Lease, Transport
@@ -28,18 +28,20 @@ from rota.model.rules import TRANSPORT_JOB_OPTIONS
 from rota.utils import units, validation
 from rota.utils.clock import Clock, ControllableClock, clock_reader, monotonic
 from rota.utils.exports import public
+from rota.utils.generics import T, T_co
 from rota.utils.units import Duration
 
 
 @public()
-class InMemoryTransport(Transport):
+class InMemoryTransport(Transport[T]):
     """A `Transport` within one process, with nothing to open or close.
 
     It is thread-safe, does no I/O, and delivers the published objects themselves. For transactions, dead letters and
     statistics, use `rota.open("memory://").transport()`, and to keep events across restarts, another URL.
 
     Args:
-        clock: Replaces the system clock, for example with `rota.testing.ManualClock`.
+        clock: Replaces the system clock with a `rota.testing.ManualClock`, a function that returns POSIX seconds, or
+            an object with such a `now` method.
 
     Examples:
         >>> transport = rota.InMemoryTransport()
@@ -51,7 +53,7 @@ class InMemoryTransport(Transport):
         True
     """
 
-    def __init__(self, clock: Clock | None = None) -> None:
+    def __init__(self, clock: Clock | Callable[[], float] | None = None) -> None:
         self._now = clock_reader(clock)
         self._worker_id = validation.new_worker_id()
         self._numbers = itertools.count(1)
@@ -66,13 +68,13 @@ class InMemoryTransport(Transport):
         if self._test_clock is not None:
             self._test_clock.subscribe(self._on_clock_moved)
 
-    def publish(self, group_id: str, event: Any, priority: int = 0) -> int:
+    def publish(self, group_id: str, event: T, priority: int = 0) -> int:
         """Append an event to a group, and return its sequence number."""
         group_id, priority = validation.name(group_id, "group_id"), units.priority(priority)
         with self._lock:
             return self._append(group_id, event, priority)
 
-    def publish_many(self, events: Iterable[options.Event]) -> list[int]:
+    def publish_many(self, events: Iterable[options.Event[T]]) -> list[int]:
         """Append several events atomically, and return their sequence numbers."""
         checked = options.events(events)
         with self._lock:
@@ -85,7 +87,7 @@ class InMemoryTransport(Transport):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> InMemoryLease | None:
+    ) -> InMemoryLease[T] | None:
         """Lease the first event of the next ready group, or return `None` if there is none within `wait` seconds."""
         leases = self._claim(worker_id, 1, visibility, min_priority, wait)
         return leases[0] if leases else None
@@ -98,11 +100,11 @@ class InMemoryTransport(Transport):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> list[InMemoryLease]:
+    ) -> list[InMemoryLease[T]]:
         """Lease the first events of up to `n` ready groups."""
         return self._claim(worker_id, options.batch_size(worker_id, n), visibility, min_priority, wait)
 
-    def ack(self, lease: Lease) -> bool:
+    def ack(self, lease: Lease[T]) -> bool:
         """Remove a handled event and unblock its group. Return False if the lease is no longer valid."""
         with self._lock:
             if (group := self._group_held_by(lease)) is None:
@@ -117,12 +119,12 @@ class InMemoryTransport(Transport):
                 del self._groups[group.id]
             return True
 
-    def ack_batch(self, leases: Iterable[Lease]) -> int:
+    def ack_batch(self, leases: Iterable[Lease[T]]) -> int:
         """Remove several handled events, and return how many of the leases were valid."""
         checked = [_check_lease(lease) for lease in leases]
         return sum(map(self.ack, checked))
 
-    def nack(self, lease: Lease, delay: Duration = 0) -> bool:
+    def nack(self, lease: Lease[T], delay: Duration = 0) -> bool:
         """Redeliver an event after parking its group for `delay` seconds. Return False if the lease is not valid."""
         parked_for = 0 if delay is None else units.not_negative(delay, "delay")
         with self._lock:
@@ -223,11 +225,12 @@ class InMemoryTransport(Transport):
 
 
 @public("rota.types")
-class InMemoryLease:
+class InMemoryLease(Generic[T_co]):
     """A `Lease` on an event of an `InMemoryTransport`. Settle it with that transport's `ack` or `nack`."""
 
     def __init__(self, transport: InMemoryTransport, group: _Group, worker_id: str, now: int, visibility: int) -> None:
-        self.seq, self.event = group.events[0]
+        self.seq, event = group.events[0]
+        self.event: T_co = event
         self.group_id = group.id
         self.attempts = group.attempts
         self.worker_id = worker_id

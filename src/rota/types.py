@@ -6,8 +6,10 @@ from rota.client._async.transport import AsyncStoredLease, AsyncStoredTransport
 from rota.client._sync.listener import Listener
 from rota.client._sync.schedules import Schedules
 from rota.client._sync.transport import StoredLease, StoredTransport
+from rota.client.options import All
 from rota.in_memory import InMemoryLease
 from rota.serialization.codecs import Codec
+from rota.tasks.options import TaskDefaults
 from rota.tasks.resources import Resource
 from rota.tasks.result import Results
 from rota.tasks.task import AsyncTask, Enqueuer
@@ -15,6 +17,7 @@ from rota.utils.clock import Clock
 from rota.utils.units import Duration, Instant
 
 __all__ = [
+    "All",
     "AsyncListener",
     "AsyncSchedules",
     "AsyncStoredLease",
@@ -32,4 +35,5 @@ __all__ = [
     "Schedules",
     "StoredLease",
     "StoredTransport",
+    "TaskDefaults",
 ]

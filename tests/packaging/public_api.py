@@ -39,19 +39,17 @@ PUBLIC_CONSTRUCTORS = {
 }
 
 # Their own members are not public.
-SUBCLASSES = {"AsyncTask": "rota.Task", "DjangoApp": "rota.App", "Results": "list"}
+SUBCLASSES = {"All": "sentinel", "AsyncTask": "rota.Task", "DjangoApp": "rota.App", "Results": "list"}
 
 # These have no underscore because Rota's packages share them. Keep them out of docs/reference too.
-JOB_INTERNALS = {"context", "claim", "deadline"}
 INTERNAL_MEMBERS = {
-    "Job": JOB_INTERNALS,
+    "Job": {"context", "claim"},
     "ManualClock": {"jump_to", "now_microseconds", "subscribe"},
     "Queue": {"context"},
     "Rate": {"interval", "unit"},
     "Resource": {"is_async", "is_open", "is_per_job"},
     "RotaBackend": {"rota_config"},
     "Store": {"session"},
-    "StoredLease": JOB_INTERNALS,
     "Testing": {"binding"},
     "Transaction": {"session"},
     "TypedCodec": {"for_results"},

@@ -80,7 +80,7 @@ def _write_groups(store: rota.Store, clock: ManualClock) -> None:
     store.queue("steps", ordered=True, on_dead="pause", keep_dead=90 * DAY).enqueue_many(
         [JobSpec([group, number], group=group) for number in range(3) for group in ("a", "b", "c", "d")]
     )
-    steps = store.queue("steps", max_attempts=1)
+    steps = store.queue("steps")
     first, second = steps.claim_batch("worker", 3)[:2]
     first.ack()
     second.fail("the step is wrong")

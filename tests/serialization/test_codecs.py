@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rota.errors import PayloadError, PayloadTooLarge
-from rota.serialization.codecs import MAX_DEPTH, JsonCodec, from_text, to_text
+from rota.serialization.codecs import MAX_DEPTH, JsonCodec, decode_or_error, to_text
 
 codec = JsonCodec()
 text = st.text(st.characters(exclude_categories=("Cs",)))
@@ -135,7 +135,7 @@ def test_deep_nesting_and_cycles_are_rejected() -> None:
 def test_invalid_json_is_a_payload_error(stored: str) -> None:
     with pytest.raises(PayloadError, match="JSON"):
         codec.decode(stored)
-    assert isinstance(from_text(codec, stored), PayloadError)
+    assert isinstance(decode_or_error(codec, stored), PayloadError)
 
 
 def test_surrounding_whitespace_is_accepted() -> None:
@@ -166,7 +166,7 @@ def test_custom_codec_must_return_storable_text(result: Any) -> None:
 
 
 def test_decode_error_is_returned_as_the_payload() -> None:
-    error = from_text(BrokenCodec(""), "stored")
+    error = decode_or_error(BrokenCodec(""), "stored")
     assert isinstance(error, PayloadError)
     assert isinstance(error.__cause__, KeyError)
     assert "KeyError" in str(error)

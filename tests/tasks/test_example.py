@@ -41,5 +41,6 @@ def test_a_request_waits_for_its_result(url: str) -> None:
 @pytest.mark.parametrize("command", CHECKERS, ids=lambda command: command[0].name)
 def test_type_checkers_accept_the_example_and_find_all_mistakes(command: list[Any]) -> None:
     files = ["tasks/example.py", "tasks/mistakes.py", "tasks/workflows/typed.py", "client/typed_transports.py"]
+    files += ["client/typed_payloads.py"]
     done = subprocess.run([*command, *files], cwd=HERE.parent, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -17,7 +17,7 @@ from rota.utils.redaction import hides_locals
 def open(
     url: str | Target | None = None,
     *,
-    clock: Clock | None = None,
+    clock: Clock | Callable[[], float] | None = None,
     codec: Codec | None = None,
     rng: Random | None = None,
     max_payload_bytes: int = MAX_PAYLOAD_BYTES,
@@ -29,7 +29,8 @@ def open(
         url: `memory://`, `memory://name`, `sqlite:///relative.db`, `sqlite:////absolute.db`,
             `postgresql://user@host/database`, `redis://host:6379/0`, or a redis-py client. Defaults to the `ROTA_URL`
             environment variable, then to `sqlite:///rota.db`.
-        clock: Replaces the engine's clock, for example with `rota.testing.ManualClock`.
+        clock: Replaces the engine's clock with a `rota.testing.ManualClock`, a function that returns POSIX seconds,
+            or an object with such a `now` method.
         codec: Default codec for payloads and results. Defaults to strict JSON.
         rng: Source of jitter. Pass a seeded `random.Random` for reproducible tests.
         max_payload_bytes: Maximum size of an encoded payload or result. Defaults to 1 MiB.
@@ -57,7 +58,7 @@ def open(
 def aopen(
     url: str | Target | None = None,
     *,
-    clock: Clock | None = None,
+    clock: Clock | Callable[[], float] | None = None,
     codec: Codec | None = None,
     rng: Random | None = None,
     max_payload_bytes: int = MAX_PAYLOAD_BYTES,

@@ -2,25 +2,17 @@
 
 from dataclasses import dataclass, field, fields
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Generic
+from typing import Any, Generic
 
 from rota.model.rows import UniqueUntil
 from rota.utils.exports import public
+from rota.utils.generics import T_co
 from rota.utils.units import Duration, Instant
-
-if TYPE_CHECKING:  # TypeVar defaults need Python 3.13 at run time.
-    from typing_extensions import TypeVar
-
-    R = TypeVar("R", covariant=True, default=Any)
-else:
-    from typing import TypeVar
-
-    R = TypeVar("R", covariant=True)
 
 
 @public()
 @dataclass(slots=True, repr=False, eq=False)
-class JobSpec(Generic[R]):
+class JobSpec(Generic[T_co]):
     """A job that has not been enqueued yet, for bulk enqueues, batches and schedules.
 
     The fields are the arguments of `Queue.enqueue`, and `None` means the queue handle's default. The type parameter is

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from rota.errors import PayloadError, PayloadTooLarge
 from rota.utils.exports import public
+from rota.utils.generics import T
 from rota.utils.validation import is_utf8
 
 MAX_PAYLOAD_BYTES = 1024 * 1024
@@ -19,10 +20,10 @@ to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=F
 
 @public("rota.types")
 @runtime_checkable
-class Codec(Protocol):
-    """The interface for custom payload serialization."""
+class Codec(Protocol[T]):
+    """The interface for custom payload serialization. The type parameter is the payload type."""
 
-    def encode(self, obj: Any, /) -> str:
+    def encode(self, obj: T, /) -> str:
         """Serialize a payload or result.
 
         Args:
@@ -35,7 +36,7 @@ class Codec(Protocol):
             PayloadError: If the value would not survive a round trip.
         """
 
-    def decode(self, text: str, /) -> Any:
+    def decode(self, text: str, /) -> T:
         """Deserialize a payload or result.
 
         Args:
@@ -111,31 +112,38 @@ def to_text(codec: Codec, obj: Any, limit: int) -> str:
     return text
 
 
-def from_text(codec: Codec, text: str) -> Any:
-    """Decode text. A `PayloadError` is returned rather than raised, so that one bad job cannot break a listing."""
+def decode(codec: Codec, stored: str | Unencoded) -> Any:
+    """Decode a stored payload or result. Whatever the codec raises becomes a `PayloadError`."""
+    if isinstance(stored, Unencoded):
+        if codec is JSON or _find_problem(stored.value, MAX_DEPTH):
+            return stored.value
+        # Only the consumer has a codec. Give it the text that a durable engine would have stored.
+        stored = JSON.encode(stored.value)
     try:
-        return codec.decode(text)
+        return codec.decode(stored)
+    except PayloadError:
+        raise
+    except Exception as cause:
+        problem = f"{type(cause).__name__}: {cause}"
+        raise PayloadError(f"{type(codec).__name__} cannot decode the payload: {problem}") from cause
+
+
+def decode_or_error(codec: Codec, stored: str | Unencoded) -> Any:
+    """Like `decode`, but return the `PayloadError`, so that one bad job cannot break a listing."""
+    try:
+        return decode(codec, stored)
     except PayloadError as error:
         return error
-    except Exception as cause:
-        wrapped = PayloadError(f"{type(codec).__name__} cannot decode the payload: {type(cause).__name__}: {cause}")
-        wrapped.__cause__ = cause
-        return wrapped
-
-
-def decode_payload(codec: Codec, stored: str | Unencoded) -> Any:
-    """Like `from_text`, but also accept an event that was stored by reference."""
-    return stored.value if isinstance(stored, Unencoded) else from_text(codec, stored)
 
 
 def decode_headers(text: str | None) -> dict[str, str]:
     """Parse a job's stored headers. Corrupt ones count as empty, and `headers_error` reports them."""
-    headers = from_text(JSON, text) if text else {}
+    headers = decode_or_error(JSON, text) if text else {}
     return headers if isinstance(headers, dict) and all(isinstance(value, str) for value in headers.values()) else {}
 
 
 def headers_error(text: str | None) -> PayloadError | None:
-    """Return the error that stands in for the payload of a job whose stored headers are corrupt."""
+    """Return an error if a job's stored headers are corrupt. Its payload then counts as undecodable."""
     is_corrupt = text not in (None, "", "{}") and not decode_headers(text)
     return PayloadError("the job's stored headers are corrupt: delete it and enqueue it again") if is_corrupt else None
 

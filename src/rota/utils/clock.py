@@ -16,7 +16,7 @@ from rota.utils.units import MICROSECONDS
 @public("rota.types")
 @runtime_checkable
 class Clock(Protocol):
-    """A source of time for `rota.open(clock=…)`."""
+    """A source of time for `clock=`, which also takes a function that returns POSIX seconds, such as `time.time`."""
 
     def now(self) -> float:
         """Return the current time in POSIX seconds."""
@@ -49,7 +49,7 @@ def wall_clock() -> int:
     return time.time_ns() // 1_000
 
 
-def clock_reader(clock: Clock | None) -> Callable[[], int]:
+def clock_reader(clock: Clock | Callable[[], float] | None) -> Callable[[], int]:
     """Validate a `clock=` argument and return a function that reads it in microseconds."""
     if clock is None:
         return wall_clock
@@ -57,9 +57,10 @@ def clock_reader(clock: Clock | None) -> Callable[[], int]:
         raise TypeError(f"clock must be an instance, got the class {clock!r}: write {clock.__name__}(…)")
     if isinstance(clock, ControllableClock):
         return clock.now_microseconds
-    if not isinstance(clock, Clock):
-        raise TypeError(f"clock must have a now() method that returns POSIX seconds, got {clock!r}")
-    return _ClockReader(clock.now)
+    for now in (getattr(clock, "now", None), clock):
+        if callable(now):
+            return _ClockReader(now)
+    raise TypeError(f"clock must be a function that returns POSIX seconds, or have such a now() method, got {clock!r}")
 
 
 @dataclass(frozen=True)
@@ -69,4 +70,8 @@ class _ClockReader:
     now: Callable[[], float]
 
     def __call__(self) -> int:
-        return round(self.now() * MICROSECONDS)
+        seconds = self.now()
+        try:
+            return round(seconds * MICROSECONDS)
+        except TypeError:
+            raise TypeError(f"clock must return POSIX seconds, as time.time does, got {seconds!r}") from None

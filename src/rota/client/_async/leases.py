@@ -52,6 +52,8 @@ async def _claim_once(context: QueueContext, request: ClaimRequest) -> list[Clai
     result = await runtime.claim(context, request)
     if result.dead_ids:
         context.session.notifier.wake(*result.dead_ids)
+    if (handle_options := context.consumer_options) and handle_options.warn_if_ignored(result.claims, request):
+        context.consumer_options = None
     return result.claims
 
 
@@ -152,7 +154,9 @@ async def renew(context: QueueContext, jobs: Sequence[ClaimedJob], extend: Durat
 
     renewed = set()
     for job, deadline, stored_progress in zip(jobs, deadlines, progress, strict=True):
-        if deadline is not None:
+        if deadline is None:
+            claims.record_lost_lease(job)
+        else:
             claims.record_heartbeat(job, deadline, stored_progress)
             renewed.add(job)
             if stored_progress is not None:

@@ -40,7 +40,7 @@ class AsyncListener(AsyncIterator[str | None]):
                 await self._waiter.wait(min(remaining, POLL_INTERVAL))
         return self._received.popleft()
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Unsubscribe and end the iteration."""
         self._finalizer()
 

@@ -3,61 +3,101 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, cast
+from typing import Generic
 
 from rota.client import options
 from rota.client._async import leases
 from rota.client._async.job import AsyncJob
 from rota.client._async.protocols import AsyncLease, AsyncTransport
 from rota.client._async.queue import AsyncQueue
-from rota.client.claims import ClaimedJob
 from rota.client.session import Tx
 from rota.model.job_spec import JobSpec
 from rota.utils import units, validation
 from rota.utils.exports import public
+from rota.utils.generics import T, T_co
 from rota.utils.units import Duration
 
 
 @public("rota.types")
-class AsyncStoredLease(AsyncJob):
-    """A lease on an event in a store. It is also a claimed job, so it can `fail`, report progress and so on."""
+class AsyncStoredLease(Generic[T_co]):
+    """A `Lease` on an event in a store. Settle it with its transport's `ack` or `nack`."""
+
+    def __init__(self, job: AsyncJob[T_co]) -> None:
+        self._job = job
+
+    @property
+    def job(self) -> AsyncJob[T_co]:
+        """The job that stores the event, for what only a store offers, such as `fail` and `progress`."""
+        return self._job
 
     @property
     def seq(self) -> int:
         """The event's sequence number, which is also its job ID. Later events have higher numbers."""
-        return self.id
+        return self._job.id
 
     @property
     def group_id(self) -> str:
         """The event's group."""
-        return self.group or ""
+        return self._job.group or ""
 
     @property
-    def event(self) -> Any:
-        """The published event."""
-        return self.payload
+    def event(self) -> T_co:
+        """The published event.
+
+        Raises:
+            PayloadError: If the codec cannot decode it. The event blocks its group until you call `lease.job.fail()`.
+        """
+        return self._job.payload
 
     @property
-    def job(self) -> AsyncJob:
-        """The underlying job, for `heartbeat`, `fail`, `attempts` and so on."""
-        return self
+    def attempts(self) -> int:
+        """The number of this delivery, starting at 1."""
+        return self._job.attempts
+
+    @property
+    def worker_id(self) -> str:
+        """The consumer that holds the lease."""
+        return self._job.worker_id
+
+    @property
+    def claim_expires_at(self) -> float:
+        """When the lease expires, in POSIX seconds, as of the last heartbeat."""
+        return self._job.claim_expires_at
+
+    async def heartbeat(self, extend: Duration | None = None, *, tx: Tx = None) -> bool:
+        """Renew the lease.
+
+        Args:
+            extend: Seconds from now until the lease expires. Defaults to the claim's visibility timeout.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease has expired or was settled, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        return await self._job.heartbeat(extend, tx=tx)
+
+    def __repr__(self) -> str:
+        return f"<Lease {self.seq} of group {self.group_id!r}, attempt {self.attempts}>"
 
 
 @public("rota.types")
-class AsyncStoredTransport(AsyncTransport):
+class AsyncStoredTransport(AsyncTransport[T]):
     """A transport in a store, created with `store.transport()`. Its writes can join a transaction.
 
     It is stored as an ordered queue, so `store.queue()` with the same name gives access to its statistics and dead
     letters.
     """
 
-    def __init__(self, queue: AsyncQueue) -> None:
+    def __init__(self, queue: AsyncQueue[T]) -> None:
         self._queue = queue
 
     async def publish(
         self,
         group_id: str,
-        event: Any,
+        event: T,
         priority: int = 0,
         *,
         unique_key: str | None = None,
@@ -80,13 +120,14 @@ class AsyncStoredTransport(AsyncTransport):
 
         Raises:
             PayloadError: If the event cannot be encoded or is too large.
+            ValueError: If `unique_for` is given without a `unique_key`.
         """
         group = validation.name(group_id, "group_id")
         return await self._queue.enqueue(
             event, group=group, priority=priority, unique_key=unique_key, unique_for=unique_for, tx=tx
         )
 
-    async def publish_many(self, events: Iterable[options.Event], *, tx: Tx = None) -> list[int]:
+    async def publish_many(self, events: Iterable[options.Event[T]], *, tx: Tx = None) -> list[int]:
         """Append several events atomically, in one operation.
 
         Args:
@@ -109,7 +150,7 @@ class AsyncStoredTransport(AsyncTransport):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> AsyncStoredLease | None:
+    ) -> AsyncStoredLease[T] | None:
         """Lease the oldest event of the least recently served group that has no event in flight.
 
         Args:
@@ -132,7 +173,7 @@ class AsyncStoredTransport(AsyncTransport):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> list[AsyncStoredLease]:
+    ) -> list[AsyncStoredLease[T]]:
         """Lease the oldest events of several groups, in one operation.
 
         Args:
@@ -152,12 +193,12 @@ class AsyncStoredTransport(AsyncTransport):
 
     async def _claim(
         self, worker_id: str | None, n: int, visibility: Duration, min_priority: int | None, wait: Duration
-    ) -> list[AsyncStoredLease]:
+    ) -> list[AsyncStoredLease[T]]:
         context = self._queue.context
         claimed = await leases.claim(context, worker_id, n, visibility, min_priority, wait)
-        return [AsyncStoredLease(context, claim) for claim in claimed]
+        return [AsyncStoredLease(AsyncJob(context, claim)) for claim in claimed]
 
-    async def ack(self, lease: AsyncLease, *, tx: Tx = None) -> bool:
+    async def ack(self, lease: AsyncLease[T], *, tx: Tx = None) -> bool:
         """Remove a handled event and unblock its group.
 
         Args:
@@ -173,7 +214,7 @@ class AsyncStoredTransport(AsyncTransport):
         job = _as_job(lease)
         return leases.belongs_to(self._queue.context, job, tx) and await job.ack(tx=tx)
 
-    async def ack_batch(self, leases: Iterable[AsyncLease], *, tx: Tx = None) -> int:
+    async def ack_batch(self, leases: Iterable[AsyncLease[T]], *, tx: Tx = None) -> int:
         """Remove several handled events in one operation, skipping those whose lease is no longer valid.
 
         Args:
@@ -188,7 +229,7 @@ class AsyncStoredTransport(AsyncTransport):
         """
         return await self._queue.ack_batch(map(_as_job, leases), tx=tx)
 
-    async def nack(self, lease: AsyncLease, delay: Duration = 0, *, tx: Tx = None) -> bool:
+    async def nack(self, lease: AsyncLease[T], delay: Duration = 0, *, tx: Tx = None) -> bool:
         """Return an event to the head of its group for redelivery.
 
         Args:
@@ -207,11 +248,11 @@ class AsyncStoredTransport(AsyncTransport):
         job = _as_job(lease)
         return leases.belongs_to(self._queue.context, job, tx) and await job.retry(delay=delay or 0, tx=tx)
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""
 
 
-def _as_job(lease: AsyncLease) -> AsyncJob:
-    if not isinstance(lease, ClaimedJob):
+def _as_job(lease: AsyncLease[T]) -> AsyncJob[T]:
+    if not isinstance(lease, AsyncStoredLease):
         raise TypeError(f"lease must be a lease that this transport's claim() returned, got {lease!r}")
-    return cast(AsyncJob, lease)
+    return lease.job

@@ -12,16 +12,17 @@ from rota.model import rules
 from rota.model.rows import PauseScope, Settlement
 from rota.utils import units
 from rota.utils.exports import public
+from rota.utils.generics import T_co
 from rota.utils.tracebacks import clean_error
 from rota.utils.units import Duration
 
 
 @public()
-class Job(claims.ClaimedJob):
+class Job(claims.ClaimedJob[T_co]):
     """A claimed job, leased to you until `claim_expires_at`.
 
     Settle it with `ack`, `retry`, `fail` or `release`, and call `heartbeat` if you need more time. If the lease expires
-    first, the job is redelivered.
+    first, the job is redelivered. The type parameter is the payload type, as in `Job[Order]`, and defaults to `Any`.
     """
 
     def ack(self, result: Any = None, *, tx: Tx = None) -> bool:

@@ -4,16 +4,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from rota.client import options
 from rota.utils.exports import public
+from rota.utils.generics import T, T_co
 from rota.utils.units import Duration
 
 
 @public()
 @runtime_checkable
-class Lease(Protocol):
+class Lease(Protocol[T_co]):
     """A claimed event. While the lease is valid, no other consumer gets an event from its group."""
 
     @property
@@ -27,8 +28,12 @@ class Lease(Protocol):
         ...
 
     @property
-    def event(self) -> Any:
-        """The published event."""
+    def event(self) -> T_co:
+        """The published event.
+
+        Raises:
+            PayloadError: If the codec of a stored transport cannot decode it.
+        """
         ...
 
     @property
@@ -60,10 +65,11 @@ class Lease(Protocol):
 
 @public()
 @runtime_checkable
-class Transport(Protocol):
+class Transport(Protocol[T]):
     """An event transport with FIFO order per group. Use this protocol in annotations, to accept any transport.
 
-    Each group has at most one event in flight, and groups are served round robin.
+    Each group has at most one event in flight, and groups are served round robin. The type parameter is the event
+    type, as in `Transport[Order]`, and defaults to `Any`.
 
     Examples:
         >>> transport = store.transport("orders")
@@ -75,7 +81,7 @@ class Transport(Protocol):
         True
     """
 
-    def publish(self, group_id: str, event: Any, priority: int = 0) -> int:
+    def publish(self, group_id: str, event: T, priority: int = 0) -> int:
         """Append an event to a group.
 
         Args:
@@ -91,7 +97,7 @@ class Transport(Protocol):
         """
         ...
 
-    def publish_many(self, events: Iterable[options.Event]) -> list[int]:
+    def publish_many(self, events: Iterable[options.Event[T]]) -> list[int]:
         """Append several events atomically, in one operation.
 
         Args:
@@ -112,7 +118,7 @@ class Transport(Protocol):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> Lease | None:
+    ) -> Lease[T] | None:
         """Lease the oldest event of the least recently served group that has no event in flight.
 
         Args:
@@ -134,7 +140,7 @@ class Transport(Protocol):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> Sequence[Lease]:
+    ) -> Sequence[Lease[T]]:
         """Lease the oldest events of several groups, in one operation.
 
         Args:
@@ -152,7 +158,7 @@ class Transport(Protocol):
         """
         ...
 
-    def ack(self, lease: Lease) -> bool:
+    def ack(self, lease: Lease[T]) -> bool:
         """Remove a handled event and unblock its group.
 
         Args:
@@ -163,7 +169,7 @@ class Transport(Protocol):
         """
         ...
 
-    def ack_batch(self, leases: Iterable[Lease]) -> int:
+    def ack_batch(self, leases: Iterable[Lease[T]]) -> int:
         """Remove several handled events in one operation, skipping those whose lease is no longer valid.
 
         Args:
@@ -174,7 +180,7 @@ class Transport(Protocol):
         """
         ...
 
-    def nack(self, lease: Lease, delay: Duration = 0) -> bool:
+    def nack(self, lease: Lease[T], delay: Duration = 0) -> bool:
         """Return an event to the head of its group for redelivery.
 
         Args:

@@ -5,11 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Self
+from typing import Any, Self, Unpack
 
 from rota.client._sync import runtime
 from rota.client._sync.queue import Queue
 from rota.client.context import QueueContext
+from rota.client.options import EnqueueOptions
 from rota.client.session import TransactionState
 from rota.errors import OutcomeUnknown, RotaError
 from rota.utils import validation
@@ -40,7 +41,7 @@ class Transaction(TransactionState):
         """The driver's connection, for your own SQL. `None` on the memory and Redis engines."""
         return self._active().connection
 
-    def enqueue(self, queue: str, payload: Any, **options: Any) -> int:
+    def enqueue(self, queue: str, payload: Any, **options: Unpack[EnqueueOptions]) -> int:
         """Enqueue a job in this transaction without creating a queue handle.
 
         Args:

@@ -4,61 +4,101 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, cast
+from typing import Generic
 
 from rota.client import options
 from rota.client._sync import leases
 from rota.client._sync.job import Job
 from rota.client._sync.protocols import Lease, Transport
 from rota.client._sync.queue import Queue
-from rota.client.claims import ClaimedJob
 from rota.client.session import Tx
 from rota.model.job_spec import JobSpec
 from rota.utils import units, validation
 from rota.utils.exports import public
+from rota.utils.generics import T, T_co
 from rota.utils.units import Duration
 
 
 @public("rota.types")
-class StoredLease(Job):
-    """A lease on an event in a store. It is also a claimed job, so it can `fail`, report progress and so on."""
+class StoredLease(Generic[T_co]):
+    """A `Lease` on an event in a store. Settle it with its transport's `ack` or `nack`."""
+
+    def __init__(self, job: Job[T_co]) -> None:
+        self._job = job
+
+    @property
+    def job(self) -> Job[T_co]:
+        """The job that stores the event, for what only a store offers, such as `fail` and `progress`."""
+        return self._job
 
     @property
     def seq(self) -> int:
         """The event's sequence number, which is also its job ID. Later events have higher numbers."""
-        return self.id
+        return self._job.id
 
     @property
     def group_id(self) -> str:
         """The event's group."""
-        return self.group or ""
+        return self._job.group or ""
 
     @property
-    def event(self) -> Any:
-        """The published event."""
-        return self.payload
+    def event(self) -> T_co:
+        """The published event.
+
+        Raises:
+            PayloadError: If the codec cannot decode it. The event blocks its group until you call `lease.job.fail()`.
+        """
+        return self._job.payload
 
     @property
-    def job(self) -> Job:
-        """The underlying job, for `heartbeat`, `fail`, `attempts` and so on."""
-        return self
+    def attempts(self) -> int:
+        """The number of this delivery, starting at 1."""
+        return self._job.attempts
+
+    @property
+    def worker_id(self) -> str:
+        """The consumer that holds the lease."""
+        return self._job.worker_id
+
+    @property
+    def claim_expires_at(self) -> float:
+        """When the lease expires, in POSIX seconds, as of the last heartbeat."""
+        return self._job.claim_expires_at
+
+    def heartbeat(self, extend: Duration | None = None, *, tx: Tx = None) -> bool:
+        """Renew the lease.
+
+        Args:
+            extend: Seconds from now until the lease expires. Defaults to the claim's visibility timeout.
+            tx: A store transaction or your own database connection to commit with.
+
+        Returns:
+            True, or False if the lease has expired or was settled, in which case nothing changes.
+
+        Raises:
+            LeaseLost: Instead of returning False, if `tx` is given.
+        """
+        return self._job.heartbeat(extend, tx=tx)
+
+    def __repr__(self) -> str:
+        return f"<Lease {self.seq} of group {self.group_id!r}, attempt {self.attempts}>"
 
 
 @public("rota.types")
-class StoredTransport(Transport):
+class StoredTransport(Transport[T]):
     """A transport in a store, created with `store.transport()`. Its writes can join a transaction.
 
     It is stored as an ordered queue, so `store.queue()` with the same name gives access to its statistics and dead
     letters.
     """
 
-    def __init__(self, queue: Queue) -> None:
+    def __init__(self, queue: Queue[T]) -> None:
         self._queue = queue
 
     def publish(
         self,
         group_id: str,
-        event: Any,
+        event: T,
         priority: int = 0,
         *,
         unique_key: str | None = None,
@@ -81,13 +121,14 @@ class StoredTransport(Transport):
 
         Raises:
             PayloadError: If the event cannot be encoded or is too large.
+            ValueError: If `unique_for` is given without a `unique_key`.
         """
         group = validation.name(group_id, "group_id")
         return self._queue.enqueue(
             event, group=group, priority=priority, unique_key=unique_key, unique_for=unique_for, tx=tx
         )
 
-    def publish_many(self, events: Iterable[options.Event], *, tx: Tx = None) -> list[int]:
+    def publish_many(self, events: Iterable[options.Event[T]], *, tx: Tx = None) -> list[int]:
         """Append several events atomically, in one operation.
 
         Args:
@@ -110,7 +151,7 @@ class StoredTransport(Transport):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> StoredLease | None:
+    ) -> StoredLease[T] | None:
         """Lease the oldest event of the least recently served group that has no event in flight.
 
         Args:
@@ -133,7 +174,7 @@ class StoredTransport(Transport):
         min_priority: int | None = None,
         *,
         wait: Duration = 0,
-    ) -> list[StoredLease]:
+    ) -> list[StoredLease[T]]:
         """Lease the oldest events of several groups, in one operation.
 
         Args:
@@ -153,12 +194,12 @@ class StoredTransport(Transport):
 
     def _claim(
         self, worker_id: str | None, n: int, visibility: Duration, min_priority: int | None, wait: Duration
-    ) -> list[StoredLease]:
+    ) -> list[StoredLease[T]]:
         context = self._queue.context
         claimed = leases.claim(context, worker_id, n, visibility, min_priority, wait)
-        return [StoredLease(context, claim) for claim in claimed]
+        return [StoredLease(Job(context, claim)) for claim in claimed]
 
-    def ack(self, lease: Lease, *, tx: Tx = None) -> bool:
+    def ack(self, lease: Lease[T], *, tx: Tx = None) -> bool:
         """Remove a handled event and unblock its group.
 
         Args:
@@ -174,7 +215,7 @@ class StoredTransport(Transport):
         job = _as_job(lease)
         return leases.belongs_to(self._queue.context, job, tx) and job.ack(tx=tx)
 
-    def ack_batch(self, leases: Iterable[Lease], *, tx: Tx = None) -> int:
+    def ack_batch(self, leases: Iterable[Lease[T]], *, tx: Tx = None) -> int:
         """Remove several handled events in one operation, skipping those whose lease is no longer valid.
 
         Args:
@@ -189,7 +230,7 @@ class StoredTransport(Transport):
         """
         return self._queue.ack_batch(map(_as_job, leases), tx=tx)
 
-    def nack(self, lease: Lease, delay: Duration = 0, *, tx: Tx = None) -> bool:
+    def nack(self, lease: Lease[T], delay: Duration = 0, *, tx: Tx = None) -> bool:
         """Return an event to the head of its group for redelivery.
 
         Args:
@@ -212,7 +253,7 @@ class StoredTransport(Transport):
         """Do nothing. The store owns all resources, so the transport stays usable until the store is closed."""
 
 
-def _as_job(lease: Lease) -> Job:
-    if not isinstance(lease, ClaimedJob):
+def _as_job(lease: Lease[T]) -> Job[T]:
+    if not isinstance(lease, StoredLease):
         raise TypeError(f"lease must be a lease that this transport's claim() returned, got {lease!r}")
-    return cast(Job, lease)
+    return lease.job

@@ -8,6 +8,7 @@ from functools import partial
 from starlette.exceptions import HTTPException
 
 from rota import AsyncStore, DeadLetterFilter
+from rota.client.options import ALL, given
 from rota.utils.commands import Command
 from rota.web.actions import filter_options
 from rota.web.context import PAGE_SIZE, Context, Page
@@ -23,9 +24,9 @@ _DEFAULT_RATE = 50
 async def failure_list(context: Context) -> Page:
     """List the errors of retrying and dead jobs, most frequent first."""
     store, queue = context.store, context.name("queue")
-    where = DeadLetterFilter(error=context.text("error"), since=context.failed_since)
+    where = DeadLetterFilter(**given(error=context.text("error"), since=context.failed_since))
     load = partial(_load_reports, store, queue, where)
-    is_cacheable = queue is None and where.error is None
+    is_cacheable = queue is None and where.error is ALL
     retrying, dead = await (context.cached(("failures", context.text("since")), load) if is_cacheable else load())
     values = {
         "retrying": retrying,
@@ -36,7 +37,7 @@ async def failure_list(context: Context) -> Page:
         "can_change_dead": context.filters_only_by("queue", "error", "since"),
         "allowed": await context.allowed("redrive", "purge", "run-now"),
     }
-    return Page("failures.html", "Failures", values, auto_refresh=where.error is None)
+    return Page("failures.html", "Failures", values, auto_refresh=where.error is ALL)
 
 
 async def _load_reports(
@@ -64,7 +65,7 @@ async def redrive(context: Context) -> Page:
     queue, cause = context.store.queue(context.required_name("queue")), context.text("cause")
     if cause is None:
         raise HTTPException(400, "Invalid URL: cause is required.")
-    where = DeadLetterFilter(cause=cause, error=context.text("error"), since=context.failed_since)
+    where = DeadLetterFilter(cause=cause, **given(error=context.text("error"), since=context.failed_since))
     groups = await queue.failures(where)
     dry_run = await queue.redrive(where=where, limit=_DRY_RUN_LIMIT, dry_run=True)
     sample = [await queue.get_job(id) for id in context.integers("sample")[:_SAMPLE_SIZE]]
