@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import threading
 import time
+import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import takewhile
 from typing import Any
 
 import pytest
+import redis
 
 import rota
 from rota import JobSpec
@@ -192,7 +196,7 @@ def test_a_deadlock_ends_before_the_busy_timeout(valkey_url: str, monkeypatch: p
     with rota.open(valkey_url, busy_timeout=FOREVER) as store, ThreadPoolExecutor() as threads:
         calls = [threads.submit(enqueue, *keys) for keys in ("ab", "ba")]
         errors = [type(call.exception(WAIT_TIMEOUT)) for call in calls]
-        assert rota.EngineBusy in errors
+        assert rota.TransactionAborted in errors
         enqueue_in_transaction(store, store.queue("mail"), "a", "b")
         assert store.queue("mail").stats().pending == 2
 
@@ -264,3 +268,18 @@ def test_a_call_that_outlives_its_transaction_takes_no_lock(valkey_server: Serve
                 assert await tx.enqueue("mail", "in time", unique_key="k") == job_id
 
     asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
+
+
+def test_waiting_for_a_key_does_not_list_the_queues_locks(valkey_url: str) -> None:
+    with rota.open(valkey_url, busy_timeout=0.05) as store, ThreadPoolExecutor() as threads:
+
+        def wait() -> None:
+            with store.transaction() as waiter:
+                waiter.enqueue("mail", 2, unique_key="digest")
+
+        with store.transaction() as holder, redis.from_url(valkey_url) as client, client.monitor() as monitor:
+            holder.enqueue("mail", 1, unique_key="digest")
+            assert isinstance(threads.submit(wait).exception(WAIT_TIMEOUT), rota.EngineBusy)
+            client.echo(marker := uuid.uuid4().hex)
+            commands = list(takewhile(lambda line: marker not in line, (each["command"] for each in monitor.listen())))
+    assert not [command for command in commands if re.fullmatch(r"ZRANGE \S*mail\S*locks 0 -1", command)]

@@ -9,7 +9,7 @@ import math
 import random
 from time import monotonic
 
-from rota.errors import EngineBusy
+from rota.errors import EngineBusy, TransactionAborted
 
 MIN_POLL_INTERVAL = 0.002
 MAX_POLL_INTERVAL = 1.0
@@ -34,11 +34,19 @@ class LockWait:
         """By the text of the refusal, which names the lock and its holder."""
 
     def delay_after(self, refusal: EngineBusy) -> float:
-        """Return the seconds until the next attempt, or raise `refusal` if there is to be none."""
+        """Return the seconds until the next attempt.
+
+        Raises:
+            EngineBusy: `refusal` itself, if the timeout has passed or waiting cannot help.
+            TransactionAborted: If the transaction seems to be in a deadlock.
+        """
         now = monotonic()
         waited = now - self._started_at
         waited_for_holder = now - self._first_seen_at.setdefault(str(refusal), now)
-        if not refusal.job_locked or waited >= self._timeout or waited_for_holder >= self._timeout_per_holder:
+        if not refusal.job_locked or waited >= self._timeout:
             raise refusal
+        if waited_for_holder >= self._timeout_per_holder:
+            message = f"gave up on a probable deadlock ({refusal}): run the whole transaction again"
+            raise TransactionAborted(message, transient=True) from refusal
         # The more transactions compete, the longer they wait. Polling less often then keeps their total load flat.
         return min(MIN_POLL_INTERVAL + waited / 2, MAX_POLL_INTERVAL) * random.random()

@@ -88,8 +88,9 @@ function locks.release_expired(queue)
     end
 end
 
--- Returns the transaction that holds a lock.
-local function find_holder(queue, name)
+-- Returns the transaction that has locked a job.
+local function find_holder(queue, job)
+    local name = job_lock(job)
     for _, member in ipairs(db.call('ZRANGE', queue.keys.locks, '0', '-1')) do
         local transaction, held = member:match('^(%x+):(.*)$')
         if held == name then
@@ -100,8 +101,7 @@ end
 
 -- Aborts the call with an error that the client retries. No part of the request may have been applied yet.
 -- A waiting transaction also learns who holds the lock, to tell a long line from a deadlock (locks.py).
-local function refuse(queue, subject, name)
-    local holder = context.transaction and find_holder(queue, name)
+local function refuse(queue, subject, holder)
     locks.release_expired(queue)
     queues.flush()
     local detail = holder and ' (' .. holder .. ')' or ''
@@ -111,7 +111,7 @@ end
 -- Aborts the call if another transaction has locked the job.
 function locks.check_job(queue, job)
     if job.is_locked and not (context.transaction and locks.is_held(queue, job_lock(job))) then
-        refuse(queue, 'job ' .. util.format_int(job.id), job_lock(job))
+        refuse(queue, 'job ' .. util.format_int(job.id), context.transaction and find_holder(queue, job))
     end
 end
 
@@ -119,6 +119,6 @@ end
 function locks.check_key(queue, key)
     local record = unique.get(queue, key)
     if record and record.transaction and record.transaction ~= context.transaction then
-        refuse(queue, 'the unique key ' .. key, 'key:' .. key)
+        refuse(queue, 'the unique key ' .. key, context.transaction and record.transaction)
     end
 end
