@@ -9,7 +9,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
@@ -395,6 +395,24 @@ def test_signals_end_a_hung_resource(store: rota.Store, when: str, mode: str) ->
     with not_hanging(), pytest.raises(KeyboardInterrupt) if mode == "blocking" else nullcontext():
         worker.run()
     assert worker.health().state == "idle"
+
+
+@MEMORY
+def test_second_signal_interrupts_a_sync_resource_after_a_burst(store: rota.Store) -> None:
+    worker, signals_sent = HandlerApp(store), list[int]()
+    worker.handles("q")(print)
+
+    @worker.resource
+    def client() -> Iterator[None]:
+        yield
+        for number in (1, 2):
+            signals_sent.append(number)
+            os.kill(os.getpid(), signal.SIGINT)
+            threading.Event().wait(0.1)
+
+    with not_hanging(), pytest.raises(KeyboardInterrupt):
+        worker.run(burst=True)
+    assert signals_sent == [1, 2]
 
 
 @MEMORY
