@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 
 from rota.worker.events import Events
@@ -11,15 +12,32 @@ from rota.worker.executors.base import DoneCallback, Executor, execute_async
 
 
 class AsyncioExecutor(Executor):
-    """Runs each job in its own asyncio task. Must be created in the task that runs the worker."""
+    """Runs each job of one queue in its own asyncio task. Must be created in the task that runs the worker.
 
-    def __init__(self, events: Events) -> None:
+    Args:
+        events: The worker's events.
+        max_unstarted: How many jobs may wait for the event loop to start them.
+    """
+
+    def __init__(self, events: Events, max_unstarted: int) -> None:
+        self.on_room: Callable[[], None] = lambda: None
+        """Called when `room` stops being 0."""
+        self.max_unstarted = max_unstarted
+        self._low_water = max_unstarted // 2
+        self._unstarted: set[Execution] = set()
         self._loop = asyncio.get_running_loop()
         self._worker_task = asyncio.current_task()
         self._events = events
 
+    @property
+    def room(self) -> int:
+        """How many more jobs may wait for the event loop. It is 0 until half are free, to keep claims large."""
+        unstarted = len(self._unstarted)
+        return self.max_unstarted - unstarted if unstarted <= self._low_water else 0
+
     def submit(self, execution: Execution, on_done: DoneCallback) -> None:
         """Schedule the job on the event loop."""
+        self._unstarted.add(execution)
         with suppress(RuntimeError):  # If the loop is closed, the worker shuts down and releases the job.
             self._loop.call_soon_threadsafe(self._create_task, execution, on_done)
 
@@ -35,6 +53,9 @@ class AsyncioExecutor(Executor):
         )
 
     async def _run(self, execution: Execution, on_done: DoneCallback) -> None:
+        self._unstarted.discard(execution)
+        if len(self._unstarted) == self._low_water:
+            self.on_room()
         decision = await execute_async(execution, self._events)
         if isinstance(decision.exception, asyncio.CancelledError) and self._is_loop_shutting_down():
             execution.interrupt("shutdown")
