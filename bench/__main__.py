@@ -11,7 +11,7 @@ from typing import NamedTuple
 import click
 
 from bench import scaling, transport, workflows, workloads
-from bench.libraries import CELERY_BROKERS, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
+from bench.libraries import CELERY_BROKERS, CONCURRENT_LIBRARIES, FLEET_LIBRARIES, LIBRARIES, PRODUCER_LIBRARIES
 from bench.report import Results, draw_chart, render_markdown
 from bench.servers import SERVERS, Server
 
@@ -42,6 +42,10 @@ def all_benchmarks(rounds: int) -> Iterator[Benchmark]:
             yield Benchmark("worker", library.database, library.name, partial(workloads.worker, library))
         for library in CELERY_BROKERS:
             yield Benchmark("broker", library.database, library.name, partial(workloads.celery_broker, library))
+        for slots in workloads.CONCURRENT_JOBS:
+            for library in CONCURRENT_LIBRARIES:
+                run = partial(workloads.concurrent_jobs, library, slots)
+                yield Benchmark("concurrent", library.database, library.name, run)
         for name in workflows.WORKFLOW_LIBRARIES:
             yield Benchmark("workflow", "PostgreSQL", name, partial(workflows.cost_per_step, name))
     for library in LIBRARIES:

@@ -60,6 +60,12 @@ FLEET_LIBRARIES = [
     for library in LIBRARIES
     if library.name in ("Rota", "Celery (prefork)", "Taskiq", "Procrastinate")
 ]
+# Thousands of async jobs at once. Both peers fetch in batches, and PgQueuer's semaphore is its only limit.
+CONCURRENT_LIBRARIES = [
+    replace(library, env={"BENCH_ASYNC": "1", "BENCH_BATCH_SIZE": "500"})
+    for library in LIBRARIES
+    if library.name in ("Rota", "Taskiq", "PgQueuer")
+]
 FEATURES = {
     "plain": Library("Rota", "any database", "rota_features_app", ROTA, 1, 30),
     "microbatch": Library("Rota", "any database", "rota_features_app", ROTA, 1, 2_000, {"BENCH_MICROBATCH": "1"}),

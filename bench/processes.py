@@ -1,6 +1,7 @@
 """Child processes and their resource usage."""
 
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -42,6 +43,24 @@ def cpu_seconds(pid: int) -> float:
 def memory_mb(pid: int) -> float:
     """Return the proportional set size of a process tree, which counts shared pages once."""
     return sum(process.memory_full_info().pss for process in process_tree(pid)) / 1e6
+
+
+@contextmanager
+def sample_memory(pid: int) -> Iterator[list[float]]:
+    """Append `memory_mb` to a list twice a second, until the block ends."""
+    samples, is_done = [memory_mb(pid)], threading.Event()
+
+    def sample() -> None:
+        while not is_done.wait(0.5):
+            samples.append(memory_mb(pid))
+
+    thread = threading.Thread(target=sample)
+    thread.start()
+    try:
+        yield samples
+    finally:
+        is_done.set()
+        thread.join()
 
 
 def count_connections(pid: int, port: int | None) -> int:

@@ -16,7 +16,7 @@ from bench.libraries import REDIS_BROKER
 from bench.scaling import SHAPES
 from bench.servers import SERVERS
 from bench.transport import BACKLOGS, BATCHES
-from bench.workloads import FLEETS, PRODUCERS
+from bench.workloads import CONCURRENT_JOBS, FLEETS, PRODUCERS
 
 BROKER = {
     "early ack": "Celery's broker: draining",
@@ -43,6 +43,7 @@ COMPARISONS = {
     "noop": "No-op jobs",
     "io": "10 ms jobs",
     "large": "100 KB payloads",
+    **{f"{slots} slots": f"{slots:,} concurrent jobs" for slots in CONCURRENT_JOBS},
     "p50": "Median latency at light load",
     **{f"{fleet}: p90": f"Fleet latency (p90), {fleet}" for fleet in FLEETS},
     **{mode: f"Enqueues from {mode}" for mode in PRODUCERS},
@@ -171,6 +172,16 @@ def render_markdown(results: Results) -> str:
         f"{os.cpu_count()} cores and Python {platform.python_version()}. See [the method](README.md).\n\n{versions}.\n",
         _summary(results),
         results.section("Throughput", "Jobs/s: median and range.", THROUGHPUT, ranges=True),
+        results.section(
+            "Concurrent jobs",
+            "Async jobs that wait a second, in one worker with 1,000 or 10,000 slots: median and range.",
+            {
+                f"{slots} slots{suffix}": f"{slots:,} slots: {title}"
+                for slots in CONCURRENT_JOBS
+                for suffix, title in (("", "jobs/s"), (" memory", "peak memory (MB)"))
+            },
+            ranges=True,
+        ),
         results.section(
             "Enqueueing",
             "Jobs/s with one job per call, from threads or asyncio tasks in one process: median and range.",

@@ -14,6 +14,7 @@ from bench.timestamps import open_timestamps
 URL = os.environ["BENCH_URL"]
 CONCURRENCY = int(os.environ["BENCH_CONCURRENCY"])
 PREFETCH = "BENCH_NO_PREFETCH" not in os.environ
+BATCH_SIZE = int(os.environ.get("BENCH_BATCH_SIZE", 0))
 JOB_SECONDS = float(os.environ["BENCH_JOB_SECONDS"])
 
 _started_at = open_timestamps(os.environ["BENCH_TIMESTAMPS"])

@@ -1,12 +1,15 @@
 import asyncio
 import json
+import os
 from contextlib import asynccontextmanager, nullcontext
 
 import asyncpg
 import uvloop
 from pgqueuer import AsyncpgDriver, AsyncpgPoolDriver, PgQueuer, Queries
 
-from bench.apps import CONCURRENCY, JOB_SECONDS, URL, async_work
+from bench.apps import BATCH_SIZE, CONCURRENCY, JOB_SECONDS, URL, async_work
+
+HARD_LIMIT = "BENCH_HARD_LIMIT" in os.environ
 
 queries: Queries
 
@@ -33,15 +36,16 @@ async def enqueue_many(calls):
 
 async def run_worker():
     app = PgQueuer(AsyncpgDriver(await asyncpg.connect(URL)))
-    # A semaphore limits concurrency without shrinking the batches that PgQueuer fetches.
-    slots = asyncio.Semaphore(CONCURRENCY) if JOB_SECONDS else nullcontext()
+    # A semaphore limits concurrency without shrinking the batches that PgQueuer fetches. With thousands of
+    # slots, its own limit leaves room for large batches, and keeps it from loading the whole backlog.
+    slots = asyncio.Semaphore(CONCURRENCY) if JOB_SECONDS and not HARD_LIMIT else nullcontext()
 
     @app.entrypoint("work")
     async def handle(job):
         async with slots:
             await async_work(*json.loads(job.payload))
 
-    await app.run(batch_size=500)
+    await app.run(batch_size=BATCH_SIZE or 500, max_concurrent_tasks=CONCURRENCY if HARD_LIMIT else None)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 import os
 
 import rota
-from bench.apps import CONCURRENCY, URL, work
+from bench.apps import CONCURRENCY, URL, async_work, work
 from rota.client import group_commit
 
 if "BENCH_NO_GROUP_COMMIT" in os.environ:
@@ -10,10 +10,13 @@ if "BENCH_NO_GROUP_COMMIT" in os.environ:
 app = rota.App(f"{URL}?create=true" if URL.startswith("postgresql") else URL)
 app.queue("default", concurrency=CONCURRENCY)
 
+if "BENCH_ASYNC" in os.environ:
+    task = app.task(async_work)
+else:
 
-@app.task(processes="BENCH_PROCESSES" in os.environ)
-def task(index: int, text: str) -> None:
-    work(index, text)
+    @app.task(processes="BENCH_PROCESSES" in os.environ)
+    def task(index: int, text: str) -> None:
+        work(index, text)
 
 
 enqueue, aenqueue = task.enqueue, task.aenqueue
