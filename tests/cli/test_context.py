@@ -13,7 +13,7 @@ import rota
 from rota.cli import main
 from rota.cli.errors import ExitCode
 from rota.utils.redaction import redact_url
-from support.cli import Cli, Shell, Terminal, make_dead_letters, states
+from support.cli import Cli, Result, Shell, Terminal, make_dead_letters, states
 
 
 def test_url_precedence(tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -186,3 +186,30 @@ def test_prompt_covers_only_the_jobs_it_counted(
 
 def test_url_may_ask_to_create_the_store(postgres_url: str) -> None:
     assert main(["stats", "--url", f"{postgres_url}?create=true"]) == 0
+
+
+@pytest.mark.parametrize(
+    ("app_url", "exported", "option", "purged"),
+    [
+        ("'sqlite:///live.db'", "staging.db", [], None),
+        ("'sqlite:///live.db'", "./live.db", [], "live.db"),
+        ("", "staging.db", [], "staging.db"),
+        ("'sqlite:///live.db'", "staging.db", ["--app", "shop"], "live.db"),
+        ("'sqlite:///live.db'", "staging.db", ["--url", "sqlite:///staging.db"], "staging.db"),
+    ],
+)
+def test_rota_app_and_rota_url_must_agree(
+    shell: Shell, run_here: Callable[..., Result], app_url: str, exported: str, option: list[str], purged: str | None
+) -> None:
+    (shell.directory / "shop.py").write_text(f"import rota\napp = rota.App({app_url})")
+    files = ["live.db", "staging.db"]
+    for file in files:
+        run_here("enqueue", "mail", "1", "--url", f"sqlite:///{file}")
+    shell.env |= {"ROTA_APP": "shop", "ROTA_URL": f"sqlite:///{exported}"}
+
+    result = run_here("purge", "mail", "--yes", *option)
+
+    for file in files:
+        assert len(run_here("jobs", "--json", "--url", f"sqlite:///{file}").json) == (file != purged)
+        assert purged or file in result.err
+    assert result.code == (ExitCode.OK if purged else ExitCode.USAGE)

@@ -107,7 +107,10 @@ def test_unsafe_settings(warnings: Doctor, configure: Callable[..., None], serve
     durability, autovacuum, table = warnings()
     assert "synchronous_commit is off" in durability
     assert "track_counts" in autovacuum
-    assert "off for meta" in table
+    assert "off for rota.meta" in table
+
+    server.execute(table.partition(": run ")[2], database.rsplit("/", 1)[1])
+    assert warnings() == [durability, autovacuum]
 
 
 def test_transactions_that_block_vacuum(warnings: Doctor, database: str, monkeypatch: pytest.MonkeyPatch) -> None:

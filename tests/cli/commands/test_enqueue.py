@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 import rota
 from rota.cli.errors import ExitCode
-from support.cli import Cli
+from support.cli import Cli, Result, Shell
 
 LARGE_INTEGER = 2**53 + 1
 
@@ -215,3 +217,21 @@ def test_event_gets_the_attempts_of_its_transport(cli: Cli, store: rota.Store) -
     cli.ok("enqueue", "events", "2", "--group", "a", "--max-attempts", "3")
 
     assert [job.max_attempts for job in store.queue("events").jobs()] == [None, 3]
+
+
+def test_a_task_is_not_a_queue(shell: Shell, run_here: Callable[..., Result]) -> None:
+    (shell.directory / "shop.py").write_text(
+        "import rota\napp = rota.App('sqlite:///shop.db')\n"
+        "@app.task(queue='math')\ndef add(a): ...\n"
+        "@app.task(name='mail', queue='mail')\ndef mail(): ...\n"
+    )
+    refused = run_here("enqueue", "--group", "add", "add", '{"a": 1}', "--app", "shop")
+    assert refused.code == ExitCode.USAGE
+    assert not (shell.directory / "shop.db").exists()
+
+    assert run_here(*shlex.split(refused.err.split("`")[1])[1:]).code == ExitCode.OK
+    [job] = run_here("jobs", "--json", "--app", "shop").json
+    assert (job["queue"], job["group"], job["payload"]) == ("math", "add", {"a": 1})
+    assert job["name"].endswith("add")
+    for queue in ("mail", "undeclared"):
+        assert run_here("enqueue", queue, "{}", "--app", "shop").code == ExitCode.OK
