@@ -271,13 +271,14 @@ def test_a_call_that_outlives_its_transaction_takes_no_lock(valkey_server: Serve
 
 
 def test_waiting_for_a_key_does_not_list_the_queues_locks(valkey_url: str) -> None:
+    server_url = valkey_url.replace("valkey:", "redis:").partition("?")[0]
     with rota.open(valkey_url, busy_timeout=0.05) as store, ThreadPoolExecutor() as threads:
 
         def wait() -> None:
             with store.transaction() as waiter:
                 waiter.enqueue("mail", 2, unique_key="digest")
 
-        with store.transaction() as holder, redis.from_url(valkey_url) as client, client.monitor() as monitor:
+        with store.transaction() as holder, redis.from_url(server_url) as client, client.monitor() as monitor:
             holder.enqueue("mail", 1, unique_key="digest")
             assert isinstance(threads.submit(wait).exception(WAIT_TIMEOUT), rota.EngineBusy)
             client.echo(marker := uuid.uuid4().hex)
