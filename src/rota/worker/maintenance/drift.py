@@ -30,7 +30,7 @@ class DriftDetector:
 
     def _check_queue(self, consumer: Consumer) -> Calls[None]:
         declared = consumer.config.mutable_options
-        # At start-up, the fetcher may be about to store the declared values.
+        # Until the worker has stored its declared options at start-up, a difference in them is not drift.
         ignored = set() if consumer.has_stored_options else set(declared)
         stored = yield consumer.engine.options, ()
         if stored.ordered:

@@ -164,7 +164,8 @@ def _describe_error(execution: Execution) -> tuple[str | None, BaseException | N
     if error is None:
         return None, None
     if isinstance(error, StepFailed):
-        # From a child process, the cause is only text, and lacks the integrations' markers.
+        # Prefer the step's own exception, unless it came from a child process: then it is only text, without the
+        # attributes that integrations such as Sentry set on the exception.
         original = None if isinstance(error.__cause__, RemoteError) else error.__cause__
         return f"{error.error_type} in step {error.step!r}", original or error
     summary = type(error).__name__
