@@ -36,8 +36,8 @@ async def enqueue_many(calls):
 
 async def run_worker():
     app = PgQueuer(AsyncpgDriver(await asyncpg.connect(URL)))
-    # A semaphore limits concurrency without shrinking the batches that PgQueuer fetches. With thousands of
-    # slots, its own limit leaves room for large batches, and keeps it from loading the whole backlog.
+    # A semaphore limits concurrency without shrinking the batches that PgQueuer fetches. But only its own
+    # hard limit keeps it from loading the whole backlog.
     slots = asyncio.Semaphore(CONCURRENCY) if JOB_SECONDS and not HARD_LIMIT else nullcontext()
 
     @app.entrypoint("work")

@@ -8,6 +8,7 @@ from bench.apps import BATCH_SIZE, PREFETCH, URL, async_work
 broker = RedisStreamBroker(
     URL,
     consumer_id="0",
+    socket_timeout=None,  # The worker is suspended for several seconds while a large backlog is enqueued.
     xread_count=(BATCH_SIZE or 100) if PREFETCH else 1,
     # Without a limit, thousands of jobs that end together each open a connection for their ack.
     max_connection_pool_size=int(os.environ.get("BENCH_POOL_SIZE", 0)) or None,
