@@ -271,16 +271,23 @@ def test_a_call_that_outlives_its_transaction_takes_no_lock(valkey_server: Serve
 
 
 def test_waiting_for_a_key_does_not_list_the_queues_locks(valkey_url: str) -> None:
-    server_url = valkey_url.replace("valkey:", "redis:").partition("?")[0]
-    with rota.open(valkey_url, busy_timeout=0.05) as store, ThreadPoolExecutor() as threads:
+    client, marker = redis.from_url(valkey_url.replace("valkey:", "redis:").partition("?")[0]), uuid.uuid4().hex
 
-        def wait() -> None:
-            with store.transaction() as waiter:
-                waiter.enqueue("mail", 2, unique_key="digest")
+    def wait() -> None:
+        with store.transaction() as waiter:
+            try:
+                waiter.enqueue("digests", 2, unique_key="digest")
+            finally:
+                client.echo(marker)  # Before the rollback, which does list them.
 
-        with store.transaction() as holder, redis.from_url(server_url) as client, client.monitor() as monitor:
-            holder.enqueue("mail", 1, unique_key="digest")
-            assert isinstance(threads.submit(wait).exception(WAIT_TIMEOUT), rota.EngineBusy)
-            client.echo(marker := uuid.uuid4().hex)
-            commands = list(takewhile(lambda line: marker not in line, (each["command"] for each in monitor.listen())))
-    assert not [command for command in commands if re.fullmatch(r"ZRANGE \S*mail\S*locks 0 -1", command)]
+    with (
+        rota.open(valkey_url, busy_timeout=0.05) as store,
+        ThreadPoolExecutor() as threads,
+        store.transaction() as holder,
+        client,
+        client.monitor() as monitor,
+    ):
+        holder.enqueue("digests", 1, unique_key="digest")
+        assert isinstance(threads.submit(wait).exception(WAIT_TIMEOUT), rota.EngineBusy)
+        commands = list(takewhile(lambda line: marker not in line, (each["command"] for each in monitor.listen())))
+    assert not [command for command in commands if re.fullmatch(r"ZRANGE \S*digests:locks 0 -1", command)]
