@@ -9,6 +9,7 @@ from contextlib import suppress
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute_async
+from rota.worker.policy import MIN_UNSTARTED
 
 
 class AsyncioExecutor(Executor):
@@ -16,14 +17,15 @@ class AsyncioExecutor(Executor):
 
     Args:
         events: The worker's events.
-        max_unstarted: How many jobs may wait for the event loop to start them.
+        max_unstarted: The most jobs that may wait for the event loop to start them.
     """
 
     def __init__(self, events: Events, max_unstarted: int) -> None:
         self.on_room: Callable[[], None] = lambda: None
         """Called when `room` stops being 0."""
         self.max_unstarted = max_unstarted
-        self._low_water = max_unstarted // 2
+        self._limit = max_unstarted
+        """Shrinks with each job that waited too long, as on a throttled CPU, and grows back while jobs start."""
         self._unstarted: set[Execution] = set()
         self._loop = asyncio.get_running_loop()
         self._worker_task = asyncio.current_task()
@@ -33,7 +35,7 @@ class AsyncioExecutor(Executor):
     def room(self) -> int:
         """How many more jobs may wait for the event loop. It is 0 until half are free, to keep claims large."""
         unstarted = len(self._unstarted)
-        return self.max_unstarted - unstarted if unstarted <= self._low_water else 0
+        return self._limit - unstarted if unstarted <= self._limit // 2 else 0
 
     def submit(self, execution: Execution, on_done: DoneCallback) -> None:
         """Schedule the job on the event loop."""
@@ -42,7 +44,8 @@ class AsyncioExecutor(Executor):
             self._loop.call_soon_threadsafe(self._create_task, execution, on_done)
 
     def withdraw(self, execution: Execution) -> bool:
-        """Only a blocked event loop keeps a job from starting."""
+        """Give up a job that a blocked or busy event loop has not started, and let fewer jobs wait from now on."""
+        self._limit = max(self._limit - 1, MIN_UNSTARTED)
         return True
 
     def _create_task(self, execution: Execution, on_done: DoneCallback) -> None:
@@ -54,7 +57,8 @@ class AsyncioExecutor(Executor):
 
     async def _run(self, execution: Execution, on_done: DoneCallback) -> None:
         self._unstarted.discard(execution)
-        if len(self._unstarted) == self._low_water:
+        if len(self._unstarted) == self._limit // 2:
+            self._limit = min(self._limit + self._limit // 32 + 1, self.max_unstarted)
             self.on_room()
         decision = await execute_async(execution, self._events)
         if isinstance(decision.exception, asyncio.CancelledError) and self._is_loop_shutting_down():
