@@ -61,12 +61,9 @@ FLEET_LIBRARIES = [
     if library.name in ("Rota", "Celery (prefork)", "Taskiq", "Procrastinate")
 ]
 # Thousands of async jobs at once. PgQueuer is faster behind a semaphore, but smaller with its own limit, so both run.
-TASKIQ_CONCURRENT = TASKIQ.replace("--max-prefetch 100", "--max-prefetch 1000")
 CONCURRENT_LIBRARIES = [
     *(replace(library, env={"BENCH_ASYNC": "1"}) for library in LIBRARIES if library.name == "Rota"),
-    Library(
-        "Taskiq", "Redis", "taskiq_app", TASKIQ_CONCURRENT, 0, 0, {"BENCH_BATCH_SIZE": "500", "BENCH_POOL_SIZE": "20"}
-    ),
+    Library("Taskiq", "Redis", "taskiq_app", TASKIQ, 0, 0, {"BENCH_BATCH_SIZE": "500"}),
     Library("PgQueuer", "PostgreSQL", "pgqueuer_app", "{app}", 0, 0),
     Library("PgQueuer (hard limit)", "PostgreSQL", "pgqueuer_app", "{app}", 0, 0, {"BENCH_HARD_LIMIT": "1"}),
 ]
