@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 import rota
-from rota.tasks.workflows.run import Run
+from rota.tasks.workflows.progress import Progress
 from rota.worker import policy, watchdog
 from rota.worker.consumer import Consumer
 from support.wait import FOREVER, WAIT_TIMEOUT, until
@@ -154,7 +154,7 @@ def test_checkpoint_that_races_with_the_last_timeout_is_not_reported_as_dead(
     app.on_retry(lambda job, error: outcomes.append("retry"))
     app.on_dead(lambda job, error: outcomes.append("dead"))
     # The run ends before it learns that its checkpoint has committed.
-    monkeypatch.setattr(Run, "record_saved", Mock(side_effect=TimeoutError))
+    monkeypatch.setattr(Progress, "record_saved", Mock(side_effect=TimeoutError))
 
     @app.task
     def export() -> None:

@@ -1,0 +1,115 @@
+"""The rules for calling steps and waits: one at a time, and each name once per run."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
+
+from rota.model.checkpoints import label
+from rota.tasks.workflows.definitions import UsageError
+
+if TYPE_CHECKING:
+    import asyncio
+
+MAX_NAMES = 10_000
+ONE_AT_A_TIME = (
+    "call it from the task itself, one at a time. To run steps together, use parallel(). For longer branches, make "
+    "each a task and use gather()"
+)
+_REPETITION_ADVICE = {
+    "step": "put the item's ID in the name, or use loop()",
+    "signal": (
+        "to go on waiting after a reminder, call sleep(name, duration, until=signal) in the loop and receive() once "
+        'after it. For a series of values, use numbered signals, such as Signal(f"reply {n}", str)'
+    ),
+}
+
+# The ID of the asyncio task that made a call. The tasks that it starts afterwards inherit the value.
+_calling_task: ContextVar[int | None] = ContextVar("rota_calling_task", default=None)
+
+
+def running_task() -> asyncio.Task[Any] | None:
+    """Return the calling asyncio task, if there is one, without importing asyncio."""
+    try:
+        task: asyncio.Task[Any] | None = sys.modules["asyncio"].current_task()
+    except (KeyError, RuntimeError):
+        return None
+    return task
+
+
+class Calls:
+    """The steps and waits that a run has entered. Only the steps of one `parallel` call may overlap.
+
+    Args:
+        owner: Returns the ID of the thread or asyncio task that runs the workflow's function.
+
+    Attributes:
+        used: The checkpoint keys of all calls so far.
+        active: The key of the call in progress.
+        interrupted: The key of a call that asyncio has cancelled, for example in `asyncio.timeout`.
+    """
+
+    def __init__(self, owner: Callable[[], int | None]) -> None:
+        self.used: set[str] = set()
+        self.active: str | None = None
+        self.interrupted: str | None = None
+        self._owner = owner
+        self._branch: asyncio.Task[Any] | None = None
+        self._lock = threading.Lock()
+
+    @contextmanager
+    def enter(self, keys: list[str]) -> Iterator[None]:
+        """Enclose one call, or raise `UsageError` if it breaks a rule."""
+        with self._lock:
+            self.check_alone(label(keys[0]))
+            for key in keys:
+                self._check_rules(key)
+                self.used.add(key)
+            self.active = keys[0]
+        try:
+            yield
+        except BaseException as error:
+            if _is_asyncio_cancellation(error):
+                self.interrupted = keys[0]
+            raise
+        finally:
+            self.active = None
+
+    def check_can_return(self) -> None:
+        """Refuse a return while a thread or asyncio task that the workflow left behind is in a step."""
+        if (active := self.active) is not None:
+            raise UsageError(f"the task returned during {label(active)}: {ONE_AT_A_TIME}")
+
+    def _check_rules(self, key: str) -> None:
+        subject = label(key)
+        if self.interrupted is not None:
+            raise UsageError(
+                f"{subject} follows the cancellation of {label(self.interrupted)}, which the next run may not repeat: "
+                "put timeouts and races inside one step"
+            )
+        if key in self.used:
+            advice = _REPETITION_ADVICE.get(key.partition(":")[0], "put a counter or the item's ID in the name")
+            raise UsageError(f"{subject} is used twice in one run: {advice}")
+        if len(self.used) >= MAX_NAMES:
+            raise UsageError(f"{subject} exceeds the limit of {MAX_NAMES:,} steps per job: use loop()")
+
+    def check_alone(self, subject: str) -> None:
+        """Refuse a call during another, or from one of two live asyncio tasks, whose calls miss each other by luck.
+
+        A task may hand a call to one that it starts, as `asyncio.wait_for` does on Python 3.11.
+        """
+        if (active := self.active) is not None:
+            raise UsageError(f"{subject} is inside {label(active)} or runs beside it: {ONE_AT_A_TIME}")
+        if task := running_task():
+            if self._branch and not self._branch.done() and id(self._branch) not in (id(task), _calling_task.get()):
+                raise UsageError(f"{subject} runs beside another asyncio task that has steps: {ONE_AT_A_TIME}")
+            self._branch = None if id(task) == self._owner() else task
+            _calling_task.set(id(task))
+
+
+def _is_asyncio_cancellation(error: BaseException) -> bool:
+    return "asyncio" in sys.modules and isinstance(error, sys.modules["asyncio"].CancelledError)

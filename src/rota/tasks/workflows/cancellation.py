@@ -1,0 +1,201 @@
+"""When a run raises `Cancelled`, and the checks that keep a saga's cleanup complete."""
+
+from __future__ import annotations
+
+import json
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from rota.model.checkpoints import CANCEL, CANCEL_RAISED, NO_VALUE, WORK, label
+from rota.tasks.outcomes import Deferred, Snooze
+from rota.tasks.workflows import errors
+from rota.tasks.workflows.calls import ONE_AT_A_TIME, Calls
+from rota.tasks.workflows.definitions import Cancelled, ChildFailed, StepFailed, UsageError
+from rota.tasks.workflows.progress import Progress
+
+REDRIVE = "Fix the code and redrive the job, or purge it"
+
+
+class Cancellation:
+    """A run's view of its job's cancel request, its open shields, and the `Cancelled` exceptions that it has raised.
+
+    Args:
+        job_id: The job's ID, for messages.
+        progress: The run's checkpoints.
+        calls: The steps and waits that the run has entered.
+        warn: Logs a warning, given an event name, a checkpoint key and a hint.
+
+    Attributes:
+        is_requested: Whether this run has seen a cancel request.
+        began_with_request: Whether the request was there when the run first read its checkpoints.
+    """
+
+    def __init__(self, job_id: int, progress: Progress, calls: Calls, warn: Callable[[str, str, str], None]) -> None:
+        self.is_requested = False
+        self.began_with_request = False
+        self._job_id = job_id
+        self._progress = progress
+        self._calls = calls
+        self._warn = warn
+        self._cancellations: list[Cancelled] = []
+        self._shields = 0
+        self._handler_shields = 0
+        self._shielded_error: BaseException | None = None
+        # An inline drain can run inside another workflow's handler.
+        self._inherited_errors = errors.chain(sys.exception())
+        self._lock = threading.Lock()
+
+    def notice_request(self) -> None:
+        """Look for a cancel request among the checkpoints that have just been read."""
+        if not self._progress.is_loaded:
+            self.began_with_request = CANCEL in self._progress.stored
+        self.is_requested |= CANCEL in self._progress.stored
+
+    @contextmanager
+    def shield(self) -> Iterator[None]:
+        """Enclose a block during which steps and waits ignore a cancel request, whichever thread calls them."""
+        is_in_handler = _is_handling_outside_error()  # Other threads and asyncio tasks cannot see that.
+        with self._lock:
+            self._shields += 1
+            self._handler_shields += is_in_handler
+        try:
+            yield
+        except Snooze as snooze:
+            self._shielded_error = snooze
+            raise
+        finally:
+            with self._lock:
+                self._shields -= 1
+                self._handler_shields -= is_in_handler
+
+    def is_shielded(self) -> bool:
+        """Return whether a shield is open, or the caller is handling `Cancelled`."""
+        return self._shields > 0 or self._is_handling(Cancelled)
+
+    def _is_handling(self, *kinds: type[BaseException]) -> bool:
+        handled = (error for error in errors.chain(sys.exception()) if error not in self._inherited_errors)
+        return any(isinstance(leaf, kinds) for leaf in errors.leaves(handled))
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether this run has raised `Cancelled`."""
+        return bool(self._cancellations)
+
+    @property
+    def may_miss_cancel_request(self) -> bool:
+        """Whether a cancel request may have arrived during this run without the workflow seeing it.
+
+        A cancel request makes a pending job due at once, but leaves a running one to notice at its next step. If the
+        run ends in a retry or a snooze instead, the cleanup would wait out that delay. Checking before the
+        settlement would leave a gap, so the worker checks afterwards (`Consumer._conclude`). The engine's
+        `request_cancel` is atomic, so it either found the job pending, or its checkpoint is visible by then. A run that
+        began with the request or has raised `Cancelled` keeps its delay, or a failing compensation would be
+        retried without backoff.
+        """
+        return not self.began_with_request and not self.is_cancelled
+
+    def cancel(self, key: str | None = None, outcomes: Iterable[Any] = ()) -> Cancelled:
+        """Return the exception that a step or wait raises, or without `key` a child that must not run again."""
+        if key is not None and not self.is_cancelled:
+            self.check_replayed()
+            self._progress.unsaved[WORK] = json.dumps(self._work())
+            self._progress.unsaved[CANCEL_RAISED] = key  # Saving this gives the compensation attempts of its own.
+        if (
+            key is not None
+            and self._is_handling(StepFailed, ChildFailed)
+            and self._progress.stored.get(CANCEL_RAISED) != key
+        ):
+            hint = "Cancelled interrupted the handler of a failure: if that compensates, put it in job.shield()"
+            self._warn("failure_handler_cancelled", key, hint)
+        message = f"job {self._job_id} was cancelled" + (f" at {label(key)}" if key else "")
+        self._cancellations.append(cancelled := Cancelled(message, outcomes))
+        return cancelled
+
+    def is_cancellation(self, error: BaseException) -> bool:
+        """Return whether an error that has escaped from the workflow ends it as cancelled."""
+        return self.is_cancelled and all(isinstance(leaf, Cancelled) for leaf in errors.leaves([error]))
+
+    def check_replayed(self) -> None:
+        """Refuse to start a cleanup that may not know of all the work.
+
+        A saga learns what to undo by replaying its steps, so a `Cancelled` that comes too early undoes too little.
+        Checking afterwards is too late: the compensations are stored by then, and a redrive of the fixed code would
+        skip them. A wait that is stored as cancelled would likewise raise again, even inside a new shield.
+        """
+        if self.is_cancelled:
+            return
+        if key := next((key for key in self._unreached_work() if f"handler:{key}" not in self._progress.stored), None):
+            # Lists of failures show only the first line, so it names both causes.
+            raise UsageError(
+                f"no cleanup ran, because the cancelled job did not replay the stored {label(key)}: its steps have "
+                "changed, or depend on live data.\n"
+                "If a deployment changed the steps, restore removed ones, and put new steps and waits inside "
+                "job.shield(). Move a new gather that has already started to after the stored steps.\n"
+                "If they are chosen from live data, make this job take its earlier path, and read that data in a step."
+                f"\n{REDRIVE}"
+            )
+
+    def mark_if_in_handler(self, keys: Iterable[str]) -> None:
+        """Exempt new work from `check_replayed` if it follows an error from outside the steps.
+
+        Such an error is not stored, so a replay may skip its `except` block, and reach its `finally` block only after
+        `Cancelled`. The marks are saved just before the work starts.
+        """
+        if not self.is_cancelled and (self._handler_shields or _is_handling_outside_error()):
+            self._progress.unsaved.update(
+                {f"handler:{key}": NO_VALUE for key in keys if key not in self._progress.stored}
+            )
+
+    def warn_of_unreached_work(self) -> None:
+        """Warn about stored work that a job ends without replaying, in the cases that `check_replayed` allows."""
+        if keys := self._unreached_work():
+            hint = "this stored step was not replayed after a cancellation or failure: check whether it needs undoing"
+            self._warn("step_not_replayed", keys[0], hint)
+
+    def _unreached_work(self) -> list[str]:
+        return [key for key in self._work() if key not in self._calls.used]
+
+    def _work(self) -> list[str]:
+        """Return the stored steps, loops and gathers that a cancellation may have to undo.
+
+        Compensations are left out. After a dead letter, the fixed code may have no reason to repeat them.
+        """
+        if WORK in self._progress.stored:
+            return list(json.loads(self._progress.stored[WORK]))
+        names = [name for name in self._progress.stored.copy() if name.startswith(("step:", "loop:", "children:"))]
+        return ["gather:" + name.partition(":")[2] if name.startswith("children:") else name for name in names]
+
+    def find_skipped_cleanup(self, raised: BaseException) -> str | None:
+        """Return why a cancelled workflow must become a dead letter, instead of being deleted or snoozed."""
+        if not self.is_cancellation(raised):
+            first, *others = errors.leaves([raised])
+            is_poll = isinstance(first, Snooze) and not isinstance(first, Deferred) and not others
+            if is_poll and self.began_with_request and not self.is_cancelled and first is not self._shielded_error:
+                return (
+                    "the job was cancelled, but Snooze outside a step ignores that: poll with job.loop(…, interval=…)"
+                )
+            return None
+        if key := self._calls.active or self._calls.interrupted:
+            return f"the job was cancelled in the middle of {label(key)}: {ONE_AT_A_TIME}"
+        # A handler of `Cancelled` only gets a second one from a thread or asyncio task, where the safety net is blind.
+        seen = list(errors.leaves(errors.chain(raised)))
+        if len(nested := [cancelled for cancelled in self._cancellations if cancelled in seen]) > 1:
+            return (
+                f"{nested[1]}, in another thread or asyncio task, while it was already cleaning up: put the "
+                "compensation inside job.shield(), and use parallel() for branches"
+            )
+        return None
+
+
+def _is_handling_outside_error() -> bool:
+    """Return whether the caller is handling an error that no step or wait has raised.
+
+    This counts inherited errors too, because a run whose first step is in a handler inherits that handler's error.
+    """
+    if (error := sys.exception()) is None:
+        return False
+    handled = errors.leaves(errors.chain(error))
+    return not all(isinstance(leaf, Cancelled | StepFailed | ChildFailed) for leaf in handled)

@@ -1,0 +1,58 @@
+"""The errors of a run's steps and children."""
+
+from __future__ import annotations
+
+from rota.errors import is_store_fault
+from rota.model.checkpoints import StepError
+from rota.tasks.outcomes import Fail
+from rota.tasks.workflows import errors
+from rota.tasks.workflows.definitions import StepFailed
+from rota.tasks.workflows.progress import Progress
+
+
+class Failures:
+    """What has gone wrong in a run's steps and gathers, and how the job's error record reports it.
+
+    Attributes:
+        causes: The original exceptions of the steps that failed in this run, by checkpoint key.
+        is_held_back: Whether a step has raised `Snooze`, or asked for a pause.
+        raised: Each `StepFailed` or `ChildFailed` that the workflow has seen in this run, with its checkpoint key.
+    """
+
+    def __init__(self, progress: Progress) -> None:
+        self.causes: dict[str, BaseException] = {}
+        self.is_held_back = False
+        self.raised: list[tuple[str, Fail]] = []
+        self._progress = progress
+        self._step_errors: list[BaseException] = []
+
+    def record_step_error(self, error: Exception) -> None:
+        """Note an error that a step's function has raised, whether or not it will be retried."""
+        self._step_errors.append(error)
+        if errors.holds_back_others(error):
+            self.is_held_back = True
+
+    def is_outage(self, error: BaseException) -> bool:
+        """Return whether the store failed one of Rota's own calls, as opposed to one that a step's function made."""
+        return is_store_fault(error) and error not in self._step_errors
+
+    def find(self, key: str) -> str | None:
+        """Return the failure that an earlier run has acted on."""
+        return self._progress.stored.get(f"failed:{key}")
+
+    def fail(self, key: str, value: str, failure: Fail) -> Fail:
+        """Return a failure for the workflow to see. `value` is what later runs need to repeat it."""
+        self._progress.unsaved[f"failed:{key}"] = value
+        self.raised.append((key, failure))
+        return failure
+
+    def explain(self, raised: BaseException) -> None:
+        """Attach the original exceptions to the failures, once the workflow's function has ended with `raised`."""
+        for key, failure in reversed(self.raised):
+            text, stored = self._progress.stored.get(f"failed:{key}"), None
+            if isinstance(failure, StepFailed):
+                stored = StepError.decode(text or self._progress.unsaved[f"failed:{key}"])
+                # Only now, because the workflow must not depend on what later runs lack.
+                failure.__cause__ = self.causes.get(key) or errors.restore(stored)
+            if failure is raised:
+                failure.reason = errors.explain(failure, stored, is_permanent=text is not None)
