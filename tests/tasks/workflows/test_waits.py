@@ -294,19 +294,19 @@ def test_following_the_advice_for_a_datetime_wakes_at_that_time(app: rota.App, j
         return datetime.fromtimestamp(jobs.store.now(), UTC)
 
     when, is_fixed = now() + timedelta(hours=1), False
-    mistake: dict[str, Any] = {"duration": 60, parameter: when}
+    mistake: dict[str, Any] = {"duration": 60, parameter: when.replace(tzinfo=None)}
 
     @app.task
     def launch() -> datetime:
         if is_fixed:
-            current_job().sleep("embargo", when - now())
+            current_job().sleep("embargo", when)
         else:
             current_job().sleep("embargo", **mistake)
         return now()
 
     result = launch.enqueue()
     app.drain(raises=False)
-    assert "write sleep(name, when - datetime.now(UTC))" in result.record().last_error
+    assert {"duration": "make it aware", "until": "write sleep(name, when)"}[parameter] in result.record().last_error
 
     is_fixed = True
     jobs.store.queue().redrive([result.id])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -24,7 +25,8 @@ _REPETITION_ADVICE = {
     "step": "put the item's ID in the name, or use loop()",
     "signal": (
         "to go on waiting after a reminder, call sleep(name, duration, until=signal) in the loop and receive() once "
-        'after it. For a series of values, use numbered signals, such as Signal(f"reply {n}", str)'
+        'after it. For a series of values, use numbered signals, such as Signal(f"reply {n}", str). '
+        "A cleanup may repeat a receive() once, inside job.shield()"
     ),
 }
 
@@ -48,13 +50,13 @@ class Calls:
         owner: Returns the ID of the thread or asyncio task that runs the workflow's function.
 
     Attributes:
-        used: The checkpoint keys of all calls so far.
+        used: How many calls have used each checkpoint key.
         active: The key of the call in progress.
         interrupted: The key of a call that asyncio has cancelled, for example in `asyncio.timeout`.
     """
 
     def __init__(self, owner: Callable[[], int | None]) -> None:
-        self.used: set[str] = set()
+        self.used: Counter[str] = Counter()
         self.active: str | None = None
         self.interrupted: str | None = None
         self._owner = owner
@@ -62,13 +64,13 @@ class Calls:
         self._lock = threading.Lock()
 
     @contextmanager
-    def enter(self, keys: list[str]) -> Iterator[None]:
-        """Enclose one call, or raise `UsageError` if it breaks a rule."""
+    def enter(self, keys: list[str], *, may_repeat: bool = False) -> Iterator[None]:
+        """Enclose one call, or raise `UsageError` if it breaks a rule. `may_repeat` allows a key's second use."""
         with self._lock:
             self.check_alone(label(keys[0]))
             for key in keys:
-                self._check_rules(key)
-                self.used.add(key)
+                self._check_rules(key, may_repeat)
+                self.used[key] += 1
             self.active = keys[0]
         try:
             yield
@@ -84,17 +86,17 @@ class Calls:
         if (active := self.active) is not None:
             raise UsageError(f"the task returned during {label(active)}: {ONE_AT_A_TIME}")
 
-    def _check_rules(self, key: str) -> None:
+    def _check_rules(self, key: str, may_repeat: bool) -> None:
         subject = label(key)
         if self.interrupted is not None:
             raise UsageError(
                 f"{subject} follows the cancellation of {label(self.interrupted)}, which the next run may not repeat: "
                 "put timeouts and races inside one step"
             )
-        if key in self.used:
+        if self.used[key] > (1 if may_repeat else 0):
             advice = _REPETITION_ADVICE.get(key.partition(":")[0], "put a counter or the item's ID in the name")
             raise UsageError(f"{subject} is used twice in one run: {advice}")
-        if len(self.used) >= MAX_NAMES:
+        if key not in self.used and len(self.used) >= MAX_NAMES:
             raise UsageError(f"{subject} exceeds the limit of {MAX_NAMES:,} steps per job: use loop()")
 
     def check_alone(self, subject: str) -> None:

@@ -84,9 +84,8 @@ async def parallel(run: Run, functions: Mapping[str, Callable[[], Any]], limit: 
         steps = [_Step(run, key, function) for key, function in zip(keys, functions.values(), strict=True)]
         await prepare(run, *keys)
         run.job.context.session.check_outside_transaction()
-        with (
-            run.cancellation.shield() if run.cancellation.is_shielded() else nullcontext()
-        ):  # Other threads cannot see the caller's handlers.
+        # The steps' threads cannot see that the caller is handling `Cancelled`, so give them an explicit shield.
+        with run.cancellation.shield() if run.cancellation.is_shielded() else nullcontext():
             failures = await _finish_all(run, steps, limit, keep_going=errors == "return")
         outcomes = [_outcome(run, step, failures.get(step.key)) for step in steps]
         if unfinished := [key for key in keys if key not in run.stored and key not in failures]:
@@ -172,26 +171,40 @@ async def loop(run: Run, name: str, function: Callable[[Any], Any], start: Any, 
         raise _to_exception(run, key, failure)
 
 
-async def sleep(run: Run, name: str, duration: Duration, until: Signal[Any] | None) -> bool:
+async def sleep(run: Run, name: str, duration: Duration | datetime, until: Signal[Any] | None) -> bool:
     """Suspend the run until a deadline or a signal, and return whether the signal came."""
     with run.validating("sleep"):
-        if when := next((value for value in (duration, until) if isinstance(value, datetime)), None):
-            raise TypeError(f"got the time {when}: to wake then, write sleep(name, when - datetime.now(UTC))")
-        timeout = units.duration(duration, "duration")
+        if isinstance(until, datetime):
+            raise TypeError(f"until must be a rota.Signal, got the time {until}: to wake then, write sleep(name, when)")
+        deadline = _deadline(run, duration, "duration")
         signal_key = None if until is None else f"signal:{check_signal(until, 'until').name}"
     with run.enter("sleep", name) as (key,):
-        return await _wait(run, key, timeout, signal_key) != NO_VALUE
+        return await _wait(run, key, deadline, signal_key) != NO_VALUE
 
 
-async def receive(run: Run, signal: Signal[Any], timeout: Duration) -> Any:
+async def receive(run: Run, signal: Signal[Any], timeout: Duration | datetime) -> Any:
     """Return a signal's value or `None` after the timeout, suspending the run until then."""
     with run.validating("receive"):
-        name, duration = check_signal(signal).name, units.duration(timeout, "timeout")
-    with run.enter("signal", name) as (key,):
+        name, deadline = check_signal(signal).name, _deadline(run, timeout, "timeout")
+    with run.enter("signal", name, may_repeat=run.cancellation.is_shielded()) as (key,):
         codec = ValueCodec(run.job.context.session, key, signal)
-        value = await _wait(run, key, duration)
+        if run.calls.used[key] == 1:
+            value = await _wait(run, key, deadline)
+        else:  # A cleanup repeats the call. The first one has stored its ending, even if it raised `Cancelled`.
+            await prepare(run)
+            await storage.save_failures(run)
+            value = run.stored[key].removeprefix(LATE)
         run.progress.received.add(key)
-        return None if value == NO_VALUE else codec.decode(value)
+        return None if value in (NO_VALUE, CANCELLED) else codec.decode(value)
+
+
+def _deadline(run: Run, value: Duration | datetime, name: str) -> Callable[[], int]:
+    """Validate a wait's duration or time. Return a function for its deadline, so that a replay reads no clock."""
+    if isinstance(value, datetime):
+        when = units.instant(value, name)
+        return lambda: max(when, run.now())
+    duration = units.duration(value, name)
+    return lambda: run.now() + duration
 
 
 async def prepare(run: Run, *work: str) -> None:
@@ -205,7 +218,7 @@ async def prepare(run: Run, *work: str) -> None:
     run.cancellation.mark_if_in_handler(work)
 
 
-async def _wait(run: Run, key: str, timeout: int, until: str | None = None) -> str:
+async def _wait(run: Run, key: str, deadline: Callable[[], int], until: str | None = None) -> str:
     """Return the value of the checkpoint `key` once it exists, unless a cancel request came first."""
     await prepare(run)
     await storage.save_failures(run)
@@ -214,7 +227,7 @@ async def _wait(run: Run, key: str, timeout: int, until: str | None = None) -> s
             await storage.mark_shielded(run, key)
         deadline_key = f"deadline:{key}"
         if deadline_key not in run.stored:
-            await storage.save(run, deadline_key, str(run.now() + timeout))
+            await storage.save(run, deadline_key, str(deadline()))
         ending = await _find_ending(run, key, int(run.stored[deadline_key]), until)
         # Every ending is stored like a signal, so that the store decides whether it or a sender came first.
         await storage.decide(run, key, ending)
