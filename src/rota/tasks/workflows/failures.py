@@ -16,12 +16,15 @@ class Failures:
     Attributes:
         causes: The original exceptions of the steps that failed in this run, by checkpoint key.
         is_held_back: Whether a step has raised `Snooze`, or asked for a pause.
+        retryable: The errors of the parallel steps that end this run. Only one is raised, but the worker honours the
+            delays and pauses of all.
         raised: Each `StepFailed` or `ChildFailed` that the workflow has seen in this run, with its checkpoint key.
     """
 
     def __init__(self, progress: Progress) -> None:
         self.causes: dict[str, BaseException] = {}
         self.is_held_back = False
+        self.retryable: list[BaseException] = []
         self.raised: list[tuple[str, Fail]] = []
         self._progress = progress
         self._step_errors: list[BaseException] = []
