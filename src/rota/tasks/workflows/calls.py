@@ -100,9 +100,10 @@ class Calls:
             raise UsageError(f"{subject} exceeds the limit of {MAX_NAMES:,} steps per job: use loop()")
 
     def check_alone(self, subject: str) -> None:
-        """Refuse a call during another, or from one of two live asyncio tasks, whose calls miss each other by luck.
+        """Refuse a call during another call, or while another live asyncio task has made calls.
 
-        A task may hand a call to one that it starts, as `asyncio.wait_for` does on Python 3.11.
+        Two such tasks are refused even if their calls have not overlapped, because in the next run they might. A task
+        may still hand a call to a task that it starts, as `asyncio.wait_for` does on Python 3.11.
         """
         if (active := self.active) is not None:
             raise UsageError(f"{subject} is inside {label(active)} or runs beside it: {ONE_AT_A_TIME}")

@@ -44,7 +44,7 @@ class Cancellation:
         self._shields = 0
         self._handler_shields = 0
         self._shielded_error: BaseException | None = None
-        # An inline drain can run inside another workflow's handler.
+        # `app.drain()` can run this job inside another workflow's `except Cancelled` block, which must not shield it.
         self._inherited_errors = errors.chain(sys.exception())
         self._lock = threading.Lock()
 
@@ -57,7 +57,8 @@ class Cancellation:
     @contextmanager
     def shield(self) -> Iterator[None]:
         """Enclose a block during which steps and waits ignore a cancel request, whichever thread calls them."""
-        is_in_handler = _is_handling_outside_error()  # Other threads and asyncio tasks cannot see that.
+        # Record this for `mark_if_in_handler`: steps in other threads cannot see which error this one is handling.
+        is_in_handler = _is_handling_outside_error()
         with self._lock:
             self._shields += 1
             self._handler_shields += is_in_handler
@@ -98,11 +99,14 @@ class Cancellation:
         return not self.began_with_request and not self.is_cancelled
 
     def cancel(self, key: str | None = None, outcomes: Iterable[Any] = ()) -> Cancelled:
-        """Return the exception that a step or wait raises, or without `key` a child that must not run again."""
+        """Return the `Cancelled` for the step or wait `key` to raise.
+
+        `key` is omitted for a cancelled child job without steps, which is stopped before its function is called.
+        """
         if key is not None and not self.is_cancelled:
             self.check_replayed()
             self._progress.unsaved[WORK] = json.dumps(self._work())
-            self._progress.unsaved[CANCEL_RAISED] = key  # Saving this gives the compensation attempts of its own.
+            self._progress.unsaved[CANCEL_RAISED] = key  # Saving a checkpoint resets the job's attempts.
         if (
             key is not None
             and self._is_handling(StepFailed, ChildFailed)
@@ -141,8 +145,9 @@ class Cancellation:
     def mark_if_in_handler(self, keys: Iterable[str]) -> None:
         """Exempt new work from `check_replayed` if it follows an error from outside the steps.
 
-        Such an error is not stored, so a replay may skip its `except` block, and reach its `finally` block only after
-        `Cancelled`. The marks are saved just before the work starts.
+        Suppose that code between two steps raises `ConnectionError`, and an `except` or `finally` block runs a step.
+        The error is not stored, so a replay may not raise it, and may get `Cancelled` before it reaches that step.
+        That is no sign of changed code. The `handler:` marks are saved just before the work starts.
         """
         if not self.is_cancelled and (self._handler_shields or _is_handling_outside_error()):
             self._progress.unsaved.update(
@@ -180,7 +185,9 @@ class Cancellation:
             return None
         if key := self._calls.active or self._calls.interrupted:
             return f"the job was cancelled in the middle of {label(key)}: {ONE_AT_A_TIME}"
-        # A handler of `Cancelled` only gets a second one from a thread or asyncio task, where the safety net is blind.
+        # Steps in an `except Cancelled` block are shielded automatically, because `is_shielded` sees the exception
+        # being handled. A thread or asyncio task that the block starts does not see it, so a compensation there raises
+        # a second `Cancelled` instead of running. Two of them in one chain therefore mean that cleanup was skipped.
         seen = list(errors.leaves(errors.chain(raised)))
         if len(nested := [cancelled for cancelled in self._cancellations if cancelled in seen]) > 1:
             return (
@@ -193,7 +200,8 @@ class Cancellation:
 def _is_handling_outside_error() -> bool:
     """Return whether the caller is handling an error that no step or wait has raised.
 
-    This counts inherited errors too, because a run whose first step is in a handler inherits that handler's error.
+    Unlike `_is_handling`, this includes errors that were being handled when the `Run` was created. The first step
+    creates it, so if that step is in an `except` block, the block's own error is one of those.
     """
     if (error := sys.exception()) is None:
         return False

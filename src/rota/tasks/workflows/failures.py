@@ -55,7 +55,7 @@ class Failures:
             text, stored = self._progress.stored.get(f"failed:{key}"), None
             if isinstance(failure, StepFailed):
                 stored = StepError.decode(text or self._progress.unsaved[f"failed:{key}"])
-                # Only now, because the workflow must not depend on what later runs lack.
+                # A replay lacks the original exception, so the workflow's own code must never see `__cause__`.
                 failure.__cause__ = self.causes.get(key) or errors.restore(stored)
             if failure is raised:
                 failure.reason = errors.explain(failure, stored, is_permanent=text is not None)

@@ -51,7 +51,7 @@ class _Step:
         return failure
 
     async def finish(self) -> str | None:
-        """Like `_execute`, unless the step has a checkpoint."""
+        """Run the step unless its value is stored. Return its encoded `StepError`, `CANCELLED`, or None on success."""
         if self.key in self._run.stored:
             return None
         return await _execute(self._run, self.key, self._call, self._codec.encode, self._digest)
@@ -110,8 +110,8 @@ async def _finish_all(run: Run, steps: list[_Step], limit: int, *, keep_going: b
             return
         try:
             if is_cut_short and keep_going:
-                # Earlier attempts may have been cut short before this step too. Storing the failures now resets the
-                # job's attempts, so that this step's first call is not also its last.
+                # Siblings may have used up the job's attempts while a snooze or a timeout kept this step from
+                # starting. Storing their failures resets the attempts, so this step's first call is not also its last.
                 await _store_failures(run, failures)
             if (failure := await step.finish()) and failure != CANCELLED:
                 failures[step.key] = failure
@@ -128,7 +128,7 @@ async def _finish_all(run: Run, steps: list[_Step], limit: int, *, keep_going: b
         run.wait = None  # A sibling has yielded, which would make the job ready again at once.
         raise retryable[0]
     run.check_not_suspended()
-    if failures and not keep_going:  # Only this one is stored. A later run finds it, and starts no step.
+    if failures and not keep_going:  # Only the first failure is stored. A replay finds it, and starts no step.
         key = next(step.key for step in steps if step.key in failures)
         raise _to_exception(run, key, failures[key])
     if raised := fatal or retryable:
@@ -213,8 +213,10 @@ def _deadline(run: Run, value: Duration | datetime, name: str) -> Callable[[], i
 async def prepare(run: Run, *work: str) -> None:
     """Call this first after `Run.enter`, with the keys of any steps, loop or gather."""
     if runtime.IS_ASYNC:
-        # With this, `asyncio.gather` over steps is always refused, and before any of them has run. It also lets
-        # `is_shielded` see the `except` blocks that Python hides after asyncio has thrown an exception into a task.
+        # Yield to the event loop once, for two reasons. If the workflow passes steps to `asyncio.gather`, the second
+        # one now enters while the first is active, and is refused before either has run. And after asyncio has thrown
+        # an exception into a task, `sys.exception()` misses the callers' `except` blocks until the task is next
+        # resumed normally. `Cancellation.is_shielded` needs to see those.
         await runtime.sleep(0)
         run.check_not_suspended()
     await storage.load(run)
@@ -242,7 +244,7 @@ async def _wait(run: Run, key: str, deadline: Callable[[], int], until: str | No
 
 async def _find_ending(run: Run, key: str, deadline: int, until: str | None) -> str:
     """Return the value that ends a wait now, or else suspend the run. `until` is the key of a sleep's signal."""
-    is_cancelled = await _must_stop(run)  # Read first, so that a signal that preceded the request is not missed.
+    is_cancelled = await _must_stop(run)  # Before the signal, so that one sent before the cancel request is seen.
     sent = None if until is None else await storage.fetch(run, until)
     if sent in (NO_VALUE, CANCELLED):  # A `receive` has closed the signal. Its checkpoint would keep waking the job.
         until = None
