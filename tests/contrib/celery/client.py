@@ -206,6 +206,18 @@ def send_in_transaction(key: str, commit: bool) -> Any:
         return inspect("ping")
 
 
+def send_large(key: str, size: int) -> str:
+    return send("early", key, headers={"padding": "x" * size})
+
+
+def send_unroutable_beside_a_worker() -> None:
+    from celery.contrib.testing.worker import start_worker
+
+    with start_worker(app, perform_ping_check=False):
+        get("echo", "routed")
+        send("echo", "lost", exchange="unbound", routing_key="nowhere")
+
+
 def migrate() -> None:
     from django.core.management import call_command
 

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from kombu import Connection
 
 import rota
 import rota.contrib.celery
+from rota.contrib.celery.outages import try_briefly
+from rota.contrib.celery.worker import keep_sent_tasks
+from rota.utils.timeouts import reply_timeout
 from support.wait import WAIT_TIMEOUT, until
 
 from ..project import database_settings
@@ -59,6 +64,29 @@ def test_an_unroutable_task_raises_and_priorities_can_be_reversed(deploy: Deploy
     with rota.open(url) as store:
         assert store.queues() == ["celery"]
         assert [job.payload["properties"]["priority"] for job in store.queue("celery").peek()] == [200, 5, 0]
+
+
+@pytest.mark.long
+@on("sqlite")
+def test_an_unroutable_task_raises_beside_a_worker_in_a_thread(deploy: Deploy) -> None:
+    """Y2."""
+    with pytest.raises(ClientError, match="no queue is bound to the exchange 'unbound'"):
+        deploy().call("send_unroutable_beside_a_worker")
+
+
+@pytest.mark.parametrize("private", [{}, {"_cache": {1: object()}}])
+def test_a_pool_without_the_expected_private_names_flushes_in_its_own_way(
+    monkeypatch: pytest.MonkeyPatch, private: dict[str, Any]
+) -> None:
+    pool = SimpleNamespace(_pool=SimpleNamespace(flush=(own_flush := Mock()), **private))
+    monkeypatch.setattr("celery.worker.state.should_stop", 0)
+    keep_sent_tasks(pool)
+    pool.flush()
+    own_flush.assert_called_once_with()
+
+
+def test_the_reply_timeout_stops_growing_in_a_long_outage() -> None:
+    assert [try_briefly(reply_timeout.get, failures) for failures in (0, 1, 100, 10_000)] == [5, 10, 60, 60]
 
 
 @pytest.mark.long

@@ -40,7 +40,7 @@ class Config:
         modules: The task modules to import in addition to each application's `tasks`.
         redact: The `redact` argument of `App`.
         task_defaults: The defaults for Rota tasks.
-        django_task_options: The options of all `django.tasks` tasks.
+        django_task_options: The defaults for `django.tasks` tasks.
     """
 
     def __init__(self, alias: str, queues: Iterable[str], options: dict[str, Any]) -> None:

@@ -24,7 +24,8 @@ if django.VERSION >= (6,):
     from django.utils.json import normalize_json
 else:
     try:
-        import django_tasks  # noqa: F401
+        # This registers the check that calls each backend's own, even if django_tasks is not in INSTALLED_APPS.
+        import django_tasks.checks  # noqa: F401
     except ImportError as error:
         raise ImportError(
             f"rota.contrib.django needs Django 6, or with Django {django.get_version()} the package django-tasks: "
