@@ -16,6 +16,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 
 import rota
+from rota.contrib.django.apps import _check_transaction_mode
 from support.wait import WAIT_TIMEOUT
 
 from .project import application, connections, database_settings, framework, override_settings, tasks
@@ -165,9 +166,7 @@ class DiskProject:
 
     def __init__(self, folder: Path, *apps: str) -> None:
         self.folder = folder
-        # Before Django 6 the package has to be installed for its settings to be checked.
-        more = () if framework.django.VERSION >= (6,) else ("django_tasks",)
-        (folder / "settings.py").write_text(SETTINGS.format(apps=[*apps, *more]))
+        (folder / "settings.py").write_text(SETTINGS.format(apps=list(apps)))
 
     def start(self, *command: str) -> subprocess.Popen[str]:
         environment = os.environ | {
@@ -340,3 +339,20 @@ def test_missing_dependencies_are_named(missing: str, message_part: str) -> None
     assert done.returncode == 1
     assert "ImportError: rota.contrib.django needs" in done.stderr
     assert message_part in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("mode", "options", "warns"),
+    [
+        ({}, {"database": "jobs"}, django.VERSION >= (5, 1)),
+        ({"transaction_mode": "IMMEDIATE"}, {"database": "jobs"}, False),
+        ({"transaction_mode": "exclusive"}, {"database": "jobs"}, False),
+        ({}, {"url": "redis://localhost"}, False),
+    ],
+)
+def test_check_warns_of_deferred_sqlite_transactions(
+    tmp_path: Path, mode: dict[str, str], options: dict[str, str], warns: bool
+) -> None:
+    with database("jobs", **SQLITE, NAME=tmp_path / "jobs.db", OPTIONS=mode), setting(**options):
+        assert connections["jobs"].vendor == "sqlite"
+        assert [message.id for message in _check_transaction_mode()] == ["rota.W002"] * warns

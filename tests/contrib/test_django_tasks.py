@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import copy
+import sys
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from unittest.mock import ANY
 
+import django
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.db import models, transaction
@@ -283,3 +286,42 @@ def test_postponed_enqueue_is_refused_before_django_commits(make: Callable[..., 
         site.jobs.add.enqueue(1)
 
     assert site.drain() == 2
+
+
+def unreliable() -> None:
+    raise ConnectionError
+
+
+def declare(**options: Any) -> Any:
+    """Do what `@task(**options)` does, which Django 6.0 refuses by itself."""
+    if django.VERSION[:2] != (6, 0):
+        return sys.modules[framework.Task.__module__].task(**options)(unreliable)
+    fields = {"priority": 0, "queue_name": "default", "backend": "default", "takes_context": False, "run_after": None}
+    return framework.task_backends["default"].task_class(func=unreliable, **fields, **options)
+
+
+def test_a_tasks_own_options_survive_using(site: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    task = declare(max_attempts=3, backoff=0, keep_dead=60)
+    monkeypatch.setitem(globals(), "unreliable", task)
+    result = task.using(priority=5).enqueue()
+    site.drain()
+    result.refresh()
+    assert (result.status, result.attempts) == (FAILED, 3)
+    assert copy.copy(task) == task
+
+
+@pytest.mark.parametrize(
+    ("options", "defaults", "message"),
+    [
+        ({"max_atempts": 3}, {}, "no option 'max_atempts': choose from max_attempts"),
+        ({"timeout": 3}, {}, "no option 'timeout': set it for all tasks"),
+        ({"max_attempts": 0}, {}, "max_attempts"),
+        ({"backoff": lambda attempt, error: 1}, {}, "backoff in seconds"),
+        ({"backoff": 1}, {"backoff": lambda attempt, error: 1}, "remove one of them"),
+        ({"keep_done": 60}, {"keep_done": 0}, "turns results off"),
+    ],
+)
+def test_a_bad_option_is_refused_at_import(options: dict[str, Any], defaults: dict[str, Any], message: str) -> None:
+    backend = {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": defaults}
+    with override_settings(TASKS={"default": backend}), pytest.raises((TypeError, ValueError), match=message):
+        declare(**options)
