@@ -17,7 +17,7 @@ from rota.model.job_spec import JobSpec
 from rota.model.rules import BINDINGS_QUEUE
 from rota.utils.units import MAX_INT32
 
-# Bindings never become ready, so they appear in no backlog.
+# Each binding is a job that is delayed by a century, so that no backlog counts it.
 _NEVER = 100 * 365 * 86_400
 
 
@@ -48,7 +48,8 @@ class StoredBindings:
     """The bindings of durable queues, kept as delayed jobs in an internal queue."""
 
     def __init__(self, store: Store) -> None:
-        # A full store must not keep out the workers that would drain it.
+        # A worker stores its bindings as it starts. `for_worker` lets it do so in a store that is too full for other
+        # enqueues, which it could otherwise never drain.
         self._queue = Queue(QueueContext(store.session, BINDINGS_QUEUE, for_worker=True))
 
     def __contains__(self, binding: QueueBinding) -> bool:

@@ -65,7 +65,7 @@ class Outbox(Service):
             try:
                 self._sends[0].result = try_briefly(self._sends[0].operation, self._failures)
             except ConnectionError:
-                for send in list(self._sends)[:-1]:  # The newest stays, to detect the end of the outage.
+                for send in list(self._sends)[:-1]:  # Keep the newest, whose retries detect the end of the outage.
                     if send.is_expendable:
                         self._sends.remove(send)
                 raise

@@ -160,7 +160,11 @@ class Transport(virtual.Transport):
             channel.on_tick()
 
     def _deliver_one(self) -> bool:
-        """Deliver one message, because the solo pool runs its task right here, and acks need a turn of the loop."""
+        """Deliver at most one message, and return whether there was one.
+
+        The solo pool runs the task inside this call, and Celery sends its ack on the next turn of its loop. Delivering
+        several messages at once would hold back each ack until the last task has ended.
+        """
         self._has_messages.clear()
         channels = list(self.channels)
         # Notifications go first, or a backlog would keep control commands waiting.
