@@ -141,10 +141,13 @@ def test_invalid_queue_options_are_rejected() -> None:
 # manage.py
 
 SETTINGS = """
+import django
 SECRET_KEY = "for this test only"
 USE_TZ = True
 INSTALLED_APPS = {apps}
 DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}}}
+if django.VERSION >= (5, 1):
+    DATABASES["default"]["OPTIONS"] = {{"transaction_mode": "IMMEDIATE"}}
 TASKS = {{"default": {{"BACKEND": "rota.contrib.django.RotaBackend", "QUEUES": ["default", "mails"]}}}}
 TASKS["default"]["OPTIONS"] = {{"modules": ["contrib.jobs"]}}
 """

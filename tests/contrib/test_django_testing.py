@@ -139,6 +139,7 @@ def test_importing_the_app_in_the_projects_init_works_or_explains_itself(tmp_pat
         "site_/__init__.py": "from rota.contrib.django import app",
         "site_/settings.py": 'INSTALLED_APPS = ["rota.contrib.django"]\n'
         'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}\n'
+        'SILENCED_SYSTEM_CHECKS = ["rota.W002"]\n'
         'TASKS = {"default": {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": {"processes": True}}}',
     }
     write_files(tmp_path, files)
