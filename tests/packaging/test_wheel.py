@@ -64,15 +64,11 @@ def test_sdist_contents(distributions: Path) -> None:
     with tarfile.open(path) as archive:
         names = {name.split("/", 1)[1] for name in archive.getnames()}
     folders = {name.split("/")[0] for name in names if "/" in name}
-    assert folders - {"deploy"} == {"src", "docs", "examples"}
-    assert {name for name in names if "/" not in name} == {
-        ".gitignore",
-        "CHANGELOG.md",
-        "LICENSE",
-        "PKG-INFO",
-        "README.md",
-        "pyproject.toml",
-    }
+    assert folders == {"src", "tests", "tools", "docs", "examples", "deploy", "bench"}
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    linked = set(re.findall(r'(?:\]\(|src="|srcset=")(?!https?:)([^)"#]+)', readme))
+    assert "ARCHITECTURE.md" in linked
+    assert linked - names == set()
     assert [name for name in names if re.search(r"_cache/|__pycache__|\.(pyc|db|log)$", name)] == []
 
 

@@ -33,7 +33,7 @@ def schema_version(connection: sqlite3.Connection, path: str) -> int:
     if version > len(load_migrations()):
         raise SchemaMismatch(
             f"{path} has schema version {version}, but this version of Rota supports {len(load_migrations())}: "
-            "run pip install --upgrade rota"
+            "upgrade Rota"
         )
     return version
 
