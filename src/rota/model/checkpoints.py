@@ -22,7 +22,7 @@
 | `shielded:KEY`     | `NO_VALUE`, which tells other processes that a wait is shielded                  |
 | `waiting`          | The checkpoint that the job last waited for. The engine writes this.             |
 
-A job that only waits for a time names a checkpoint that is never written: `pause:NAME` between the rounds of a loop,
+A job that only waits for a time names a checkpoint that is never written: `interval:NAME` between the rounds of a loop,
 or `redriven:NAME:N` while it polls a redriven child. A signal or sleep that raises `Cancelled` stores `CANCELLED` as
 its value, and one that is sent after a cancel request starts with `LATE`.
 
@@ -148,7 +148,8 @@ def split_digest(text: str) -> tuple[str | None, str]:
 def wakes_job(name: str, wait: str | None, get: Callable[[str], str | None]) -> bool:
     """Return whether a new checkpoint wakes a job that last waited for `wait`. `get` reads the job's checkpoints.
 
-    The signal of a sleep counts only until that sleep is over. Any later delay is a backoff or a snooze.
+    With `sleep(until=signal)`, the signal wakes the job only until that sleep is over. If the job is delayed after
+    that, it is backing off or snoozing, which the signal must not cut short.
     """
     return wait is not None and (name == wait or (name == get(UNTIL_PREFIX + wait) and get(wait) is None))
 

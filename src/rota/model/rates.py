@@ -37,7 +37,7 @@ class Rate:
         self.interval = -(-period // count)
         """The interval between starts in microseconds, rounded up."""
         self.unit = period / count
-        """The exact interval, for weighted amounts, which would multiply the rounding error."""
+        """The unrounded interval. `spend` multiplies it by large amounts, which would magnify a rounding error."""
         if period < count:
             raise ValueError(f"a rate must be at most 1,000,000 per second, got {count} in {self.per:g} s")
         if self.interval * self.burst > units.MAX_TIME:

@@ -21,7 +21,8 @@ def claim(store: StoreState, queue: QueueState, request: ClaimRequest) -> ClaimR
     claims: list[Claim] = []
     skip_suspects = request.suspects == "none"
     while len(claims) < capacity and (job := queue.first_ready(request.min_priority, skip_suspects=skip_suspects)):
-        # If the worker crashed, a job prefetched on its last attempt would die without ever having started.
+        # Jobs beyond `request.n` are prefetched, and wait in the worker. A last attempt must not be one of them: if the
+        # worker crashed, the job would be dead-lettered without ever having started.
         if len(claims) >= request.n and rules.is_exhausted(job.attempts + 1, job.options.max_attempts):
             break
         visibility = request.visibility or job.options.visibility

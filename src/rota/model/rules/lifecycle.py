@@ -29,7 +29,8 @@ def expiry_time(now: int, expires: int | None) -> int | None:
 def key_until(now: int, unique_for: int | None) -> int | None:
     """Return until when a new job holds its unique key even if it finishes, or `None` if its first claim releases it.
 
-    Without a period, that is 0 rather than now, so that setting the clock back does not prolong the hold.
+    With `unique_for=0`, the result is 0 rather than `now`. If the clock were later set back, `now` would lie in the
+    future, and a finished job would go on holding its key.
     """
     return now + unique_for if unique_for else unique_for
 
@@ -69,7 +70,8 @@ def cancel_action(
         is_running: Whether it has a valid lease.
         has_started: Whether it has entered a step or wait.
         has_cancel_request: Whether it has a request already.
-        is_child: Whether a workflow has gathered it, and so must not hear of its end while it is still running.
+        is_child: Whether it is a workflow's child. A running child is not deleted, because its parent would then start
+            to clean up while the child is still at work.
 
     Returns:
         `None` if the job stays finished.
@@ -77,7 +79,9 @@ def cancel_action(
     if state == "done":
         return None
     if state == "dead":
-        # Only once, because a parent repeats its cancel request in every run, and an `on_dead` hook after every death.
+        # A dead workflow is redriven so that it can clean up, but only by its first cancel request. Requests are
+        # repeated: a parent sends one each time it runs, and an `on_dead` hook may cancel the job that has just died.
+        # If each of them redrove it, a workflow whose cleanup keeps failing would run forever.
         return "redrive" if has_started and not has_cancel_request else None
     if not has_started and not (is_child and is_running):
         return "delete"
