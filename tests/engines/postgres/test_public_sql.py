@@ -151,6 +151,10 @@ BAD = [
     ("keep_done", -HOUR),
     ("unique_for", -HOUR),
     ("on_conflict", "skip"),
+    # These need a unique key.
+    ("on_conflict", "replace"),
+    ("unique_for", HOUR),
+    ("unique_until", "start"),
     ("headers", ["a"]),
     ("headers", {"a": 1}),
     ("headers", {"": "a"}),
