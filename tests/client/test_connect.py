@@ -95,7 +95,7 @@ def test_whitespace_around_a_url_is_ignored(monkeypatch: pytest.MonkeyPatch, tmp
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"clock": 5}, "clock must have a now"),
+        ({"clock": 5}, "clock must be a function"),
         ({"clock": ManualClock}, r"clock must be an instance.*write ManualClock\(…\)"),
         ({"rng": 5}, "rng must have a random"),
         ({"codec": rota.JobSpec}, "codec must be an object"),

@@ -60,7 +60,7 @@ def test_traced_transport_keeps_object_identity(store: Any, spans: Spans) -> Non
 
     lease = store.transport("events").claim()
     assert lease.event is event
-    assert parent_of(lease.headers) == ids(spans.one("enqueue events"))
+    assert parent_of(lease.job.headers) == ids(spans.one("enqueue events"))
 
 
 def test_enqueue_span_is_a_child_of_the_current_span(spans: Spans) -> None:

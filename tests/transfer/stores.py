@@ -38,9 +38,9 @@ def fill(store: rota.Store, clock: ManualClock, seed: int, steps: int = 300) -> 
                 priority=rng.choice([0, 0, 0, 5, -5]),
                 delay=rng.choice([None, None, None, 20, 500]),
                 expires=rng.choice([None, None, None, None, 5, 300]),
-                unique_key=rng.choice([None, None, f"key-{number % 7}"]),
-                unique_for=(period := rng.choice([None, 0, 5, 5_000])),
-                unique_until="start" if period is None else None,
+                unique_key=(key := rng.choice([None, None, f"key-{number % 7}"])),
+                unique_for=None if (period := rng.choice([None, 0, 5, 5_000])) is None or not key else period,
+                unique_until="start" if key and period is None else None,
                 headers=rng.choice([None, {"trace": str(number)}]),
                 max_attempts=rng.choice([None, 1, 2, 3]),
             )

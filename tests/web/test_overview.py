@@ -235,8 +235,10 @@ def test_blocked_queue_has_no_estimate(
     work(store, clock, minutes=3, arrivals=0)
     assert empty_in(make_client) == "24s"
 
-    if blocker.startswith("paused"):
-        queue.pause("tenant-0" if blocker == "paused group" else None)
+    if blocker == "paused queue":
+        queue.pause()
+    elif blocker == "paused group":
+        queue.pause("tenant-0")
     elif blocker == "no worker":
         clock.advance(31)
     else:

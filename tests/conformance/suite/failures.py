@@ -199,9 +199,9 @@ def test_invalid_filter_is_rejected(queue: Any) -> None:
             call(DeadLetterFilter(since="1h"))  # type: ignore[arg-type]
         with pytest.raises(ValueError, match="error must not be empty"):
             call(DeadLetterFilter(error=""))
-    for state, group in ((None, None), ("pending", None), ("dead", "a")):
+    for selectors in ({}, {"state": "pending"}, {"state": "dead", "group": "a"}):
         with pytest.raises(ValueError, match="where="):
-            queue.purge(state, group=group, where=DeadLetterFilter())
+            queue.purge(**selectors, where=DeadLetterFilter())
     for arguments in ({}, {"ids": [1], "where": DeadLetterFilter()}):
         with pytest.raises(TypeError, match="either ids or where="):
             queue.redrive(**arguments)

@@ -91,17 +91,17 @@ def test_paused_queue_is_due_when_the_pause_ends(queue: Any) -> None:
     assert queue.stats().next_due_at is None
 
 
-@pytest.mark.parametrize("group", [None, "a"])
-def test_pause_and_resume_return_whether_they_changed_something(queue: Any, clock: ManualClock, group: Any) -> None:
+@pytest.mark.parametrize("scope", [(), ("a",)], ids=["queue", "group"])
+def test_pause_and_resume_return_whether_they_changed_something(queue: Any, clock: ManualClock, scope: Any) -> None:
     """Contract: L7."""
-    assert not queue.resume(group)
-    assert queue.pause(group, until=1060)
-    assert not queue.pause(group, until=1030)
+    assert not queue.resume(*scope)
+    assert queue.pause(*scope, until=1060)
+    assert not queue.pause(*scope, until=1030)
 
     clock.set(1030)
-    assert not queue.resume(group)
-    assert queue.pause(group)
-    assert queue.resume(group)
+    assert not queue.resume(*scope)
+    assert queue.pause(*scope)
+    assert queue.resume(*scope)
 
 
 def test_group_without_jobs_can_be_paused(queue: Any) -> None:

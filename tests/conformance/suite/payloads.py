@@ -116,7 +116,7 @@ def test_custom_codec_supports_other_types(open_store: Callable[..., Any], store
         transport.publish("a", Order("7", []))  # type: ignore[arg-type]
 
 
-def test_payload_that_cannot_be_decoded_is_delivered_as_its_error(store: Any) -> None:
+def test_payload_that_cannot_be_decoded_raises_when_it_is_read(store: Any) -> None:
     """It never breaks the batch. Contract: P3."""
 
     class Fragile:
@@ -134,9 +134,9 @@ def test_payload_that_cannot_be_decoded_is_delivered_as_its_error(store: Any) ->
     first, broken, last = queue.claim_batch("worker", 3)
 
     assert (first.payload, last.payload) == ("fine", "fine, too")
-    assert isinstance(broken.payload, PayloadError)
-    assert "no such type" in str(broken.payload)
-    assert broken.fail(broken.payload)
+    with pytest.raises(PayloadError, match="no such type") as raised:
+        broken.payload  # noqa: B018
+    assert broken.fail(raised.value)
     assert isinstance(queue.dead_letters()[0].payload, PayloadError)
     assert queue.ack_batch([first, last], "worker") == 2
 

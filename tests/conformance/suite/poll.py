@@ -54,11 +54,11 @@ def test_poll_reports_expired_leases_without_changing_them(
     assert queue.jobs() == before
 
 
-@pytest.mark.parametrize("group", [None, "a"])
-def test_poll_waits_for_a_pause_to_end(engine: Engine, queue: Any, clock: ManualClock, group: Any) -> None:
+@pytest.mark.parametrize("scope", [(), ("a",)], ids=["queue", "group"])
+def test_poll_waits_for_a_pause_to_end(engine: Engine, queue: Any, clock: ManualClock, scope: Any) -> None:
     """Contract: X7, L7."""
     queue.enqueue("x", group="a")
-    queue.pause(group, until=1060)
+    queue.pause(*scope, until=1060)
     assert claimed(queue) == []
 
     assert not has_work(engine)

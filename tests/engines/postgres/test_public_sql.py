@@ -76,7 +76,8 @@ OPTIONS = {
     "group": "acme",
     "run_at": datetime(2100, 1, 1, tzinfo=UTC),
     "priority": -5,
-    "unique_for": HOUR,
+    "unique_key": "invoice",
+    "unique_until": "start",
     "headers": {"request": "é"},
 }
 STORED = {"max_attempts": None, "backoff": HOUR / 2, "keep_done": HOUR, "keep_dead": 2 * HOUR}
@@ -89,6 +90,7 @@ def test_job_is_the_same_as_from_python(
     # SQL spells unlimited attempts as NULL.
     in_python = {name: math.inf if value is None else value for name, value in stored.items()}
     expected = rota.App(store).by_name("mail", **in_python).using(**options).enqueue(to=["ada", 1.5]).record()
+    store.queue().purge()
     job = store.queue().get_job(enqueue(db, arguments={"to": ["ada", 1.5]}, **stored, **options))
 
     assert job is not None
@@ -203,7 +205,9 @@ def test_extreme_arguments_do_not_break_claims(store: rota.Store, db: psycopg.Co
 
     jobs = store.queue().claim_batch(n=10)
 
-    assert [isinstance(job.payload, rota.PayloadError) for job in jobs] == [False, False, True]
+    assert [job.payload for job in jobs[:-1]] == [{}, {}]
+    with pytest.raises(rota.PayloadError):
+        jobs[-1].payload  # noqa: B018
     assert all(job.fail() for job in jobs)
 
 
