@@ -15,7 +15,7 @@ with rota.open("memory://") as store:
     for group, event in [("ada", 1), ("bob", 1), ("ada", 2)]:
         orders.publish(group, event)
     first, second = orders.claim("w"), orders.claim("w")
-    print("transport", first.group_id, second.group_id, orders.claim("w"), first.ack(), orders.claim("w").event)
+    print("transport", first.group_id, second.group_id, orders.claim("w"), orders.ack(first), orders.claim("w").event)
     queue = store.queue("q", max_attempts=1)
     queue.enqueue({"n": 1})
     print("queue", queue.claim_one("w").fail("no"), queue.dead_letters()[0].last_error)

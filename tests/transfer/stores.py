@@ -50,7 +50,7 @@ def fill(store: rota.Store, clock: ManualClock, seed: int, steps: int = 300) -> 
             claimed += queue.claim_batch("worker", rng.choice([1, 1, 3]), visibility=rng.choice([5, 60]))
         elif action == "consume":
             lease = events.claim("worker")
-            claimed += [lease] if lease else []
+            claimed += [lease.job] if lease else []
         elif action == "settle" and claimed:
             _settle(claimed.pop(rng.randrange(len(claimed))), rng)
         elif action == "wait":
