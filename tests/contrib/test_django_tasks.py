@@ -317,6 +317,7 @@ def test_a_tasks_own_options_survive_using(site: Project, monkeypatch: pytest.Mo
         ({"timeout": 3}, {}, "no option 'timeout': set it for all tasks"),
         ({"max_attempts": 0}, {}, "max_attempts"),
         ({"backoff": lambda attempt, error: 1}, {}, "backoff in seconds"),
+        ({"backoff": 7200}, {}, "up to an hour, got 7200: for a backoff function, set it for all tasks"),
         ({"backoff": 1}, {"backoff": lambda attempt, error: 1}, "remove one of them"),
         ({"keep_done": 60}, {"keep_done": 0}, "turns results off"),
     ],

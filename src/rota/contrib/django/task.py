@@ -6,8 +6,10 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 from rota.contrib.django.framework import Task
+from rota.model.rules import MAX_BACKOFF
 from rota.tasks import hints
 from rota.tasks.options import TaskOptions
+from rota.utils import units
 
 _DJANGO_FIELDS = frozenset(field.name for field in fields(Task))
 _JOB_OPTIONS = ("max_attempts", "backoff", "expires", "keep_done", "keep_dead")
@@ -34,11 +36,13 @@ def options_of(task: Any, defaults: TaskOptions) -> TaskOptions:
     own = dict(getattr(task, "rota_options", ()))  # A task that was declared for another backend has none.
     if not own:
         return defaults
-    if callable(own.get("backoff")):
-        raise TypeError(f"@task takes backoff in seconds, got {own['backoff']!r}: for a function, {_FOR_ALL_TASKS}")
+    if callable(backoff := own.get("backoff", 0)) or units.not_negative(backoff, "backoff") > MAX_BACKOFF:
+        raise ValueError(
+            f"@task takes backoff in seconds, up to an hour, got {backoff!r}: for a backoff function, {_FOR_ALL_TASKS}"
+        )
     if "backoff" in own and callable(defaults.backoff):
         raise ValueError(
-            f"@task has backoff={own['backoff']!r}, but the backoff function in the OPTIONS of TASKS decides for all "
+            f"@task has backoff={backoff!r}, but the backoff function in the OPTIONS of TASKS decides for all "
             "django.tasks tasks: remove one of them"
         )
     if own.get("keep_done") and not defaults.keep_done:
