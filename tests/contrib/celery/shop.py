@@ -209,6 +209,16 @@ def ask(value: Any) -> Any:
     return result.get(disable_sync_subtasks=False)
 
 
+@app.task(name="request")
+def request(key: str, countdown: float) -> str:
+    return str(early.apply_async([key], countdown=countdown).id)
+
+
+@app.task(name="collect")
+def collect(task_id: str) -> Any:
+    return app.AsyncResult(task_id).get(timeout=10, disable_sync_subtasks=False)
+
+
 @app.task(name="retry_in_transaction", bind=True)
 def retry_in_transaction(self: Any, key: str) -> None:
     from django.db import transaction
