@@ -98,6 +98,25 @@ def test_results_are_kept_if_a_return_type_is_annotated(app: rota.App, jobs: Any
         results[3].get(wait=0)
 
 
+def test_following_the_advice_for_an_expired_result_keeps_it(app: rota.App, jobs: Any) -> None:
+    def five() -> int:
+        return 5
+
+    expired = app.task(five, name="default").enqueue()
+    kept = app.task(five, name="longer", keep_done=2 * 86_400).enqueue()
+    app.drain()
+    jobs.clock.advance(86_400)
+    queue = app.store.queue("default")
+    queue.sweep_expired()
+
+    with pytest.raises(ValueError, match="keep_done=3600 seconds, so increase keep_done"):
+        expired.get(wait=0)
+    for read in (lambda: queue.result(expired.id), lambda: list(expired.stream())):
+        with pytest.raises(ValueError, match="expire after keep_done"):
+            read()
+    assert kept.get(wait=0) == 5
+
+
 def test_discarded_results_are_not_validated(app: rota.App, jobs: Any, caplog: Any) -> None:
     @app.task
     def unknown():  # type: ignore[no-untyped-def]

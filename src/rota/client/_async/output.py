@@ -9,7 +9,7 @@ from typing import Any
 from rota.client._async import runtime
 from rota.client.context import QueueContext
 from rota.client.session import POLL_INTERVAL, Tx
-from rota.errors import PayloadError
+from rota.errors import MissingJob, PayloadError
 from rota.model.output import HEAD, IDS_PER_CHUNK, Head, Output, chunk_name
 from rota.records import StreamEntry
 from rota.serialization import tags
@@ -52,7 +52,7 @@ async def stream(context: QueueContext, job_id: int, after: int) -> AsyncIterato
             # The job is read first, so a finished job's chunks are complete.
             job = await runtime.call(session.engine, context.engine.watch, job_id)
             if job is None:
-                raise ValueError(f"there is no job {job_id}: it was cancelled, or is no longer kept")
+                raise MissingJob.of(job_id)
             async for run, values, _ in _read_chunks(context, job_id, next_chunk):
                 for entry_id, value in enumerate(values, next_chunk * IDS_PER_CHUNK + 1):
                     if entry_id > after:
