@@ -89,7 +89,8 @@ CREATE TYPE rota.settlement AS (
 	cause text,
 	result text,
 	pause_group text,
-	wake_on text
+	wake_on text,
+	pause_for bigint
 );
 CREATE FUNCTION rota._abandon_batches(p_now bigint, p_batches bigint[]) RETURNS void LANGUAGE plpgsql AS '';
 CREATE TABLE rota.pauses (
@@ -919,7 +920,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, '151ec96bde871330', '2026-12-28 05:58:18.947957+00', false, '2026-12-28 05:58:18.627517+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, 'ca0502ab4bd8b51e', '2026-12-28 06:54:05.966802+00', false, '2026-12-28 06:54:05.447838+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');

@@ -68,6 +68,7 @@ def _encode(settlement: Settlement) -> dict[str, Any]:
     }
     if settlement.pause is not None:
         fields["pause_group"] = WHOLE_QUEUE if settlement.pause == "queue" else claim.group
+        fields["pause_for"] = settlement.pause_for
     return without_nulls(fields)
 
 

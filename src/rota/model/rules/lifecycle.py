@@ -118,7 +118,8 @@ def redrive_times(start: int, rate: Rate | None, offset: int, count: int) -> lis
 
 def requested_pause(settlement: Settlement, now: int) -> tuple[str | None, int] | None:
     """Return `(group, until)` for the pause that a settlement requests, if any. No group means the whole queue."""
-    group, until = settlement.claim.group, now + (settlement.delay or 0)
+    duration = settlement.delay if settlement.pause_for is None else settlement.pause_for
+    group, until = settlement.claim.group, now + (duration or 0)
     if settlement.pause is None or until <= now:
         return None
     if settlement.pause == "queue":
