@@ -6,6 +6,7 @@ import asyncio
 import logging
 import subprocess
 import sys
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -103,6 +104,7 @@ def test_following_the_advice_for_an_expired_result_keeps_it(app: rota.App, jobs
         return 5
 
     expired = app.task(five, name="default").enqueue()
+    brief = app.task(five, name="shorter", keep_done=timedelta(minutes=1)).enqueue()
     kept = app.task(five, name="longer", keep_done=2 * 86_400).enqueue()
     app.drain()
     jobs.clock.advance(86_400)
@@ -111,6 +113,8 @@ def test_following_the_advice_for_an_expired_result_keeps_it(app: rota.App, jobs
 
     with pytest.raises(ValueError, match="keep_done=3600 seconds, so increase keep_done"):
         expired.get(wait=0)
+    with pytest.raises(ValueError, match="keep_done=60 seconds"):
+        brief.get(wait=0)
     for read in (lambda: queue.result(expired.id), lambda: list(expired.stream())):
         with pytest.raises(ValueError, match="expire after keep_done"):
             read()
