@@ -235,3 +235,12 @@ def test_a_task_is_not_a_queue(shell: Shell, run_here: Callable[..., Result]) ->
     assert job["name"].endswith("add")
     for queue in ("mail", "undeclared"):
         assert run_here("enqueue", queue, "{}", "--app", "shop").code == ExitCode.OK
+
+
+def test_task_modules_that_only_a_worker_can_import(shell: Shell, run_here: Callable[..., Result]) -> None:
+    (shell.directory / "shop.py").write_text("import rota\napp = rota.App('sqlite:///shop.db', modules=['videos'])")
+    (shell.directory / "videos.py").write_text("print('Loading the model')\nimport a_missing_package")
+
+    result = run_here("enqueue", "videos", "{}", "--app", "shop", "--json")
+
+    assert (result.code, result.json) == (ExitCode.OK, [1])
