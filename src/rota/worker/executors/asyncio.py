@@ -9,7 +9,6 @@ from contextlib import suppress
 from rota.worker.events import Events
 from rota.worker.execution import Execution
 from rota.worker.executors.base import DoneCallback, Executor, execute_async
-from rota.worker.policy import MIN_UNSTARTED
 
 
 class AsyncioExecutor(Executor):
@@ -22,20 +21,24 @@ class AsyncioExecutor(Executor):
 
     def __init__(self, events: Events, max_unstarted: int) -> None:
         self.on_room: Callable[[], None] = lambda: None
-        """Called when `room` stops being 0."""
-        self.max_unstarted = max_unstarted
+        """Called when `offer_room` would no longer return 0."""
+        self._max_unstarted = max_unstarted
         self._limit = max_unstarted
-        """Shrinks with each job that waited too long, as on a throttled CPU, and grows back while jobs start."""
+        """Shrinks with each job that waited too long, as on a throttled CPU."""
         self._unstarted: set[Execution] = set()
         self._loop = asyncio.get_running_loop()
         self._worker_task = asyncio.current_task()
         self._events = events
 
-    @property
-    def room(self) -> int:
-        """How many more jobs may wait for the event loop. It is 0 until half are free, to keep claims large."""
-        unstarted = len(self._unstarted)
-        return self._limit - unstarted if unstarted <= self._limit // 2 else 0
+    def offer_room(self) -> int:
+        """Return how many more jobs may wait for the event loop. That is 0 until half are free, to keep claims large.
+
+        Each offer lets the limit recover a little, even if the queue has only sync jobs from now on.
+        """
+        if (unstarted := len(self._unstarted)) > self._limit // 2:
+            return 0
+        self._limit = min(self._limit + self._limit // 32 + 1, self._max_unstarted)
+        return self._limit - unstarted
 
     def submit(self, execution: Execution, on_done: DoneCallback) -> None:
         """Schedule the job on the event loop."""
@@ -45,7 +48,7 @@ class AsyncioExecutor(Executor):
 
     def withdraw(self, execution: Execution) -> bool:
         """Give up a job that a blocked or busy event loop has not started, and let fewer jobs wait from now on."""
-        self._limit = max(self._limit - 1, MIN_UNSTARTED)
+        self._limit = max(self._limit - 1, 1)
         return True
 
     def _create_task(self, execution: Execution, on_done: DoneCallback) -> None:
@@ -58,7 +61,6 @@ class AsyncioExecutor(Executor):
     async def _run(self, execution: Execution, on_done: DoneCallback) -> None:
         self._unstarted.discard(execution)
         if len(self._unstarted) == self._limit // 2:
-            self._limit = min(self._limit + self._limit // 32 + 1, self.max_unstarted)
             self.on_room()
         decision = await execute_async(execution, self._events)
         if isinstance(decision.exception, asyncio.CancelledError) and self._is_loop_shutting_down():
