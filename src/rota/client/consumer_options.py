@@ -45,7 +45,7 @@ class ConsumerOptions:
         }
 
     def warn_if_ignored(self, claims: Sequence[Claim], request: ClaimRequest) -> bool:
-        """Log a warning for the first job that has a default in place of the handle's value. Return whether one did."""
+        """Warn about the first job that has a default in place of the handle's value. Return True if it warned."""
         for claim in claims if self._overridden_defaults else ():
             ignored = {
                 option: self._format(option)

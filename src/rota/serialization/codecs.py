@@ -115,6 +115,7 @@ def to_text(codec: Codec, obj: Any, limit: int) -> str:
 def decode(codec: Codec, stored: str | Unencoded) -> Any:
     """Decode a stored payload or result. Whatever the codec raises becomes a `PayloadError`."""
     if isinstance(stored, Unencoded):
+        # The memory engine kept the object itself. Deliver it as is if there is no custom codec, or if it is not JSON.
         if codec is JSON or _find_problem(stored.value, MAX_DEPTH):
             return stored.value
         # Only the consumer has a codec. Give it the text that a durable engine would have stored.
