@@ -75,6 +75,6 @@ class ConsumerOptions:
             f", or {text.format(ignored[name])}" for name, text in _CONSUMER_REMEDIES.items() if name in ignored
         )
         return (
-            f"{given} on this handle does not apply to job {claim.id}, because a job's options are fixed when it is "
-            f"enqueued. Use store.queue({self._name!r}, {given}) or enqueue(…, {given}) in the producer{own}"
+            f"This handle has {given}, but job {claim.id} has the defaults, because a job's options are fixed when it "
+            f"is enqueued. Use store.queue({self._name!r}, {given}) or enqueue(…, {given}) in the producer{own}"
         )

@@ -140,6 +140,14 @@ def test_invalid_arguments_store_nothing(cli: Cli, store: rota.Store, args: tupl
     assert store.queues() == []
 
 
+@pytest.mark.parametrize("option", [("--unique-for", "1h"), ("--unique-until", "start")])
+def test_the_options_of_a_unique_key_need_one(cli: Cli, store: rota.Store, option: tuple[str, str]) -> None:
+    result = cli("enqueue", "q", "1", *option)
+    assert (result.code, store.queues()) == (ExitCode.USAGE, [])
+    assert "add --unique-key" in result.err
+    cli.ok("enqueue", "q", "1", *option, "--unique-key", "daily")
+
+
 def test_unique_key_is_rejected_for_files(cli: Cli, store: rota.Store) -> None:
     result = cli("enqueue", "q", "--jsonl", "-", "--unique-key", "daily", stdin="1\n2\n")
     assert result.code == ExitCode.USAGE
