@@ -49,6 +49,9 @@ def capture_all(page: Page) -> None:
     page.get_by_role("button", name="Retry 10 jobs").click()
     page.get_by_text("10 done").wait_for()
     page.reload()  # Dismiss the flash message.
+    # The demo's store is in a temporary directory, whose path would only distract.
+    command = page.get_by_text("rota redrive mail")
+    command.evaluate("node => node.textContent = node.textContent.replace(/sqlite:\\S+/, 'sqlite:///shop.db')")
     capture(page, "redrive", height=780)
 
 
