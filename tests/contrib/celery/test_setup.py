@@ -40,6 +40,52 @@ def test_bad_settings_get_a_clear_error(arguments: dict[str, Any], error: type[E
     assert "hunter2" not in str(raised.value)
 
 
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ({"global_keyprefix": "staging:"}, "prefix=NAME"),
+        ({"fanout_prefix": "/staging."}, "prefix=NAME"),
+        ({"queue_name_prefix": "staging-"}, "schema=NAME"),
+        ({"queue_tablename": "staging_queue"}, "schema=NAME"),
+        ({"master_name": "main"}, "master_name=NAME"),
+        ({"sentinel_kwargs": {"password": "hunter2"}}, "sentinel_password=PASSWORD"),
+        ({"connect_args": {"sslmode": "verify-full", "password": "hunter2"}}, "in the broker URL"),
+    ],
+)
+def test_an_option_that_separates_or_secures_is_refused(options: dict[str, Any], advice: str) -> None:
+    """Contract: Y1."""
+    with pytest.raises(ValueError, match=f"^{next(iter(options))} does not apply.*{advice}") as raised:
+        Connection("rota+redis://a", transport_options=options).ensure_connection()
+    assert "hunter2" not in str(raised.value)
+
+
+@on("sqlite")
+def test_options_that_only_tune_are_harmless(url: str) -> None:
+    options = {"visibility_timeout": 60, "socket_timeout": 5, "fanout_prefix": True, "global_keyprefix": ""}
+    with Connection(f"rota+{url}", transport_options=options) as connection:
+        assert connection.ensure_connection().connected
+
+
+@pytest.mark.long
+@on("valkey")
+def test_a_key_prefix_is_refused_and_the_advice_separates_applications(deploy: Deploy, url: str) -> None:
+    """Contract: Y1."""
+    shop = deploy(broker_transport_options={"global_keyprefix": "staging:"})
+    assert shop.worker().wait(WAIT_TIMEOUT) == 1
+    assert "global_keyprefix does not apply" in shop.log
+    with pytest.raises(ClientError, match="global_keyprefix does not apply"):
+        shop.call("send", "echo", "refused")
+
+    production = deploy(f"{url}&prefix=production")
+    staging = deploy(f"{url}&prefix=staging", result_backend_transport_options={"global_keyprefix": "staging:"})
+    staging.worker()
+    production.call("send", "echo", "production")
+
+    assert staging.call("get", "echo", "staging") == "staging"
+    with rota.open(f"{url}&prefix=production") as store:
+        assert store.queue("celery").stats().pending == 1
+
+
 @pytest.mark.parametrize("url", ["postgresql://ada:hunter2@db/shop", "redis+cluster://db?password=hunter2"])
 def test_a_connection_and_its_clones_keep_the_password_to_themselves(url: str) -> None:
     original = Connection(f"rota+{url}")

@@ -9,6 +9,29 @@ from rota.client.options import default_attempts, job_options
 from rota.model.rules import DEFAULT_JOB_OPTIONS
 from rota.utils import units, validation
 
+# The options of kombu's own transports that Rota must not ignore. These choose where messages are kept, so two
+# applications that differ only in one of them would run each other's tasks.
+SEPARATING_OPTIONS = (
+    *("global_keyprefix", "fanout_prefix"),  # Redis
+    *("queue_name_prefix", "conn_string"),  # PGMQ. SQS, Azure and Google Pub/Sub have the prefix too.
+    *("predefined_queues", "predefined_exchanges", "region", "regioninfo", "port"),  # SQS
+    *("queue_tablename", "message_tablename", "execution_options"),  # SQLAlchemy
+    *("default_hostname", "default_port", "default_database"),  # MongoDB
+    *("messages_collection", "routing_collection", "broadcast_collection", "queues_collection"),  # MongoDB
+    *("data_folder_in", "data_folder_out", "control_folder"),  # The file system
+    *("host", "virtual_host"),  # AMQP
+)
+# These select a Sentinel primary, or can hold credentials or TLS settings.
+CONNECTION_OPTIONS = (
+    *("master_name", "sentinel_kwargs"),  # Redis Sentinel
+    *("is_secure", "sts_role_arn", "secure"),  # SQS and SoftLayer
+    *("connect_args", "creator"),  # SQLAlchemy
+    *("ssl", "userid", "username", "password", "login_method", "login_response", "authentication"),  # AMQP and MongoDB
+    *("ssl_keyfile", "ssl_certfile", "ssl_trustfile", "sasl_mechanisms"),  # Qpid
+    *("security_protocol", "sasl_mechanism"),  # Kafka
+    *("kafka_common_config", "kafka_producer_config", "kafka_consumer_config", "kafka_admin_config"),
+)
+
 
 class TransportOptions(NamedTuple):
     """The members of `broker_transport_options` that Rota reads. `Transport` documents them."""
@@ -23,7 +46,8 @@ class TransportOptions(NamedTuple):
 
 
 def read_options(given: Mapping[str, Any]) -> TransportOptions:
-    """Validate the options. Other names are ignored, because kombu keeps its retry policy among them."""
+    """Validate the options. Other names are ignored if that is safe: kombu keeps its retry policy among them."""
+    _refuse_foreign_options(given)
     options = TransportOptions(**{name: given[name] for name in TransportOptions._fields if name in given})
     if not isinstance(options.highest_first, bool):
         raise TypeError(f"highest_first must be True or False, got {options.highest_first!r}")
@@ -35,3 +59,22 @@ def read_options(given: Mapping[str, Any]) -> TransportOptions:
     job_options(DEFAULT_JOB_OPTIONS, max_attempts=default_attempts(options.max_attempts))
     validation.one_of(options.queue_order_strategy, "queue_order_strategy", ("round_robin", "priority", "sorted"))
     return options._replace(lease=units.seconds(units.positive(options.lease, "lease")))
+
+
+def _refuse_foreign_options(given: Mapping[str, Any]) -> None:
+    for name, value in given.items():
+        # `fanout_prefix=True` is kombu's default. Only a string is a prefix of the application's own.
+        if not value or (name == "fanout_prefix" and not isinstance(value, str)):
+            continue
+        if name in SEPARATING_OPTIONS:
+            raise ValueError(
+                f"{name} does not apply to Rota, so applications that it keeps apart would run each other's tasks: "
+                "remove it from broker_transport_options, and give each application's broker URL its own ?prefix=NAME "
+                "on Redis, ?schema=NAME on PostgreSQL, or file on SQLite"
+            )
+        if name in CONNECTION_OPTIONS:
+            raise ValueError(
+                f"{name} does not apply to Rota: remove it from broker_transport_options, and put the credentials and "
+                "the TLS or Sentinel options in the broker URL, such as rota+rediss://:PASSWORD@host/0 or "
+                "rota+redis+sentinel://a,b/0?master_name=NAME&sentinel_password=PASSWORD"
+            )

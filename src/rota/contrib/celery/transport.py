@@ -46,7 +46,8 @@ class Transport(virtual.Transport):
     - `queue_order_strategy`: `"round_robin"`, `"priority"` or `"sorted"`, as on Redis.
 
     Raises:
-        ValueError: If an option or the URL is invalid.
+        ValueError: If an option or the URL is invalid, or if an option of another transport would separate
+            applications or secure the connection, such as `global_keyprefix`. Those settings belong in the URL.
         SchemaMismatch: When connecting, if the store needs `rota migrate`.
         EngineUnavailable: When connecting, if the store's driver is not installed.
 
@@ -186,7 +187,7 @@ def _take_url(client: Any) -> str:
     if client.alt:
         raise ValueError(
             "the broker URL lists alternates, but Rota fails over by itself: name all servers in one URL, such as "
-            "rota+redis+sentinel://a,b/0?master=mymaster, and write a ; in a password as %3B"
+            "rota+redis+sentinel://a,b/0?master_name=mymaster, and write a ; in a password as %3B"
         )
     if client.ssl:
         raise ValueError("broker_use_ssl does not apply to Rota: remove it, and put the TLS options in the broker URL")
