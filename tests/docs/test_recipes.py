@@ -1,0 +1,194 @@
+"""The guides' programs for production, as printed, in processes of their own."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+from runner import read_blocks
+
+import rota
+from support import postgres, valkey
+from support.machine import die_with_parent
+from support.wait import WAIT_TIMEOUT, until
+
+pytestmark = pytest.mark.long
+
+DOCS = Path(__file__).parents[2] / "docs"
+
+# The guides' handler is `print`. This one fails while the file `broken` exists, and blocks while `blocked` does.
+RUN_WITH_HANDLER = """
+import json, os, runpy, time
+
+def handle(*args):
+    is_broken = os.path.exists("broken")
+    with open("calls", "a") as calls:
+        print(json.dumps([*args[-1], not is_broken]), file=calls)
+    if is_broken:
+        raise ConnectionError("the warehouse is restarting")
+    while os.path.exists("blocked"):
+        time.sleep(0.01)
+
+runpy.run_path("consumer.py", {"print": handle}, "__main__")
+"""
+
+
+class Undecodable:
+    """A codec whose output is not JSON."""
+
+    def encode(self, obj: object) -> str:
+        return "<order>"
+
+    def decode(self, text: str) -> str:
+        return text
+
+
+def read_program(page: str, name: str) -> str:
+    (text,) = [block.text for block in read_blocks((DOCS / page).read_text(encoding="utf-8")) if block.file == name]
+    return text
+
+
+@contextmanager
+def running(arguments: list[str], folder: Path, **environment: str) -> Iterator[subprocess.Popen[bytes]]:
+    with open(folder / "log", "w") as log:
+        command, variables = [sys.executable, *arguments], os.environ | environment
+        process = subprocess.Popen(command, cwd=folder, env=variables, stderr=log, preexec_fn=die_with_parent)
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+        print((folder / "log").read_text()[-4000:])
+
+
+@pytest.fixture(params=["postgresql", "valkey"])
+def server_and_url(request: pytest.FixtureRequest) -> Iterator[tuple[Any, str]]:
+    """A server that only this test uses, and that loses nothing in a crash."""
+    if request.param == "postgresql":
+        with closing(postgres.Server(durable=True)) as database:
+            yield database, database.dsn()
+    else:
+        with closing(valkey.Server(durable=True)) as server:
+            yield server, server.url()
+
+
+@pytest.mark.parametrize("page", ["events", "queues"])
+def test_a_consumer_survives_a_failing_handler_restarts_and_sigterm(
+    server_and_url: tuple[Any, str], page: str, tmp_path: Path
+) -> None:
+    server, url = server_and_url
+    (tmp_path / "consumer.py").write_text(read_program(f"guides/{page}.md", "consumer.py"))
+    broken, blocked, calls_file = (tmp_path / name for name in ("broken", "blocked", "calls"))
+    calls_file.touch()
+    store = rota.open(url, create=True)
+    queue = store.queue("orders") if page == "events" else store.queue("emails", ordered=True, max_attempts=5)
+
+    def send(*items: list[Any]) -> None:
+        if page == "events":
+            store.transport("orders", max_attempts=5).publish_many((item[0], item) for item in items)
+        else:
+            queue.enqueue_many(rota.JobSpec(item, group=item[0]) for item in items)
+
+    def calls(*, has_succeeded: bool) -> list[list[Any]]:
+        lines = map(json.loads, calls_file.read_text().split("\n")[:-1])
+        return [line[:2] for line in lines if line[2] == has_succeeded]
+
+    def start_blocked(item: list[Any]) -> None:
+        until(lambda: not queue.jobs("pending") and not queue.jobs("processing"))
+        blocked.touch()
+        send(item)
+        until(lambda: item in calls(has_succeeded=True))
+
+    def count_failed_store_calls() -> int:
+        return (tmp_path / "log").read_text().count("the store call failed")
+
+    def restart() -> None:
+        """Crash the server, unblock the handler, and start the server once the consumer has tried it twice."""
+        before, started_at = count_failed_store_calls(), time.monotonic()
+        server.crash()
+        blocked.unlink(missing_ok=True)
+        until(lambda: count_failed_store_calls() >= before + 2)
+        server.start()
+        assert count_failed_store_calls() - before <= time.monotonic() - started_at + 1
+        until(is_up)
+
+    def is_up() -> bool:
+        with suppress(rota.EngineUnavailable):
+            return queue.stats() is not None
+        return False
+
+    items = [[group, number] for number in range(10) for group in "abc"]
+    broken.touch()
+    send(*items)
+    with store, running(["-c", RUN_WITH_HANDLER], tmp_path, ROTA_URL=url) as consumer:
+        until(lambda: len(queue.jobs("retrying")) == 3)
+        errors = {job.last_error.splitlines()[0] for job in queue.jobs() if job.last_error}
+        assert errors == {"ConnectionError: the warehouse is restarting"}
+        broken.unlink()
+
+        start_blocked(["a", 10])
+        restart()  # This outage meets an ack.
+        until(lambda: not queue.jobs("processing"))
+        restart()  # This one meets a waiting claim.
+
+        start_blocked(["b", 10])
+        consumer.send_signal(signal.SIGTERM)
+        send(["b", 11])
+        blocked.unlink()
+        assert consumer.wait(WAIT_TIMEOUT) == 0
+
+        assert [(job.state, job.payload) for job in queue.jobs()] == [("pending", ["b", 11])]
+        assert not queue.dead_letters()
+    handled = calls(has_succeeded=True)
+    assert sorted(handled, key=lambda item: item[0]) == sorted([*items, ["a", 10], ["b", 10]])
+    assert {number for _, number in calls(has_succeeded=False)} == {0}
+
+
+@pytest.mark.parametrize(("page", "name"), [("events", "orders"), ("queues", "emails")])
+def test_a_consumer_fails_an_undecodable_payload(page: str, name: str, tmp_path: Path) -> None:
+    (tmp_path / "consumer.py").write_text(read_program(f"guides/{page}.md", "consumer.py"))
+    url = f"sqlite:///{tmp_path / 'shop.db'}"
+    with rota.open(url) as store:
+        if page == "events":
+            store.transport(name, codec=Undecodable()).publish("a", None)
+        else:
+            store.queue(name, codec=Undecodable()).enqueue(None)
+
+        with running(["consumer.py"], tmp_path, ROTA_URL=url) as consumer:
+            (dead,) = until(store.queue(name).dead_letters)
+            assert consumer.poll() is None
+
+    assert (dead.attempts, "PayloadError" in dead.last_error) == (1, True)
+
+
+def test_an_application_serves_the_metrics_of_its_process_tasks(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    program = read_program("operations/monitoring.md", "receipts.py")
+    (tmp_path / "receipts.py").write_text(program.replace("9464", str(port)))
+    (tmp_path / "metrics").mkdir()
+    url = f"sqlite:///{tmp_path / 'shop.db'}"
+    with running(["-c", "import receipts; receipts.send_receipt.enqueue()"], tmp_path, ROTA_URL=url) as producer:
+        assert producer.wait(WAIT_TIMEOUT) == 0
+
+    def scrape() -> str:
+        with suppress(OSError), urlopen(f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT) as response:
+            return str(response.read().decode())
+        return ""
+
+    worker = ["-m", "rota", "worker", "receipts"]
+    with running(worker, tmp_path, ROTA_URL=url, PROMETHEUS_MULTIPROC_DIR="metrics") as process:
+        until(lambda: "shop_receipts_total 1.0" in scrape())
+        process.terminate()
+        assert process.wait(WAIT_TIMEOUT) == 0
