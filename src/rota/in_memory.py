@@ -125,7 +125,10 @@ class InMemoryTransport(Transport[T]):
         return sum(map(self.ack, checked))
 
     def nack(self, lease: Lease[T], delay: Duration = 0) -> bool:
-        """Redeliver an event after parking its group for `delay` seconds. Return False if the lease is not valid."""
+        """Redeliver an event after parking its group for `delay` seconds. Return False if the lease is not valid.
+
+        Without a `delay`, the event is redelivered at once and uses another attempt.
+        """
         parked_for = 0 if delay is None else units.not_negative(delay, "delay")
         with self._lock:
             if (group := self._group_held_by(lease)) is None:
@@ -252,8 +255,8 @@ class InMemoryLease(Generic[T_co]):
 
 
 def _check_lease(lease: Lease) -> Lease:
-    # The class comes first because checking against a protocol is slow.
-    if not isinstance(lease, (InMemoryLease, Lease)):
+    # Not `isinstance(lease, Lease)`: on Python 3.11 that reads `event`, which raises if a store cannot decode it.
+    if not hasattr(lease, "group_id"):
         raise TypeError(f"lease must be what claim() returned, got {lease!r}")
     return lease
 

@@ -33,6 +33,18 @@ def test_one_warning_names_the_option_and_its_remedies_work(
     assert caplog.messages == []
 
 
+def test_new_handles_warn_once_per_queue_and_option(store: Any, caplog: pytest.LogCaptureFixture) -> None:
+    for name in ("videos", "images"):
+        store.queue(name).enqueue_many(range(6))
+        for options in [{"visibility": 3600}, {"visibility": 3600, "max_attempts": 10}]:
+            for _ in range(3):
+                assert store.queue(name, **options).claim_one().ack()
+
+    texts = ["visibility=3600", "max_attempts=10"]
+    remedies = [f"store.queue({name!r}, {text})" for name in ("videos", "images") for text in texts]
+    assert all(remedy in message for remedy, message in zip(remedies, caplog.messages, strict=True))
+
+
 def test_a_lease_chosen_by_the_claim_applies(store: Any, caplog: pytest.LogCaptureFixture) -> None:
     store.queue("videos").enqueue_many(["a", "b"])
     consumer = store.queue("videos", visibility=3600)

@@ -59,6 +59,15 @@ def test_an_undecodable_event_raises_when_read_and_can_be_failed(store: Any) -> 
     assert isinstance(dead.payload, rota.PayloadError)
 
 
+def test_checking_a_lease_does_not_decode_its_event(store: Any) -> None:
+    store.transport().publish_many([(group, {"number": 1}) for group in "abc"])
+    events, other = store.transport(codec=rota.TypedCodec(Order)), rota.InMemoryTransport()
+    first, second, third = events.claim_batch(n=3)
+
+    assert (other.ack(first), other.nack(first), other.ack_batch([first])) == (False, False, 0)
+    assert (events.ack(first), events.nack(second), events.ack_batch([third])) == (True, True, 1)
+
+
 def test_an_event_in_memory_may_itself_be_a_payload_error(store: Any) -> None:
     event = rota.PayloadError("a report")
     store.transport().publish("ada", event)

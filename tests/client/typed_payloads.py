@@ -6,7 +6,7 @@ tests/tasks/test_example.py runs mypy and pyright on this file. Each ignored lin
 
 import time
 from dataclasses import dataclass
-from typing import Any, assert_type
+from typing import Annotated, Any, Literal, TypeAlias, assert_type
 
 import rota
 from rota.types import StoredTransport, TaskDefaults
@@ -104,3 +104,22 @@ def pass_options(store: rota.Store) -> None:
     app.microbatch(size=10, timeout=5)
     app.microbatch(size=10, timeuot=5)  # type: ignore[call-arg]
     app.microbatch(size=10, processes=True)  # type: ignore[call-arg]
+
+
+@dataclass
+class Refund:
+    id: int
+
+
+Event: TypeAlias = Order | Refund
+
+
+def use_unions(store: rota.Store) -> None:
+    store.transport(codec=rota.TypedCodec(Order | Refund)).publish("a", Refund(1))
+    store.transport(codec=rota.TypedCodec(Event)).publish("a", Refund(1))
+    store.queue("a", codec=rota.TypedCodec(Order | None)).enqueue(None)
+    store.queue("a", codec=rota.TypedCodec(Annotated[Event, "tagged"])).enqueue(Refund(1))
+    store.queue("a", codec=rota.TypedCodec(Literal["a", "b"])).enqueue("b")
+    codec: rota.TypedCodec[Event] = rota.TypedCodec(Event)
+    store.queue("a", codec=codec).enqueue("paid")  # type: ignore[arg-type]
+    assert_type(store.queue("a", codec=rota.TypedCodec(list[Order])), rota.Queue[list[Order]])

@@ -342,6 +342,13 @@ class SleepIgnoresItsSignal(Model):
         return {job.waits_for}
 
 
+class PauseLastsAsLongAsTheDelay(Model):
+    """L7"""
+
+    def settle_one(self, settlement: Settlement) -> bool:
+        return super().settle_one(settlement._replace(pause_for=None))
+
+
 class RollbackKeepsRequests(Model):
     """X1"""
 

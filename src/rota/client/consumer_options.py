@@ -44,19 +44,20 @@ class ConsumerOptions:
             if getattr(options, option) not in (default, rules.UNSET_ATTEMPTS)
         }
 
-    def warn_if_ignored(self, claims: Sequence[Claim], request: ClaimRequest) -> bool:
-        """Warn about the first job that has a default in place of the handle's value. Return True if it warned."""
+    def warn_if_ignored(self, claims: Sequence[Claim], request: ClaimRequest, warned: set[tuple[str, str]]) -> None:
+        """Warn about a job that has a default in place of the handle's value, unless `warned` has that option."""
         for claim in claims if self._overridden_defaults else ():
             ignored = {
                 option: self._format(option)
                 for option, default in self._overridden_defaults.items()
+                if getattr(claim, option) == default
+                and (self._name, option) not in warned
                 # A lease length that is passed to the claim does apply.
-                if getattr(claim, option) == default and (option != "visibility" or request.visibility is None)
+                and (option != "visibility" or request.visibility is None)
             }
             if ignored:
+                warned.update((self._name, option) for option in ignored)
                 logger.warning(self._message(claim, ignored))
-                return True
-        return False
 
     def _format(self, option: str) -> str:
         value = getattr(self._options, option)

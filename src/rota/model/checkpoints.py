@@ -2,7 +2,7 @@
 
 | Checkpoint         | Value                                                                            |
 |--------------------|----------------------------------------------------------------------------------|
-| `workflow`         | `NO_VALUE`, from the moment the job enters its first step or wait                |
+| `workflow`         | `NO_VALUE`, once the job enters its first step or wait, or is sent a signal      |
 | `step:NAME`        | The encoded return value                                                         |
 | `loop:NAME`        | A `LoopState`                                                                    |
 | `signal:NAME`      | The encoded signal, or `NO_VALUE` after the timeout                              |

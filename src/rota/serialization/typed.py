@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, time
 from decimal import Decimal
-from typing import Any, Generic, Literal, NewType, TypeVar, get_origin
+from typing import Any, Generic, Literal, NewType, TypeVar, get_origin, overload
 
 import pydantic
 from pydantic.fields import FieldInfo
@@ -220,7 +220,13 @@ class TypedCodec(Generic[T]):
         ```
     """
 
-    def __init__(self, type_: type[T]) -> None:
+    @overload
+    def __init__(self, type_: type[T]) -> None: ...
+
+    @overload
+    def __init__(self: TypedCodec[Any], type_: object) -> None: ...
+
+    def __init__(self, type_: Any) -> None:
         self.type = type_
         self.for_results = _ResultCodec(self)
         self._serializer = Serializer(type_, tagged=False)

@@ -79,12 +79,6 @@ RESULT_ATTRIBUTES = {
 }
 
 
-def missing_attribute(owner: object, name: str, hints: Mapping[str, str]) -> AttributeError:
-    """Build the error for an attribute that does not exist."""
-    hint = f": {hints[name]}" if name in hints else ""
-    return AttributeError(f"{type(owner).__name__!r} object has no attribute {name!r}{hint}")
-
-
 def check_options(owner: str, given: Collection[str], valid: Collection[str], hints: Mapping[str, str]) -> None:
     """Raise TypeError for the first given option that is not valid."""
     for name in given:

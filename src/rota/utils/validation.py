@@ -88,3 +88,9 @@ def _text(value: str, what: str) -> str:
 def _plain(text: str) -> str:
     """Strip a subclass. For an enum member, `str()` would return its name instead of its value."""
     return str.__str__(text)
+
+
+def missing_attribute(owner: object, attribute: str, hints: Mapping[str, str]) -> AttributeError:
+    """Build the error for an attribute that does not exist. `hints` has advice for the names that users may try."""
+    hint = f": {hints[attribute]}" if attribute in hints else ""
+    return AttributeError(f"{type(owner).__name__!r} object has no attribute {attribute!r}{hint}")

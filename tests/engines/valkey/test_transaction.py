@@ -9,6 +9,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from itertools import takewhile
 from typing import Any
 
@@ -182,23 +183,58 @@ def test_waiting_transactions_hold_no_thread_and_can_be_cancelled(valkey_server:
     asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
 
 
-def test_a_deadlock_ends_before_the_busy_timeout(valkey_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def brief_deadlocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rota.engines.valkey.locks.DEADLOCK_TIMEOUT", 0.2)
+
+
+@pytest.mark.usefixtures("brief_deadlocks")
+def test_an_immediate_retry_gets_out_of_a_deadlock(valkey_url: str) -> None:
     """Contract: X2."""
-    monkeypatch.setattr("rota.engines.valkey.locks.DEADLOCK_TIMEOUT", 0.05)
-    both_hold_a_key = threading.Barrier(2)
 
-    def enqueue(first: str, second: str) -> None:
-        with store.transaction() as tx:
-            tx.enqueue("mail", first, unique_key=first)
-            both_hold_a_key.wait(WAIT_TIMEOUT)
-            tx.enqueue("mail", second, unique_key=second)
+    def enqueue(queue: str, keys: str, both_hold_a_key: threading.Barrier) -> int:
+        for aborts in range(2):
+            with suppress(rota.TransactionAborted):
+                with store.transaction() as tx:
+                    tx.enqueue(queue, "first", unique_key=keys[0])
+                    if not aborts:
+                        both_hold_a_key.wait(WAIT_TIMEOUT)
+                    tx.enqueue(queue, "second", unique_key=keys[1])
+                return aborts
+        raise AssertionError("the retry was deadlocked too")
 
-    with rota.open(valkey_url, busy_timeout=FOREVER) as store, ThreadPoolExecutor() as threads:
-        calls = [threads.submit(enqueue, *keys) for keys in ("ab", "ba")]
-        errors = [type(call.exception(WAIT_TIMEOUT)) for call in calls]
-        assert rota.TransactionAborted in errors
-        enqueue_in_transaction(store, store.queue("mail"), "a", "b")
-        assert store.queue("mail").stats().pending == 2
+    barriers = {f"mail-{number}": threading.Barrier(2) for number in range(4)}
+    with rota.open(valkey_url, busy_timeout=FOREVER) as store, ThreadPoolExecutor(8) as threads:
+        for queue, calls in {
+            queue: [threads.submit(enqueue, queue, keys, barrier) for keys in ("ab", "ba")]
+            for queue, barrier in barriers.items()
+        }.items():
+            assert sum(call.result(WAIT_TIMEOUT) for call in calls) >= 1
+            assert store.queue(queue).stats().pending == 2
+
+
+@pytest.mark.usefixtures("brief_deadlocks")
+def test_an_immediate_async_retry_gets_out_of_a_deadlock_with_one_thread(valkey_url: str) -> None:
+    """Contract: X2."""
+
+    async def enqueue(store: rota.AsyncStore, keys: str, both_hold_a_key: asyncio.Barrier) -> int:
+        for aborts in range(2):
+            with suppress(rota.TransactionAborted):
+                async with store.transaction() as tx:
+                    await tx.enqueue("mail", "first", unique_key=keys[0])
+                    if not aborts:
+                        await both_hold_a_key.wait()
+                    await tx.enqueue("mail", "second", unique_key=keys[1])
+                return aborts
+        raise AssertionError("the retry was deadlocked too")
+
+    async def main() -> None:
+        async with await rota.aopen(valkey_url, pool_size=1, busy_timeout=FOREVER) as store:
+            barrier = asyncio.Barrier(2)
+            assert sum(await asyncio.gather(enqueue(store, "ab", barrier), enqueue(store, "ba", barrier))) >= 1
+            assert (await store.queue("mail").stats()).pending == 2
+
+    asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
 
 
 def test_a_long_line_is_not_a_deadlock(valkey_url: str, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> None:

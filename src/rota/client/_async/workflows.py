@@ -42,9 +42,13 @@ async def end_wait(context: QueueContext, job_id: int, key: str, value: str, tx:
     scope = context.session.scope(tx, runtime.IS_ASYNC)
     read, names = (
         scope.bind(context.engine).checkpoint_values,
-        [checkpoints.CANCEL, f"deadline:{key}", f"shielded:{key}"],
+        [checkpoints.STARTED, checkpoints.CANCEL, f"deadline:{key}", f"shielded:{key}"],
     )
-    cancel_request, deadline, shielded = await runtime.call(scope.runner, read, job_id, names)
+    started, cancel_request, deadline, shielded = await runtime.call(scope.runner, read, job_id, names)
+    if started is None:
+        # Cancelling deletes a job that is not known to be a workflow, and would delete the signal with it. Mark the
+        # job before it accepts the signal, so that it gets to run its cleanup instead.
+        await signal(context, job_id, checkpoints.STARTED, checkpoints.NO_VALUE, tx)
     if cancel_request is None:
         return await signal(context, job_id, key, value, tx)
     is_over = deadline is not None and shielded is None

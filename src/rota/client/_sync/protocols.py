@@ -183,6 +183,9 @@ class Transport(Protocol[T]):
     def nack(self, lease: Lease[T], delay: Duration = 0) -> bool:
         """Return an event to the head of its group for redelivery.
 
+        Without a `delay`, the event is redelivered at once and uses another attempt, so a brief failure can use up
+        all of a stored transport's `max_attempts`.
+
         Args:
             lease: The event's lease. An expired lease still works until its group is claimed again.
             delay: Seconds to hold back the whole group.

@@ -233,6 +233,10 @@ class StoredTransport(Transport[T]):
     def nack(self, lease: Lease[T], delay: Duration = 0, *, tx: Tx = None) -> bool:
         """Return an event to the head of its group for redelivery.
 
+        Without a `delay`, the event is redelivered at once and uses another attempt, so a brief failure can use up
+        all of a stored transport's `max_attempts`. After a handler's error, prefer `lease.job.retry(error)`,
+        which backs off and records the error.
+
         Args:
             lease: The event's lease. An expired lease still works until its group is claimed again.
             delay: Seconds to hold back the whole group.

@@ -40,7 +40,7 @@ def _stage(
     action = rules.cancel_action(
         job.state if version.is_finished else "pending",
         is_running=version.claim is not None and not rules.is_lease_expired(version.claim.claim_expires_at, queue.now),
-        has_started=not force and STARTED in queue.checkpoints.get(job.id, ()),
+        has_started=not force and writes.has_signal(queue, job.id, STARTED),
         has_cancel_request=writes.has_signal(queue, job.id, CANCEL),
         is_child=is_child and not force,
     )

@@ -184,7 +184,8 @@ class DatabaseFile:
         if not was_in_use:
             self._close_without_checkpoint(connection)
             return
-        # Closing would roll back the parent's transaction in shared memory, so leak it past interpreter shutdown.
+        # Closing this connection would roll back the parent process's transaction in SQLite's shared memory. An extra
+        # reference keeps Python from ever closing the connection, even at interpreter shutdown.
         import ctypes
 
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(connection))

@@ -68,7 +68,7 @@ def cancel_action(
     Args:
         state: The job's state.
         is_running: Whether it has a valid lease.
-        has_started: Whether it has entered a step or wait.
+        has_started: Whether it has entered a step or wait, or has been sent a signal.
         has_cancel_request: Whether it has a request already.
         is_child: Whether it is a workflow's child. A running child is not deleted, because its parent would then start
             to clean up while the child is still at work.

@@ -1,11 +1,12 @@
 -- Deleting a job, or asking it to stop.
 
 -- Returns what cancelling does to a job, or false if it stays finished. This mirrors rules.cancel_action.
-local function decide(queue, job, force, is_child)
+-- `is_starting` means that the calling transaction has marked the job as a workflow, and has not committed yet.
+local function decide(queue, job, force, is_child, is_starting)
     if not job or job.state == DONE then
         return false
     end
-    local has_started = not force and checkpoints.has_started(queue, job)
+    local has_started = not force and (is_starting or checkpoints.has_started(queue, job))
     local is_running = job.state == PROCESSING and job.holds_slot and job.deadline >= now
     if jobs.is_dead(job) then
         return has_started and not checkpoints.has_cancel_request(queue, job) and 'redrive'
@@ -18,8 +19,8 @@ local function decide(queue, job, force, is_child)
 end
 
 -- Like decide(), but aborts the call if a transaction has locked what the action changes.
-local function prepare(queue, job, force, is_child)
-    local action = decide(queue, job, force, is_child)
+local function prepare(queue, job, force, is_child, is_starting)
+    local action = decide(queue, job, force, is_child, is_starting)
     if action then
         locks.check_job(queue, job)
     end
@@ -65,10 +66,10 @@ end
 
 -- Locks the job that a transaction cancels. Returns the time, the action, the name of the lock, and the unique key that
 -- the job will hold.
--- Request: id, force, is_child
+-- Request: id, force, is_child, is_starting
 function api.prepare_cancel(queue, request)
     local job = jobs.find(queue, request.id)
-    local action = prepare(queue, job, request.force, request.is_child)
+    local action = prepare(queue, job, request.force, request.is_child, request.is_starting)
     local key = action and job.unique_key or false
     -- A redrive takes any free key. An expired job only keeps one that no other job has taken in the meantime.
     local record = key and unique.get(queue, key)

@@ -1,6 +1,7 @@
 -- Offline dump and load. Nothing else uses the store meanwhile.
 
--- A page of jobs. Every live job of a group carries its claims, because which of them is next may not be decided yet.
+-- A page of jobs. `last_claims` records when the job's group was last served, which fixes its turn in the round robin.
+-- Every live job of the group carries that record, because the group's next job may not have been chosen yet.
 CREATE OR REPLACE FUNCTION dump_jobs(p_queue text, p_id bigint, p_limit bigint)
 RETURNS TABLE (job all_jobs, parked_until bigint, last_claims text) LANGUAGE plpgsql STABLE AS $$
 BEGIN
