@@ -27,6 +27,7 @@ class JobVersion:
     claim: Claim | None
     is_finished: bool = False
     is_deleted: bool = False
+    is_acked: bool = False
 
 
 @dataclass(slots=True)

@@ -157,7 +157,7 @@ local function assign_new_id(queue, job)
     end
     jobs.erase(queue, job)
     job.id = queues.allocate_ids(queue, 1)
-    job.ref = util.to_ref(job.id)
+    job.ref, job.has_checkpoints = util.to_ref(job.id), false
     jobs.create(queue, job, payload)
     for name, value in pairs(details) do
         jobs.set_detail(queue, job, name, value)
