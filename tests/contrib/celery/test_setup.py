@@ -44,6 +44,7 @@ def test_bad_settings_get_a_clear_error(arguments: dict[str, Any], error: type[E
     ("options", "advice"),
     [
         ({"global_keyprefix": "staging:"}, "prefix=NAME"),
+        ({"schema": "staging"}, "schema=NAME"),
         ({"fanout_prefix": "/staging."}, "prefix=NAME"),
         ({"queue_name_prefix": "staging-"}, "schema=NAME"),
         ({"queue_tablename": "staging_queue"}, "schema=NAME"),

@@ -46,6 +46,8 @@ async def end_wait(context: QueueContext, job_id: int, key: str, value: str, tx:
     )
     started, cancel_request, deadline, shielded = await runtime.call(scope.runner, read, job_id, names)
     if started is None:
+        if cancel_request is not None:  # A cancelled child without steps, which the mark below would get retried.
+            return False
         # Cancelling deletes a job that is not known to be a workflow, and would delete the signal with it. Mark the
         # job before it accepts the signal, so that it gets to run its cleanup instead.
         await signal(context, job_id, checkpoints.STARTED, checkpoints.NO_VALUE, tx)

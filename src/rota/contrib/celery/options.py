@@ -20,11 +20,12 @@ SEPARATING_OPTIONS = (
     *("messages_collection", "routing_collection", "broadcast_collection", "queues_collection"),  # MongoDB
     *("data_folder_in", "data_folder_out", "control_folder"),  # The file system
     *("host", "virtual_host"),  # AMQP
+    *("prefix", "schema"),  # Rota's own, which it reads only from the URL
 )
 # These select a Sentinel primary, or can hold credentials or TLS settings.
 CONNECTION_OPTIONS = (
     *("master_name", "sentinel_kwargs"),  # Redis Sentinel
-    *("is_secure", "sts_role_arn", "secure"),  # SQS and SoftLayer
+    *("is_secure", "sts_role_arn", "client-config", "secure"),  # SQS and SoftLayer
     *("connect_args", "creator"),  # SQLAlchemy
     *("ssl", "userid", "username", "password", "login_method", "login_response", "authentication"),  # AMQP and MongoDB
     *("ssl_keyfile", "ssl_certfile", "ssl_trustfile", "sasl_mechanisms"),  # Qpid
