@@ -10,7 +10,8 @@ import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from itertools import takewhile
+from itertools import chain, repeat, takewhile
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -184,36 +185,35 @@ def test_waiting_transactions_hold_no_thread_and_can_be_cancelled(valkey_server:
 
 
 @pytest.fixture
-def brief_deadlocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rota.engines.valkey.locks.DEADLOCK_TIMEOUT", 0.2)
+def one_side_gives_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the first waiter give up quickly. With random timeouts, both sides would sometimes give up together."""
+    factors = chain([0.05], repeat(1))
+    fixed = SimpleNamespace(uniform=lambda low, high: next(factors), random=lambda: 1)
+    monkeypatch.setattr("rota.engines.valkey.locks.random", fixed)
 
 
-@pytest.mark.usefixtures("brief_deadlocks")
+@pytest.mark.usefixtures("one_side_gives_up")
 def test_an_immediate_retry_gets_out_of_a_deadlock(valkey_url: str) -> None:
     """Contract: X2."""
+    both_hold_a_key = threading.Barrier(2)
 
-    def enqueue(queue: str, keys: str, both_hold_a_key: threading.Barrier) -> int:
+    def enqueue(keys: str) -> int:
         for aborts in range(2):
             with suppress(rota.TransactionAborted):
                 with store.transaction() as tx:
-                    tx.enqueue(queue, "first", unique_key=keys[0])
+                    tx.enqueue("mail", "first", unique_key=keys[0])
                     if not aborts:
                         both_hold_a_key.wait(WAIT_TIMEOUT)
-                    tx.enqueue(queue, "second", unique_key=keys[1])
+                    tx.enqueue("mail", "second", unique_key=keys[1])
                 return aborts
         raise AssertionError("the retry was deadlocked too")
 
-    barriers = {f"mail-{number}": threading.Barrier(2) for number in range(4)}
-    with rota.open(valkey_url, busy_timeout=FOREVER) as store, ThreadPoolExecutor(8) as threads:
-        for queue, calls in {
-            queue: [threads.submit(enqueue, queue, keys, barrier) for keys in ("ab", "ba")]
-            for queue, barrier in barriers.items()
-        }.items():
-            assert sum(call.result(WAIT_TIMEOUT) for call in calls) >= 1
-            assert store.queue(queue).stats().pending == 2
+    with rota.open(valkey_url, busy_timeout=FOREVER) as store, ThreadPoolExecutor() as threads:
+        assert sorted(threads.map(enqueue, ["ab", "ba"])) == [0, 1]
+        assert store.queue("mail").stats().pending == 2
 
 
-@pytest.mark.usefixtures("brief_deadlocks")
+@pytest.mark.usefixtures("one_side_gives_up")
 def test_an_immediate_async_retry_gets_out_of_a_deadlock_with_one_thread(valkey_url: str) -> None:
     """Contract: X2."""
 
@@ -231,7 +231,7 @@ def test_an_immediate_async_retry_gets_out_of_a_deadlock_with_one_thread(valkey_
     async def main() -> None:
         async with await rota.aopen(valkey_url, pool_size=1, busy_timeout=FOREVER) as store:
             barrier = asyncio.Barrier(2)
-            assert sum(await asyncio.gather(enqueue(store, "ab", barrier), enqueue(store, "ba", barrier))) >= 1
+            assert sorted(await asyncio.gather(enqueue(store, "ab", barrier), enqueue(store, "ba", barrier))) == [0, 1]
             assert (await store.queue("mail").stats()).pending == 2
 
     asyncio.run(asyncio.wait_for(main(), WAIT_TIMEOUT))
