@@ -13,8 +13,11 @@ READ_ONLY = "25006"
 LOCK_NOT_AVAILABLE = "55P03"
 INSUFFICIENT_PRIVILEGE = "42501"
 QUERY_CANCELED = "57014"
-# serialization_failure, deadlock_detected
-CONFLICTS = {"40001", "40P01"}
+SERIALIZATION_FAILURE = "40001"
+# Raised by sql/schema.sql, with a message for the user.
+UNSUITABLE_SCHEMA = "RT002"
+# 40P01 is deadlock_detected.
+CONFLICTS = {SERIALIZATION_FAILURE, "40P01"}
 # A pooler switched sessions (26000, 42P05), or a migration changed the statement's result type (0A000).
 INVALID_PREPARED_STATEMENT = {"26000", "42P05", "0A000"}
 # disk_full, out_of_memory, configuration_limit_exceeded
@@ -81,6 +84,8 @@ class PostgresErrors(ErrorTranslator):
                 f"{text}: the schema {self._schema!r} does not match this version of Rota; "
                 f"run {self.selector.inline(Command('migrate'))}"
             )
+        if code == UNSUITABLE_SCHEMA:
+            return errors.SchemaMismatch(text.removesuffix(f" ({code})"))
         if code == INSUFFICIENT_PRIVILEGE:
             return errors.EngineUnavailable(
                 f"{text}: the role lacks a privilege (see the PostgreSQL guide), so nothing was changed", permanent=True
@@ -90,8 +95,14 @@ class PostgresErrors(ErrorTranslator):
     def aborted(self, error: BaseException) -> errors.TransactionAborted:
         """Report a transaction that the server rolled back."""
         code = sqlstate(error)
+        advice = ", run it again"
+        if code == SERIALIZATION_FAILURE:
+            advice = (
+                ". If it settles or checkpoints a running job, use READ COMMITTED: under REPEATABLE READ and "
+                "SERIALIZABLE, it conflicts with the job's own heartbeats. Otherwise, run it again"
+            )
         return errors.TransactionAborted(
-            f"{self.describe(error)}: the transaction is rolled back, run it again",
+            f"{self.describe(error)}: the transaction is rolled back{advice}",
             transient=not code or code in CONFLICTS or code.startswith(DISCONNECT_CLASSES),
         )
 

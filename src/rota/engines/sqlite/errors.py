@@ -1,5 +1,6 @@
 """Translation of `sqlite3` exceptions into Rota's."""
 
+import errno
 import os
 import sqlite3
 
@@ -7,6 +8,7 @@ from rota import errors
 
 OWN_LOCK_ADVICE = "try again once that transaction has ended (if it is yours, only calls that take tx= can join it)"
 PERMANENT_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_PERM, sqlite3.SQLITE_AUTH)
+TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.ENOMEM, errno.EDQUOT, errno.EIO)
 
 
 def primary_code(error: sqlite3.Error) -> int:
@@ -38,7 +40,7 @@ def translate(error: sqlite3.Error, path: str, *, committing: bool = False) -> e
         return errors.EngineFull(f"{summary}: nothing was stored: free some disk space, or raise max_page_count")
     if committing and code == sqlite3.SQLITE_CONSTRAINT:
         # A deferred foreign key in the application's tables failed, before anything was written.
-        return errors.TransactionAborted(f"{summary}: the transaction was rolled back, run it again")
+        return errors.TransactionAborted(f"{summary}: the transaction was rolled back: correct the rows it writes")
     if committing:
         return errors.OutcomeUnknown(f"{summary}: the commit may or may not have succeeded")
     if code == sqlite3.SQLITE_NOTADB:

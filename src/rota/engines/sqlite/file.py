@@ -1,23 +1,26 @@
 """The database file: creating it, and opening and closing connections safely.
 
-Only SQLite may open the file, because closing any descriptor drops all of the process's POSIX locks on it.
+Only SQLite and `read_lock` may open the file, because closing any descriptor drops the process's POSIX locks on it.
 This and the other hazards handled here are described at https://sqlite.org/howtocorrupt.html.
 """
 
-import errno
+import logging
 import os
+import re
 import sqlite3
 from contextlib import closing, suppress
 from typing import Literal
 from urllib.parse import quote
 
 from rota.engines.base.mutex import Mutex
-from rota.engines.sqlite import migrations
-from rota.engines.sqlite.errors import is_busy
+from rota.engines.sqlite import migrations, read_lock
+from rota.engines.sqlite.errors import TRANSIENT_ERRNOS, is_busy
 from rota.engines.sqlite.wal import checkpoint_lock
 from rota.errors import EngineBusy, EngineUnavailable
 from rota.utils import forks
 from rota.utils.clock import monotonic
+
+logger = logging.getLogger("rota")
 
 Durability = Literal["full", "normal"]
 FileId = tuple[int, int]  # Device and inode.
@@ -26,7 +29,6 @@ MIN_SQLITE_VERSION = (3, 35, 0)  # For RETURNING.
 CLOSE_TIMEOUT = 5.0
 # Seconds between checks for a replaced file. Next to an fsync, the check is cheap enough to run every time.
 CHECK_INTERVALS = {"full": 0.0, "normal": 0.25}
-TRANSIENT_ERRNOS = (errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.ENOMEM, errno.EDQUOT, errno.EIO)
 
 # Keeps other threads from connecting while the descriptor that creates a file is open.
 _creation_mutex = forks.ProcessLocal(Mutex)
@@ -51,6 +53,7 @@ class DatabaseFile:
         self.id = file_id(self.path)
         self._wal_path = f"{self.path}-wal"
         self._wal_ids: dict[sqlite3.Connection, FileId | None] = {}
+        self._read_locks: dict[sqlite3.Connection, int | None] = {}
         self._modified_at = 0
         self._next_check_at = 0.0
 
@@ -58,6 +61,12 @@ class DatabaseFile:
         path, directory = self.path, os.path.dirname(self.path)
         if os.path.isdir(path):
             raise EngineUnavailable(f"{path} is a directory: use the path of a file", permanent=True)
+        if _is_mount_point(path):
+            raise EngineUnavailable(
+                f"{path} is mounted by itself, so each container would get its own write-ahead log beside it, and "
+                "lose commits: move the file into a directory, and mount that directory instead",
+                permanent=True,
+            )
         if os.path.exists(path):
             return
         if not self._create:
@@ -86,7 +95,9 @@ class DatabaseFile:
         except BaseException:
             connection.close()
             raise
-        self._wal_ids[connection] = file_id(self._wal_path)
+        self._wal_ids[connection] = wal_id = file_id(self._wal_path)
+        if wal_id is not None:  # In other journal modes, a read lock would block every writer.
+            self._read_locks[connection] = read_lock.acquire(self.path, self.id)
         return connection
 
     def _open(self, mode: str) -> sqlite3.Connection:
@@ -114,14 +125,12 @@ class DatabaseFile:
         connection.execute("PRAGMA cache_size = -16000")  # KiB
         connection.execute("PRAGMA temp_store = MEMORY")
         connection.execute("PRAGMA secure_delete = OFF")
+        connection.execute("PRAGMA foreign_keys = ON")  # For the application's statements on `tx.connection`.
         if read_only:
             connection.execute("PRAGMA query_only = ON")
             return
         try:
-            if connection.execute("PRAGMA journal_mode = WAL").fetchone()[0] != "wal":
-                raise EngineUnavailable(
-                    f"{self.path} does not support WAL mode: use a local file system", permanent=True
-                )
+            self._enable_wal(connection)
             migrations.migrate(connection, self.path)
         except sqlite3.Error as error:
             if is_new and is_busy(error):
@@ -131,6 +140,18 @@ class DatabaseFile:
                 ) from error
             raise
         migrations.delete_statistics(connection)
+
+    def _enable_wal(self, connection: sqlite3.Connection) -> None:
+        if connection.execute("PRAGMA journal_mode").fetchone()[0] == "wal":
+            return
+        if connection.execute("PRAGMA journal_mode = WAL").fetchone()[0] != "wal":
+            raise EngineUnavailable(f"{self.path} does not support WAL mode: use a local file system", permanent=True)
+        if migrations.has_other_tables(connection):
+            logger.warning(
+                "Rota has switched %s to WAL mode. Recent commits are now in a -wal file beside it, so back it up with "
+                'SQLite\'s .backup instead of copying it. See "Sharing the file" in the SQLite guide.',
+                self.path,
+            )
 
     def check(self) -> None:
         """Raise `EngineUnavailable` if the file or its WAL was deleted or replaced, since writes would be lost."""
@@ -159,11 +180,14 @@ class DatabaseFile:
     def disconnect(self, connection: sqlite3.Connection) -> None:
         """Close a connection. The last one to close checkpoints the WAL and deletes it."""
         wal_id = self._wal_ids.pop(connection, None)
+        if (descriptor := self._read_locks.pop(connection, None)) is not None:
+            read_lock.release(descriptor, self.id)
         if self._can_checkpoint(wal_id):
             with checkpoint_lock(self.path, CLOSE_TIMEOUT):
                 connection.close()
         else:
             self._close_without_checkpoint(connection)
+        read_lock.close_unused()
 
     def _can_checkpoint(self, wal_id: FileId | None) -> bool:
         if file_id(self.path) != self.id:
@@ -181,6 +205,7 @@ class DatabaseFile:
         the parent holds.
         """
         self._wal_ids.pop(connection, None)
+        self._read_locks.pop(connection, None)  # Releasing it would release the parent's.
         if not was_in_use:
             self._close_without_checkpoint(connection)
             return
@@ -210,6 +235,14 @@ def file_id(path: str) -> FileId | None:
         if error.errno is None:  # A signal handler raised it.
             raise
         return None
+
+
+def _is_mount_point(path: str) -> bool:
+    """Unlike `os.path.ismount`, this recognizes a bind mount within one file system. It needs Linux's `/proc`."""
+    escaped = re.sub(rb"[ \t\n\\]", lambda match: b"\\%03o" % ord(match[0]), os.fsencode(path))
+    with suppress(OSError), open("/proc/self/mountinfo", "rb") as mounts:
+        return any(line.split(b" ")[4] == escaped for line in mounts)
+    return False
 
 
 def _identify(status: os.stat_result) -> FileId:

@@ -64,6 +64,12 @@ def delete_statistics(connection: sqlite3.Connection) -> None:
             connection.execute("ANALYZE sqlite_master")  # Reloads the statistics.
 
 
+def has_other_tables(connection: sqlite3.Connection) -> bool:
+    """Return whether the file has tables of the application."""
+    tables = connection.execute("SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB 'sqlite_*'")
+    return bool({name for (name,) in tables} - {"rota_meta", *data_tables()})
+
+
 def _has_table(connection: sqlite3.Connection, name: str) -> bool:
     return bool(connection.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (name,)).fetchall())
 

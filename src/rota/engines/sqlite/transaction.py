@@ -178,7 +178,7 @@ class SqliteTransaction(BaseTransaction):
         try:
             self._writer.commit(self._cursor)
         finally:
-            self._end()
+            self._rollback()  # A violated foreign key leaves the transaction open.
 
     def _rollback(self) -> None:
         try:

@@ -4,15 +4,21 @@ In most SQLite versions before 3.51.3, concurrent checkpoints can corrupt a data
 https://sqlite.org/wal.html). Rota therefore disables automatic checkpoints and runs its own under a file lock.
 """
 
+import errno
+import logging
 import os
 import sqlite3
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from typing import BinaryIO
 
+from rota.engines.sqlite.errors import TRANSIENT_ERRNOS
 from rota.utils.clock import monotonic
+
+logger = logging.getLogger("rota")
 
 MIB = 2**20
 CHECKPOINT_BYTES = 4 * MIB  # SQLite's default of 1,000 pages.
@@ -75,13 +81,28 @@ def checkpoint_lock(path: str, timeout: float) -> Iterator[bool]:
     with ExitStack() as stack:
         with suppress(OSError):
             mode = os.stat(path).st_mode & 0o666
-            lock_file = stack.enter_context(open(f"{path}-lock", "ab", buffering=0))
+            try:
+                lock_file = stack.enter_context(open(f"{path}-lock", "ab", buffering=0))
+            except OSError as error:
+                if error.errno not in (None, errno.ENOENT, *TRANSIENT_ERRNOS):
+                    _warn_once(path, error.strerror)
+                raise
             # Every user of the database must be able to checkpoint it.
             with suppress(OSError):
                 os.chmod(lock_file.name, mode)
             while not (is_locked := _try_lock(lock_file)) and monotonic() < deadline:
                 time.sleep(LOCK_POLL_INTERVAL)
         yield is_locked
+
+
+@cache
+def _warn_once(path: str, reason: str | None) -> None:
+    logger.warning(
+        "Cannot open %s-lock (%s), so this process runs no checkpoints, and the write-ahead log can grow without "
+        "limit: give that file the same owner and permissions as the database",
+        path,
+        reason,
+    )
 
 
 def _try_lock(file: BinaryIO) -> bool:

@@ -40,7 +40,7 @@ CREATE OR REPLACE FUNCTION request_cancel(
     p_now bigint, p_queue text, p_id bigint, p_force boolean, p_is_child boolean, p_in_transaction boolean
 ) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 DECLARE
-    v_job jobs;
+    v_job {schema}.jobs;
     v_now bigint;
 BEGIN
     IF NOT _lock_resumable_job(p_queue, p_id) THEN

@@ -34,12 +34,12 @@ END $$;
 CREATE OR REPLACE FUNCTION load_jobs(p_now bigint, p_jobs json) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     v_now bigint := clock(p_now);
-    v_record jsonb;
+    v_record pg_catalog.jsonb;
     v_ordered boolean;
-    v_live jobs[];
-    v_finished finished_jobs[];
-    j jobs;
-    f finished_jobs;
+    v_live {schema}.jobs[];
+    v_finished {schema}.finished_jobs[];
+    j {schema}.jobs;
+    f {schema}.finished_jobs;
 BEGIN
     FOR v_record IN SELECT json_array_elements(p_jobs) LOOP
         IF v_record ->> 'finished_at' IS NOT NULL THEN
@@ -75,7 +75,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION load_checkpoints(p_checkpoints json) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    v_job record;
+    v_job pg_catalog.record;
 BEGIN
     FOR v_job IN
         WITH inserted AS (

@@ -43,7 +43,7 @@ RETURNS TABLE (
     o_last_error text, o_minutes bigint[]
 ) LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan AS $$
 DECLARE
-    f job_filter := json_populate_record(NULL::job_filter, p_filter);
+    f {schema}.job_filter := json_populate_record(NULL::job_filter, p_filter);
     v_this_minute bigint := clock(p_now) / {MINUTE};
 BEGIN
     RETURN QUERY

@@ -86,7 +86,7 @@ $$;
 CREATE OR REPLACE FUNCTION _group_priority(p_group_key text, p_from numeric DEFAULT NULL) RETURNS integer
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    v_state groups;
+    v_state {schema}.groups;
 BEGIN
     SELECT * INTO v_state FROM _group_state(p_group_key);
     p_from := coalesce(least(p_from, v_state.blocked_from), '-Infinity');
@@ -111,7 +111,7 @@ $$;
 CREATE OR REPLACE FUNCTION _apply_changes(p_options queues, p_state groups, p_changes dirty_groups[]) RETURNS groups
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-    v_change dirty_groups;
+    v_change {schema}.dirty_groups;
 BEGIN
     FOREACH v_change IN ARRAY p_changes LOOP
         p_state.blocked_from := least(p_state.blocked_from, v_change.blocked_from);
@@ -187,11 +187,11 @@ $$;
 CREATE OR REPLACE FUNCTION _plan_groups(p_now bigint, p_options queues, p_changes dirty_groups[]) RETURNS group_plan[]
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    v_ranges key_range[] := ARRAY(SELECT r FROM _ranges(p_options.name, 'blocked', 'running', 'parked') r);
-    v_group record;
-    v_state groups;
-    v_plan group_plan;
-    v_plans group_plan[];
+    v_ranges {schema}.key_range[] := ARRAY(SELECT r FROM _ranges(p_options.name, 'blocked', 'running', 'parked') r);
+    v_group pg_catalog.record;
+    v_state {schema}.groups;
+    v_plan {schema}.group_plan;
+    v_plans {schema}.group_plan[];
 BEGIN
     FOR v_group IN
         SELECT * FROM (
@@ -244,10 +244,10 @@ END $$;
 CREATE OR REPLACE FUNCTION _execute_plans(p_options queues, p_plans group_plan[]) RETURNS boolean
 LANGUAGE plpgsql AS $$
 DECLARE
-    v_plan group_plan;
-    v_promotions group_plan[];
-    v_state groups;
-    v_states groups[];
+    v_plan {schema}.group_plan;
+    v_promotions {schema}.group_plan[];
+    v_state {schema}.groups;
+    v_states {schema}.groups[];
     v_succeeded boolean := false;
 BEGIN
     FOREACH v_plan IN ARRAY p_plans LOOP
@@ -281,7 +281,7 @@ END $$;
 -- Returns whether there may be more. The caller holds the group lock.
 CREATE OR REPLACE FUNCTION _delete_idle_groups(p_now bigint, p_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    v_rows tid[] := ARRAY(
+    v_rows pg_catalog.tid[] := ARRAY(
         SELECT idle.ctid FROM _ranges(p_queue, 'groups') r, LATERAL (
             SELECT ctid FROM groups WHERE queue = p_queue AND sort_key BETWEEN r.low AND least(r.high, _due_key(p_now))
             ORDER BY sort_key) idle
@@ -295,9 +295,9 @@ END $$;
 -- 'busy' if another transaction holds the group lock. It needs a snapshot taken after the lock.
 CREATE OR REPLACE FUNCTION _refresh_groups(p_now bigint, p_queue text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-    v_options queues;
-    v_changes dirty_groups[];
-    v_plans group_plan[];
+    v_options {schema}.queues;
+    v_changes {schema}.dirty_groups[];
+    v_plans {schema}.group_plan[];
     v_now bigint;
 BEGIN
     IF NOT _is_read_committed() OR NOT _try_group_lock(p_queue) THEN

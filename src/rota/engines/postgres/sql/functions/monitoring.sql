@@ -20,8 +20,8 @@ RETURNS SETOF ready_samples LANGUAGE plpgsql AS $$
 DECLARE
     v_now bigint := clock(p_now);
     v_minute bigint := v_now - v_now % {MINUTE};
-    v_interval record;
-    v_samples ready_samples[] := ARRAY(
+    v_interval pg_catalog.record;
+    v_samples {schema}.ready_samples[] := ARRAY(
         SELECT ROW('minute', v_minute, name, (_count_ready(v_now, name)).o_ready)::ready_samples
         FROM json_array_elements_text(p_queues) AS name
         WHERE NOT EXISTS (SELECT FROM ready_samples
