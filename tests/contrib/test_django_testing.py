@@ -147,3 +147,42 @@ def test_importing_the_app_in_the_projects_init_works_or_explains_itself(tmp_pat
     assert "no issues" in run_python(tmp_path, "-m", "django", "check", "--settings", "site_.settings")
     with pytest.raises(AssertionError, match=r"set it, as in .* needs no import in the project's __init__\.py"):
         run_python(tmp_path, "-c", "import site_")
+
+
+SQLITE_PROJECT = {
+    "settings.py": """
+# Rota comes first, so that permissions are created after its signal handlers have run.
+INSTALLED_APPS = ["rota.contrib.django", "django.contrib.contenttypes", "django.contrib.auth", "shop"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db", "TEST": {"NAME": "test.db"}}}
+""",
+    "shop/__init__.py": "",
+    "shop/tasks.py": PROJECT["shop/tasks.py"],
+    "checks.py": """
+from django.contrib.auth.models import Group, Permission
+from django.test import TestCase, TransactionTestCase
+from rota.contrib.django import app
+from shop.tasks import note
+
+class Permissions(TestCase):
+    def test_exist(self):
+        assert Permission.objects.exists() and not Group.objects.exists()
+        note.enqueue("rolled back")
+
+class Iterator(TransactionTestCase):
+    def test_loop_that_enqueues_and_saves(self):
+        Group.objects.bulk_create(Group(name=name) for name in "abcde")
+        for group in Group.objects.iterator(chunk_size=2):
+            note.enqueue(group.name)
+            group.save()
+        assert app.drain() == 5
+""",
+}
+
+
+@pytest.mark.long
+def test_iterators_and_repeated_parallel_test_runs_work_on_sqlite(tmp_path: Path) -> None:
+    write_files(tmp_path, SQLITE_PROJECT)
+
+    for options in ([], ["--keepdb"], []):
+        arguments = ["test", "checks", "--parallel", "2", "--noinput", "--settings", "settings", *options]
+        run_python(tmp_path, "-m", "django", *arguments)

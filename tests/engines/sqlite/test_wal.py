@@ -2,7 +2,9 @@
 
 import fcntl
 import os
+import shutil
 import stat
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -67,3 +69,42 @@ def test_the_last_store_to_close_removes_the_wal(open_store: OpenStore, path: Pa
     assert os.path.exists(f"{path}-wal")
     second.close()
     assert not os.path.exists(f"{path}-wal")
+
+
+def test_a_copy_beside_an_idle_worker_has_the_applications_rows(path: Path) -> None:
+    with rota.open(f"sqlite:///{path}") as store:
+        with connect(path) as site:
+            site.executescript("CREATE TABLE orders (id); INSERT INTO orders VALUES (1)")
+        app = rota.App(store)
+        app.task(name="nothing")(lambda: None)
+
+        app.run(burst=True)  # The store stays open, and with it the WAL.
+
+        subprocess.run(["cp", path, f"{path}.copy"], check=True)
+        with connect(Path(f"{path}.copy")) as copy:
+            assert copy.execute("SELECT id FROM orders").fetchall() == [(1,)]
+
+
+def test_a_lock_file_that_cannot_be_opened_is_reported_once(
+    open_store: OpenStore, path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock = Path(f"{path}-lock")
+    lock.mkdir()  # Permissions would not stop root.
+    store = open_store()
+    churn(store, path, 30)
+    open_store().close()
+
+    (message,) = caplog.messages
+    assert str(lock) in message
+    size = path.stat().st_size
+    lock.rmdir()
+    churn(store, path, 10)
+    assert path.stat().st_size > size
+
+
+def test_closing_a_store_whose_directory_is_gone_is_quiet(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (folder := tmp_path / "data").mkdir()
+    with rota.open(f"sqlite:///{folder}/rota.db"):
+        shutil.rmtree(folder)
+
+    assert caplog.messages == []

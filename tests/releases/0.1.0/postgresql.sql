@@ -173,7 +173,7 @@ CREATE TABLE rota.queues (
 CREATE FUNCTION rota._apply_changes(p_options rota.queues, p_state rota.groups, p_changes rota.dirty_groups[]) RETURNS rota.groups LANGUAGE plpgsql IMMUTABLE
     AS $$
 DECLARE
-    v_change dirty_groups;
+    v_change "rota".dirty_groups;
 BEGIN
     FOREACH v_change IN ARRAY p_changes LOOP
         p_state.blocked_from := least(p_state.blocked_from, v_change.blocked_from);
@@ -734,9 +734,7 @@ CREATE FUNCTION rota.search_queues(p_now bigint, p_id bigint, p_name text) RETUR
 CREATE FUNCTION rota.settle(p_now bigint, p_queue text, p_settlements json, p_skip_locked boolean, p_strict boolean, p_in_transaction boolean, OUT o_lost bigint[], OUT o_skipped bigint[]) RETURNS record LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.signal(p_now bigint, p_queue text, p_id bigint, p_name text, p_value text) RETURNS boolean LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.sort_key(p_priority integer, p_time bigint, p_sequence bigint) RETURNS numeric LANGUAGE sql IMMUTABLE
-    AS $$
-    SELECT p_priority * -1e40 + p_time * 1e20 + p_sequence
-$$;
+    RETURN ((((p_priority)::numeric * '-10000000000000000000000000000000000000000'::numeric) + ((p_time)::numeric * '100000000000000000000'::numeric)) + (p_sequence)::numeric);
 CREATE FUNCTION rota.spend(p_now bigint, p_queue text, p_key text, p_amount bigint, p_max_wait bigint) RETURNS TABLE(o_wait bigint, o_is_charged boolean) LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.start_batch(p_now bigint, p_queue text, p_jobs json, p_payloads bytea, p_batch json, p_in_transaction boolean) RETURNS rota.enqueue_result LANGUAGE plpgsql AS '';
 CREATE FUNCTION rota.stats(p_now bigint, p_queue text, OUT o_now bigint, OUT o_counts bigint[], OUT o_ready bigint, OUT o_oldest_at bigint, OUT o_retrying bigint, OUT o_due_at bigint, OUT o_pause text) RETURNS record LANGUAGE plpgsql STABLE AS '';
@@ -920,7 +918,7 @@ INSERT INTO rota.jobs VALUES (71, 1800000033000000, 1800000033000000, 1, 0, 3000
 INSERT INTO rota.jobs VALUES (81, 1800000033000000, 1800000033000000, 0, 0, 300000000, 5000000, 0, 0, false, false, false, false, 'mails', 'ready', 180000003300000000000000000000000081, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 3, NULL, NULL, NULL, NULL, NULL, '{"rota-fire-time":"2027-01-15T08:00:33Z"}', '"digest"', NULL, NULL, NULL, NULL);
 INSERT INTO rota.limits VALUES ('own:calls', 5, NULL, NULL, NULL, NULL, 0, 0, '{calls}');
 INSERT INTO rota.limits VALUES ('shared:api', 2, '100/m', 600000, 1, 600000, 1800000033500000, 0, '{calls}');
-INSERT INTO rota.meta VALUES (true, 1, 1, 'ca0502ab4bd8b51e', '2026-12-28 06:54:05.966802+00', false, '2026-12-28 06:54:05.447838+00', 16386);
+INSERT INTO rota.meta VALUES (true, 1, 1, '62ab96153244843a', '2026-12-29 03:41:00.022211+00', false, '2026-12-29 03:40:59.506302+00', 16386);
 INSERT INTO rota.pauses VALUES ('steps', 'b', 1800000033000000, NULL, 'job 29 died: the step is wrong');
 INSERT INTO rota.pauses VALUES ('steps', 'd', 1800000033000000, 1800007200000000, 'asked by a customer');
 INSERT INTO rota.pauses VALUES ('paused', '', 1800000033000000, 1800003600000000, 'until the release');
