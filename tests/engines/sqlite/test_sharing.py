@@ -111,7 +111,7 @@ def query_in_another_process(path: Path, query: str) -> str:
 def fork_and_close(store: rota.Store) -> None:
     if not (pid := os.fork()):
         try:
-            store.queue().enqueue("from the child")
+            store.queues()
             store.close()
         finally:
             os._exit(0)
@@ -132,7 +132,7 @@ def test_commits_survive_a_copy_in_the_same_process(open_store: OpenStore, path:
         shutil.copy(path, f"{path}.copy")
     else:
         subprocess.run(["cp", path, f"{path}.copy"], check=True)
-    count = "SELECT count(*) FROM rota_jobs WHERE payload NOT LIKE '%child%'"
+    count = "SELECT count(*) FROM rota_jobs"
     assert query_in_another_process(path, count) == "[(1,)]"
 
     store.queue("mail").enqueue("after")
