@@ -26,7 +26,7 @@ if URL.startswith("sqlite:"):
 else:
     engine = create_async_engine(URL.replace("postgresql:", "postgresql+asyncpg:", 1), pool_timeout=None)
 Transaction = async_sessionmaker(engine, expire_on_commit=False)
-tasks = rota.App()
+tasks = rota.App(URL)
 
 
 class Base(DeclarativeBase):

@@ -1,11 +1,12 @@
 """A durable workflow: encode a video in parallel, wait for a reviewer, then publish it."""
 
 import logging
+import os
 from datetime import timedelta
 
 import rota
 
-app = rota.App()
+app = rota.App(os.environ.get("ROTA_URL", "sqlite:///rota.db"))
 approved = rota.Signal("approved", bool)
 
 

@@ -76,7 +76,7 @@ class InMemoryTransport(Transport[T]):
 
     def publish_many(self, events: Iterable[options.Event[T]]) -> list[int]:
         """Append several events atomically, and return their sequence numbers."""
-        checked = options.events(events)
+        checked = list(options.events(events))
         with self._lock:
             return [self._append(*event) for event in checked]
 

@@ -4,6 +4,7 @@
 - An `output` block is the expected output of the Python block before it.
 - `console` blocks run in a shell. Each command must succeed, and match its output if the page shows any.
 - In expected output, `...` matches any text.
+- Guides omit the URL for brevity, so the warning about that is ignored, except on the pages that new users start with.
 """
 
 from __future__ import annotations
@@ -28,6 +29,9 @@ _FENCE = re.compile(r"^```(?P<kind>[^\n`]*)\n(?P<text>.*?)^```$", re.DOTALL | re
 _FILE = re.compile(r"# (?P<name>[\w./-]+\.py)\n")
 # A command, with any continuation lines, and its expected output.
 _COMMAND = re.compile(r"^\$ (?P<command>(?:.*\\\n)*.*)\n(?P<output>(?:(?!\$ ).*\n)*)", re.MULTILINE)
+
+_FALLBACK_WARNING = re.compile(r"^.*ROTA_URL is not set, .*\n", re.MULTILINE)
+_FIRST_PAGES = re.compile(r"(README|quickstart|docs/index)\.md:")
 
 
 class ExampleError(Exception):
@@ -121,6 +125,8 @@ def run_command(command: str, output: str, location: str, deadline: float) -> No
     # Celery's worker exits with status 1 after Ctrl-C, even if its shutdown is clean.
     if code and not (code == 1 and command.startswith("exec celery ")):
         raise ExampleError(f"{location}: {command}\nexited with status {code}:\n{printed}")
+    if _FIRST_PAGES.search(location) and _FALLBACK_WARNING.search(printed):
+        raise ExampleError(f"{location}: {command}\nprinted a warning:\n{printed}")
     if output:
         compare(above + below, printed, location)
 
@@ -139,6 +145,7 @@ def compare(expected: str, printed: str, location: str) -> None:
 
 def matches(expected: str, printed: str) -> bool:
     """Compare output, ignoring trailing whitespace and treating `...` as a wildcard."""
+    printed = _FALLBACK_WARNING.sub("", printed)
     expected, printed = (re.sub(r"[ \t]+$", "", text.strip("\n"), flags=re.MULTILINE) for text in (expected, printed))
     return re.fullmatch(".*?".join(re.escape(part) for part in expected.split("...")), printed, re.DOTALL) is not None
 

@@ -28,7 +28,7 @@ def open(
     Args:
         url: `memory://`, `memory://name`, `sqlite:///relative.db`, `sqlite:////absolute.db`,
             `postgresql://user@host/database`, `redis://host:6379/0`, or a redis-py client. Defaults to the `ROTA_URL`
-            environment variable, then to `sqlite:///rota.db`.
+            environment variable, then, with a warning, to `sqlite:///rota.db`.
         clock: Replaces the engine's clock with a `rota.testing.ManualClock`, a function that returns POSIX seconds,
             or an object with such a `now` method.
         codec: Default codec for payloads and results. Defaults to strict JSON.

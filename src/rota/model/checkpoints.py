@@ -36,6 +36,8 @@ import json
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from rota.utils.formatting import pluralize
+
 NO_VALUE = ""
 CANCELLED = "#cancelled"
 LATE = "#late\n"
@@ -125,6 +127,11 @@ def parent_of(headers: Mapping[str, str]) -> Parent | None:
         case [position, job_id, queue] if position.isdecimal() and job_id.isdecimal():
             return Parent(queue, int(job_id), int(position))
     return None
+
+
+def describe_kept(count: int) -> str:
+    """Return a sentence about the children that a purge has spared, with a leading space, or nothing."""
+    return f" Kept {pluralize(count, 'job')} whose result an unfinished workflow needs." if count else ""
 
 
 def decode_outcomes(text: str) -> list[ChildOutcome]:

@@ -45,9 +45,9 @@ def rota_clock() -> ManualClock:
 def rota_store(rota_url: str, rota_clock: ManualClock) -> Iterator[Store]:
     """An empty store that uses `rota_clock`. In async tests, call `rota_store.as_async()`."""
     from rota.client.connect import open as open_store
-    from rota.testing.apps import check_empty
+    from rota.testing.apps import check_empty, check_named
 
-    with open_store(rota_url, clock=rota_clock, migrate=True) as store:
+    with open_store(check_named(rota_url, "rota_store"), clock=rota_clock, migrate=True) as store:
         check_empty(store, "rota_store")
         yield store
     # Reopen it, because the test may have closed it.

@@ -15,8 +15,7 @@ import rota
 from rota.cli import files, options, output
 from rota.cli.context import CliContext, check_shared, current_user
 from rota.client import transfer
-from rota.client.session import Target
-from rota.engines import open_engine
+from rota.client.session import Target, open_target
 from rota.engines.protocol import Engine
 from rota.utils.formatting import pluralize
 from rota.utils.redaction import store_location
@@ -87,7 +86,7 @@ def _open_target(target: Target, store_options: dict[str, Any]) -> closing[Engin
     """Open the engine directly, because `rota.open` refuses an incomplete store."""
     check_shared(target)
     engine_options = {name: value for name, value in store_options.items() if name not in _CLIENT_OPTIONS}
-    return closing(open_engine(target, engine_options | {"create": True}, None))
+    return closing(open_target(target, engine_options | {"create": True}, None))
 
 
 @contextmanager

@@ -140,7 +140,7 @@ class AsyncStoredTransport(AsyncTransport[T]):
         Raises:
             PayloadError: If any event cannot be encoded or is too large. Nothing is stored.
         """
-        specs = [JobSpec(event, group=group, priority=priority) for group, event, priority in options.events(events)]
+        specs = (JobSpec(event, group=group, priority=priority) for group, event, priority in options.events(events))
         return await self._queue.enqueue_many(specs, tx=tx)
 
     async def claim(

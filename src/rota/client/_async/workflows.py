@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 
 from rota.client import timelines
 from rota.client._async import paging, runtime
@@ -12,9 +13,11 @@ from rota.client.context import QueueContext
 from rota.client.session import Session, Tx
 from rota.engines.base.bulk import bulk_step, in_chunks
 from rota.model import checkpoints, rules
-from rota.model.checkpoints import ChildBatch, Children
+from rota.model.checkpoints import ChildBatch, Children, Parent
 from rota.model.rows import WORKFLOW_STATES, CheckpointRow, JobFilter, JobRow, WorkflowState
 from rota.records import ChildCounts, Step
+from rota.serialization.codecs import decode_headers
+from rota.utils import units, validation
 from rota.utils.notifier import queue_address
 from rota.utils.units import seconds
 
@@ -109,6 +112,44 @@ async def delete_descendants(context: QueueContext, operation: str, job_ids: lis
         gathers = await runtime.call(engine, context.engine.checkpoints, job_ids, "children:") if job_ids else []
         if gathers or job_ids is None:
             await clean_up(context)
+
+
+async def purge_done(context: QueueContext, group: str | None) -> tuple[int, int]:
+    """Delete done jobs, except the children of workflows that can still run. Return how many were deleted and kept.
+
+    Such a workflow would take a missing child for a failed one. It may be on another shard, so no engine call can check
+    it and delete its child in one step. Nor is that necessary: a job that is done or gone never runs again.
+    """
+    engine, where = context.session.autocommit().runner, JobFilter("done", validation.optional_name(group, "group"))
+    deleted, kept, before = 0, 0, None
+    while True:
+        with bulk_step("purge", has_changes=deleted > 0):
+            # Newest first, so that the scan ends even if jobs keep finishing.
+            rows = paging.scan(context, where, rules.CHUNK_SIZE, before, newest_first=True)
+            parents = {row.id: checkpoints.parent_of(decode_headers(row.headers)) async for row in rows}
+            waiting = await _not_done(context.session, filter(None, parents.values()))
+            ids = sorted(job_id for job_id, parent in parents.items() if parent is None or parent.id not in waiting)
+            deleted += await runtime.call(engine, context.engine.purge, where._replace(ids=ids)) if ids else 0
+        kept += len(parents) - len(ids)
+        if len(parents) < rules.CHUNK_SIZE:
+            await delete_descendants(context, "purge")
+            return deleted, kept
+        before = min(parents)
+
+
+async def _not_done(session: Session, parents: Iterable[Parent]) -> set[int]:
+    """Return the IDs of those that are pending, running or dead. A dead one can be redriven."""
+    by_queue = defaultdict(set)
+    for parent in parents:
+        with suppress(ValueError):  # Any producer can write the header that names a parent.
+            job_id = units.integer(parent.id, "id", 1, 2**63 - 1)
+            by_queue[validation.name(parent.queue, "queue")].add(job_id)
+    return {
+        row.id
+        for name, ids in by_queue.items()
+        async for row in paging.scan(QueueContext(session, name), JobFilter(ids=sorted(ids)), len(ids))
+        if row.state != "done"
+    }
 
 
 async def clean_up(context: QueueContext) -> None:

@@ -141,7 +141,7 @@ class StoredTransport(Transport[T]):
         Raises:
             PayloadError: If any event cannot be encoded or is too large. Nothing is stored.
         """
-        specs = [JobSpec(event, group=group, priority=priority) for group, event, priority in options.events(events)]
+        specs = (JobSpec(event, group=group, priority=priority) for group, event, priority in options.events(events))
         return self._queue.enqueue_many(specs, tx=tx)
 
     def claim(

@@ -15,6 +15,7 @@ from rota.utils.clock import monotonic
 from rota.utils.timeouts import limit_replies
 from rota.worker.maintenance.reporter import INTERVAL, MAX_LISTED, count_workers, describe_worker
 from rota.worker.maintenance.sweeper import sweep
+from rota.worker.observability.logs import log_start
 from rota.worker.service import Service
 
 TaskKey = tuple[str, str | None]
@@ -54,6 +55,7 @@ class BrokerReporter(Service):
         self._is_listed = False
         self._next_count = 0.0
         self._sweeps = 0
+        log_start(store.session, self.worker_id)
         self.start()
 
     def count(self, queue: str, name: str | None, *, is_dead: bool) -> None:

@@ -52,6 +52,11 @@ class Config:
             raise InvalidTaskBackend(f"TASKS[{alias!r}]: {error}") from None
         if "url" in options and "database" in options:
             raise InvalidTaskBackend(f"TASKS[{alias!r}]: OPTIONS has both a url and a database: remove one of them")
+        if "url" in options and not options["url"]:
+            raise InvalidTaskBackend(
+                f"TASKS[{alias!r}]: the url in OPTIONS is {options['url']!r}: set it to the store's URL, or remove it "
+                "to keep the jobs in Django's database"
+            )
         self.database: str | None = None if "url" in options else options.get("database", DEFAULT_DB_ALIAS)
         self.store_options: dict[str, Any] = options.get("store", {})
         self.queues: dict[str, dict[str, Any]] = {name: {} for name in sorted(queues) or [DEFAULT_TASK_QUEUE_NAME]}

@@ -5,7 +5,6 @@ The drivers are used in blocking mode, and async calls run in threads. A store t
 
 from __future__ import annotations
 
-import random
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -23,6 +22,7 @@ from rota.engines.base.statements import Request, Statement, Steps, run_steps
 from rota.engines.base.threads import AsyncThreadPool
 from rota.errors import EngineUnavailable, RotaError
 from rota.utils import forks
+from rota.utils.jitter import random
 from rota.utils.timeouts import needs_own_connection
 
 T = TypeVar("T")

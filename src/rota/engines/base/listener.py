@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import random
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -13,6 +12,7 @@ from typing import Protocol
 from rota.engines.base.errors import ErrorTranslator
 from rota.engines.base.threads import BackgroundThread
 from rota.errors import EngineUnavailable
+from rota.utils.jitter import random
 from rota.utils.notifier import ThreadEvent
 
 logger = logging.getLogger("rota.listener")

@@ -6,10 +6,10 @@ A Lua function cannot block, so the server refuses a call that meets a lock (lua
 from __future__ import annotations
 
 import math
-import random
 from time import monotonic
 
 from rota.errors import EngineBusy, TransactionAborted
+from rota.utils.jitter import random
 
 MIN_POLL_INTERVAL = 0.002
 MAX_POLL_INTERVAL = 1.0

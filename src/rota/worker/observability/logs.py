@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import traceback
 from collections.abc import Sequence
 from contextlib import suppress
@@ -68,6 +69,20 @@ def _format_value(value: Any) -> str:
     # Stored text is untrusted, and must not be able to forge a log line.
     text = value if isinstance(value, str) and value.isprintable() and " " not in value else repr(value)
     return text if len(text) <= MAX_FIELD_LENGTH else text[:MAX_FIELD_LENGTH] + "…"
+
+
+def log_start(session: Session, worker_id: str, **fields: Any) -> None:
+    """Log a worker's start with its store, and warn if that is shared by environments that look separate."""
+    log(INFO, "worker_started", worker_id=worker_id, **fields, store=session.engine.store_id)
+    # The engine's URL has all of libpq's options, however they were given. It omits the default schema.
+    if re.match(r"(?i)postgresql:.*[?&]options=[^&]*search[_-]path", session.engine.url):
+        url, options = session.address
+        if not options.get("schema") and not re.search(r"[?&]schema=", url):
+            hint = (
+                "Rota ignores search_path, so all environments on this database share their jobs: give each its own "
+                "value of the store option schema, or set that to rota to keep sharing"
+            )
+            log(WARNING, "search_path_ignored", hint=hint)
 
 
 def log_job(

@@ -11,10 +11,19 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.utils import autoreload
 
-from rota.cli.apps import exit_at_deadline, limit_exit_time, worker_exit_code
+from rota.cli.apps import (
+    announce_store,
+    exit_at_deadline,
+    limit_exit_time,
+    warn_if_variable_is_ignored,
+    worker_exit_code,
+)
 from rota.cli.logs import configure_logging
+from rota.client.session import StoreUrl
 from rota.contrib.django.application import get_app
+from rota.contrib.django.config import rota_aliases
 from rota.contrib.django.framework import task_backends
+from rota.contrib.django.testing import is_test_run
 from rota.errors import RotaError
 
 _RUN_OPTIONS = ("queues", "concurrency", "burst", "max_jobs", "max_memory", "grace", "health", "worker_id")
@@ -82,6 +91,12 @@ class Command(BaseCommand):
             if not task_backends[app.alias].queues:
                 # An empty QUEUES setting allows any queue name.
                 app.serve_django_tasks(options["queues"] or ())
+            if not is_test_run():  # A test gets its own store on purpose.
+                if len(rota_aliases()) == 1:  # Otherwise the variable may be meant for another backend.
+                    warn_if_variable_is_ignored(
+                        app, StoreUrl(None), "Django", 'pass it as "url" in the OPTIONS of TASKS'
+                    )
+                announce_store(app, quiet=options["quiet"] or options["verbosity"] == 0)
             if self._owns_process and not options["reload"]:
                 exit_at_deadline(app)
             app.run(**{name: options[name] for name in _RUN_OPTIONS})
