@@ -110,7 +110,7 @@ def test_closed_pipe_exits_silently(shell: Shell) -> None:
 def test_full_disk_is_reported_once(shell: Shell) -> None:
     shell.enqueue(1)
 
-    result = shell.line("rota stats > /dev/full")
+    result = shell.line("rota stats --url sqlite:///rota.db > /dev/full")
 
     assert (result.code, result.err) == (ExitCode.FAILED, "Error: [Errno 28] No space left on device\n")
 
@@ -128,7 +128,7 @@ def test_python_m_is_equivalent(shell: Shell) -> None:
 
 
 def test_ctrl_c_prints_no_traceback(shell: Shell) -> None:
-    process = shell.start("enqueue", "q", "--jsonl", "-")
+    process = shell.start("enqueue", "q", "--jsonl", "-", "--url", shell.url)
     # Python drops a KeyboardInterrupt at some points of an import, so wait until the command is reading its input.
     # This is more than a pipe holds.
     assert process.stdin is not None

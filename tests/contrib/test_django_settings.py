@@ -122,6 +122,8 @@ def test_unknown_database_alias() -> None:
     [
         ({"databse": "default"}, "OPTIONS has no"),
         ({"url": "sqlite:///a.db", "database": "default"}, "a url and a database"),
+        ({"url": None}, "the url in OPTIONS is None: set it"),
+        ({"url": ""}, "the url in OPTIONS is '': set it"),
         ({"max_attempts": 0}, "max_attempts"),
         ({"keep_done": -1}, "keep_done"),
         ({"backoff": "soon"}, "backoff"),
@@ -129,6 +131,12 @@ def test_unknown_database_alias() -> None:
 )
 def test_invalid_options_are_rejected(options: dict[str, Any], message_part: str) -> None:
     with setting(**options), pytest.raises(framework.InvalidTaskBackend, match=message_part):
+        _ = framework.task_backends["default"]
+
+
+def test_misspelled_key_is_rejected() -> None:
+    backend = {"BACKEND": "rota.contrib.django.RotaBackend", "OPTION": {"url": "memory://"}}
+    with override_settings(TASKS={"default": backend}), pytest.raises(framework.InvalidTaskBackend, match="'OPTION'"):
         _ = framework.task_backends["default"]
 
 
@@ -307,6 +315,19 @@ def test_command_line_workers(tmp_path: Path, command: list[str]) -> None:
         logs = worker.communicate(timeout=WAIT_TIMEOUT)[0]
     assert worker.returncode == 0, logs
     assert "worker_stopped" in logs
+
+
+@pytest.mark.long
+def test_worker_names_its_store_and_warns_like_rota_worker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    project, settings = DiskProject(tmp_path, "rota.contrib.django"), tmp_path / "settings.py"
+    monkeypatch.setenv("ROTA_URL", "sqlite:///site.db")
+    _, output = project.manage("rota_worker --burst")
+    assert f"worker on sqlite:///{tmp_path / 'site.db'}\n" in output
+    assert "warning" not in output.lower()
+
+    settings.write_text(f"{settings.read_text()}\nTASKS['default']['OPTIONS']['url'] = 'memory://'")
+    _, output = project.manage("rota_worker --burst --quiet")
+    assert (output.count("ignoring ROTA_URL"), output.count("is in memory"), output.count("\n")) == (1, 1, 2), output
 
 
 @pytest.mark.long

@@ -11,7 +11,7 @@ from .programs import Example, until
 @pytest.mark.long
 def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example]) -> None:
     videos = example("workflow")
-    videos.run("python videos.py")
+    assert "ROTA_URL" not in videos.run("python videos.py")
     first = videos.start("rota worker videos")
     until(lambda: "waits_for=signal:approved" in first.output)
     first.process.kill()
@@ -27,7 +27,7 @@ def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example])
 @pytest.mark.long
 def test_the_saga_undoes_its_bookings_after_a_failure_or_cancellation(example: Callable[[str], Example]) -> None:
     trips = example("workflow")
-    trips.run("python trips.py")
+    assert "ROTA_URL" not in trips.run("python trips.py")
     worker = trips.start("rota worker trips")
 
     until(lambda: worker.output.count("job_succeeded") == 2)

@@ -1,4 +1,4 @@
-"""A workflow for the tests of the CLI and the dashboard."""
+"""Workflows for the tests of the CLI and the dashboard."""
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -62,3 +62,13 @@ def start_sagas(store: rota.Store, text: str = "card declined", queue: str = "sa
     with ThreadPoolExecutor() as pool:  # Playwright runs an event loop in the test's thread.
         pool.submit(app.drain, raises=False).result()
     return ids
+
+
+def finish_child_and_bystander(store: rota.Store) -> None:
+    """Leave two done jobs in the queue "q", one of which is the child of a waiting workflow."""
+    app = rota.App(store)
+    child = app.task(name="child", queue="q", keep_done=60)(lambda: None)
+    items = [child.item(), child.using(delay=3600).item()]
+    app.task(name="parent")(lambda: rota.current_job().gather("all", items)).enqueue()
+    child.enqueue()
+    app.drain()

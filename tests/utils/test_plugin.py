@@ -25,6 +25,11 @@ class TestOwnFixture:
 
     def test_own_url(self, rota_store):
         assert "own.db" in repr(rota_store)
+
+@pytest.mark.parametrize("rota_url", [None])
+def test_a_missing_url_does_not_select_the_real_store(request, rota_url):
+    with pytest.raises(TypeError, match="rota_store needs the URL of a test store"):
+        request.getfixturevalue("rota_store")
 """
 
 

@@ -17,6 +17,7 @@ from rota.cli import main
 from rota.cli.errors import ExitCode
 from rota.testing import ManualClock
 from support.dashboard import Shop
+from support.workflows import finish_child_and_bystander
 
 from .conftest import Client
 
@@ -200,3 +201,9 @@ def test_command_of_a_memory_store_does_not_reach_the_default_store(
     (command,) = re.findall(r">rota (pause [^<]*)", client.get("/actions/pause?queue=mails").text)
 
     assert main(shlex.split(html.unescape(command))) == ExitCode.USAGE
+
+
+def test_deleting_all_done_jobs_says_how_many_children_it_kept(client: Client, store: rota.Store) -> None:
+    finish_child_and_bystander(store)
+
+    assert "Deleted 1 job. Kept 1 job " in client.perform("purge", queue="q", state="done", all=1)

@@ -10,6 +10,7 @@ import pytest
 import rota
 from rota.cli.errors import ExitCode
 from support.cli import Cli, dead_letter, make_dead_letters, states
+from support.workflows import finish_child_and_bystander
 
 
 def test_groups_show_counts_and_pauses(cli: Cli, store: rota.Store) -> None:
@@ -107,3 +108,13 @@ def test_pause_rejects_a_misspelled_queue(cli: Cli, store: rota.Store) -> None:
     assert result.code == ExitCode.NOT_FOUND
     assert result.err.endswith("Did you mean 'invoices'?\n")
     assert store.queues() == ["invoices"]
+
+
+def test_purge_says_how_many_children_it_kept(cli: Cli, store: rota.Store) -> None:
+    finish_child_and_bystander(store)
+
+    assert cli.ok("purge", "q", "--state", "done", "--yes").out.startswith(
+        "Deleted 1 done job from queue 'q'. Kept 1 job "
+    )
+    again = cli.ok("purge", "q", "--state", "done", "--yes", "--json")
+    assert (again.json, "Kept 1 job " in again.err) == (0, True)

@@ -162,7 +162,7 @@ def test_graceful_shutdown(shell: Shell) -> None:
 
     assert result.code == ExitCode.OK
     assert result.out == ""
-    assert result.err.startswith(f"Rota {rota.__version__} worker on sqlite:///rota.db\n")
+    assert result.err.startswith(f"Rota {rota.__version__} worker on {shell.url}\n")
     assert "worker_started worker_id=me" in result.err
     assert shell.job_states() == [("pending", 0)]
 
@@ -234,6 +234,29 @@ def test_banner_explains_why_no_jobs_may_arrive(shell: Shell, url: str, hint: st
     write_tasks(shell, arguments=repr(url))
 
     assert hint in shell.run("worker", "myapp.tasks", "--burst").err
+
+
+@pytest.mark.parametrize(
+    ("source", "exported"),
+    [
+        ('os.environ["ROTA_URL"] = "sqlite:///jobs.db"; app = rota.App()', None),
+        ('os.environ["ROTA_URL"] = "sqlite:///jobs.db"; app = rota.App(); os.chdir("..")', "sqlite:///other.db"),
+        ('app = rota.App("sqlite:///jobs.db")', ""),
+        ('app = rota.App("sqlite:///jobs.db"); os.symlink("jobs.db", "link.db")', "sqlite:///link.db"),
+    ],
+    ids=["dotenv", "dotenv and chdir", "empty", "another spelling"],
+)
+def test_variable_that_agrees_with_the_app_causes_no_warning(
+    shell: Shell, run_here: Callable[..., Result], source: str, exported: str | None
+) -> None:
+    (shell.directory / "shop.py").write_text(f"import os, rota\n{source}\napp.handler('q')(lambda job: None)")
+    shell.env |= {} if exported is None else {"ROTA_URL": exported}
+
+    result = run_here("worker", "shop", "--burst")
+
+    assert result.code == ExitCode.OK
+    assert f"worker on sqlite:///{shell.directory / 'jobs.db'}\n" in result.err
+    assert "ROTA_URL" not in result.err
 
 
 @pytest.mark.parametrize(

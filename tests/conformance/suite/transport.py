@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -291,6 +291,22 @@ def test_repeated_publish_is_dropped_while_its_key_is_held(store: Any, clock: Ma
     assert (deposit(), consume(transport)) == (seq, [])
     clock.advance(300)
     assert deposit() > seq
+
+
+def test_events_are_encoded_as_they_are_yielded(store: Any) -> None:
+    """Contract: T7."""
+    transport, order = store.transport("events"), {}
+
+    def changes(*states: object) -> Iterator[tuple[str, object]]:
+        for state in states:
+            order["state"] = state
+            yield "a", order
+
+    with pytest.raises(PayloadError):
+        transport.publish_many(changes("lost", object()))
+    transport.publish_many(changes("created", "paid"))
+
+    assert [job.payload["state"] for job in store.queue("events").jobs()] == ["created", "paid"]
 
 
 def test_event_is_encoded_like_a_payload(store: Any) -> None:

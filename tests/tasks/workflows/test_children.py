@@ -318,3 +318,18 @@ def test_a_dead_workflow_keeps_its_children(app: rota.App, jobs: Any) -> None:
     assert len(leaves.jobs()) == 1
     assert queue.purge("dead") == 1
     assert leaves.jobs() == []
+
+
+def test_purging_done_jobs_does_not_fail_a_gather(
+    app: rota.App, jobs: Any, child: Any, start: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Contract: F12."""
+    caplog.set_level("INFO", "rota")
+    jobs.store.queue("other").pause()
+    result = start([child.item(1), child.using(queue="other").item(2)])
+
+    assert jobs.store.queue("default").purge("done") == 0
+    assert "Kept 1 job " in caplog.text
+    jobs.store.queue("other").resume()
+    app.drain()
+    assert result.get(0) == ["2030-01-01", "2030-01-02"]
