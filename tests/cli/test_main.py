@@ -100,7 +100,7 @@ def test_heavy_dependencies_are_imported_on_use(shell: Shell) -> None:
 def test_closed_pipe_exits_silently(shell: Shell) -> None:
     shell.enqueue(*(f"{'x' * 200}{n}" for n in range(1_000)))
 
-    result = shell.line("{ rota jobs q --limit 5000; echo $? >&2; } | head -1")
+    result = shell.line("{ rota jobs q --limit 5000 --url sqlite:///rota.db; echo $? >&2; } | head -1")
 
     assert result.out.split()[0] == "ID"
     assert result.err == f"{ExitCode.BROKEN_PIPE}\n"

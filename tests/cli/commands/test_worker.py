@@ -98,6 +98,7 @@ def test_logs_its_configuration_and_each_job(shell: Shell, shop: Path) -> None:
 @pytest.mark.long
 def test_queue_and_quiet(shell: Shell, shop: Path) -> None:
     shell.enqueue(GREET)
+    shell.env["ROTA_URL"] = shell.url
     args = "--app", "shop", "worker", "--burst", "--quiet", "--queue", "other"
 
     assert shell.run(*args) == (ExitCode.OK, "", "")
@@ -169,7 +170,7 @@ def test_graceful_shutdown(shell: Shell) -> None:
 
 @pytest.mark.long
 def test_jobs_are_released_after_the_grace_period(shell: Shell) -> None:
-    write_tasks(shell, seconds=60)
+    write_tasks(shell, repr(shell.url), seconds=60)
 
     assert run_until_stopped(shell, "myapp.tasks:app", "--grace", "200ms", "--quiet").err.count("\n") <= 2
     assert shell.job_states() == [("pending", 0)] * 3

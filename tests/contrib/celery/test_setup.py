@@ -149,6 +149,7 @@ def test_a_worker_shows_no_password(deploy: Deploy, url: str, has_import: bool) 
     assert "error" not in replies["conf"]
     assert "hunter2" not in json.dumps(replies) + shop.log
     assert "transport:   rota+postgresql://postgres:***@" in shop.log
+    assert shop.log.count(" store=postgresql:") == 1
 
 
 @pytest.mark.long
