@@ -150,3 +150,33 @@ def test_large_messages_arrive_over_a_slow_link(url: str, store: rota.Store) -> 
             assert message.payload == payload
             message.ack()
         until(lambda: not store.queue("images").jobs())
+
+
+@on("sqlite")
+def test_only_the_delivery_whose_callback_raises_counts(url: str, store: rota.Store) -> None:
+    """Y4."""
+    with Connection(f"rota+{url}") as connection:
+        orders = connection.SimpleQueue("orders")
+        for divisor in 1, 0, 2:
+            orders.put(divisor)
+        with connection.Consumer([orders.queue], on_message=lambda message: 1 / message.payload, prefetch_count=3):
+            connection.drain_events(timeout=WAIT_TIMEOUT)
+            with pytest.raises(ZeroDivisionError):
+                connection.drain_events(timeout=WAIT_TIMEOUT)
+
+    until(lambda: [job.attempts for job in store.queue("orders").jobs()] == [0, 1, 0])
+
+
+@on("sqlite")
+def test_a_connection_that_does_not_know_the_exchange_can_unbind(url: str, store: rota.Store) -> None:
+    """Y2."""
+    tasks = Exchange("tasks", "topic")
+    with Connection(f"rota+{url}") as connection:
+        for name in "feeds", "imports":
+            Queue(name, tasks, "feed.#").declare(channel=connection.default_channel)
+        connection.transport.state.clear()  # kombu shares it between the connections of a process.
+
+        connection.default_channel.queue_unbind("feeds", exchange="tasks", routing_key="feed.#")
+        connection.Producer().publish("news", exchange="tasks", routing_key="feed.import")
+
+    assert [len(store.queue(name).jobs()) for name in ("feeds", "imports")] == [0, 1]

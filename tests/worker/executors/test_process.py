@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import itertools
 import multiprocessing.context
 import os
 import subprocess
@@ -15,9 +17,10 @@ import pytest
 import rota
 from rota.worker import config, dispatcher, policy, watchdog
 from rota.worker.config import cpu_count
+from rota.worker.executors import process
 from support.cli import is_alive
 from support.wait import FOREVER, WAIT_TIMEOUT, until
-from support.workers import WorkerThread, counts, run_script
+from support.workers import WorkerThread, counts, logged, run_script
 from worker import results
 from worker.process_app import act, app, app_task, in_thread, other_app_task, sleep
 from worker.process_library import library_task
@@ -162,6 +165,52 @@ def test_spawn_failure_stops_the_worker_without_consuming_attempts(monkeypatch: 
     run.join()
     assert str(run.error) == "cannot start a child process: too many open files"
     assert (record(job).state, record(job).attempts) == ("pending", 0)
+
+
+@pytest.mark.long
+def test_worker_exits_once_its_working_directory_is_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Contract: K11."""
+    monkeypatch.setattr(process, "START_RETRY_INTERVAL", 0.05)
+    (release := tmp_path / "release").mkdir()
+    monkeypatch.chdir(release)
+    run = WorkerThread(app, concurrency=1)
+    act.enqueue("return", 1).get(wait=WAIT_TIMEOUT)
+    release.rmdir()
+
+    act.enqueue("die")
+    jobs = app.enqueue_many([act.item("return", 2)] * 50)
+
+    run.join()
+    assert "working directory was deleted" in str(run.error)
+    assert len(logged(caplog, "process_start_failed")) == process.MAX_START_FAILURES
+    assert {(record(job).state, record(job).attempts) for job in jobs} == {("pending", 0)}
+
+
+@pytest.mark.long
+def test_worker_outlasts_short_lacks_of_descriptors_and_jobs_that_kill_their_child(
+    running: Callable[..., WorkerThread], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Contract: K11."""
+    monkeypatch.setattr(process, "START_RETRY_INTERVAL", 0.01)
+    monkeypatch.setattr(process, "MAX_START_FAILURES", 1)
+    monkeypatch.setattr(process, "MAX_TRANSIENT_START_FAILURES", 4)
+    spawn, starts = multiprocessing.context.SpawnProcess.start, itertools.count(1)
+
+    def start(child: Any) -> None:
+        if next(starts) % 4:
+            raise OSError(errno.EMFILE, "Too many open files")
+        spawn(child)
+
+    monkeypatch.setattr(multiprocessing.context.SpawnProcess, "start", start)
+    running(app, concurrency=1)
+    for _ in range(2):
+        poison = act.enqueue("die")
+        until(lambda poison=poison: record(poison).last_error)
+
+    assert act.enqueue("return", 1).get(wait=WAIT_TIMEOUT)
+    assert len(logged(caplog, "process_start_failed")) >= 4
 
 
 @pytest.mark.long

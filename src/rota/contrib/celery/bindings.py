@@ -62,8 +62,10 @@ class StoredBindings:
             enqueue(self._queue, JobSpec(list(binding), group=group, name=name, unique_key=key, delay=_NEVER))
 
     def remove(self, binding: QueueBinding) -> None:
-        if (job_id := self._queue.find_key(_digest(binding))) is not None:
-            self._queue.cancel(job_id)
+        # A process that has not declared the exchange does not know its type.
+        for kind in STANDARD_EXCHANGE_TYPES:
+            if (job_id := self._queue.find_key(_digest(binding._replace(type=kind)))) is not None:
+                self._queue.cancel(job_id)
 
     def remove_queue(self, queue: str) -> None:
         for job in self._queue.jobs("pending", name=_digest(queue), limit=MAX_INT32):

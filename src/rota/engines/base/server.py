@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+import weakref
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
@@ -12,11 +14,17 @@ from rota.engines.base.operations import BoundOperation
 from rota.engines.base.pipeline import attempt, call_each, gather
 from rota.engines.base.statements import run_steps
 from rota.engines.protocol import Calls, Engine, Subscription
+from rota.utils import forks
 from rota.utils.clock import wall_clock
 from rota.utils.units import MICROSECONDS
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+logger = logging.getLogger("rota")
+
+# Integrations such as Django's and Celery's each open the store for themselves, so a few duplicates are normal.
+MAX_DUPLICATE_STORES = 4
 
 
 class ServerClock:
@@ -38,7 +46,30 @@ class ServerClock:
         """Measure the offset, assuming that the server reads its clock halfway through the round trip."""
         sent_at = wall_clock()
         server_time = read_server_time()
-        self._offset = server_time - (sent_at + wall_clock()) // 2
+        received_at = wall_clock()
+        # A slow reply is a poor measurement, and must not replace an offset that agrees with it.
+        if not sent_at <= server_time - self._offset <= received_at:
+            self._offset = server_time - (sent_at + received_at) // 2
+
+
+class OpenStores:
+    """Warns once if a process keeps opening the same stores. One store for each tenant's schema or prefix is fine."""
+
+    def __init__(self) -> None:
+        # The executor stands for its engine: it has the connections, and background threads keep it alive for longer.
+        self.ids: dict[weakref.ref[PoolExecutor], str] = {}
+        self._has_warned = False
+
+    def add(self, engine: ServerEngine) -> None:
+        self.ids[weakref.ref(engine.executor, lambda dead: self.ids.pop(dead, None))] = engine.store_id
+        ids = list(self.ids.copy().values())
+        if len(ids) - len(set(ids)) > MAX_DUPLICATE_STORES and not self._has_warned:
+            self._has_warned = True
+            advice = "create one App per process, at the top level of a module, or close each one after use"
+            logger.warning("%d open stores hold connections, such as %s: %s", len(ids), engine.url, advice)
+
+
+open_stores = forks.ProcessLocal(OpenStores)
 
 
 class ServerEngine(Engine):
@@ -75,5 +106,6 @@ class ServerEngine(Engine):
 
     def close(self) -> None:
         """Wait for running operations, then close all connections."""
+        open_stores.get().ids.pop(weakref.ref(self.executor), None)
         self.notifier.close()
         self.executor.close()

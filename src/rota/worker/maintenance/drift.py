@@ -1,16 +1,28 @@
-"""Warns when the limits in force are not those that the worker's code declares."""
+"""Warns when the limits or schedules in force are not those that the worker's code declares."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 from typing import Any
 
+from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.engines.protocol import Calls
-from rota.model.rows import QueueOptions
+from rota.model import schedules
+from rota.model.job_spec import JobSpec
+from rota.model.rows import QueueOptions, ScheduleRow
+from rota.serialization.codecs import JSON
+from rota.tasks.definitions import ScheduleDefinition
+from rota.utils.units import MICROSECONDS
 from rota.worker.config import MUTABLE_QUEUE_OPTIONS
 from rota.worker.consumer import Consumer
 from rota.worker.observability.logs import WARNING, log
+
+SCHEDULE_CHECK_INTERVAL = 5 * MICROSECONDS
+ROLLOUT_TIME = 600 * MICROSECONDS
+# A worker that has not reported for this long is lost.
+MAX_SILENCE = 30 * MICROSECONDS
 
 
 class DriftDetector:
@@ -62,3 +74,68 @@ class DriftDetector:
 def _value(options: QueueOptions, name: str) -> object:
     """Return an option as `rota configure` spells it."""
     return (",".join(options.limits) if name == "limits" else getattr(options, name)) or "default"
+
+
+class ScheduleDriftDetector:
+    """Logs once that a declared schedule was overwritten, and changes nothing. Times are the store's.
+
+    In a rolling deployment, each old worker sees the definition of the new code. So a difference is tolerated for a
+    while, as long as a worker that started after this one is alive, and may have stored it.
+    """
+
+    def __init__(self, session: Session, worker_id: str) -> None:
+        self._session = session
+        self._worker_id = worker_id
+        self._declared: dict[str, tuple[str, schedules.ScheduleSpec]] = {}
+        self._differs_since: dict[str, float] = {}
+        """Infinite once the difference has been logged."""
+        self._checked_at = 0
+
+    def declare(self, definition: ScheduleDefinition, item: JobSpec) -> None:
+        """Remember a schedule that this worker has stored, given its job after the hooks."""
+        queue = QueueContext(self._session, item.queue or "default")
+        spec = schedules.make_spec(definition.when, queue.new_job(item, is_deferred=True), **definition.options)
+        self._declared[definition.name] = queue.name, spec
+
+    def check(self, now: int, rows: list[ScheduleRow]) -> None:
+        """Compare stored schedules. A difference must be seen twice, because its writer may not have reported yet."""
+        if abs(now - self._checked_at) < SCHEDULE_CHECK_INTERVAL:
+            return
+        self._checked_at = now
+        for row in rows:
+            if not self._differs(row):
+                self._differs_since.pop(row.name, None)
+                continue
+            age = now - self._differs_since.setdefault(row.name, now)
+            if age > ROLLOUT_TIME or (age > 0 and not self._has_successor()):
+                self._differs_since[row.name] = math.inf
+                hint = "the stored definition is in force: restart a worker that has the current code to replace it"
+                log(WARNING, "schedule_differs", schedule=row.name, hint=hint)
+
+    def _differs(self, row: ScheduleRow) -> bool:
+        if row.name not in self._declared:
+            return False
+        queue, own = self._declared[row.name]
+        codec = self._session.codec or JSON
+        # Workers with the same code may still differ in their hooks' headers, their ciphertext and the order of a set.
+        try:
+            stored = schedules.read_spec(row)
+            job = stored.job._replace(payload=own.job.payload, headers=own.job.headers)
+            if (row.queue, stored._replace(job=job, pauses=())) != (queue, own):
+                return True
+            texts = stored.job.payload, own.job.payload
+            return texts[0] != texts[1] and _unordered(codec.decode(texts[0])) != _unordered(codec.decode(texts[1]))
+        except Exception:  # A codec may raise anything for a payload that other code has stored.
+            return True
+
+    def _has_successor(self) -> bool:
+        now, rows = self._session.engine.monitoring.workers()
+        others = {row.id: row.started_at for row in rows if now - row.seen_at < MAX_SILENCE}
+        started_at = others.pop(self._worker_id, 0)
+        return any(other >= started_at for other in others.values())
+
+
+def _unordered(value: object) -> object:
+    if isinstance(value, dict):
+        return {key: _unordered(item) for key, item in value.items()}
+    return sorted(map(_unordered, value), key=repr) if isinstance(value, list) else value
