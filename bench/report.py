@@ -24,9 +24,9 @@ BROKER = {
     "delay": "Celery's broker: `delay()`",
     "broker p50": "Celery's broker: median latency",
 }
-PACKAGES = ["rota", "celery", "dramatiq", "taskiq", "pgqueuer", "procrastinate", "huey", "dbos", "harel"]
+PACKAGES = ["rota-queue", "celery", "dramatiq", "taskiq", "pgqueuer", "procrastinate", "huey", "dbos", "harel"]
 THROUGHPUT = {"noop": "No-op jobs", "io": "10 ms jobs", "large": "100 KB payloads"}
-CHART = {**THROUGHPUT, "1 task": "Enqueues, 1 task", "64 tasks": "Enqueues, 64 tasks"}
+CHART = {**THROUGHPUT, "1 task": "Enqueues from\n1 asyncio task", "64 tasks": "Enqueues from\n64 asyncio tasks"}
 NETWORK = {
     "network 1 task": "Enqueues/s, 1 task",
     "network 64 tasks": "Enqueues/s, 64 tasks",

@@ -6,7 +6,7 @@ ARG BASE=python:3.13-slim
 FROM ${BASE} AS build
 WORKDIR /srv/shop
 RUN python3 -m venv .venv
-# requirements.txt must include Rota with the postgres and web extras, and can refer to local wheels.
+# requirements.txt must include rota-queue[postgres,web], and can refer to local wheels.
 COPY requirements.txt *.whl ./
 RUN .venv/bin/pip install --no-cache-dir --requirement requirements.txt
 

@@ -51,7 +51,8 @@ services:
   # http://127.0.0.1:8300/?token=… with the token from .env. Bound to localhost.
   web:
     <<: *rota
-    command: [rota, web, --host, 0.0.0.0, --changes]
+    # Replace "shop" with your module's name. Without --app, the dashboard ignores your app's `redact`.
+    command: [rota, web, --app, shop, --host, 0.0.0.0, --changes]
     environment:
       <<: *environment
       ROTA_WEB_TOKEN: ${ROTA_WEB_TOKEN:?set a long random value in .env}

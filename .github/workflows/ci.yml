@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  # The Celery broker uses Celery's internals, so a release of Celery can break it without any commit here.
+  schedule:
+    - cron: "17 5 * * 1"
 
 permissions:
   contents: read
@@ -28,3 +31,17 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: bash .ci/run ${{ matrix.group }}
+
+  # The README's two commands.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - name: demo
+        run: python3 -m venv .venv && .venv/bin/pip install . && .venv/bin/rota demo
+      - name: tests
+        run: python3 -m venv --upgrade-deps .venv && .venv/bin/pip install -e '.[all]' --group test && .venv/bin/python -m pytest -n 6

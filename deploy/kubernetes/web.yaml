@@ -22,7 +22,8 @@ spec:
         - name: web
           image: registry.example.org/shop:1
           # Read-only unless you add --changes.
-          args: [rota, web, --host, 0.0.0.0]
+          # Replace "shop" with your module's name. Without --app, the dashboard ignores your app's `redact`.
+          args: [rota, web, --app, shop, --host, 0.0.0.0]
           env:
             - name: ROTA_URL
               valueFrom: {secretKeyRef: {name: shop, key: ROTA_URL}}

@@ -79,7 +79,7 @@ def test_long_description_has_no_relative_links(metadata: Message) -> None:
 
 
 def test_wheel_contains_only_the_package(wheel: Path) -> None:
-    assert wheel.name.startswith("rota-")
+    assert wheel.name.startswith("rota_queue-")
     assert wheel.name.endswith("-py3-none-any.whl")
     with ZipFile(wheel) as archive:
         names = set(archive.namelist())

@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 import termios
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -142,8 +143,11 @@ class Terminal:
 
     def wait_for_prompt(self, text: bytes) -> None:
         """Wait until the command has printed `text` and is blocked. Python misses a signal just before it blocks."""
-        process = psutil.Process(self.process.pid)
-        until(lambda: self.shows(text) and process.status() == psutil.STATUS_SLEEPING)
+        until(lambda: self.shows(text))
+        if sys.platform == "linux":
+            until(lambda: psutil.Process(self.process.pid).status() == psutil.STATUS_SLEEPING)
+        else:
+            time.sleep(0.5)  # macOS reports a blocked process as running, so there is nothing to wait for.
 
     def finish(self) -> Result:
         """Wait for the command to exit. The result's `out` has both of its streams."""

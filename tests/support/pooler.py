@@ -17,6 +17,8 @@ from urllib.parse import urlsplit
 
 import psycopg
 
+from support.ports import wake_acceptor
+
 _SSL, _GSS, _CANCEL = 80877103, 80877104, 80877102
 
 
@@ -38,14 +40,15 @@ class Pooler:
             self._sessions.put(session)
         self._numbers = itertools.count(1)
         self._threads: list[threading.Thread] = []
+        self._is_closing = False
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = url.replace(f":{urlsplit(url).port}/", f":{self._listener.getsockname()[1]}/")
         self._acceptor = threading.Thread(target=self._accept, daemon=True)
         self._acceptor.start()
 
     def close(self) -> None:
-        with contextlib.suppress(OSError):
-            self._listener.shutdown(socket.SHUT_RDWR)
+        self._is_closing = True
+        wake_acceptor(self._listener)
         self._acceptor.join()
         for end in self._sockets:
             with contextlib.suppress(OSError):
@@ -59,6 +62,9 @@ class Pooler:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
+                if self._is_closing:
+                    client.close()
+                    return
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 self._sockets.append(client)
                 self._threads.append(threading.Thread(target=self._serve, args=(client,), daemon=True))

@@ -22,3 +22,9 @@ def reserve_port() -> int:
             atexit.register(stack.pop_all().close)
             return port
     raise RuntimeError(f"no free port in {PORTS}")
+
+
+def wake_acceptor(listener: socket.socket) -> None:
+    """End another thread's `accept` by connecting. `shutdown` would do that too, but only on Linux."""
+    with suppress(OSError):  # The listener is already closed.
+        socket.create_connection(listener.getsockname()).close()

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from support.ports import reserve_port
+from support.ports import reserve_port, wake_acceptor
 
 
 @dataclass
@@ -50,6 +50,7 @@ class Proxy:
         """Delays replies until a request contains these bytes, which a client that waits for them never sends."""
         self._links: list[Link] = []
         self._lock = threading.Lock()
+        self._is_closing = False
         self._acceptor = threading.Thread(target=self._accept, daemon=True)
         self._acceptor.start()
 
@@ -83,8 +84,8 @@ class Proxy:
 
     def close(self) -> None:
         """Close the existing connections and refuse new ones."""
-        with suppress(OSError):
-            self._listener.shutdown(socket.SHUT_RDWR)
+        self._is_closing = True
+        wake_acceptor(self._listener)
         self._acceptor.join()
         self._listener.close()
         self.cut()
@@ -94,6 +95,9 @@ class Proxy:
             try:
                 client, _ = self._listener.accept()
             except OSError:
+                return
+            if self._is_closing:
+                client.close()
                 return
             try:
                 link = Link(client, socket.create_connection(self._target))

@@ -8,7 +8,7 @@ try:
     import jinja2  # noqa: F401
     from starlette.types import ASGIApp
 except ImportError as error:
-    raise ImportError(f"rota.web needs the package {error.name}: pip install 'rota[web]'") from error
+    raise ImportError(f"rota.web needs the package {error.name}: pip install 'rota-queue[web]'") from error
 
 from rota import App, AsyncStore, Store
 from rota.web.application import create_application

@@ -57,7 +57,7 @@ def test_missing_dependency_names_the_extra(missing: str, tmp_path: Path) -> Non
     ended = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
 
     assert (ended.returncode, ended.stderr.count("\n")) == (ExitCode.USAGE, 1)
-    assert f"needs the package {missing}: pip install 'rota[web]'" in ended.stderr
+    assert f"needs the package {missing}: pip install 'rota-queue[web]'" in ended.stderr
 
 
 def test_the_apps_redaction_applies(

@@ -41,8 +41,6 @@ if seconds := os.environ.get("SHOP_PREFETCH_STEP"):
 
     prefetch.STEP_SECONDS = float(seconds)
 
-setup = {"is_done": False}
-
 
 def record(event: str, key: object) -> None:
     with open(FOLDER / "events", "a") as file:
@@ -66,7 +64,7 @@ app.steps["worker"].add(Liveness)
 
 @signals.celeryd_after_setup.connect
 def set_up(**kwargs: Any) -> None:
-    setup["is_done"] = True
+    os.environ["SHOP_IS_SET_UP"] = "1"  # Unlike a global, this also reaches a child that is spawned, as on macOS.
 
 
 @signals.worker_ready.connect
@@ -92,7 +90,7 @@ def total(values: list[int]) -> int:
 
 @app.task(name="describe", bind=True)
 def describe(self: Any) -> dict[str, Any]:
-    return {"node": self.request.hostname, "process": os.getpid(), "is_set_up": setup["is_done"]}
+    return {"node": self.request.hostname, "process": os.getpid(), "is_set_up": "SHOP_IS_SET_UP" in os.environ}
 
 
 def wait_for(gate: str | None) -> None:

@@ -158,7 +158,7 @@ def test_a_worker_without_a_driver_stops_with_advice(deploy: Deploy, tmp_path: A
     shop = deploy(environment={"PYTHONPATH": str(tmp_path)})
 
     assert shop.worker().wait(WAIT_TIMEOUT) == 1
-    assert "pip install 'rota[postgres]'" in shop.log
+    assert "pip install 'rota-queue[postgres]'" in shop.log
 
 
 @pytest.mark.long

@@ -14,7 +14,7 @@ from rota.cli.context import CliContext
 
 @options.command()
 @click.option("--web", "with_dashboard", is_flag=True, help="Run a sample shop and its dashboard until Ctrl-C.")
-@options.store
+@options.store_with_help("Store URL. Defaults to a temporary SQLite file.", "Use this app's store.")
 @click.pass_obj
 def demo(ctx: CliContext, with_dashboard: bool) -> int:
     """Kill a busy worker and verify that no job is lost.
@@ -27,6 +27,8 @@ def demo(ctx: CliContext, with_dashboard: bool) -> int:
     if with_dashboard:
         web.check_installed()
     if ctx.url is None and ctx.app is None:
-        ctx.url = f"sqlite:///{Path(tempfile.mkdtemp(prefix='rota-'), 'demo.db').as_posix()}"
+        path = Path(tempfile.mkdtemp(prefix="rota-"), "demo.db")
+        # A throwaway store need not survive a power failure, and syncing every commit is very slow on macOS.
+        ctx.url = f"sqlite:///{path.as_posix()}?durability=normal"
     url, store = ctx.child_url(), ctx.open()
     return dashboard.run(url, web.DEFAULT_PORT) if with_dashboard else crash.run(store, url)

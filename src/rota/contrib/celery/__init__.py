@@ -22,7 +22,7 @@ try:
     from celery.loaders.app import AppLoader as Loader
     from kombu.transport import TRANSPORT_ALIASES
 except ImportError as error:
-    raise ImportError("rota.contrib.celery needs Celery: pip install 'rota[celery]'") from error
+    raise ImportError("rota.contrib.celery needs Celery: pip install 'rota-queue[celery]'") from error
 
 from rota.utils.imports import resumable_imports
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 try:
     import django
 except ImportError as error:
-    raise ImportError("rota.contrib.django needs Django: pip install 'rota[django]'") from error
+    raise ImportError("rota.contrib.django needs Django: pip install 'rota-queue[django]'") from error
 
 if django.VERSION >= (6,):
     from django.tasks import (
