@@ -71,6 +71,13 @@ def test_advice_names_real_commands(file: str) -> None:
     assert set(commands) <= set(cli.commands)
 
 
+@pytest.mark.parametrize("file", ["compose.yaml", "kubernetes/web.yaml"])
+def test_dashboard_loads_the_app_for_its_redact(file: str) -> None:
+    (arguments,) = re.findall(r"\[rota, web, (.*)\]", (DEPLOY / file).read_text(encoding="utf-8"))
+
+    assert cli.commands["web"].make_context("web", arguments.split(", ")).obj.app == "shop"
+
+
 def test_stop_timeouts_exceed_the_grace_period() -> None:
     grace = cli.commands["worker"].make_context("worker", ["shop"]).params["grace"]
     limits = {

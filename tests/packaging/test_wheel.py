@@ -107,6 +107,16 @@ def test_metadata(wheel: Path, metadata: Message) -> None:
     assert re.search(r"\[pytest11\]\s+rota = rota\.testing\.plugin", entry_points)
 
 
+def test_advice_names_this_distribution_and_its_extras(metadata: Message) -> None:
+    """The name `rota` belongs to another project on the package index."""
+    source = "".join(path.read_text(encoding="utf-8") for path in SOURCE.rglob("*.py"))
+    advice = re.findall(r"pip install '(.+?)\[(\w+)\]'", source)
+
+    assert {name for name, _ in advice} == {metadata["Name"]} == {"rota-queue"}
+    assert {extra for _, extra in advice} <= set(metadata.get_all("Provides-Extra"))
+    assert [line for line in metadata.get_all("Requires-Dist") if re.match(r"rota(?!-queue)\b", line)] == []
+
+
 def test_every_extra_is_documented(metadata: Message) -> None:
     page = (ROOT / "docs/getting-started/installation.md").read_text(encoding="utf-8")
     assert [extra for extra in metadata.get_all("Provides-Extra") if f"`{extra}`" not in page] == []

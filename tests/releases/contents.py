@@ -10,12 +10,15 @@ from rota.client import transfer
 from rota.model.rows import NewMetric, WorkerReport
 from rota.testing import ManualClock
 
+from . import applications
+
 WRITTEN_AT = 1_800_000_000
 DAY = 86_400
 
 
 def write(store: rota.Store, clock: ManualClock) -> None:
     """Populate a store. Released snapshots depend on this data, so add new features in a separate function."""
+    applications.write(store)
     _write_jobs(store, clock)
     _write_groups(store, clock)
     _write_batches(store)
@@ -125,13 +128,16 @@ def read(store: rota.Store) -> dict[str, Any]:
     for name in store.queues():
         queue = store.queue(name)
         contents[name] = [queue.stats(), queue.peek(100), queue.groups(), queue.failures(), *queue.jobs(limit=1_000)]
+    tasks = store.queue(applications.TASKS)
+    # On a manual clock, steps share a time, and so have no order.
+    contents["steps"] = [sorted(map(repr, tasks.steps(job.id))) for job in tasks.jobs()]
     return contents
 
 
 def process(store: rota.Store, clock: ManualClock) -> list[Any]:
-    """Simulate four days of processing, and return a log of what happened."""
+    """Simulate four days of processing, and return a log of what happened. `applications.resume` does the rest."""
     log: list[Any] = []
-    for name in store.queues():
+    for name in _plain_queues(store):
         queue = store.queue(name)
         running = [job.id for job in queue.jobs("processing")]
         # Half of the leases belong to a worker that survived the upgrade.
@@ -141,7 +147,7 @@ def process(store: rota.Store, clock: ManualClock) -> list[Any]:
     for _ in range(16):
         clock.advance(DAY / 4)
         worker.drain()
-        for name in store.queues():
+        for name in _plain_queues(store):
             queue = store.queue(name)
             for group in queue.groups(paused=True):
                 log.append((name, group.name, queue.resume(group.name)))
@@ -149,3 +155,7 @@ def process(store: rota.Store, clock: ManualClock) -> list[Any]:
                 log.append((name, job.group, job.payload, job.attempts, job.headers, job.ack("done")))
     store.schedules.resume("report")
     return log
+
+
+def _plain_queues(store: rota.Store) -> list[str]:
+    return [name for name in store.queues() if name not in applications.QUEUES]

@@ -18,7 +18,7 @@ import rota
 from rota.client import transfer
 from rota.testing import ManualClock
 
-from . import contents
+from . import applications, contents
 
 HERE = Path(__file__).parent
 RELEASES = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
@@ -52,14 +52,19 @@ def old_url(engine: str, release: str, tmp_path: Path, request: pytest.FixtureRe
 
 
 def exercise(url: str, *, populate: bool) -> list[Any]:
-    """Return a store's contents, a log of processing all its jobs, and its contents afterwards."""
+    """Return a store's contents, a log of processing all its jobs, and its contents afterwards.
+
+    Then check that the unfinished work of its applications resumes correctly.
+    """
     clock = ManualClock(contents.WRITTEN_AT)
     with rota.open(url, clock=clock, rng=random.Random(1), migrate=True) as store:
         if populate:
             contents.write(store, clock)
     clock.set(contents.WRITTEN_AT + 60)
     with rota.open(url, clock=clock, rng=random.Random(1)) as store:
-        return [contents.read(store), contents.process(store, clock), contents.read(store)]
+        results = [contents.read(store), contents.process(store, clock), contents.read(store)]
+        assert applications.resume(store, clock, contents.WRITTEN_AT) == applications.EXPECTED
+        return results
 
 
 def transcript(url: str, *, populate: bool) -> list[str]:

@@ -73,6 +73,9 @@ def _dump(program: Path, url: str) -> Iterable[str]:
     text = re.sub(r"(LANGUAGE \w+\b(?! IMMUTABLE)[^$]*    AS )\$\$.*?\$\$;", r"\1'';", text, flags=re.DOTALL)
     text = re.sub(r"\n    SET \w+ TO .*", "", text)
     text = text.replace("\n    LANGUAGE", " LANGUAGE").replace("\n    AS ''", " AS ''")
+    # Rows come in their physical order, which depends on when PostgreSQL has pruned dead ones.
+    row = re.compile(r"^INSERT INTO (?:[^';]|'[^']*')*;\n", re.MULTILINE)
+    text = re.sub(f"(?m)(?:{row.pattern})+", lambda table: "".join(sorted(row.findall(table[0]))), text)
     yield "SET check_function_bodies = false;"
     for line in text.splitlines():
         if not re.match(r"--|\\|SET |SELECT pg_catalog.set_config|$", line):

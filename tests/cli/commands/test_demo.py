@@ -28,6 +28,7 @@ def test_no_job_is_lost_and_the_suggested_command_works(shell: Shell) -> None:
     assert " 0 jobs ran out of order" in result.out
     assert not (shell.directory / "production.db").exists()
     (command,) = re.findall(r"^  (rota jobs .*)$", result.out, re.MULTILINE)
+    assert "durability=normal" in command
     assert {job["state"] for job in shell.line(f"{command} --json").json} == {"done"}
 
 

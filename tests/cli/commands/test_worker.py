@@ -143,6 +143,28 @@ def test_reload_runs_new_code_and_survives_errors(shell: Shell, shop: Path, term
 
 @pytest.mark.long
 @LINUX_ONLY
+def test_reload_sees_edits_beside_unreadable_folders(shell: Shell, shop: Path) -> None:
+    for name in "ab":
+        (shell.directory / name).mkdir()
+        (shell.directory / f"{name}-data").mkdir(0o000)
+    (shell.directory / "a" / "cycle").symlink_to(shell.directory)
+    log = shell.directory / "log"
+    log.touch()
+    # Without these capabilities, root obeys permissions too.
+    prefix = "setpriv --bounding-set=-dac_override,-dac_read_search" if os.geteuid() == 0 else ""
+    shell._spawn("sh", "-c", f"exec {prefix} rota worker shop --reload 2> log")
+    until(lambda: "worker_started" in log.read_text())
+
+    for name in "a/one.py", "b/two.py", "new/three.py":
+        (shell.directory / name).parent.mkdir(exist_ok=True)
+        (shell.directory / name).touch()
+        until(lambda name=name: "worker_started" in log.read_text().partition(f"{name} changed")[2])
+
+    assert log.read_text().count("reloading") == 3
+
+
+@pytest.mark.long
+@LINUX_ONLY
 def test_full_log_disk_does_not_stop_the_worker(shell: Shell) -> None:
     write_tasks(shell)
     shell.enqueue(1)

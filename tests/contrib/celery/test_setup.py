@@ -121,6 +121,38 @@ def test_an_unroutable_task_raises_beside_a_worker_in_a_thread(deploy: Deploy) -
         deploy().call("send_unroutable_beside_a_worker")
 
 
+SPAWNING_APP = """
+import billiard
+from celery import Celery
+import rota.contrib.celery
+
+billiard.set_start_method("spawn", force=True)
+app = Celery(broker={url!r}, include=["spawned_tasks"])
+app.conf.worker_proc_alive_timeout = 60
+app.conf.beat_schedule = {{"tick": {{"task": "forward", "schedule": 0.5}}}}
+"""
+SPAWNED_TASKS = """
+from celery import shared_task
+
+@shared_task(name="forward")
+def forward():
+    forward.apply_async(queue="forwarded")
+"""
+
+
+@pytest.mark.long
+@on("sqlite")
+def test_spawned_processes_can_send_without_importing_the_app(deploy: Deploy, url: str, tmp_path: Any) -> None:
+    """Y1."""
+    (tmp_path / "spawning_app.py").write_text(SPAWNING_APP.format(url=f"rota+{url}"))
+    (tmp_path / "spawned_tasks.py").write_text(SPAWNED_TASKS)
+    shop = deploy(environment={"PYTHONPATH": str(tmp_path)})
+
+    with rota.open(url) as store:
+        shop.celery("-A", "spawning_app", "worker", "-c", "1", "--beat", "--schedule", str(tmp_path / "schedule"))
+        until(lambda: store.queue("forwarded").stats().pending)
+
+
 @pytest.mark.parametrize("private", [{}, {"_cache": {1: object()}}])
 def test_a_pool_without_the_expected_private_names_flushes_in_its_own_way(
     monkeypatch: pytest.MonkeyPatch, private: dict[str, Any]
