@@ -131,6 +131,9 @@ def read(store: rota.Store) -> dict[str, Any]:
     tasks = store.queue(applications.TASKS)
     # On a manual clock, steps share a time, and so have no order.
     contents["steps"] = [sorted(map(repr, tasks.steps(job.id))) for job in tasks.jobs()]
+    # Some checkpoints matter only in a race or after a change of code, so no resumed job would miss them.
+    rows = tasks.context.engine.checkpoints([job.id for job in tasks.jobs()], "")
+    contents["checkpoints"] = sorted(row.name for row in rows)
     return contents
 
 
