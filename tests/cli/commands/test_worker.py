@@ -143,10 +143,11 @@ def test_reload_runs_new_code_and_survives_errors(shell: Shell, shop: Path, term
 
 @pytest.mark.long
 @LINUX_ONLY
-def test_reload_sees_edits_beside_unreadable_folders(shell: Shell, shop: Path) -> None:
+def test_reload_sees_edits_beside_unreadable_folders(shell: Shell, shop: Path, request: pytest.FixtureRequest) -> None:
     for name in "ab":
         (shell.directory / name).mkdir()
         (shell.directory / f"{name}-data").mkdir(0o000)
+        request.addfinalizer((shell.directory / f"{name}-data").rmdir)
     (shell.directory / "a" / "cycle").symlink_to(shell.directory)
     log = shell.directory / "log"
     log.touch()

@@ -214,7 +214,8 @@ def request(key: str, countdown: float) -> str:
 
 @app.task(name="collect")
 def collect(task_id: str) -> Any:
-    return app.AsyncResult(task_id).get(timeout=10, disable_sync_subtasks=False)
+    # In a spawned child, this module's `app` is a second instance, with a reply queue of its own.
+    return early.AsyncResult(task_id).get(timeout=10, disable_sync_subtasks=False)
 
 
 @app.task(name="retry_in_transaction", bind=True)

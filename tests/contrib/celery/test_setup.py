@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 
+import celery
 import pytest
 from kombu import Connection
 
@@ -122,11 +124,13 @@ def test_an_unroutable_task_raises_beside_a_worker_in_a_thread(deploy: Deploy) -
 
 
 SPAWNING_APP = """
+import os
 import billiard
 from celery import Celery
 import rota.contrib.celery
 
 billiard.set_start_method("spawn", force=True)
+os.environ["FORKED_BY_MULTIPROCESSING"] = "1"  # Celery 5.7 sets this by itself.
 app = Celery(broker={url!r}, include=["spawned_tasks"])
 app.conf.worker_proc_alive_timeout = 60
 app.conf.beat_schedule = {{"tick": {{"task": "forward", "schedule": 0.5}}}}
@@ -149,7 +153,12 @@ def test_spawned_processes_can_send_without_importing_the_app(deploy: Deploy, ur
     shop = deploy(environment={"PYTHONPATH": str(tmp_path)})
 
     with rota.open(url) as store:
-        shop.celery("-A", "spawning_app", "worker", "-c", "1", "--beat", "--schedule", str(tmp_path / "schedule"))
+        worker = partial(shop.celery, "-A", "spawning_app", "worker", "-c", "1")
+        if celery.VERSION >= (5, 7):
+            worker("--beat", "--schedule", str(tmp_path / "schedule"))
+        else:  # Celery 5.5 cannot spawn beat, whatever the broker.
+            worker()
+            shop.celery("-A", "spawning_app", "call", "forward")
         until(lambda: store.queue("forwarded").stats().pending)
 
 
