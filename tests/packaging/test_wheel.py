@@ -79,7 +79,7 @@ def test_long_description_has_no_relative_links(metadata: Message) -> None:
 
 
 def test_wheel_contains_only_the_package(wheel: Path) -> None:
-    assert wheel.name.startswith("rota-")
+    assert wheel.name.startswith("rota_queue-")
     assert wheel.name.endswith("-py3-none-any.whl")
     with ZipFile(wheel) as archive:
         names = set(archive.namelist())
@@ -105,6 +105,16 @@ def test_metadata(wheel: Path, metadata: Message) -> None:
     assert all("extra ==" in line for line in required if line.startswith(("psycopg", "redis", "starlette", "django")))
     assert re.search(r"\[console_scripts\]\s+rota = rota\.cli:main", entry_points)
     assert re.search(r"\[pytest11\]\s+rota = rota\.testing\.plugin", entry_points)
+
+
+def test_advice_names_this_distribution_and_its_extras(metadata: Message) -> None:
+    """The name `rota` belongs to another project on the package index."""
+    source = "".join(path.read_text(encoding="utf-8") for path in SOURCE.rglob("*.py"))
+    advice = re.findall(r"pip install '(.+?)\[(\w+)\]'", source)
+
+    assert {name for name, _ in advice} == {metadata["Name"]} == {"rota-queue"}
+    assert {extra for _, extra in advice} <= set(metadata.get_all("Provides-Extra"))
+    assert [line for line in metadata.get_all("Requires-Dist") if re.match(r"rota(?!-queue)\b", line)] == []
 
 
 def test_every_extra_is_documented(metadata: Message) -> None:

@@ -41,8 +41,6 @@ if seconds := os.environ.get("SHOP_PREFETCH_STEP"):
 
     prefetch.STEP_SECONDS = float(seconds)
 
-setup = {"is_done": False}
-
 
 def record(event: str, key: object) -> None:
     with open(FOLDER / "events", "a") as file:
@@ -66,7 +64,7 @@ app.steps["worker"].add(Liveness)
 
 @signals.celeryd_after_setup.connect
 def set_up(**kwargs: Any) -> None:
-    setup["is_done"] = True
+    os.environ["SHOP_IS_SET_UP"] = "1"  # Unlike a global, this also reaches a child that is spawned, as on macOS.
 
 
 @signals.worker_ready.connect
@@ -92,7 +90,7 @@ def total(values: list[int]) -> int:
 
 @app.task(name="describe", bind=True)
 def describe(self: Any) -> dict[str, Any]:
-    return {"node": self.request.hostname, "process": os.getpid(), "is_set_up": setup["is_done"]}
+    return {"node": self.request.hostname, "process": os.getpid(), "is_set_up": "SHOP_IS_SET_UP" in os.environ}
 
 
 def wait_for(gate: str | None) -> None:
@@ -216,7 +214,8 @@ def request(key: str, countdown: float) -> str:
 
 @app.task(name="collect")
 def collect(task_id: str) -> Any:
-    return app.AsyncResult(task_id).get(timeout=10, disable_sync_subtasks=False)
+    # In a spawned child, this module's `app` is a second instance, with a reply queue of its own.
+    return early.AsyncResult(task_id).get(timeout=10, disable_sync_subtasks=False)
 
 
 @app.task(name="retry_in_transaction", bind=True)
