@@ -1,6 +1,6 @@
 """The transport's conformance tests hold whichever way its events are stored. Contract: T."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
 from importlib import import_module
 from typing import Any
@@ -32,8 +32,8 @@ class RoutedTransport:
         with self._producer.transaction() as tx:
             return tx.enqueue(self._name, event, group=group, priority=priority, **options)
 
-    def publish_many(self, events: list[Any]) -> list[int]:
-        specs = [rota.JobSpec(event, group=group, priority=rest[0] if rest else 0) for group, event, *rest in events]
+    def publish_many(self, events: Iterable[Any]) -> list[int]:
+        specs = (rota.JobSpec(event, group=group, priority=rest[0] if rest else 0) for group, event, *rest in events)
         with ExitStack() as stack:
             tx = stack.enter_context(self._producer.transaction()) if self._in_transaction else None
             return self._producer.queue(self._name).enqueue_many(specs, tx=tx)

@@ -179,6 +179,25 @@ class Iterator(TransactionTestCase):
 }
 
 
+EARLY_QUERY = """
+import django
+from django.conf import settings
+from django.db import connection
+settings.configure(INSTALLED_APPS=["rota.contrib.django"], TASKS={tasks},
+    DATABASES={{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}}})
+connection.ensure_connection()
+django.setup()
+print(connection.features.can_use_chunked_reads)
+"""
+
+
+@pytest.mark.long
+def test_a_connection_from_before_setup_is_adapted_unless_tasks_is_invalid(tmp_path: Path) -> None:
+    for backend, is_chunked in ("rota.contrib.django.RotaBackend", False), ("missing.Backend", True):
+        program = EARLY_QUERY.format(tasks={"default": {"BACKEND": backend}})
+        assert run_python(tmp_path, "-c", program).strip() == str(is_chunked)
+
+
 @pytest.mark.long
 def test_iterators_and_repeated_parallel_test_runs_work_on_sqlite(tmp_path: Path) -> None:
     write_files(tmp_path, SQLITE_PROJECT)

@@ -107,6 +107,23 @@ def test_no_role_can_run_its_code_as_the_owner(
     assert "postgres" not in users
 
 
+def test_the_owners_own_statements_ignore_what_is_planted_on_its_search_path(
+    empty_postgres_url: str, admin: Connection
+) -> None:
+    """On PostgreSQL 14, every role may create these in `public`."""
+    admin.execute("""
+        CREATE FUNCTION public.quote_ident(name) RETURNS text LANGUAGE sql AS 'SELECT (1 / 0)::text';
+        CREATE FUNCTION public.times(float8, integer) RETURNS float8 LANGUAGE sql AS 'SELECT 1 / 0::float8';
+        CREATE OPERATOR public.* (FUNCTION = public.times, LEFTARG = float8, RIGHTARG = integer);
+        CREATE TABLE public.orders ()""")
+
+    with rota.open(empty_postgres_url, migrate=True) as store:
+        store.session.engine.executor.pool.reset()
+        assert store.workers() == []
+        with store.transaction() as tx:
+            tx.connection.execute("SELECT FROM orders")
+
+
 def test_every_declared_type_has_its_schema(postgres_url: str) -> None:
     """This also covers the functions that no `SECURITY DEFINER` function calls yet."""
     with psycopg.connect(postgres_url) as db:

@@ -9,10 +9,10 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 
 import rota
+from rota.engines.sqlite.read_lock import MAX_SPARE
 from support.scripts import run_python
 from support.sqlite import OpenStore, connect
 
@@ -150,18 +150,21 @@ def test_closing_a_store_keeps_the_applications_lock(open_store: OpenStore, path
         assert Path(f"{path}-wal").exists()
 
 
-def test_closed_stores_leave_no_descriptors(open_store: OpenStore, path: Path) -> None:
-    def count() -> int:
-        return sum(file.path == str(path.resolve()) for file in psutil.Process().open_files())
+DESCRIPTORS = """
+import threading, psutil, rota
 
-    def visit() -> None:
-        with open_store() as store:
-            store.queues()
+def visit(name):
+    with rota.open(f"sqlite:///{name}.db", durability="normal") as store:
+        store.queues()
+    return sum(file.path.endswith(".db") for file in psutil.Process().open_files())
 
-    with open_store():
-        visit()
-        first = count()
-        for _ in range(5):
-            visit()
-        assert count() == first
-    assert count() == 0
+with rota.open("sqlite:///shared.db"):
+    assert len({visit("shared") for _ in range(5)}) == 1
+print(visit("alone"))
+threading.Thread(target=threading.Event().wait, daemon=True).start()
+print(max(visit(number) for number in range(20)))
+"""
+
+
+def test_closed_stores_keep_few_descriptors_and_only_beside_other_threads(tmp_path: Path) -> None:
+    assert run_python(tmp_path, "-c", DESCRIPTORS).split() == ["0", str(MAX_SPARE if HAS_OFD_LOCKS else 0)]

@@ -95,14 +95,14 @@ class PostgresErrors(ErrorTranslator):
     def aborted(self, error: BaseException) -> errors.TransactionAborted:
         """Report a transaction that the server rolled back."""
         code = sqlstate(error)
-        advice = ", run it again"
-        if code == SERIALIZATION_FAILURE:
-            advice = (
-                ". If it settles or checkpoints a running job, use READ COMMITTED: under REPEATABLE READ and "
-                "SERIALIZABLE, it conflicts with the job's own heartbeats. Otherwise, run it again"
+        if code == SERIALIZATION_FAILURE:  # The advice comes first, because log lines cut long errors short.
+            return errors.TransactionAborted(
+                "use READ COMMITTED to settle or checkpoint a running job, whose heartbeats abort a REPEATABLE READ or "
+                f"SERIALIZABLE transaction. For any other conflict, run it again: {self.describe(error)}",
+                transient=True,
             )
         return errors.TransactionAborted(
-            f"{self.describe(error)}: the transaction is rolled back{advice}",
+            f"{self.describe(error)}: the transaction is rolled back, run it again",
             transient=not code or code in CONFLICTS or code.startswith(DISCONNECT_CLASSES),
         )
 

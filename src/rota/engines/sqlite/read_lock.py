@@ -11,6 +11,7 @@ same bytes. Closing that descriptor has the same hazard, so it is kept for reuse
 import os
 import struct
 import sys
+import threading
 from contextlib import suppress
 
 from rota.utils import forks
@@ -20,6 +21,7 @@ if sys.platform == "linux":
 
 SHARED_RANGE = (0x40000002, 510)  # SHARED_FIRST and SHARED_SIZE in SQLite's os.h.
 FLOCK = struct.Struct("hhqqi0q")  # Type, whence, start, length and PID.
+MAX_SPARE = 32
 
 # Unlocked descriptors and their files. A thread takes one with `pop`, which is atomic. A forked child leaves inherited
 # descriptors alone, because it shares their locks with its parent.
@@ -46,9 +48,14 @@ def release(descriptor: int, file_id: object) -> None:
 
 
 def close_unused() -> None:
-    """Close the spare descriptors of the files that nobody has locked."""
+    """Close the spare descriptors of the files that nobody has locked.
+
+    Another thread could lock a file between the test and the close. So while there are other threads, the descriptors
+    of recently used files stay open.
+    """
     spare = _spare.get()
-    for key in filter(lambda key: spare.pop(key, False), list(spare)):
+    candidates = list(spare)[:-MAX_SPARE] if threading.active_count() > 1 else list(spare)
+    for key in filter(lambda key: spare.pop(key, False), candidates):
         with suppress(OSError):
             if _control(key[0], fcntl.F_OFD_GETLK, fcntl.F_WRLCK) == fcntl.F_UNLCK:
                 os.close(key[0])

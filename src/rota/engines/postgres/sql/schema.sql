@@ -1,4 +1,6 @@
 -- Runs before the first migration. Creates the schema, unless Rota's objects would harm the application's there.
+SET LOCAL search_path = '';
+
 DO $$
 DECLARE
     c_schema constant text := trim('{schema}', '"');
@@ -9,7 +11,7 @@ BEGIN
         UNION SELECT typname, typnamespace, typowner, typrelid <> 0 FROM pg_type WHERE typname = ANY ({RELATIONS})
         UNION SELECT proname, pronamespace, proowner, false FROM pg_proc WHERE proname = ANY ({FUNCTIONS})
     ), paths (role, path) AS (
-        SELECT current_user, current_setting('search_path')
+        SELECT current_user, reset_val FROM pg_settings WHERE name = 'search_path'
         UNION
         -- The path that each role logs in with. A setting for the role overrides one for the database.
         SELECT rolname, coalesce((
@@ -46,7 +48,7 @@ BEGIN
         CREATE SCHEMA {schema};
     ELSIF has_schema_privilege('public', c_schema, 'CREATE') THEN
         RAISE SQLSTATE 'RT002' USING MESSAGE = format('every role can create functions in schema %L, which Rota would '
-            'call as the schema''s owner: choose another schema with schema=, or run '
-            'REVOKE CREATE ON SCHEMA %1$I FROM PUBLIC', c_schema);
+            'call as the schema''s owner: choose another schema with schema=, or have a superuser run '
+            'REVOKE CREATE ON SCHEMA %1$I FROM PUBLIC; GRANT CREATE ON SCHEMA %1$I TO %2$I', c_schema, current_user);
     END IF;
 END $$;
