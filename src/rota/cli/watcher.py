@@ -16,17 +16,20 @@ _FILTER = watchfiles.PythonFilter()
 
 def watch(directory: str) -> Iterator[set[str]]:
     """Start watching, and return an iterator of changed paths. While nothing changes, it yields empty sets."""
+    changes = _watch(directory)
+    next(changes)
+    return changes
+
+
+def _watch(directory: str) -> Iterator[set[str]]:
     events = watchfiles.watch(directory, watch_filter=_FILTER, rust_timeout=_WATCH_TIMEOUT_MS, yield_on_timeout=True)
-    try:
-        next(events)
-    except PermissionError:
-        # On Linux, watchfiles gives up at the first folder that it cannot read, such as a database's Docker volume.
-        # Its `ignore_permission_denied` only hides the error, and leaves the remaining folders unwatched.
-        return _poll(directory, _modification_times(directory))
-    return ({path for _, path in changes} for changes in events)
-
-
-def _poll(directory: str, before: dict[str, int]) -> Iterator[set[str]]:
+    # watchfiles gives up at the first folder that it cannot read, such as a database's Docker volume. With inotify, it
+    # raises PermissionError at the start. When it polls, as on WSL, it raises a RuntimeError at any time. Its
+    # `ignore_permission_denied` only hides the former, and leaves the remaining folders unwatched.
+    with suppress(PermissionError, RuntimeError):
+        yield from ({path for _, path in changes} for changes in events)
+        return
+    before = _modification_times(directory)
     while True:
         time.sleep(_POLL_INTERVAL)
         after = _modification_times(directory)

@@ -144,7 +144,11 @@ def test_reload_runs_new_code_and_survives_errors(shell: Shell, shop: Path, term
 
 @pytest.mark.long
 @LINUX_ONLY
-def test_reload_sees_edits_beside_unreadable_folders(shell: Shell, shop: Path, request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize("polls", ["false", "true"], ids=["inotify", "as on WSL"])
+def test_reload_sees_edits_beside_unreadable_folders(
+    shell: Shell, shop: Path, request: pytest.FixtureRequest, polls: str
+) -> None:
+    shell.env["WATCHFILES_FORCE_POLLING"] = polls
     for name in "ab":
         (shell.directory / name).mkdir()
         (shell.directory / f"{name}-data").mkdir(0o000)
