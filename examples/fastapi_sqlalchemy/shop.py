@@ -53,10 +53,10 @@ async def confirm(number: int) -> None:
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    async with engine.begin() as connection:
-        await connection.run_sync(Base.metadata.create_all)
     # Create Rota's tables now: on SQLite, that would block inside a request's transaction.
     await asyncio.to_thread(lambda: tasks.store)
+    async with engine.begin() as connection:
+        await connection.run_sync(Base.metadata.create_all)
     yield
     await engine.dispose()
 

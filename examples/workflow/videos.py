@@ -21,7 +21,7 @@ def encode(video: str, height: int) -> str:
 
 
 def request_review(job_id: int) -> None:
-    logging.info("to approve, run: rota signal %s approved true", job_id)
+    logging.info("to approve, run: rota signal %s approved true --app videos", job_id)
 
 
 def announce(files: list[str]) -> None:

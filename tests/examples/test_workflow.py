@@ -16,8 +16,8 @@ def test_a_second_worker_resumes_the_workflow(example: Callable[[str], Example])
     until(lambda: "waits_for=signal:approved" in first.output)
     first.process.kill()
 
-    assert "waiting for the signal 'approved'" in videos.run("rota show 1")
-    videos.run("rota signal 1 approved true")
+    assert "waiting for the signal 'approved'" in videos.run("rota show 1 --app videos")
+    assert "ROTA_URL" not in videos.run("rota signal 1 approved true --app videos")
     second = videos.start("rota worker videos")
 
     until(lambda: "published intro-480p.mp4, intro-720p.mp4, intro-1080p.mp4" in second.output)
@@ -34,7 +34,7 @@ def test_the_saga_undoes_its_bookings_after_a_failure_or_cancellation(example: C
 
     assert worker.output.count("job_failed") == 2
     until(lambda: "job_suspended" in worker.output)
-    trips.run("rota cancel 3")
+    assert "ROTA_URL" not in trips.run("rota cancel 3 --app trips")
     until(lambda: "job_cancelled" in worker.output)
 
     assert re.findall(r"released (\S+)", worker.output) == ["hotel-2", "flight-2", "hotel-3", "flight-3"]
