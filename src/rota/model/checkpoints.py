@@ -131,7 +131,7 @@ def parent_of(headers: Mapping[str, str]) -> Parent | None:
 
 def describe_kept(count: int) -> str:
     """Return a sentence about the children that a purge has spared, with a leading space, or nothing."""
-    return f" Kept {pluralize(count, 'job')} whose result an unfinished workflow needs." if count else ""
+    return f" Kept {pluralize(count, 'job')} that unfinished workflows may still need." if count else ""
 
 
 def decode_outcomes(text: str) -> list[ChildOutcome]:

@@ -72,7 +72,7 @@ async def page(
 async def sample(
     context: QueueContext, where: JobFilter, limit: int, after: int | None, newest_first: bool
 ) -> tuple[list[JobRow], int | None]:
-    """Like the engine's `list_jobs`, but also stop early if the payloads are large."""
+    """Like the engine's `list_jobs`, but also stop early if the payloads or results are large."""
     context.session.check_open()
     found: list[JobRow] = []
     characters, size = 0, FIRST_PAGE_SIZE
@@ -80,7 +80,7 @@ async def sample(
         arguments = where, size, after, newest_first
         rows, after = await runtime.call(context.session.engine, context.engine.list_jobs, *arguments)
         found += rows
-        characters += sum(len(str(row.payload)) for row in rows)
+        characters += sum(len(str(row.payload)) + len(str(row.result or "")) for row in rows)
         if after is None or len(rows) < size:
             break
         size = min(page_size(rows, _SAMPLE_PAGE_SIZE), limit - len(found))

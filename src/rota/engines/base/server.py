@@ -47,7 +47,7 @@ class ServerClock:
         sent_at = wall_clock()
         server_time = read_server_time()
         received_at = wall_clock()
-        # A slow reply is a poor measurement, and must not replace an offset that agrees with it.
+        # A slow reply gives an imprecise measurement, so keep the current offset unless the reply contradicts it.
         if not sent_at <= server_time - self._offset <= received_at:
             self._offset = server_time - (sent_at + received_at) // 2
 
@@ -56,7 +56,7 @@ class OpenStores:
     """Warns once if a process keeps opening the same stores. One store for each tenant's schema or prefix is fine."""
 
     def __init__(self) -> None:
-        # The executor stands for its engine: it has the connections, and background threads keep it alive for longer.
+        # Track executors rather than engines: they own the connections, and can outlive an engine that was dropped.
         self.ids: dict[weakref.ref[PoolExecutor], str] = {}
         self._has_warned = False
 

@@ -14,6 +14,7 @@ from rota.model.job_spec import JobSpec
 from rota.model.rows import QueueOptions, ScheduleRow
 from rota.serialization.codecs import JSON
 from rota.tasks.definitions import ScheduleDefinition
+from rota.tasks.workflows.child_jobs import canonical
 from rota.utils.units import MICROSECONDS
 from rota.worker.config import MUTABLE_QUEUE_OPTIONS
 from rota.worker.consumer import Consumer
@@ -21,7 +22,7 @@ from rota.worker.observability.logs import WARNING, log
 
 SCHEDULE_CHECK_INTERVAL = 5 * MICROSECONDS
 ROLLOUT_TIME = 600 * MICROSECONDS
-# A worker that has not reported for this long is lost.
+# A worker that has not reported for this long no longer counts as alive.
 MAX_SILENCE = 30 * MICROSECONDS
 
 
@@ -88,17 +89,17 @@ class ScheduleDriftDetector:
         self._worker_id = worker_id
         self._declared: dict[str, tuple[str, schedules.ScheduleSpec]] = {}
         self._differs_since: dict[str, float] = {}
-        """Infinite once the difference has been logged."""
+        """When each schedule was first seen to differ. Infinity once that is logged, so that it is not logged again."""
         self._checked_at = 0
 
     def declare(self, definition: ScheduleDefinition, item: JobSpec) -> None:
-        """Remember a schedule that this worker has stored, given its job after the hooks."""
+        """Remember a schedule that this worker has stored. `item` is its job, as the `on_enqueue` hooks left it."""
         queue = QueueContext(self._session, item.queue or "default")
         spec = schedules.make_spec(definition.when, queue.new_job(item, is_deferred=True), **definition.options)
         self._declared[definition.name] = queue.name, spec
 
     def check(self, now: int, rows: list[ScheduleRow]) -> None:
-        """Compare stored schedules. A difference must be seen twice, because its writer may not have reported yet."""
+        """Compare stored schedules. A new worker may not be listed yet, so a difference must last for two checks."""
         if abs(now - self._checked_at) < SCHEDULE_CHECK_INTERVAL:
             return
         self._checked_at = now
@@ -107,7 +108,7 @@ class ScheduleDriftDetector:
                 self._differs_since.pop(row.name, None)
                 continue
             age = now - self._differs_since.setdefault(row.name, now)
-            if age > ROLLOUT_TIME or (age > 0 and not self._has_successor()):
+            if age > ROLLOUT_TIME or (age > 0 and not self._has_newer_worker()):
                 self._differs_since[row.name] = math.inf
                 hint = "the stored definition is in force: restart a worker that has the current code to replace it"
                 log(WARNING, "schedule_differs", schedule=row.name, hint=hint)
@@ -117,25 +118,20 @@ class ScheduleDriftDetector:
             return False
         queue, own = self._declared[row.name]
         codec = self._session.codec or JSON
-        # Workers with the same code may still differ in their hooks' headers, their ciphertext and the order of a set.
+        # Ignore what varies even between workers with the same code: headers that hooks add, such as a trace ID, the
+        # ciphertext of an encrypting codec, and the order in which a set became a list.
         try:
             stored = schedules.read_spec(row)
             job = stored.job._replace(payload=own.job.payload, headers=own.job.headers)
             if (row.queue, stored._replace(job=job, pauses=())) != (queue, own):
                 return True
             texts = stored.job.payload, own.job.payload
-            return texts[0] != texts[1] and _unordered(codec.decode(texts[0])) != _unordered(codec.decode(texts[1]))
+            return texts[0] != texts[1] and canonical(codec.decode(texts[0])) != canonical(codec.decode(texts[1]))
         except Exception:  # A codec may raise anything for a payload that other code has stored.
             return True
 
-    def _has_successor(self) -> bool:
+    def _has_newer_worker(self) -> bool:
         now, rows = self._session.engine.monitoring.workers()
         others = {row.id: row.started_at for row in rows if now - row.seen_at < MAX_SILENCE}
         started_at = others.pop(self._worker_id, 0)
         return any(other >= started_at for other in others.values())
-
-
-def _unordered(value: object) -> object:
-    if isinstance(value, dict):
-        return {key: _unordered(item) for key, item in value.items()}
-    return sorted(map(_unordered, value), key=repr) if isinstance(value, list) else value
