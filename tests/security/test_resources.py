@@ -61,3 +61,20 @@ def test_workflow_pages_hold_few_payloads_at_once(url: str) -> None:
 
         ids = [job.id for job in store.workflows()]
         assert ids == [job.id for job in reversed(store.queue().jobs())]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
+def test_purging_done_jobs_holds_few_payloads_at_once(url: str) -> None:
+    with rota.open(url) as store:
+        queue = store.queue("default", keep_done=3600)
+        # The newest jobs are small, so they give no hint of the size of the others.
+        queue.enqueue_many(["x" * 100_000] * 800 + ["x"] * 20)
+        while jobs := queue.claim_batch("worker", 100):
+            queue.ack_batch(jobs)
+        tracemalloc.start()
+        try:
+            assert queue.purge("done") == 820
+            assert tracemalloc.get_traced_memory()[1] < 60_000_000
+        finally:
+            tracemalloc.stop()
