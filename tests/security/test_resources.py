@@ -64,7 +64,6 @@ def test_workflow_pages_hold_few_payloads_at_once(url: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("url", ["sqlite"], indirect=True)
 def test_purging_done_jobs_holds_few_payloads_at_once(url: str) -> None:
     with rota.open(url) as store:
         queue = store.queue("default", keep_done=3600)
