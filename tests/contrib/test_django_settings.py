@@ -328,6 +328,7 @@ def test_worker_names_its_store_and_warns_like_rota_worker(tmp_path: Path, monke
     settings.write_text(f"{settings.read_text()}\nTASKS['default']['OPTIONS']['url'] = 'memory://'")
     _, output = project.manage("rota_worker --burst --quiet")
     assert (output.count("ignoring ROTA_URL"), output.count("is in memory"), output.count("\n")) == (1, 1, 2), output
+    assert 'pass it as "url"' in output
 
 
 @pytest.mark.long

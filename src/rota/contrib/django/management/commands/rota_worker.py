@@ -93,9 +93,7 @@ class Command(BaseCommand):
                 app.serve_django_tasks(options["queues"] or ())
             if not is_test_run():  # A test gets its own store on purpose.
                 if len(rota_aliases()) == 1:  # Otherwise the variable may be meant for another backend.
-                    warn_if_variable_is_ignored(
-                        app, StoreUrl(None), "Django", 'pass it as "url" in the OPTIONS of TASKS'
-                    )
+                    warn_if_variable_is_ignored(app, StoreUrl(None), "Django")
                 announce_store(app, quiet=options["quiet"] or options["verbosity"] == 0)
             if self._owns_process and not options["reload"]:
                 exit_at_deadline(app)
