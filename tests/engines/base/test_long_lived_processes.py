@@ -40,6 +40,23 @@ def test_listening_process_follows_a_step_of_its_own_clock(url: str, monkeypatch
         until(lambda: abs(store.now() - time.time()) < 60)
 
 
+@pytest.mark.parametrize("url", ["valkey"], indirect=True)
+def test_listener_is_not_held_up_by_a_pooled_connection_that_went_silent(
+    network: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listener, "PING_INTERVAL", 0.01)
+    monkeypatch.setattr(listener, "PING_TIMEOUT", 0.3)
+    time_ns = time.time_ns
+    with rota.open(network.url, socket_timeout=3600) as store, closing(store.listen("news")):
+        # The listener receives nothing while it measures the clock, so a corrected step shows that it is free again.
+        monkeypatch.setattr(time, "time_ns", lambda: time_ns() - 600 * 10**9)
+        until(lambda: abs(store.now() - time.time()) < 60)
+        network.freeze()
+        monkeypatch.setattr(time, "time_ns", time_ns)
+
+        until(lambda: abs(store.now() - time.time()) < 60)
+
+
 @pytest.fixture
 def advice(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
     server.open_stores.pop()  # Another test may have used up the process's warning.
