@@ -110,7 +110,10 @@ class ScheduleDriftDetector:
             age = now - self._differs_since.setdefault(row.name, now)
             if age > ROLLOUT_TIME or (age > 0 and not self._has_newer_worker()):
                 self._differs_since[row.name] = math.inf
-                hint = "the stored definition is in force: restart a worker that has the current code to replace it"
+                hint = (
+                    "the stored definition is in force: restart a worker that has the current code to replace it, or "
+                    "pass name= if another app declares the same schedule"
+                )
                 log(WARNING, "schedule_differs", schedule=row.name, hint=hint)
 
     def _differs(self, row: ScheduleRow) -> bool:
