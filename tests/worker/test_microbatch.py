@@ -27,6 +27,17 @@ class Point(BaseModel):
     x: int
 
 
+REVOKED = threading.Event()
+
+
+class Ticket(BaseModel):
+    number: int
+
+    def model_post_init(self, context: Any) -> None:
+        if self.number == 2 and REVOKED.is_set():
+            raise ValueError("revoked")
+
+
 def batched(app: rota.App, style: str, function: Callable[[list[int]], Any], **options: Any) -> Any:
     """Register a function as a sync or async micro-batch task."""
 
@@ -189,6 +200,65 @@ def test_a_first_timeout_on_the_last_attempt_is_isolated(store: rota.Store, runn
     running(app)
 
     assert finish(store) == [2]
+
+
+@MEMORY
+@pytest.mark.parametrize("fault", ["raises", "hangs"])
+def test_every_call_gets_the_items_as_they_were_enqueued(
+    store: rota.Store, running: Any, style: str, fault: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(policy, "MAX_OVERRUN", 0.05)
+    app, release, calls = rota.App(store), threading.Event(), []
+
+    def save(rows: list[dict[str, int]]) -> None:
+        calls.append(rows)
+        for row in rows:
+            row["price"] *= 100
+        if len(calls) == 1:
+            raise ConnectionError
+        if len(calls) == 2 and fault == "hangs":
+            release.wait(FOREVER)
+        elif len(rows) > 1:
+            raise ValueError
+
+    async def asave(rows: list[dict[str, int]]) -> None:
+        await asyncio.to_thread(save, rows)
+
+    options = {
+        "size": 4,
+        "wait": FOREVER,
+        "max_attempts": 2,
+        "backoff": 0,
+        "timeout": 0.5 if fault == "hangs" else None,
+    }
+    task = app.microbatch(name="save", **options)(save if style == "sync" else asave)
+    app.enqueue_many([task.item({"price": 3})] * 4)
+    running(app)
+    try:
+        until(lambda: is_empty(store.queue()))
+    finally:
+        release.set()
+
+    assert [len(rows) for rows in calls].count(1) == 4
+    assert {row["price"] for rows in calls for row in rows} == {300}
+
+
+@MEMORY
+def test_an_item_that_cannot_be_decoded_again_fails_alone(store: rota.Store, running: Any) -> None:
+    app = rota.App(store)
+
+    @app.microbatch(size=2, wait=FOREVER)
+    def redeem(tickets: list[Ticket]) -> None:
+        if len(tickets) > 1:
+            REVOKED.set()
+            raise rota.Fail
+
+    REVOKED.clear()
+    app.enqueue_many([redeem.item(Ticket(number=1)), redeem.item(Ticket(number=2))])
+    running(app)
+
+    until(lambda: counts(app).get("acked") == 1 and not store.queue().stats().processing)
+    assert [job.payload["item"] for job in store.queue().jobs()] == [{"number": 2}]
 
 
 def crashing_worker(url: str) -> None:
