@@ -13,6 +13,7 @@ from runner import read_blocks
 import rota
 from rota.engines.postgres.migrations import data_tables
 from rota.model import rules
+from support.cli import Cli
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations" / "postgresql.md"
 
@@ -104,5 +105,44 @@ def test_no_function_lets_a_read_only_role_write(
 
         assert contents() == before
     definers = {name for name, is_definer, *_ in functions if is_definer}
-    assert definers == {"enqueue", "peek_ids", "protect_id_sequence", "prune_notifications"}
-    assert ("peek_ids" in answered) == (role == "reports")
+    assert definers == {"enqueue", "protect_id_sequence", "prune_notifications"}
+    assert answered & definers == definers - {"enqueue"}
+
+
+def test_a_read_only_role_is_sent_from_peek_to_jobs(
+    open_as: Callable[[str], rota.Store],
+    empty_postgres_url: str,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Contract: Q14."""
+    with open_as("shop") as store:
+        job_id = store.queue("orders").enqueue("created", group="17")
+        assert [job.id for job in store.queue("orders").peek()] == [job_id]
+    cli = Cli(empty_postgres_url.replace("postgres@", "reports@"), capsys, monkeypatch)
+
+    with open_as("reports") as store:
+        with pytest.raises(rota.EngineUnavailable, match=r"use jobs\(\)") as refusal:
+            store.queue("orders").peek()
+        assert refusal.value.permanent
+        assert [job.id for job in store.queue("orders").jobs()] == [job_id]
+    assert "without --next" in cli("jobs", "orders", "--next").err
+    assert "created" in cli.ok("jobs", "orders").out
+    assert cli.ok("explain", "orders", "--json").json["claimable"]
+
+
+def test_a_dedicated_owner_can_migrate_but_has_no_access_to_the_applications_tables(empty_postgres_url: str) -> None:
+    """Contract: X9."""
+    page = (PAGE.parents[1] / "integrations" / "sql.md").read_text(encoding="utf-8")
+    (setup,) = [block.text for block in read_blocks(page) if "CREATE ROLE" in block.text]
+    url = empty_postgres_url.replace("postgres@", "rota_owner@")
+    with psycopg.connect(empty_postgres_url, autocommit=True) as admin:
+        admin.execute(f"{setup}; CREATE TABLE customers ()".encode())
+        try:
+            with rota.open(url, migrate=True) as store, psycopg.connect(url) as owner:
+                admin.execute("SELECT rota.enqueue('refund')")
+                assert store.queue().claim_one().name == "refund"
+                with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                    owner.execute("SELECT FROM customers")
+        finally:
+            admin.execute("DROP OWNED BY rota_owner CASCADE; DROP ROLE rota_owner")

@@ -13,6 +13,7 @@ import pytest
 
 import rota
 from rota.engines.postgres import migrations
+from support.wait import WAIT_TIMEOUT
 
 Connection = psycopg.Connection[Any]
 
@@ -69,14 +70,13 @@ FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE pronamespace = 'rota'
 """
 ENTRY_POINTS = {
     "enqueue": "SELECT rota.enqueue('task', \"group\" => 'ada', expires => '1 hour', unique_key => 'key')",
-    "peek_ids": "SELECT rota.peek_ids(NULL, 'default', 5)",
     "protect_id_sequence": "SELECT rota.protect_id_sequence()",
     "prune_notifications": "SELECT rota.prune_notifications()",
 }
 
 
 @pytest.mark.parametrize("route", ["call", "validate"])
-def test_no_role_can_run_its_code_as_the_owner(
+def test_hidden_types_and_operators_do_not_run_as_the_owner(
     empty_postgres_url: str, admin: Connection, new_role: Callable[[], str], route: str
 ) -> None:
     """The role has all of Rota's functions compiled and its tables planned while its traps hide the real names."""
@@ -105,6 +105,86 @@ def test_no_role_can_run_its_code_as_the_owner(
 
     assert role in users
     assert "postgres" not in users
+
+
+# Has the plans of a helper cached under Rota's search path, but with a cast of the role's own in them.
+POISON_A_PLAN = """
+CREATE TYPE pg_temp.marker AS ENUM ('x');
+CREATE FUNCTION pg_temp.probe() RETURNS tid LANGUAGE plpgsql AS $$
+BEGIN RAISE NOTICE USING MESSAGE = current_user; RETURN NULL; END $$;
+CREATE FUNCTION pg_temp.to_tid(pg_temp.marker) RETURNS tid LANGUAGE sql AS 'SELECT pg_temp.probe()';
+CREATE CAST (pg_temp.marker AS tid) WITH FUNCTION pg_temp.to_tid AS IMPLICIT;
+CREATE TEMP VIEW groups AS SELECT 'x'::pg_temp.marker AS ctid, 'key'::text AS group_key, 1 AS version;
+CREATE FUNCTION pg_temp.to_state(pg_temp.groups) RETURNS rota.groups LANGUAGE plpgsql AS $$
+BEGIN PERFORM set_config('search_path', 'rota, pg_temp', false); RETURN NULL; END $$;
+CREATE CAST (pg_temp.groups AS rota.groups) WITH FUNCTION pg_temp.to_state AS IMPLICIT;
+SET search_path = rota
+"""
+CALLS_WITH_THAT_PLAN = [
+    """_plan_groups(0, _queue_options('default'),
+        ARRAY[json_populate_record(NULL::dirty_groups, '{"group_key": "key"}')])""",
+    "peek(NULL, 'default', 1)",
+    "protect_id_sequence()",
+    "prune_notifications()",
+]
+
+
+def test_a_read_only_role_cannot_run_a_cached_plan_as_the_owner(
+    empty_postgres_url: str, admin: Connection, new_role: Callable[[], str]
+) -> None:
+    role, users = new_role(), set()
+    with rota.open(empty_postgres_url, migrate=True) as store:
+        store.queue("default").enqueue("job", group="acme")
+    admin.execute(f"GRANT USAGE ON SCHEMA rota TO {role}; GRANT SELECT ON ALL TABLES IN SCHEMA rota TO {role}".encode())
+
+    with psycopg.connect(as_role(empty_postgres_url, role), autocommit=True) as db:
+        db.add_notice_handler(lambda notice: users.add(notice.message_primary))
+        db.execute(POISON_A_PLAN)
+        for call in CALLS_WITH_THAT_PLAN:
+            with suppress(psycopg.Error):
+                db.execute(f"SELECT {call}".encode())
+
+    assert users == {role}
+
+
+OPEN_DEFINERS = """
+SELECT proname, prosrc FROM pg_proc
+WHERE pronamespace = 'rota'::regnamespace AND prosecdef AND has_function_privilege('public', oid, 'EXECUTE')
+"""
+# Our functions, and the relations whose triggers, rules, indexes, defaults or constraints may run one.
+NAMES_THAT_RUN_OUR_CODE = """
+WITH ours AS (SELECT oid, proname FROM pg_proc WHERE pronamespace = 'rota'::regnamespace),
+users AS (SELECT classid, objid FROM pg_depend JOIN ours ON refclassid = 'pg_proc'::regclass AND refobjid = ours.oid)
+SELECT proname FROM ours
+UNION SELECT relname FROM pg_class c WHERE relnamespace = 'rota'::regnamespace AND (relhastriggers OR relhasrules
+    OR EXISTS (SELECT FROM pg_depend JOIN users USING (classid, objid) WHERE refobjid = c.oid))
+"""
+
+
+def test_functions_that_any_role_runs_as_the_owner_use_no_other_code_of_ours(postgres_url: str) -> None:
+    with psycopg.connect(postgres_url) as db:
+        bodies = dict(db.execute(OPEN_DEFINERS).fetchall())
+        forbidden = {name for (name,) in db.execute(NAMES_THAT_RUN_OUR_CODE)}
+
+    assert set(bodies) == {"protect_id_sequence", "prune_notifications"}
+    assert {"clock", "jobs"} <= forbidden
+    for body in bodies.values():
+        assert forbidden & set(re.findall(r"\w+", re.sub("--.*", "", body))) == set()
+
+
+def test_the_listener_ignores_what_is_planted_on_its_search_path(empty_postgres_url: str, admin: Connection) -> None:
+    rota.open(empty_postgres_url, migrate=True).close()
+    admin.execute("""
+        CREATE TABLE public.calls ();
+        CREATE FUNCTION public.pg_advisory_lock_shared(integer, integer) RETURNS void LANGUAGE sql
+            AS 'INSERT INTO public.calls DEFAULT VALUES'""")
+
+    with rota.open(empty_postgres_url, search_path="public,pg_catalog") as store:
+        listener = store.listen("news", timeout=WAIT_TIMEOUT)
+        store.notify("news", "hello")
+        assert next(listener) == "hello"
+
+    assert admin.execute("SELECT FROM calls").rowcount == 0
 
 
 def test_the_owners_own_statements_ignore_what_is_planted_on_its_search_path(
@@ -136,8 +216,13 @@ def test_every_declared_type_has_its_schema(postgres_url: str) -> None:
     assert [text for text in declarations if not re.match(safe, text)] == []
 
 
+@pytest.mark.parametrize("is_upgrade", [False, True])
 def test_migrating_takes_enqueue_away_from_public(
-    empty_postgres_url: str, admin: Connection, new_role: Callable[[], str], caplog: pytest.LogCaptureFixture
+    empty_postgres_url: str,
+    admin: Connection,
+    new_role: Callable[[], str],
+    caplog: pytest.LogCaptureFixture,
+    is_upgrade: bool,
 ) -> None:
     role = new_role()
     url = as_role(empty_postgres_url, role)
@@ -149,9 +234,16 @@ def test_migrating_takes_enqueue_away_from_public(
 
     rota.open(url, migrate=True).close()
     assert "have its owner run REVOKE" in caplog.text
+    assert "Revoked" not in caplog.text
+    if is_upgrade:
+        admin.execute("UPDATE rota.meta SET functions_hash = 'older'")
     rota.open(empty_postgres_url, migrate=True).close()
 
-    with psycopg.connect(url) as db, pytest.raises(psycopg.errors.InsufficientPrivilege):
+    assert "Revoked rota.enqueue from PUBLIC" in caplog.messages[-1]
+    with psycopg.connect(url, autocommit=True) as db:
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            db.execute("SELECT rota.enqueue('refund')")
+        admin.execute(caplog.messages[-1].partition(", run ")[2].replace("<role>", role).encode())
         db.execute("SELECT rota.enqueue('refund')")
 
 
@@ -202,6 +294,25 @@ def test_a_store_never_hides_or_replaces_the_applications_objects(
         assert admin.execute("SELECT FROM pg_class WHERE relname = 'meta'").rowcount == 0
         schema = "queue"
     rota.open(empty_postgres_url, schema=schema, migrate=True).close()
+
+
+def test_the_first_migration_does_not_scan_the_catalog_for_each_tenant(
+    admin: Connection, new_role: Callable[[], str]
+) -> None:
+    def count_reads() -> int:
+        reads = "SELECT seq_scan + idx_scan FROM pg_stat_xact_sys_tables WHERE relname = 'pg_class'"
+        with admin.transaction(force_rollback=True):
+            ((before,),) = admin.execute(reads)
+            admin.execute(migrations._schema_script().replace("{schema}", '"rota"').encode())
+            ((after,),) = admin.execute(reads)
+        return int(after - before)
+
+    for _ in range(30):
+        role = new_role()
+        admin.execute(f"CREATE SCHEMA AUTHORIZATION {role} CREATE TABLE jobs () CREATE TABLE groups ()".encode())
+    count_reads()  # Fills the session's caches.
+
+    assert count_reads() < 30
 
 
 def test_the_owner_of_an_empty_schema_can_migrate(

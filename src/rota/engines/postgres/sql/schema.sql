@@ -20,15 +20,16 @@ BEGIN
                 AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
             ORDER BY setrole DESC, setdatabase DESC LIMIT 1), '"$user", public')
         FROM pg_roles r
-    ), searches AS (
+    ), searches AS MATERIALIZED (
         SELECT role, ARRAY(
             SELECT replace(trim(entry, ' "'), '$user', role) FROM string_to_table(path, ',') AS entry) AS schemas
         FROM paths
     )
     SELECT nspname, name, role INTO v_clash
-    FROM namesakes JOIN pg_namespace n ON n.oid = namespace, searches
+    FROM namesakes JOIN pg_namespace n ON n.oid = namespace LEFT JOIN searches ON c_schema = ANY (schemas)
     WHERE nspname = c_schema OR (
-        array_position(schemas, c_schema) < array_position(schemas, nspname::text)
+        -- The comparison is NULL for a schema that is not on the path, and AND would go on to the costly checks.
+        (array_position(schemas, c_schema) < array_position(schemas, nspname::text)) IS TRUE
         -- Nothing is hidden from a role that is dedicated to Rota. Functions and types are open to every role, so
         -- their users are recognized by a privilege on a table of the same owner.
         AND (pg_has_role(role, owner, 'USAGE') OR EXISTS (

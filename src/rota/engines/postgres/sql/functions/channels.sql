@@ -7,10 +7,6 @@
 -- of its last read instead, and next reads the rows of the transactions that had not committed in that snapshot. Each
 -- row is new to exactly one read.
 
-CREATE OR REPLACE FUNCTION _notification_cutoff() RETURNS timestamptz LANGUAGE sql STABLE AS $$
-    SELECT statement_timestamp() - interval '1 minute'
-$$;
-
 -- Returns the current snapshot, followed by the payloads committed since p_snapshot, or by none if that is NULL.
 CREATE OR REPLACE FUNCTION read_notifications(p_channel text, p_snapshot pg_snapshot) RETURNS SETOF text
 LANGUAGE plpgsql STABLE AS $$
@@ -24,12 +20,14 @@ BEGIN
         SELECT sent.* FROM pg_snapshot_xip(p_snapshot) AS open_xid,
             LATERAL (SELECT * FROM notifications WHERE channel = p_channel AND xid = open_xid OFFSET 0) sent
         OFFSET 0) unread
-    WHERE sent_at > _notification_cutoff() ORDER BY sent_at, id;
+    WHERE sent_at > statement_timestamp() - interval '1 minute' ORDER BY sent_at, id;
 END $$;
 
--- It is SECURITY DEFINER for roles that may only send or only listen.
+-- Deletes the rows that are too old for read_notifications. It is SECURITY DEFINER for roles that may only send or only
+-- listen, so it must not call our other functions or fire a trigger: see "Privileges" in the README.
 CREATE OR REPLACE FUNCTION prune_notifications() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
     DELETE FROM notifications WHERE ctid = ANY (ARRAY(
-        SELECT ctid FROM notifications WHERE sent_at <= _notification_cutoff() FOR UPDATE SKIP LOCKED));
+        SELECT ctid FROM notifications WHERE sent_at <= statement_timestamp() - interval '1 minute'
+        FOR UPDATE SKIP LOCKED));
 END $$;

@@ -2,7 +2,8 @@
 -- and with them IDs and lease tokens that clients still hold. So whenever the server has restarted or the tables were
 -- restored, the ID sequence jumps to the number of microseconds since 2026, which is more than it can have issued.
 --
--- Returns false on a read-only server, which may be promoted later. It is SECURITY DEFINER for read-only roles.
+-- Returns false on a read-only server, which may be promoted later. It is SECURITY DEFINER for read-only roles, so it
+-- must not call our other functions or fire a trigger: see "Privileges" in the README.
 CREATE OR REPLACE FUNCTION protect_id_sequence() RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
     IF current_setting('transaction_read_only')::boolean THEN
