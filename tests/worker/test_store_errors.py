@@ -110,6 +110,25 @@ def test_backlog_drains_on_a_full_server(kind: str) -> None:
         assert is_empty(app.store.queue())
 
 
+def test_purging_done_jobs_frees_a_full_server() -> None:
+    with closing(Server()) as server, closing(rota.App(server.url())) as app:
+
+        @app.task
+        def send(body: str) -> bool:
+            return True
+
+        app.enqueue_many([send.item("x" * 500_000)] * 20)
+        server.execute("CONFIG", "SET", "maxmemory", "8mb")
+        app.drain()
+        with pytest.raises(rota.EngineFull, match=r"purge .* the done jobs that keep_done retains"):
+            send.enqueue("refused")
+
+        app.store.queue().purge("done")
+
+        until(lambda: int(server.execute("MEMORY", "STATS")[3]) < 6_000_000)  # Freeing may be deferred.
+        assert send.enqueue("accepted").new
+
+
 def test_jobs_run_while_the_replica_is_down(running: Any) -> None:
     with closing(Server()) as primary, closing(rota.App(primary.url(), replicas=1)) as app:
         succeeded: list[int] = []
