@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
+from sqlalchemy import event
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import rota
@@ -62,5 +64,36 @@ def test_a_failure_does_not_roll_back_other_tasks(tmp_path: Path) -> None:
             ]
             stored = [job.id for job in await store.queue("mails").jobs(limit=100)]
             assert stored[1:] == [result for result in results if isinstance(result, int)]
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_enqueue_stays_cancelled_at_every_statement(tmp_path: Path) -> None:
+    """SQLAlchemy invalidates the connection of a cancelled statement."""
+
+    async def cancel_at(store: rota.AsyncStore, number: int) -> bool:
+        """Return whether the enqueue has that many statements."""
+        engine, statements = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/rota.db"), itertools.count(1)
+        event.listen(
+            engine.sync_engine, "before_cursor_execute", lambda *_: next(statements) == number and request.cancel()
+        )
+
+        async def enqueue() -> None:
+            async with AsyncSession(engine) as session, session.begin():
+                await store.queue("mails").enqueue(number, tx=session)
+
+        request = asyncio.create_task(enqueue())
+        with suppress(asyncio.CancelledError):
+            await request
+        await engine.dispose()
+        return request.cancelled()
+
+    async def main() -> None:
+        async with rota.aopen(f"sqlite:///{tmp_path}/rota.db") as store:
+            number = 1
+            while await cancel_at(store, number):
+                number += 1
+            assert number > 5
+            assert [job.payload for job in await store.queue("mails").jobs()] == [number]
 
     asyncio.run(main())

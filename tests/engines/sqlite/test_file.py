@@ -25,7 +25,7 @@ def test_files_are_private_to_their_owner(open_store: OpenStore, tmp_path: Path)
         os.umask(umask)
 
     modes = {entry.name: stat.S_IMODE(entry.stat().st_mode) for entry in tmp_path.iterdir()}
-    assert modes == dict.fromkeys(("rota.db", "rota.db-wal", "rota.db-shm", "rota.db-lock"), 0o600)
+    assert modes == dict.fromkeys(("rota.db", "rota.db-wal", "rota.db-shm"), 0o600)
 
 
 @pytest.mark.parametrize("name", [os.fsdecode(b"caf\xe9.db"), "my jobs #1.db"], ids=["latin-1", "punctuation"])

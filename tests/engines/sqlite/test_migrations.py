@@ -9,6 +9,7 @@ import rota
 from rota.engines.sqlite import migrations
 from support.forks import Fork
 from support.sqlite import OpenStore, connect
+from support.wait import FOREVER
 
 
 def test_a_newer_schema_is_refused(open_store: OpenStore, path: Path) -> None:
@@ -72,4 +73,19 @@ def test_opening_drops_planner_statistics_for_rota_tables_only(open_store: OpenS
     with connect(path) as connection:
         connection.executescript("CREATE TABLE orders AS SELECT 1 AS id; ANALYZE")
         open_store()
+        assert connection.execute("SELECT tbl FROM sqlite_stat1").fetchall() == [("orders",)]
+
+
+def test_planner_statistics_do_not_keep_a_store_from_opening_in_a_transaction(
+    open_store: OpenStore, path: Path
+) -> None:
+    """They are dropped at its first write instead. Contract: C8."""
+    open_store().queue().enqueue("job", group="tenant")
+    with connect(path) as connection:
+        connection.executescript("CREATE TABLE orders AS SELECT 1 AS id; ANALYZE; BEGIN IMMEDIATE")
+        queue = open_store(busy_timeout=FOREVER).queue()
+        queue.enqueue("receipt", tx=connection)
+        connection.execute("COMMIT")
+
+        assert [job.payload for job in queue.claim_batch("worker", 5)] == ["job", "receipt"]
         assert connection.execute("SELECT tbl FROM sqlite_stat1").fetchall() == [("orders",)]

@@ -2,9 +2,9 @@
 
 from rota.engines.sqlite.database import Database, DatabaseRunner
 from rota.utils.clock import wall_clock
-from rota.utils.units import MICROSECONDS
+from rota.utils.units import SECOND
 
-RETENTION = 60 * MICROSECONDS
+RETENTION = 60 * SECOND
 
 
 def notify(db: Database, channel: str, payload: str | None) -> None:

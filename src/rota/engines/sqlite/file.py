@@ -15,7 +15,6 @@ from urllib.parse import quote
 from rota.engines.base.mutex import Mutex
 from rota.engines.sqlite import migrations, read_lock
 from rota.engines.sqlite.errors import TRANSIENT_ERRNOS, is_busy
-from rota.engines.sqlite.wal import checkpoint_lock
 from rota.errors import EngineBusy, EngineUnavailable
 from rota.utils import forks
 from rota.utils.clock import monotonic
@@ -26,7 +25,6 @@ Durability = Literal["full", "normal"]
 FileId = tuple[int, int]  # Device and inode.
 
 MIN_SQLITE_VERSION = (3, 35, 0)  # For RETURNING.
-CLOSE_TIMEOUT = 5.0
 # Seconds between checks for a replaced file. Next to an fsync, the check is cheap enough to run every time.
 CHECK_INTERVALS = {"full": 0.0, "normal": 0.25}
 
@@ -48,6 +46,8 @@ class DatabaseFile:
         self.path = os.path.realpath(path)
         self.durability = durability
         self.busy_timeout = busy_timeout
+        self.has_statistics = False
+        """Whether the last writer to connect had to leave planner statistics on Rota's tables."""
         self._create = create
         _creation_mutex.get().run(busy_timeout, self._ensure_exists)
         self.id = file_id(self.path)
@@ -89,7 +89,7 @@ class DatabaseFile:
         """Open a connection in WAL mode, with an up-to-date schema. Never waits for other writers."""
         if self.id in _unusable_files:
             raise EngineUnavailable(f"this process cannot use {self.path}: {_unusable_files[self.id]}", permanent=True)
-        connection = _creation_mutex.get().run(self.busy_timeout, self._open, "rw")
+        connection = _creation_mutex.get().run(self.busy_timeout, self.open, "rw")
         try:
             self._configure(connection, read_only)
         except BaseException:
@@ -100,7 +100,8 @@ class DatabaseFile:
             self._read_locks[connection] = read_lock.acquire(self.path, self.id)
         return connection
 
-    def _open(self, mode: str) -> sqlite3.Connection:
+    def open(self, mode: Literal["ro", "rw"]) -> sqlite3.Connection:
+        """Open a bare connection, without Rota's settings."""
         # SQLite's own busy handler ignores signals and blocks all greenlets, so `Connection` does the waiting.
         return sqlite3.connect(
             f"file:{quote(os.fsencode(self.path))}?mode={mode}",
@@ -139,7 +140,7 @@ class DatabaseFile:
                     "is your own transaction, open the store before it begins"
                 ) from error
             raise
-        migrations.delete_statistics(connection)
+        self.has_statistics = not migrations.delete_statistics(connection)
 
     def _enable_wal(self, connection: sqlite3.Connection) -> None:
         if connection.execute("PRAGMA journal_mode").fetchone()[0] == "wal":
@@ -183,8 +184,7 @@ class DatabaseFile:
         if (descriptor := self._read_locks.pop(connection, None)) is not None:
             read_lock.release(descriptor, self.id)
         if self._can_checkpoint(wal_id):
-            with checkpoint_lock(self.path, CLOSE_TIMEOUT):
-                connection.close()
+            connection.close()
         else:
             self._close_without_checkpoint(connection)
         read_lock.close_unused()
@@ -221,7 +221,7 @@ class DatabaseFile:
     def _close_without_checkpoint(self, connection: sqlite3.Connection) -> None:
         # Python 3.11 cannot set SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE. Instead, let a read-only connection close last:
         # it can neither checkpoint nor delete the WAL.
-        with closing(connection), suppress(sqlite3.Error), closing(self._open("ro")) as guard:
+        with closing(connection), suppress(sqlite3.Error), closing(self.open("ro")) as guard:
             with suppress(sqlite3.Error):
                 guard.execute("PRAGMA schema_version").fetchall()
             connection.close()

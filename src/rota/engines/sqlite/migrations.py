@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from functools import cache
 from importlib.resources import files
 
+from rota.engines.sqlite.errors import is_busy
 from rota.errors import SchemaMismatch
 
 
@@ -52,16 +53,23 @@ def migrate(connection: sqlite3.Connection, path: str) -> None:
         connection.execute("UPDATE rota_meta SET schema_version = ?", (len(scripts),))
 
 
-def delete_statistics(connection: sqlite3.Connection) -> None:
+def delete_statistics(connection: sqlite3.Connection) -> bool:
     """Delete the planner statistics that an application's `ANALYZE` gathered for Rota's tables.
 
     Queues are often nearly empty, and statistics from such a moment cause full table scans once a backlog builds up.
+    Return False if the database is locked. Waiting could be futile, as the lock may be the caller's own transaction.
     """
     for table in ("sqlite_stat1", "sqlite_stat4"):
         statistics = f"{table} WHERE tbl GLOB 'rota_*'"
         if _has_table(connection, table) and connection.execute(f"SELECT 1 FROM {statistics}").fetchall():
-            connection.execute(f"DELETE FROM {statistics}")
-            connection.execute("ANALYZE sqlite_master")  # Reloads the statistics.
+            try:
+                connection.execute(f"DELETE FROM {statistics}")
+                connection.execute("ANALYZE sqlite_master")  # Reloads the statistics.
+            except sqlite3.Error as error:
+                if is_busy(error):
+                    return False
+                raise
+    return True
 
 
 def has_other_tables(connection: sqlite3.Connection) -> bool:

@@ -24,6 +24,11 @@ class ConnectionAdapter:
         return self.connection
 
     @property
+    def is_invalidated(self) -> bool:
+        """Whether the library has discarded the driver connection, as SQLAlchemy does after a cancellation."""
+        return False
+
+    @property
     def uses_numbered_parameters(self) -> bool:
         """Whether placeholders are written `$1` rather than `%s`."""
         return False

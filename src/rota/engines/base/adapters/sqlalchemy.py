@@ -47,6 +47,10 @@ class SQLAlchemyAdapter(ConnectionAdapter):
         return self._sync_connection.connection.driver_connection
 
     @property
+    def is_invalidated(self) -> bool:
+        return bool(self._sync_connection.invalidated)
+
+    @property
     def uses_numbered_parameters(self) -> bool:
         return bool(self._sync_connection.dialect.driver == "asyncpg")
 
