@@ -299,3 +299,49 @@ def test_child_that_dies_while_starting_is_replaced(tmp_path: Path, fault: str) 
     result = run_script(tmp_path, FAILS_TO_START_APP, "sqlite:///jobs.db", fault)
     assert result.stdout == "0\n", result.stderr
     assert result.stderr.count("process_start_failed") == 1
+
+
+RESOURCE_OUTAGE_APP = """
+import multiprocessing, sys
+import rota
+from rota.worker.executors import process
+
+process.START_RETRY_INTERVAL, process.MAX_START_FAILURES, process.MAX_TRANSIENT_START_FAILURES = 0, 1, 1
+app = rota.App("sqlite:///jobs.db")
+
+@app.resource
+def search_index():
+    if multiprocessing.parent_process():
+        with open("starts", "a") as starts:
+            number = starts.tell()
+            starts.write("x")
+        if number in range(int(sys.argv[1]), 4):
+            raise ConnectionRefusedError("the search server is restarting")
+    yield
+
+@app.task(processes=True, max_attempts=1)
+def index() -> None: ...
+
+if __name__ == "__main__":
+    app.enqueue_many([index.item()] * 2)
+    try:
+        app.run(burst=True, concurrency=1, max_jobs=1)
+    except RuntimeError as error:
+        print(error)
+    print(len(app.store.queue().jobs()))
+"""
+
+
+@pytest.mark.long
+def test_worker_rides_out_an_outage_of_a_childs_resource(tmp_path: Path) -> None:
+    """Contract: K11."""
+    result = run_script(tmp_path, RESOURCE_OUTAGE_APP, "1")
+    assert result.stdout == "0\n", result.stderr
+    assert result.stderr.count("process_start_failed") == 3
+
+
+@pytest.mark.long
+def test_resource_that_has_never_opened_in_a_child_stops_the_worker(tmp_path: Path) -> None:
+    """Contract: K11."""
+    result = run_script(tmp_path, RESOURCE_OUTAGE_APP, "0")
+    assert result.stdout == "a child process failed to start (exit status 1): see its output on stderr\n2\n"

@@ -63,8 +63,13 @@ class Stopping:
 
 
 @dataclass
+class Loaded:
+    """From the child: it has imported the app, and is about to open its resources."""
+
+
+@dataclass
 class Ready:
-    """From the child: imports and resources are set up."""
+    """From the child: its resources are open."""
 
 
 @dataclass
@@ -101,4 +106,4 @@ class Finished:
     """The last log lines, which the worker stores with the outcome."""
 
 
-ChildMessage = Ready | Log | JobCall | Finished
+ChildMessage = Loaded | Ready | Log | JobCall | Finished
