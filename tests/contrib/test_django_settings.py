@@ -110,6 +110,24 @@ def test_unsupported_databases_are_reported(settings: dict[str, Any], message_pa
         assert [message.id for message in backend.check()] == [*errors, "rota.W001"]
 
 
+@pytest.mark.parametrize("url", [None, ""])
+def test_an_empty_url_is_refused_only_when_the_store_is_used_or_checked(url: str | None) -> None:
+    application._apps.clear()
+    with setting(url=url):
+        app = tasks.get_app()
+        send = app.task(name="send")(lambda: None)
+        app.queue("mails", concurrency=2)
+
+        with pytest.raises(ImproperlyConfigured, match=f"the url in OPTIONS is {url!r}: set it"):
+            send.enqueue()
+        assert [message.id for message in framework.task_backends["default"].check()] == ["rota.E001", "rota.W001"]
+        with app.testing():
+            send.enqueue()
+    with setting(url="memory://"):
+        assert send.enqueue().new
+    application._apps.clear()
+
+
 def test_unknown_database_alias() -> None:
     with setting(database="nowhere"):
         messages = framework.task_backends["default"].check()
@@ -122,8 +140,6 @@ def test_unknown_database_alias() -> None:
     [
         ({"databse": "default"}, "OPTIONS has no"),
         ({"url": "sqlite:///a.db", "database": "default"}, "a url and a database"),
-        ({"url": None}, "the url in OPTIONS is None: set it"),
-        ({"url": ""}, "the url in OPTIONS is '': set it"),
         ({"max_attempts": 0}, "max_attempts"),
         ({"keep_done": -1}, "keep_done"),
         ({"backoff": "soon"}, "backoff"),

@@ -52,11 +52,6 @@ class Config:
             raise InvalidTaskBackend(f"TASKS[{alias!r}]: {error}") from None
         if "url" in options and "database" in options:
             raise InvalidTaskBackend(f"TASKS[{alias!r}]: OPTIONS has both a url and a database: remove one of them")
-        if "url" in options and not options["url"]:
-            raise InvalidTaskBackend(
-                f"TASKS[{alias!r}]: the url in OPTIONS is {options['url']!r}: set it to the store's URL, or remove it "
-                "to keep the jobs in Django's database"
-            )
         self.database: str | None = None if "url" in options else options.get("database", DEFAULT_DB_ALIAS)
         self.store_options: dict[str, Any] = options.get("store", {})
         self.queues: dict[str, dict[str, Any]] = {name: {} for name in sorted(queues) or [DEFAULT_TASK_QUEUE_NAME]}
@@ -68,16 +63,25 @@ class Config:
         self.redact: Callable[[Any], Any] | None = (
             (lambda job: import_string(redact)(job)) if isinstance(redact, str) else redact
         )
-        self._url: str = options.get("url", "")
+        self._alias = alias
+        self._url: str | None = options.get("url")
 
     @property
     def url(self) -> str:
         """The store's URL. It is not cached, because Django's test runner renames the database.
 
         Raises:
-            ImproperlyConfigured: If the database does not exist, or Rota cannot use it.
+            ImproperlyConfigured: If the URL is empty, the database does not exist, or Rota cannot use it. This is not
+                checked earlier, because commands such as `collectstatic` must work without a store.
         """
-        return self._url if self.database is None else _database_url(self.database)
+        if self.database is not None:
+            return _database_url(self.database)
+        if not self._url:
+            raise ImproperlyConfigured(
+                f"the url in OPTIONS is {self._url!r}: set it to the store's URL in TASKS[{self._alias!r}], or remove "
+                "it to keep the jobs in Django's database"
+            )
+        return self._url
 
 
 def rota_aliases() -> list[str]:
