@@ -78,9 +78,9 @@ def test_process_that_leaves_many_apps_open_is_warned_once(url: str, advice: pyt
 
 
 @pytest.mark.parametrize("url", ["valkey"], indirect=True)
-def test_one_store_for_each_tenant_gets_no_warning(url: str, advice: pytest.LogCaptureFixture) -> None:
+def test_opening_each_tenants_store_twice_gets_no_warning(url: str, advice: pytest.LogCaptureFixture) -> None:
     with ExitStack() as stack:
-        for tenant in range(8):
+        for tenant in [*range(8)] * 2:
             stack.enter_context(rota.open(url.partition("?")[0], prefix=f"tenant{tenant}"))
 
     assert "one App per process" not in advice.text

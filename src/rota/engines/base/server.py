@@ -23,8 +23,8 @@ T = TypeVar("T")
 
 logger = logging.getLogger("rota")
 
-# Integrations such as Django's and Celery's each open the store for themselves, so a few duplicates are normal.
-MAX_DUPLICATE_STORES = 4
+# Integrations such as Django's and Celery's each open the store for themselves, so a few copies are normal.
+MAX_STORE_COPIES = 5
 
 
 class ServerClock:
@@ -53,7 +53,7 @@ class ServerClock:
 
 
 class OpenStores:
-    """Warns once if a process keeps opening the same stores. One store for each tenant's schema or prefix is fine."""
+    """Warns once if a process keeps opening the same store. One store for each tenant's schema or prefix is fine."""
 
     def __init__(self) -> None:
         # Track executors rather than engines: they own the connections, and can outlive an engine that was dropped.
@@ -62,11 +62,11 @@ class OpenStores:
 
     def add(self, engine: ServerEngine) -> None:
         self.ids[weakref.ref(engine.executor, lambda dead: self.ids.pop(dead, None))] = engine.store_id
-        ids = list(self.ids.copy().values())
-        if len(ids) - len(set(ids)) > MAX_DUPLICATE_STORES and not self._has_warned:
+        copies = list(self.ids.copy().values()).count(engine.store_id)
+        if copies > MAX_STORE_COPIES and not self._has_warned:
             self._has_warned = True
             advice = "create one App per process, at the top level of a module, or close each one after use"
-            logger.warning("%d open stores hold connections, such as %s: %s", len(ids), engine.url, advice)
+            logger.warning("%d open stores hold connections to %s: %s", copies, engine.url, advice)
 
 
 open_stores = forks.ProcessLocal(OpenStores)
