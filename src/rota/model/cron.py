@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from rota.utils.units import MICROSECONDS
+from rota.utils.units import SECOND
 
 if TYPE_CHECKING:
     from cronsim import CronSim
@@ -188,7 +188,7 @@ def find_due(
 
 def _find_latest(trigger: Trigger, first: int, now: int) -> int:
     """Find the latest due fire time by exponential search, so that a long outage is cheap to skip."""
-    span, latest = 60 * MICROSECONDS, first
+    span, latest = 60 * SECOND, first
     while now - span > first:
         candidate = trigger(now - span)
         if candidate <= now:

@@ -7,9 +7,9 @@ from functools import lru_cache
 
 from rota.utils import units
 from rota.utils.exports import public
-from rota.utils.units import MICROSECONDS, Duration
+from rota.utils.units import MICROSECONDS, SECOND, Duration
 
-_PERIODS = {"s": MICROSECONDS, "m": units.MINUTE, "h": units.HOUR, "d": units.DAY}
+_PERIODS = {"s": SECOND, "m": units.MINUTE, "h": units.HOUR, "d": units.DAY}
 _PATTERN = re.compile(r"(\d{1,10})/(\d{0,9}\.?\d{0,6})([smhd])(?: burst (\d{1,10}))?", re.ASCII)
 _HINT = "write it like '60/m', with s, m, h or d, or as rota.Rate(60, per=60, burst=5)"
 

@@ -13,7 +13,7 @@ from rota.model import cron, deferred
 from rota.model.rows import NewJob, ScheduleRow
 from rota.serialization.codecs import JSON, decode_headers
 from rota.utils import units, validation
-from rota.utils.units import HOUR, MICROSECONDS, Duration
+from rota.utils.units import HOUR, SECOND, Duration
 
 Missed = Literal["latest", "all"]
 Overlap = Literal["allow", "skip"]
@@ -84,11 +84,11 @@ def make_spec(
         cron.cron(when, tz)
     else:
         when = units.positive(when, "when")
-        if when < MICROSECONDS:
+        if when < SECOND:
             raise ValueError(f"a schedule fires at most once per second, got when={units.seconds(when)!r}")
         if tz != "UTC":
             raise ValueError(f"an interval has no time zone, got tz={tz!r}: omit it, or use a cron expression")
-    if within is not None and units.not_negative(within, "within") < MICROSECONDS:
+    if within is not None and units.not_negative(within, "within") < SECOND:
         raise ValueError(f"within must be 1 second or more, because a worker may be that late, got {within!r}")
     return ScheduleSpec(
         when=when,

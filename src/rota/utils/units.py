@@ -10,11 +10,13 @@ import math
 from datetime import UTC, datetime, timedelta
 
 MICROSECONDS = 1_000_000
-MINUTE = 60 * MICROSECONDS
+"""The factor that converts seconds to microseconds."""
+SECOND = MICROSECONDS
+MINUTE = 60 * SECOND
 HOUR = 60 * MINUTE
 DAY = 24 * HOUR
 # An instant plus a duration must fit in a signed 64-bit column.
-MAX_TIME = 4_000_000_000_000 * MICROSECONDS
+MAX_TIME = 4_000_000_000_000 * SECOND
 MAX_INT32 = 2**31 - 1
 MAX_PRIORITY = MAX_INT32
 # Symmetric, because engines sort by the negated priority.

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 import rota
+from rota.model import rules
 from rota.testing import ManualClock
 from rota.worker.maintenance import drift
 from support.wait import WAIT_TIMEOUT, until
@@ -102,7 +103,7 @@ def test_rolling_deployment_is_only_logged_if_it_never_ends(
     fleet.tick(4, "new")
     assert not logged(caplog, "schedule_differs")
 
-    monkeypatch.setattr(drift, "MAX_SILENCE", drift.ROLLOUT_TIME)
+    monkeypatch.setattr(rules, "LOST_AFTER", drift.ROLLOUT_TIME)
     monkeypatch.setattr(drift, "ROLLOUT_TIME", 1)
     fleet.tick(2, "new")
     assert len(until(lambda: logged(caplog, "schedule_differs"))) == 1

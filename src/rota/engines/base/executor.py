@@ -83,7 +83,7 @@ class Activity:
     def _run_serialized(self, call: Callable[[], T]) -> T:
         lock = self._idle_lock
         if not lock.acquire(timeout=IDLE_LOCK_TIMEOUT):
-            # Do not make later operations wait for the same slow one.
+            # A slow operation holds the lock. Replace it, or every later operation would wait out the timeout too.
             self._idle_lock = threading.Lock()
             return call()
         try:

@@ -9,21 +9,19 @@ from typing import Any
 from rota.client.context import QueueContext
 from rota.client.session import Session
 from rota.engines.protocol import Calls
-from rota.model import schedules
+from rota.model import rules, schedules
 from rota.model.job_spec import JobSpec
 from rota.model.rows import QueueOptions, ScheduleRow
 from rota.serialization.codecs import JSON
 from rota.tasks.definitions import ScheduleDefinition
 from rota.tasks.workflows.child_jobs import canonical
-from rota.utils.units import MICROSECONDS
+from rota.utils.units import SECOND
 from rota.worker.config import MUTABLE_QUEUE_OPTIONS
 from rota.worker.consumer import Consumer
 from rota.worker.observability.logs import WARNING, log
 
-SCHEDULE_CHECK_INTERVAL = 5 * MICROSECONDS
-ROLLOUT_TIME = 600 * MICROSECONDS
-# A worker that has not reported for this long no longer counts as alive.
-MAX_SILENCE = 30 * MICROSECONDS
+SCHEDULE_CHECK_INTERVAL = 5 * SECOND
+ROLLOUT_TIME = 600 * SECOND
 
 
 class DriftDetector:
@@ -135,6 +133,6 @@ class ScheduleDriftDetector:
 
     def _has_newer_worker(self) -> bool:
         now, rows = self._session.engine.monitoring.workers()
-        others = {row.id: row.started_at for row in rows if now - row.seen_at < MAX_SILENCE}
+        others = {row.id: row.started_at for row in rows if now - row.seen_at <= rules.LOST_AFTER}
         started_at = others.pop(self._worker_id, 0)
         return any(other >= started_at for other in others.values())
