@@ -92,6 +92,13 @@ def test_store_options_follow_the_settings() -> None:
         assert tasks.app.by_name("send").enqueue(text="too long").new
 
 
+def test_testing_keeps_the_payload_settings_of_a_store_that_cannot_be_opened() -> None:
+    application._apps.clear()
+    options = {"max_payload_bytes": 5, "pool_size": 2}
+    with setting(database="missing", store=options), tasks.app.testing(), pytest.raises(rota.PayloadTooLarge):
+        tasks.app.by_name("send").enqueue(text="too long")
+
+
 @pytest.mark.parametrize(
     ("settings", "message_part", "errors"),
     [

@@ -220,6 +220,15 @@ def test_url_overrides_the_apps_store_but_keeps_its_codec(shell: Shell) -> None:
     assert not (shell.directory / "other.db").exists()
 
 
+@pytest.mark.long
+def test_url_without_the_apps_prefix_is_reported(shell: Shell, valkey_url: str) -> None:
+    url = valkey_url.partition("?")[0]
+    write_tasks(shell, arguments=f"{url!r}, prefix='staging'")
+
+    assert "add prefix=staging to that URL" in shell.run("worker", "myapp.tasks", "--burst", "--url", url).err
+    assert "carry over" not in shell.run("worker", "myapp.tasks", "--burst", "--url", f"{url}?prefix=staging").err
+
+
 def test_environment_does_not_override_the_apps_store(shell: Shell) -> None:
     write_tasks(shell, arguments='"sqlite:///rota.db"')
     shell.enqueue(1)

@@ -1,0 +1,144 @@
+"""Which of an app's settings follow it to another store. Contract: P3."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+import rota
+
+POSTGRES, REDIS = "postgresql://db.invalid/shop", "redis://cache.invalid"
+
+
+class Scrambled:
+    def encode(self, value: Any) -> str:
+        return json.dumps(value).encode().hex()
+
+    def decode(self, text: str) -> Any:
+        return json.loads(bytes.fromhex(text))
+
+
+def opened(app: rota.App) -> rota.App:
+    app.store.queues()
+    return app
+
+
+WAYS: dict[str, Callable[..., rota.App]] = {
+    "keywords": lambda **options: rota.App(**options),
+    "used": lambda **options: opened(rota.App("memory://", **options)),
+    "open store": lambda **options: rota.App(rota.open("memory://", **options)),
+    "bound": lambda **options: rota.App().bind("memory://", **options),
+}
+
+
+def stored_text(app: rota.App) -> str:
+    """Return a new job's payload as the store has it."""
+
+    class Raw:
+        encode = decode = str
+
+    job_id = app.by_name("send").enqueue(to="ada").id
+    return app.store.queue("default", codec=Raw()).get_job(job_id).payload
+
+
+def check_settings_apply(app: rota.App) -> None:
+    assert Scrambled().decode(stored_text(app)) == {"to": "ada"}
+    with pytest.raises(rota.PayloadTooLarge):
+        app.by_name("send").enqueue(to="x" * 100)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_payload_settings_follow_the_app(way: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    app = WAYS[way](codec=Scrambled(), max_payload_bytes=100)
+
+    with app.testing():
+        check_settings_apply(app)
+    with closing(app.bind(f"sqlite:///{tmp_path}/jobs.db")):
+        check_settings_apply(app)
+    assert not caplog.records
+
+
+def test_eager_mode_accepts_what_the_app_does() -> None:
+    app, sizes = rota.App(codec=Scrambled(), max_payload_bytes=5_000_000), []
+    count = app.task(lambda text: sizes.append(len(text)), name="count")
+
+    with app.testing(eager=True, raises=True):
+        count.enqueue("x" * 600_000)
+    assert sizes == [600_000]
+
+
+def test_bind_can_replace_the_codec() -> None:
+    app = rota.App(codec=Scrambled()).bind("memory://", codec=None)
+
+    assert stored_text(app) == '{"to":"ada"}'
+
+
+def test_an_open_store_without_the_codec_is_reported(caplog: pytest.LogCaptureFixture) -> None:
+    rota.App(max_payload_bytes=100).bind(rota.open("memory://"))
+    check_settings_apply(
+        rota.App(codec=Scrambled()).bind(rota.open("memory://", codec=Scrambled(), max_payload_bytes=100))
+    )
+    assert not caplog.records
+
+    rota.App(codec=Scrambled()).bind(rota.open("memory://"))
+    assert caplog.messages == ["The app's codec does not apply to the open store memory://: pass it to rota.open()"]
+
+
+@pytest.mark.parametrize(("url", "name"), [(POSTGRES, "schema"), (REDIS, "prefix"), (REDIS, "global_keyprefix")])
+def test_a_dropped_namespace_is_reported(
+    url: str, name: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ROTA_URL", url.replace("://", "://ada:hunter2@"))
+    rota.App(url, **{name: "staging"}).bind(None)
+
+    (message,) = caplog.messages
+    assert f"add {name}=staging to that URL" in message
+    assert "hunter2" not in message
+
+    rota.App(url, **{name: "staging"}).bind(f"{url}?{name}=staging")
+    assert len(caplog.messages) == 1
+
+
+def test_a_dropped_prefix_is_reported_for_a_client(caplog: pytest.LogCaptureFixture) -> None:
+    rota.App(REDIS, prefix="staging").bind(redis.Redis.from_url(REDIS))
+
+    assert len(caplog.messages) == 1
+
+
+@pytest.mark.parametrize(
+    ("own", "url", "options"),
+    [
+        ({}, POSTGRES, {}),
+        ({"schema": None}, POSTGRES, {}),
+        ({"schema": "rota"}, POSTGRES, {}),
+        ({"schema": "staging"}, POSTGRES, {"schema": "staging"}),
+        ({"schema": "staging"}, POSTGRES, {"schema": "rota"}),
+        ({"schema": "staging"}, f"{POSTGRES}?schema=rota", {}),
+        ({"schema": "staging"}, REDIS, {}),
+        ({"schema": "staging"}, "sqlite:///unused.db", {}),
+        ({"prefix": "staging"}, REDIS, {"global_keyprefix": "other"}),
+        ({"prefix": "staging"}, f"{REDIS}?global_keyprefix=other", {}),
+        ({"prefix": "staging"}, POSTGRES, {}),
+        ({"prefix": "staging"}, "memory://", {}),
+    ],
+)
+def test_a_deliberate_move_is_quiet(
+    own: dict[str, Any], url: str, options: dict[str, Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    rota.App(**own).bind(url, **options)
+
+    assert not caplog.records
+
+
+def test_a_test_is_quiet_about_the_namespace(caplog: pytest.LogCaptureFixture) -> None:
+    app = rota.App(POSTGRES, schema="staging")
+    with app.testing():
+        app.bind(POSTGRES)
+
+    assert not caplog.records
