@@ -1,14 +1,19 @@
-"""Rota's own messages do not store the values that a codec encrypts."""
+"""Rota's own messages and digests do not store the values that a codec encrypts."""
 
 from __future__ import annotations
 
+import functools
 import json
+import re
+import sqlite3
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import pydantic
 import pytest
+from cryptography.fernet import Fernet
 from starlette.testclient import TestClient
 
 import rota
@@ -28,6 +33,68 @@ class Scrambled:
 
     def decode(self, text: str) -> Any:
         return json.loads(bytes.fromhex(text))
+
+
+class Encrypted:
+    def __init__(self) -> None:
+        self._fernet = Fernet(Fernet.generate_key())
+
+    def encode(self, value: Any) -> str:
+        return self._fernet.encrypt(json.dumps(value).encode()).decode()
+
+    def decode(self, text: str) -> Any:
+        return json.loads(self._fernet.decrypt(text) if text.startswith("gAAAA") else text)
+
+
+def define_workflow(app: rota.App, cards: list[str]) -> Any:
+    """Return a workflow that passes the cards to steps and children, and then sleeps for a minute."""
+    charge = app.task(lambda card: None, name="charge")
+
+    @app.task(max_attempts=1)
+    def pay() -> str:
+        job = rota.current_job()
+        job.step("check", len, cards[0])
+        job.parallel({"fail": functools.partial(int, cards[0])}, errors="return")
+        job.gather("charges", [charge.item(card) for card in cards])
+        job.sleep("settle", 60)
+        return "paid"
+
+    return pay
+
+
+def test_readable_checkpoints_do_not_depend_on_arguments(tmp_path: Path) -> None:
+    """Contract: F4, F9."""
+
+    def readable(card: str) -> list[tuple[str, str]]:
+        with closing(rota.App(f"sqlite:///{tmp_path}/{card}.db", codec=Encrypted(), clock=ManualClock())) as app:
+            define_workflow(app, [card, "other"]).enqueue()
+            app.drain()
+        with closing(sqlite3.connect(tmp_path / f"{card}.db")) as database:
+            rows = database.execute("SELECT name, value FROM rota_checkpoints ORDER BY name").fetchall()
+        return [(name, re.sub(r"gAAAA[\w=-]+", "", value).replace(card, "")) for name, value in rows]
+
+    first = readable(SECRET)
+    assert {"step:check", "failed:step:fail", "children:charges"} <= dict(first).keys()
+    assert first == readable("5500-0000")
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+@pytest.mark.parametrize("began_in_clear", [False, True])
+def test_gather_compares_its_items_under_a_codec(tmp_path: Path, began_in_clear: bool, is_changed: bool) -> None:
+    """Contract: F9."""
+    url, clock, codec, cards = f"sqlite:///{tmp_path}/jobs.db", ManualClock(), Encrypted(), [SECRET, "other"]
+    with closing(rota.App(url, codec=None if began_in_clear else codec, clock=clock)) as app:
+        pay = define_workflow(app, cards)
+        job_id = pay.enqueue().id
+        app.drain()
+
+    if is_changed:
+        cards.reverse()
+    clock.advance(60)
+    with closing(app.bind(url, codec=codec, clock=clock)):
+        app.drain(raises=False)
+        record = pay.get_result(job_id).record()
+    assert "different items" in record.last_error if is_changed else record.result == "paid"
 
 
 def test_stored_errors_quote_no_values(tmp_path: Path) -> None:

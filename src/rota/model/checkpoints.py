@@ -27,7 +27,7 @@ or `redriven:NAME:N` while it polls a redriven child. A signal or sleep that rai
 its value, and one that is sent after a cancel request starts with `LATE`.
 
 Application data is encoded with the store's codec. The structures around it are JSON arrays. The value or
-failure of a step may follow a line with the digest of its arguments.
+failure of a step may follow a line with the digest of its arguments, unless the store has a custom codec.
 """
 
 from __future__ import annotations
