@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from support.scripts import run_python, write_files
 from support.workers import (
     run_script,
 )
@@ -299,3 +300,129 @@ def test_child_that_dies_while_starting_is_replaced(tmp_path: Path, fault: str) 
     result = run_script(tmp_path, FAILS_TO_START_APP, "sqlite:///jobs.db", fault)
     assert result.stdout == "0\n", result.stderr
     assert result.stderr.count("process_start_failed") == 1
+
+
+TENANT_APP = """
+import functools, sys
+from contextvars import ContextVar
+import rota
+
+app, library = rota.App("sqlite:///jobs.db"), rota.App()
+tenant = ContextVar("tenant", default="public")
+
+def select_tenant():
+    tenant.set("acme")
+    yield
+
+def add_header(name, spec):
+    spec.headers[name] = "set"
+
+def in_library():
+    yield
+
+@library.task
+def receipt() -> None: ...
+
+@app.task(processes=True)
+def work() -> str:
+    return tenant.get()
+
+{at_import}
+
+if __name__ == "__main__":
+    {in_main}
+    result = work.enqueue()
+    try:
+        app.run(burst=True, concurrency=1)
+    except RuntimeError as error:
+        print(error)
+    print(result.record().state, result.record().attempts, result.record().result)
+"""
+HOOK = "app.on_enqueue(functools.partial(add_header, 'a'))"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("at_import", "in_main", "name"),
+    [
+        ("", "app.around(select_tenant)", "select_tenant"),
+        ("", HOOK, "add_header"),
+        (HOOK, HOOK.replace("'a'", "'b'"), "add_header"),
+        ("app.include(library)", "receipt.on_enqueue(lambda spec: None)", "<lambda>"),
+        (
+            "library.task(processes=True)(receipt.__wrapped__); library.around(in_library); app.on_enqueue(id)",
+            "app.include(library)",
+            "in_library",
+        ),
+    ],
+)
+def test_child_refuses_to_run_without_middleware(tmp_path: Path, at_import: str, in_main: str, name: str) -> None:
+    """Contract: K15."""
+    result = run_script(tmp_path, TENANT_APP.format(at_import=at_import, in_main=in_main))
+
+    error, record = result.stdout.splitlines()
+    assert f"lacks the middleware or on_enqueue hook {name}: register it at import time" in error
+    assert record == "pending 0 None"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("at_import", "in_main"),
+    [
+        (f"{HOOK}; app.on_enqueue(lambda spec: None); app.on_enqueue([].append)", "app.on_dead(lambda job, error: 0)"),
+        ("library.around(in_library); receipt.on_enqueue(id)", "app.include(library)"),
+        ("app.include(library)", "library.around(in_library)"),
+        (f"@app.resource\ndef set_up():\n    {HOOK}\n    yield", "pass"),
+        ("", "import rota.contrib.sentry; rota.contrib.sentry.install(app)"),
+    ],
+    ids=["unnamed", "library", "thread-task", "resource", "sentry"],
+)
+def test_child_runs_with_all_that_it_needs(tmp_path: Path, at_import: str, in_main: str) -> None:
+    source = TENANT_APP.format(at_import=f"app.around(select_tenant)\n{at_import}", in_main=in_main)
+    result = run_script(tmp_path, source)
+
+    assert result.stdout == "done 1 acme\n", result.stderr
+
+
+SHARED_LIBRARY = {
+    "library.py": """
+from contextvars import ContextVar
+import rota
+
+app, tenant = rota.App(), ContextVar("tenant", default="public")
+
+@app.task(processes=True)
+def work() -> str:
+    return tenant.get()
+
+def select_tenant():
+    tenant.set("acme")
+    yield
+""",
+    "apps.py": """
+import library, rota
+
+other, app = rota.App("sqlite:///jobs.db"), rota.App("sqlite:///jobs.db", modules=["wiring"])
+other.include(library.app)
+app.include(library.app)
+
+@app.task(processes=True)
+def own() -> None: ...
+""",
+    "wiring.py": "import apps, library; apps.app.around(library.select_tenant)",
+    "hooks.py": """
+import apps, functools
+
+def add_header(name, spec): ...
+
+apps.app.on_enqueue(functools.partial(add_header, "a"))
+""",
+}
+
+
+@pytest.mark.long
+def test_child_finds_middleware_in_other_modules_and_apps(tmp_path: Path) -> None:
+    write_files(tmp_path, SHARED_LIBRARY)
+    code = "import apps, hooks, library; job = library.work.enqueue(); apps.app.run(burst=True); print(job.get(wait=0))"
+
+    assert run_python(tmp_path, "-c", code) == "acme\n"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -32,6 +33,8 @@ class Setup:
     tasks: list[tuple[str, str]]
     """The module and name of each task."""
     modules: list[str]
+    middleware: dict[str | None, Counter[str]]
+    """What `describe_middleware` returns in the worker."""
     store: Any
     uses_django: bool
     django_databases: dict[str, Any]
@@ -68,6 +71,13 @@ class Ready:
 
 
 @dataclass
+class Refused:
+    """From the child: it cannot run jobs as the worker would."""
+
+    reason: str
+
+
+@dataclass
 class Log:
     """From the child: a log record for one of the worker's log handlers."""
 
@@ -101,4 +111,4 @@ class Finished:
     """The last log lines, which the worker stores with the outcome."""
 
 
-ChildMessage = Ready | Log | JobCall | Finished
+ChildMessage = Ready | Refused | Log | JobCall | Finished
