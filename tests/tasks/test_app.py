@@ -173,6 +173,31 @@ def test_celery_habits_get_an_error_with_the_equivalent(
     assert equivalent in str(caught.value)
 
 
+def test_queue_options_merge_with_those_of_libraries(app: rota.App) -> None:
+    billing, ledger = rota.App(), rota.App()
+    ledger.queue("ledger", ordered=True, rate="100/s", max_running=1)
+    billing.queue("ledger", max_running=2, rate="50/s")
+    billing.include(ledger)
+    app.include(billing)
+    app.queue("ledger", concurrency=20, max_running=3)
+    ledger.task(lambda: None, name="post", queue="ledger").using(group="account 7").enqueue()
+    app.drain()
+
+    options = app.store.queue("ledger").options()
+    assert (options["ordered"], options["rate"], options["max_running"]) == (True, "50/s", 3)
+
+
+def test_an_app_can_turn_a_librarys_queue_option_off(app: rota.App) -> None:
+    library = rota.App()
+    library.queue("ledger", ordered=True)
+    app.include(library)
+    app.queue("ledger", ordered=False, max_running_per_group=5)
+    library.task(lambda: None, name="post", queue="ledger").enqueue()
+    app.drain()
+
+    assert app.store.queue("ledger").options()["max_running_per_group"] == 5
+
+
 def test_an_app_takes_the_options_of_open() -> None:
     app = rota.App("memory://", max_payload_bytes=20)
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
 import rota
+import rota.web
 from rota import JobSpec
 from rota.testing import ManualClock
 from tasks import streaming_app
@@ -146,6 +148,26 @@ def test_redact_governs_every_page_and_the_search(make_client: Callable[..., Cli
         assert "hunter2" not in redacted.get(url).text
     assert plain.job_ids(f"{MAILS}&search=hunter") == redacted.job_ids(f"{MAILS}&search=42") == [job_id]
     assert redacted.job_ids(f"{MAILS}&search=hunter") == []
+
+
+@pytest.mark.parametrize("own", [None, lambda job: {**job.payload, "email": "hidden"}])
+def test_a_library_keeps_its_redact(store: rota.Store, own: Any) -> None:
+    app, library = rota.App(store, redact=own), rota.App(redact=lambda job: {**job.payload, "card": "hidden"})
+    client = Client(rota.web.app(app, authorize=lambda request, action: True))
+    app.include(library)
+    charge = library.task(lambda card, email: "receipt-7", name="charge", keep_done=60)
+    greet = app.task(lambda card: "greeting-7", name="greet", keep_done=60)
+    charged, greeted = charge.enqueue("card-4111", "ada@example.org"), greet.enqueue("birthday")
+    app.drain()
+    not_imported = app.by_name("refund").enqueue(card="card-4111")
+    store.schedules.put("monthly", 60, charge.item("card-4111", ""))
+
+    for url in ("/jobs", f"/jobs/{charged.id}", f"/jobs/{not_imported.id}", "/schedules"):
+        assert "card-4111" not in client.text(url)
+    assert "receipt-7" not in client.text(f"/jobs/{charged.id}")
+    assert ("ada@example.org" in client.text(f"/jobs/{charged.id}")) == (own is None)
+    assert "birthday" in client.text(f"/jobs/{greeted.id}")
+    assert ("greeting-7" in client.text(f"/jobs/{greeted.id}")) == (own is None)
 
 
 def test_failing_redact_hides_arguments_and_logs_once(

@@ -35,7 +35,7 @@ def app(
             `"batch"`. The dashboard has no other access control.
         redact: A function that takes a `JobRecord` and returns what to show and search in place of its arguments.
             Setting it also hides job results, and the arguments of schedules and Celery tasks. Defaults to the app's
-            `redact`.
+            `redact`. Those of included apps apply as well.
         metrics_token: A bearer token that grants access to `/metrics` and nothing else. Defaults to the
             `ROTA_METRICS_TOKEN` environment variable. Users who may `"read"` need no token.
 

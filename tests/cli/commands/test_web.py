@@ -60,8 +60,9 @@ def test_missing_dependency_names_the_extra(missing: str, tmp_path: Path) -> Non
     assert f"needs the package {missing}: pip install 'rota-queue[web]'" in ended.stderr
 
 
+@pytest.mark.parametrize("source", ["app = library", "app = rota.App(); app.include(library); del library"])
 def test_the_apps_redaction_applies(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    source: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     pages = []
 
@@ -73,7 +74,8 @@ def test_the_apps_redaction_applies(
     monkeypatch.delenv("ROTA_URL", raising=False)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
-    (tmp_path / "clinic.py").write_text("import rota\napp = rota.App(redact=lambda job: 'withheld')")
+    (tmp_path / "clinic.py").write_text(f"import rota\nlibrary = rota.App(redact=lambda job: 'withheld')\n{source}")
+    monkeypatch.delitem(sys.modules, "clinic", raising=False)
     with rota.open() as store:
         store.queue("default").enqueue("diagnosis")
 

@@ -42,7 +42,7 @@ async def schedule_detail(context: Context) -> Page:
         "schedule": schedule,
         "runs": [(run, f"{datetime.fromtimestamp(run, zone):%a %H:%M %Z}" if is_local else None) for run in runs],
         "last_job": await _last_job(context.store, schedule),
-        "arguments": None if context.dashboard.redact else format_json(schedule.item.payload),
+        "arguments": None if context.dashboard.redactors(schedule.item.name) else format_json(schedule.item.payload),
         "allowed": await context.allowed("schedule"),
     }
     return Page("schedule.html", name, values)

@@ -50,7 +50,7 @@ async def search(context: Context) -> Page | Response:
 
 async def _search_arguments(context: Context, queues: list[str], text: str) -> tuple[list[Row], dict[str, int | None]]:
     """Return the matches, newest first, and a cursor for each queue that was not searched to its end."""
-    filters, redactor = {"where": options.job_filter(None), "newest_first": True}, Redactor(context.dashboard.redact)
+    filters, redactor = {"where": options.job_filter(None), "newest_first": True}, Redactor(context.dashboard.redactors)
     rows: list[Row] = []
     unfinished: dict[str, int | None] = {}
     for index, name in enumerate(queues):
