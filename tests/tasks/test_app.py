@@ -173,6 +173,29 @@ def test_celery_habits_get_an_error_with_the_equivalent(
     assert equivalent in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    "option",
+    [{"timeout": 5}, {"max_attempts": 5}, {"backoff": 5}, {"keep_done": 5}, {"keep_dead": 5}, {"fail_on": KeyError}],
+)
+def test_a_task_option_in_using_is_sent_to_the_decorator(app: rota.App, option: dict[str, Any]) -> None:
+    (name,) = option
+    with pytest.raises(TypeError, match=rf"using\(\) has no option '{name}': use @app.task\({name}=...\)"):
+        app.task(lambda: None, name="send").using(**option)
+
+    assert app.task(lambda: None, name="other", **option).enqueue().new
+
+
+def test_using_copies_its_headers(app: rota.App) -> None:
+    send, headers, items = app.task(lambda: None, name="send"), {}, []
+    for tenant in ("acme", "globex"):
+        headers["tenant"] = tenant
+        items.append(send.using(headers=headers).item())
+
+    assert [result.record().headers["tenant"] for result in app.enqueue_many(items)] == ["acme", "globex"]
+    with pytest.raises(TypeError, match="headers must be a dict"):
+        send.using(headers="tenant").enqueue()
+
+
 def test_queue_options_merge_with_those_of_libraries(app: rota.App) -> None:
     billing, ledger = rota.App(), rota.App()
     ledger.queue("ledger", ordered=True, rate="100/s", max_running=1)

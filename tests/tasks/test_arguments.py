@@ -499,3 +499,24 @@ def test_calls_in_the_style_of_other_libraries_show_the_usage(app: rota.App) -> 
         result.get(timeout=30)
     with pytest.raises(TypeError, match=r'write sleep\("name", 60\)'):
         job.sleep(3)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "wrap"),
+    [
+        (int, lambda order: order),
+        (int | None, lambda order: order),
+        (list[int], lambda order: order),
+        (list[int], lambda order: [1, order]),
+        (set[int], lambda order: {order}),
+        (dict[str, float], lambda order: {"total": order}),
+    ],
+)
+def test_an_unknown_object_is_reported_by_its_own_type(app: rota.App, annotation: Any, wrap: Any) -> None:
+    class Order: ...
+
+    def ship(order): ...
+
+    ship.__annotations__["order"] = annotation
+    with pytest.raises(TypeError, match=r", got Order$"):
+        app.task(ship).enqueue(wrap(Order()))

@@ -10,6 +10,7 @@ import dataclasses
 import json
 import math
 import pathlib
+import re
 import sys
 import warnings
 from collections import deque
@@ -196,7 +197,7 @@ class Serializer:
             raise PayloadError(f"the stored text is not valid JSON: {first['msg']}")
         if first["type"] == "union_tag_invalid":  # pydantic's message quotes the input.
             first["msg"] = "{discriminator} should be one of {expected_tags}".format_map(first["ctx"])
-        got = "" if first["type"] == "missing" else f", got {type(first['input']).__name__}"
+        got = "" if first["type"] == "missing" else f", got {_input_type(first['input'])}"
         raise ValidationError(first["loc"], f"{first['msg']}{got}")
 
 
@@ -372,6 +373,12 @@ def _fallback(value: object) -> str:
     """Translate Django's lazy strings. Any other unknown object becomes a placeholder that fails the round trip."""
     functional = sys.modules.get("django.utils.functional")
     return str(value) if functional and isinstance(value, functional.Promise) else object.__repr__(value)
+
+
+def _input_type(data: object) -> str:
+    """Name the type of invalid data. A placeholder from `_fallback` names the type that it stands for."""
+    placeholder = isinstance(data, str) and re.fullmatch(r"<(?:\S+\.)?(\w+) object at 0x\w+>", data)
+    return placeholder[1] if placeholder else type(data).__name__
 
 
 def _format_path(path: Path) -> str:

@@ -57,6 +57,7 @@ TASK_OPTIONS = {
     "soft_time_limit": "use timeout=",
     "time_limit": "use timeout=",
 }
+_TASK_WIDE = ("timeout", "max_attempts", "backoff", "keep_done", "keep_dead", "retry_on", "fail_on", "processes")
 JOB_OPTIONS = {
     "args": "pass the arguments directly to .enqueue(...)",
     "countdown": "use .using(delay=...)",
@@ -66,6 +67,7 @@ JOB_OPTIONS = {
     "link_error": "use @task.on_dead, which applies to all jobs of the task",
     "routing_key": "use .using(queue=...)",
     "task_id": "use .using(unique_key=...) to deduplicate jobs",
+    **{name: f"use @app.task({name}=...), which applies to all jobs of the task" for name in _TASK_WIDE},
 }
 RESULT_ATTRIBUTES = {
     "failed": "use .record().state",
