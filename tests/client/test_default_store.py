@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import chdir
 from pathlib import Path
@@ -70,6 +72,15 @@ def test_only_an_existing_file_at_a_terminal_is_expected(
     rota.open().close()
 
     assert bool(caplog.records) != (exists and is_terminal)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("arguments", [["enqueue", "q", "1", "--app"], ["worker", "fallback_shop", "--burst", "--app"]])
+def test_an_apps_fallback_is_reported_by_commands(arguments: list[str], tmp_path: Path) -> None:
+    (tmp_path / "fallback_shop.py").write_text("import rota; app = rota.App(); app.handler('q')(print)")
+    command = [sys.executable, "-m", "rota", *arguments, "fallback_shop"]
+
+    assert subprocess.run(command, capture_output=True, text=True, check=True).stderr.count("ROTA_URL is not set") == 1
 
 
 def test_naming_the_file_is_quiet(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:

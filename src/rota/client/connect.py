@@ -83,7 +83,7 @@ def aopen(
         ...         await store.queue("emails").enqueue({"to": "ada@example.com"})
     """
     location = StoreUrl(url)
-    return PendingStore(lambda: Session(location.resolve(), clock, codec, rng, max_payload_bytes, engine_options))
+    return PendingStore(lambda: Session(location, clock, codec, rng, max_payload_bytes, engine_options))
 
 
 class PendingStore:

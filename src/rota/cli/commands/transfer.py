@@ -15,7 +15,7 @@ import rota
 from rota.cli import files, options, output
 from rota.cli.context import CliContext, check_shared, current_user
 from rota.client import transfer
-from rota.client.session import Target, open_target
+from rota.client.session import StoreUrl, open_target
 from rota.engines.protocol import Engine
 from rota.utils.formatting import pluralize
 from rota.utils.redaction import store_location
@@ -38,7 +38,7 @@ def copy(ctx: CliContext, source: str | None, target: str) -> None:
     """
     ctx.url = source or ctx.url
     store = ctx.store
-    with _open_target(target, {}) as engine, _track(store, "Copying") as on_page:
+    with _open_target(StoreUrl(target), {}) as engine, _track(store, "Copying") as on_page:
         counts = transfer.copy(store.session.engine, engine, on_page)
         outcome = f"Copied {_summarize(counts)} to {engine.url}."
         command = f"rota copy --from {store.url} --to {engine.url}"
@@ -82,9 +82,9 @@ def import_(ctx: CliContext, file: str) -> None:
     output.warn("Do not restart workers on the exported store: it still has the jobs, so they would run twice.")
 
 
-def _open_target(target: Target, store_options: dict[str, Any]) -> closing[Engine]:
+def _open_target(target: StoreUrl, store_options: dict[str, Any]) -> closing[Engine]:
     """Open the engine directly, because `rota.open` refuses an incomplete store."""
-    check_shared(target)
+    check_shared(target.resolve())
     engine_options = {name: value for name, value in store_options.items() if name not in _CLIENT_OPTIONS}
     return closing(open_target(target, engine_options | {"create": True}, None))
 
