@@ -69,8 +69,8 @@ def test_eager_mode_accepts_what_the_app_does() -> None:
     count = app.task(lambda text: sizes.append(len(text)), name="count")
 
     with app.testing(eager=True, raises=True):
-        count.enqueue("x" * 600_000)
-    assert sizes == [600_000]
+        count.enqueue("x" * 2_000_000)
+    assert sizes == [2_000_000]
 
 
 def test_bind_can_replace_the_codec() -> None:

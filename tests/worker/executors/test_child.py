@@ -426,3 +426,26 @@ def test_child_finds_middleware_in_other_modules_and_apps(tmp_path: Path) -> Non
     code = "import apps, hooks, library; job = library.work.enqueue(); apps.app.run(burst=True); print(job.get(wait=0))"
 
     assert run_python(tmp_path, "-c", code) == "acme\n"
+
+
+@pytest.mark.long
+def test_child_chooses_the_app_that_has_the_middleware(tmp_path: Path) -> None:
+    script = """
+import library, rota
+other, app = rota.App("memory://"), rota.App("memory://")
+other.include(library.app)
+app.include(library.app)
+
+@app.around
+def select_tenant():
+    yield from library.select_tenant()
+
+if __name__ == "__main__":
+    (job,) = app.enqueue_many([library.work.item()])
+    app.run(burst=True)
+    print(job.get(wait=0))
+"""
+    write_files(tmp_path, SHARED_LIBRARY)
+    result = run_script(tmp_path, script)
+
+    assert result.stdout == "acme\n", result.stderr
