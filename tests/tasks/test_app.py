@@ -173,6 +173,54 @@ def test_celery_habits_get_an_error_with_the_equivalent(
     assert equivalent in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    "option",
+    [{"timeout": 5}, {"max_attempts": 5}, {"backoff": 5}, {"keep_done": 5}, {"keep_dead": 5}, {"fail_on": KeyError}],
+)
+def test_a_task_option_in_using_is_sent_to_the_decorator(app: rota.App, option: dict[str, Any]) -> None:
+    (name,) = option
+    with pytest.raises(TypeError, match=rf"using\(\) has no option '{name}': use @app.task\({name}=...\)"):
+        app.task(lambda: None, name="send").using(**option)
+
+    assert app.task(lambda: None, name="other", **option).enqueue().new
+
+
+def test_using_copies_its_headers(app: rota.App) -> None:
+    send, headers, items = app.task(lambda: None, name="send"), {}, []
+    for tenant in ("acme", "globex"):
+        headers["tenant"] = tenant
+        items.append(send.using(headers=headers).item())
+
+    assert [result.record().headers["tenant"] for result in app.enqueue_many(items)] == ["acme", "globex"]
+    with pytest.raises(TypeError, match="headers must be a dict"):
+        send.using(headers="tenant").enqueue()
+
+
+def test_queue_options_merge_with_those_of_libraries(app: rota.App) -> None:
+    billing, ledger = rota.App(), rota.App()
+    ledger.queue("ledger", ordered=True, rate="100/s", max_running=1)
+    billing.queue("ledger", max_running=2, rate="50/s")
+    billing.include(ledger)
+    app.include(billing)
+    app.queue("ledger", concurrency=20, max_running=3)
+    ledger.task(lambda: None, name="post", queue="ledger").using(group="account 7").enqueue()
+    app.drain()
+
+    options = app.store.queue("ledger").options()
+    assert (options["ordered"], options["rate"], options["max_running"]) == (True, "50/s", 3)
+
+
+def test_an_app_can_turn_a_librarys_queue_option_off(app: rota.App) -> None:
+    library = rota.App()
+    library.queue("ledger", ordered=True)
+    app.include(library)
+    app.queue("ledger", ordered=False, max_running_per_group=5)
+    library.task(lambda: None, name="post", queue="ledger").enqueue()
+    app.drain()
+
+    assert app.store.queue("ledger").options()["max_running_per_group"] == 5
+
+
 def test_an_app_takes_the_options_of_open() -> None:
     app = rota.App("memory://", max_payload_bytes=20)
 
