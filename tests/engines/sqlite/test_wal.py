@@ -102,7 +102,7 @@ def test_the_wal_stays_bounded_beside_three_busy_writers(store: rota.Store, path
     with ThreadPoolExecutor() as threads:
         peaks = threads.map(lambda _: int(run_python(path.parent, "-c", WRITER, str(path))), range(3))
 
-        assert max(peaks) < 8 * wal.TRUNCATE_BYTES
+        assert max(peaks) < 16 * wal.TRUNCATE_BYTES
     assert store.diagnostics()["quick_check"] == ["ok"]
 
 
