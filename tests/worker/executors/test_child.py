@@ -420,8 +420,9 @@ def test_child_refuses_to_run_without_middleware(tmp_path: Path, at_import: str,
         ("app.include(library)", "library.around(in_library)"),
         (f"@app.resource\ndef set_up():\n    {HOOK}\n    yield", "pass"),
         ("", "import rota.contrib.sentry; rota.contrib.sentry.install(app)"),
+        ("app.on_enqueue(id)", "app.around(select_tenant); app.on_enqueue(id)"),
     ],
-    ids=["unnamed", "library", "thread-task", "resource", "sentry"],
+    ids=["unnamed", "library", "thread-task", "resource", "sentry", "twice"],
 )
 def test_child_runs_with_all_that_it_needs(tmp_path: Path, at_import: str, in_main: str) -> None:
     source = TENANT_APP.format(at_import=f"app.around(select_tenant)\n{at_import}", in_main=in_main)
@@ -495,3 +496,22 @@ if __name__ == "__main__":
     result = run_script(tmp_path, script)
 
     assert result.stdout == "acme\n", result.stderr
+
+
+@pytest.mark.long
+def test_child_imports_the_workers_entry_module_first(tmp_path: Path) -> None:
+    shop = """
+import functools, rota
+app = rota.App("sqlite:///jobs.db")
+
+@app.task(processes=True)
+def work() -> None:
+    print("ran")
+
+from hooks import add_header
+app.on_enqueue(functools.partial(add_header, "a"))
+"""
+    write_files(tmp_path, {"shop.py": shop, "hooks.py": "from shop import app\ndef add_header(name, spec): ..."})
+    run_python(tmp_path, "-c", "import shop; shop.work.enqueue()")
+
+    assert run_python(tmp_path, "-m", "rota", "worker", "shop", "--burst", "--quiet") == "ran\n"
