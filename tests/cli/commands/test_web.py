@@ -82,3 +82,31 @@ def test_the_apps_redaction_applies(
     assert main(["web", "--port", "0", "--app", "clinic"]) == ExitCode.OK
     assert "withheld" in pages[0]
     assert "diagnosis" not in pages[0]
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+def test_a_librarys_redaction_spares_the_apps_task_modules(
+    is_broken: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    pages = []
+
+    def visit(server: uvicorn.Server, sockets: object) -> None:
+        pages.append(TestClient(server.config.app).get(f"/jobs?token={'x' * 16}").text)
+
+    monkeypatch.setattr(uvicorn.Server, "run", visit)
+    monkeypatch.setenv("ROTA_WEB_TOKEN", "x" * 16)
+    monkeypatch.delenv("ROTA_URL", raising=False)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    host = f"host_{is_broken}"
+    (tmp_path / f"{host}.py").write_text(
+        f"import rota\napp = rota.App(modules=['{host}_tasks'])\napp.include(rota.App(redact=lambda job: 'withheld'))"
+    )
+    tasks = f"from {host} import app\napp.task(lambda name: None, name='greet')"
+    (tmp_path / f"{host}_tasks.py").write_text("import not_installed" if is_broken else tasks)
+    with rota.open() as store:
+        store.queue("default").enqueue({"name": "lovelace"}, name="greet")
+
+    assert main(["web", "--port", "0", "--app", host]) == ExitCode.OK
+    assert ("withheld" in pages[0]) == is_broken
+    assert ("lovelace" in pages[0]) != is_broken
