@@ -192,3 +192,54 @@ def test_an_application_serves_the_metrics_of_its_process_tasks(tmp_path: Path) 
         until(lambda: "shop_receipts_total 1.0" in scrape())
         process.terminate()
         assert process.wait(WAIT_TIMEOUT) == 0
+
+
+# Runs the guide's forwarder in a Celery worker. Each order meets a different fault the first time that it is forwarded.
+FORWARD_WITH_FAULTS = """
+import os, signal, types
+
+import jobs, rota, shop
+
+FAULTS = ["outage", "lost reply", "crash before", "crash after"]
+
+def using(**options):
+    return types.SimpleNamespace(enqueue=lambda order: enqueue(order, **options))
+
+def enqueue(order, **options):
+    fault = None if os.path.exists(f"tried-{order}") else FAULTS[order]
+    open(f"tried-{order}", "w").close()
+    if fault == "outage":
+        raise rota.EngineUnavailable("the store is down")
+    if fault != "crash before":
+        jobs.charge_order.using(**options).enqueue(order)
+        jobs.app.drain()  # The job finishes before its duplicate arrives.
+    if fault == "lost reply":
+        raise rota.OutcomeUnknown("the connection broke")
+    if fault:
+        os.kill(os.getpid(), signal.SIGKILL)
+    open(f"forwarded-{order}", "w").close()
+
+def record(message, order):
+    with open("charged", "a") as file:
+        print(order, file=file)
+
+jobs.print = record
+shop.charge_order = types.SimpleNamespace(using=using, enqueue=enqueue)
+for order in range(len(FAULTS)):
+    shop.charge.delay(str(order))
+shop.app.worker_main(["worker", "--concurrency", "1", "--without-mingle", "--without-gossip"])
+"""
+
+
+def test_the_celery_forwarder_passes_each_order_on_once_despite_outages_and_crashes(tmp_path: Path) -> None:
+    blocks = read_blocks((DOCS / "migrating/celery.md").read_text(encoding="utf-8"))
+    # The forwarder is the page's second shop.py.
+    for name, text in {block.file: block.text for block in blocks if block.file}.items():
+        (tmp_path / name).write_text(text)
+
+    with running(["-c", FORWARD_WITH_FAULTS], tmp_path, C_FORCE_ROOT="1") as worker:
+        until(lambda: len(list(tmp_path.glob("forwarded-*"))) == 4)
+        worker.terminate()
+        worker.wait(WAIT_TIMEOUT)
+
+    assert sorted((tmp_path / "charged").read_text().split()) == ["0", "1", "2", "3"]
