@@ -1,11 +1,12 @@
 """The workflow example."""
 
+import importlib.util
 import re
 from collections.abc import Callable
 
 import pytest
 
-from .programs import Example, until
+from .programs import EXAMPLES, Example, until
 
 
 @pytest.mark.long
@@ -38,3 +39,31 @@ def test_the_saga_undoes_its_bookings_after_a_failure_or_cancellation(example: C
     until(lambda: "job_cancelled" in worker.output)
 
     assert re.findall(r"released (\S+)", worker.output) == ["hotel-2", "flight-2", "hotel-3", "flight-3"]
+    assert re.findall(r"(charged|refunded) trips-(\d)", worker.output) == [("charged", "1"), ("refunded", "2")]
+
+
+@pytest.mark.parametrize("ending", ["retry", "failure", "cancellation"])
+def test_a_charge_whose_response_is_lost_is_kept_only_for_a_booked_trip(ending: str) -> None:
+    spec = importlib.util.spec_from_file_location("trips", EXAMPLES / "workflow/trips.py")
+    trips = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(trips)
+    calls, charges = [], set()
+
+    def charge(card: str, idempotency_key: str | None = None) -> None:
+        calls.append(card)
+        charges.add(idempotency_key or len(calls))
+        if len(calls) == 1 or ending == "failure":
+            raise ConnectionError("the response was lost")
+
+    trips.charge, trips.refund = charge, lambda key: charges.discard(key)
+    with trips.app.testing() as jobs:
+        result = trips.book_trip.enqueue(1, "valid")
+        trips.app.drain(raises=False)
+        assert len(charges) == 1
+        if ending == "cancellation":
+            result.cancel()
+        while jobs.enqueued():
+            jobs.clock.advance(10)
+            trips.app.drain(raises=False)
+
+    assert len(charges) == (1 if ending == "retry" else 0)
