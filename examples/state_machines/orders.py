@@ -112,7 +112,7 @@ class EffectWorker:
         except StopIteration:
             job.ack()
             self.shop.log(self.name, f"{job.payload} {job.name} done")
-        except ConnectionError as error:
+        except Exception as error:
             job.retry(str(error))  # Backs off with jitter, and dead-letters the job after its last attempt.
             self.shop.log(self.name, f"{job.payload} {job.name} failed on attempt {job.attempts}: {error}")
         else:
