@@ -1,0 +1,394 @@
+"""The guides' recipes, as printed, under redirects, outages, crashes and backlogs."""
+
+from __future__ import annotations
+
+import http.client
+import os
+import re
+import socket
+import sys
+import threading
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from types import ModuleType, SimpleNamespace
+from typing import Any
+
+import httpx2
+import pytest
+import requests
+import rq
+from flask import Flask
+from redis import Redis
+from runner import read_blocks
+from sqlalchemy import Engine, create_engine, make_url, text
+from sqlalchemy.orm import scoped_session, sessionmaker
+
+import rota
+from rota.testing import Testing as Jobs
+from support.wait import WAIT_TIMEOUT
+
+DOCS = Path(__file__).parents[2] / "docs"
+HOUR, DAY = 3600, 86_400
+
+Load = Callable[..., Any]
+
+
+def read_block(page: str, marker: str) -> str:
+    """Return the first Python block of a page that contains `marker`."""
+    blocks = read_blocks((DOCS / page).read_text(encoding="utf-8"))
+    return next(block.text for block in blocks if block.kind == "python" and marker in block.text)
+
+
+@pytest.fixture
+def load(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Load:
+    """A function that runs a page's block in a module, optionally only `until` its demonstration starts."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("no_proxy", "*")
+    module = ModuleType("recipe")
+    monkeypatch.setitem(sys.modules, "recipe", module)
+
+    def load(page: str, marker: str, *, until: str = r"\Z", **names: Any) -> Any:
+        vars(module).update(names, rota=rota)
+        exec(re.split(until, read_block(page, marker), flags=re.MULTILINE)[0], vars(module))
+        return module
+
+    return load
+
+
+def run_to_the_end(app: rota.App, jobs: Jobs) -> None:
+    """Run every job, skipping over delays and waits."""
+    app.drain(raises=False)
+    while pending := jobs.records("pending"):
+        jobs.clock.advance(max(min(job.run_at for job in pending) - jobs.clock.now(), 0) + 0.001)
+        app.drain(raises=False)
+
+
+# Webhooks
+
+
+class Receiver(BaseHTTPRequestHandler):
+    """Answers `/STATUS` or `/STATUS/RETRY_AFTER`. Redirects lead to a page that answers 200."""
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        status, _, wait = self.path[1:].partition("/")
+        self.send_response(200 if status == "truncated" else int(status))
+        self.send_header("Content-Length", "10" if status == "truncated" else "0")
+        self.send_header("Location", "/200")
+        self.send_header("Retry-After", wait)
+        self.end_headers()
+
+    do_GET = do_POST
+
+    def log_message(self, *args: Any) -> None:
+        pass
+
+
+@pytest.fixture(scope="module")
+def receiver() -> Iterator[str]:
+    with HTTPServer(("127.0.0.1", 0), Receiver) as server:
+        thread = threading.Thread(target=server.serve_forever, args=[0.05])
+        thread.start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+        thread.join()
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+def test_a_redirected_webhook_is_retried(load: Load, receiver: str, status: int) -> None:
+    hooks = load("guides/webhooks.md", "# hooks.py")
+    with hooks.app.testing() as jobs:
+        hooks.send_webhook.enqueue(f"{receiver}/{status}", 1, "tea")
+        hooks.app.drain(raises=False)
+
+        assert [job.last_error for job in jobs.records("pending")] == [f"HTTP {status}"]
+
+
+@pytest.mark.parametrize("wait", ["0", "1", "soon"])
+def test_a_short_retry_after_does_not_use_up_a_webhooks_attempts(load: Load, receiver: str, wait: str) -> None:
+    hooks = load("guides/webhooks.md", "# hooks.py")
+    with hooks.app.testing() as jobs:
+        start = jobs.clock.now()
+        result = hooks.send_webhook.enqueue(f"{receiver}/429/{wait}", 1, "tea")
+        run_to_the_end(hooks.app, jobs)
+
+        assert result.record().attempts == 20
+        assert 5 * HOUR < jobs.clock.now() - start < 11 * HOUR
+
+
+@pytest.mark.parametrize(("wait", "delay"), [(2 * HOUR, 2 * HOUR), (10**20, DAY)])
+def test_a_long_retry_after_delays_a_webhook_by_up_to_a_day(load: Load, receiver: str, wait: int, delay: int) -> None:
+    hooks = load("guides/webhooks.md", "# hooks.py")
+    with hooks.app.testing() as jobs:
+        result = hooks.send_webhook.enqueue(f"{receiver}/429/{wait}", 1, "tea")
+        hooks.app.drain(raises=False)
+
+        assert result.record().run_at - jobs.clock.now() == delay
+
+
+# Retries
+
+
+def get_with_urllib(url: str) -> None:
+    try:
+        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT) as response:
+            response.read()
+    except urllib.error.HTTPError as error:
+        error.close()
+        raise
+
+
+CLIENTS: dict[str, Callable[[str], object]] = {
+    "Requests": lambda url: requests.get(url, timeout=WAIT_TIMEOUT).raise_for_status(),
+    "HTTPX": lambda url: httpx2.get(url, timeout=WAIT_TIMEOUT, verify=False).raise_for_status(),
+    "urllib": get_with_urllib,
+}
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+def test_the_retry_filters_cover_the_errors_of_http_clients(load: Load, receiver: str, client: str) -> None:
+    page = (DOCS / "guides/retries.md").read_text(encoding="utf-8")
+    # Both the client's own row and any example for all clients.
+    filters = re.findall(rf"^\| {client} \| `(.*)` \|$", page, re.MULTILINE)
+    filters += re.findall(r"^@app\.task\(((?:retry|fail)_on=.*)\)$", page, re.MULTILINE)
+    assert len(filters) >= 2
+
+    for option in filters:
+        app = rota.App()
+
+        @app.task(**eval(f"dict({option})", {"requests": requests, "httpx": httpx2, "http": http}))
+        def fetch(url: str) -> None:
+            CLIENTS[client](url)
+
+        with app.testing() as jobs, socket.socket() as refusing:
+            refusing.bind(("127.0.0.1", 0))
+            for url in (f"http://127.0.0.1:{refusing.getsockname()[1]}", f"{receiver}/503", f"{receiver}/truncated"):
+                fetch.enqueue(url)
+            app.drain(raises=False)
+
+            assert [job.attempts for job in jobs.records("pending")] == [1, 1, 1], option
+
+
+def test_the_retry_function_does_not_wait_days_after_a_network_error(load: Load) -> None:
+    recipe = load("guides/retries.md", "def dunning", until="^@app")
+
+    assert recipe.dunning(1, requests.ConnectionError()) is None
+
+
+# Migration
+
+
+def test_a_redelivered_job_is_forwarded_once(load: Load) -> None:
+    recipe = load("migrating/other-queues.md", "def forward")
+    with recipe.app.testing() as jobs:
+        recipe.forward("a", 42)
+        assert recipe.app.drain() == 1
+        jobs.clock.advance(DAY)
+
+        recipe.forward("a", 42)
+        recipe.forward("b", 43)
+
+        assert [job.payload for job in jobs.enqueued()] == [{"order": 43}]
+
+
+@pytest.mark.long
+def test_scheduled_and_deferred_rq_jobs_count_as_left(
+    load: Load, redis_url: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("REDIS_URL", redis_url)
+    with Redis.from_url(redis_url) as redis:
+        queue = rq.Queue("default", connection=redis)
+        scheduled = queue.enqueue_in(timedelta(days=1), "shop.send_receipt", 1)
+        queue.enqueue("shop.send_receipt", 2, depends_on=scheduled)
+        assert queue.is_empty()
+
+    load("migrating/rq.md", "jobs left", os=os, Redis=Redis, Queue=rq.Queue)
+
+    assert capsys.readouterr().out == "2 jobs left\n"
+
+
+# Sagas
+
+
+def load_saga(load: Load, marker: str) -> Any:
+    confirmed = rota.Signal("confirmed", bool)
+    demonstration = r"^(?:with app\.testing|result =|book_trip\.enqueue)"
+    return load("guides/sagas.md", marker, until=demonstration, app=rota.App(), confirmed=confirmed)
+
+
+@pytest.mark.parametrize("answer", [True, False, None])
+@pytest.mark.parametrize(("task", "undone"), [("offer", "withdrawing the offer"), ("book_room", "undoing room")])
+def test_a_saga_compensates_once_unless_it_is_confirmed(
+    load: Load, task: str, undone: str, answer: bool | None, capsys: pytest.CaptureFixture[str]
+) -> None:
+    saga = load_saga(load, f"def {task}(")
+    with saga.app.testing() as jobs:
+        result = getattr(saga, task).enqueue()
+        saga.app.drain()
+        if answer is not None:
+            result.send(saga.confirmed, answer)
+        run_to_the_end(saga.app, jobs)
+
+        assert {job.name for job in jobs.records("dead")} <= (set() if answer else {task})
+    assert capsys.readouterr().out.count(undone) == (0 if answer else 1)
+
+
+def test_an_offer_that_is_confirmed_in_time_survives_a_backlog(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+    saga = load_saga(load, "def offer(")
+    with saga.app.testing() as jobs:
+        result = saga.offer.enqueue()
+        saga.app.drain()
+        result.send(saga.confirmed, True)
+        jobs.clock.advance(900)
+        saga.cancel_offer(result.id)
+        run_to_the_end(saga.app, jobs)
+
+    assert capsys.readouterr().out == ""
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_the_flight_is_refunded_if_the_hotel_fails_or_the_trip_is_cancelled(
+    load: Load, is_cancelled: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    saga = load_saga(load, "def book_trip(")
+
+    @saga.app.around
+    def hotel_is_down() -> Iterator[None]:
+        if "hotel" in str(rota.current_job().payload):
+            raise ConnectionError("the response was lost")
+        yield
+
+    with saga.app.testing() as jobs:
+        result = saga.book_trip.enqueue(1)
+        saga.app.drain(raises=False)
+        if is_cancelled:
+            result.cancel()
+        run_to_the_end(saga.app, jobs)
+
+    assert capsys.readouterr().out == "refunding flight-1\nrefunding hotel-1\n"
+
+
+# Listings
+
+
+def test_redriving_completes_a_batch_with_more_than_a_page_of_failures(
+    load: Load, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shop = load("guides/batches.md", "# shop.py")
+    with shop.app.testing():
+        shop.app.start_batch([shop.import_row.item("juice")] * 150, then=shop.send_summary.item("big.csv"))
+        shop.app.drain(raises=False)
+
+        load("guides/batches.md", ".redrive(")
+
+    assert capsys.readouterr().out == "imported big.csv\n"
+
+
+def test_paging_lists_every_job(load: Load, rota_store: rota.Store, capsys: pytest.CaptureFixture[str]) -> None:
+    emails = rota_store.queue("emails")
+    emails.enqueue_many(rota.JobSpec(number, delay=60) for number in range(250))
+    assert len(emails.jobs("scheduled")) == 100
+
+    load("guides/queues.md", "after=after", emails=emails)
+
+    assert capsys.readouterr().out.split() == [str(number) for number in range(250)]
+
+
+# SQLAlchemy
+
+
+def load_models(load: Load) -> Any:
+    shop = load("integrations/sqlalchemy.md", "class Order", until=r"^Base\.metadata")
+    shop.app.close()
+    return shop
+
+
+@pytest.fixture(params=["sqlite", "postgresql"])
+def shop(request: pytest.FixtureRequest, load: Load) -> Iterator[Any]:
+    """The SQLAlchemy guide's application, with its session per job."""
+    url, driver = "sqlite:///test.db", "sqlite"
+    if request.param == "postgresql":
+        url, driver = request.getfixturevalue("empty_postgres_url"), "postgresql+psycopg"
+    shop, engine = load_models(load), create_engine(make_url(url).set(drivername=driver))
+    shop.Base.metadata.create_all(engine)
+    load("integrations/sqlalchemy.md", "@app.around", until=r"^@app\.task", engine=engine)
+    with shop.app.testing(url) as shop.jobs:
+        yield shop
+    engine.dispose()
+
+
+def read_statuses(engine: Engine) -> list[str]:
+    with engine.connect() as connection:
+        return list(connection.scalars(text("SELECT status FROM orders ORDER BY id")))
+
+
+def test_a_task_that_commits_its_session_writes_once(shop: Any) -> None:
+    successes = []
+    shop.app.on_success(lambda *args: successes.append(args))
+
+    @shop.app.task(backoff=0)
+    def place_orders() -> str:
+        shop.db().add(shop.Order(status="committed"))
+        shop.send_receipt.using(tx=shop.db()).enqueue(1)
+        shop.db().commit()
+        if rota.current_job().attempts == 1:
+            raise ConnectionError("the warehouse is restarting")
+        shop.db().add(shop.Order(status="not flushed"))
+        return "placed"
+
+    result = place_orders.enqueue()
+    shop.app.drain(raises=False)
+
+    assert read_statuses(shop.engine) == ["committed", "not flushed"]
+    assert result.get(wait=0) == "placed"
+    assert len(successes) == 2  # The task, and one receipt.
+
+
+@pytest.mark.parametrize("writes_again", [False, True])
+def test_a_task_that_rolls_its_session_back_fails_without_writing(shop: Any, writes_again: bool) -> None:
+    @shop.app.task(backoff=0)
+    def place_orders() -> None:
+        shop.db().add(shop.Order())
+        shop.db().flush()
+        shop.db().rollback()
+        if writes_again:
+            shop.db().add(shop.Order())
+            shop.db().commit()
+
+    result = place_orders.enqueue()
+    shop.app.drain(raises=False)
+
+    assert (read_statuses(shop.engine), result.record().state) == ([], "dead")
+
+
+def test_the_session_fixture_shows_committed_jobs(load: Load, tmp_path: Path) -> None:
+    shop = load_models(load)
+    load("integrations/sqlalchemy.md", "@pytest.fixture")
+
+    with contextmanager(shop.session.__wrapped__)(tmp_path) as session:
+        shop.send_receipt.using(tx=session).enqueue(1)
+        session.commit()
+
+        assert shop.app.drain() == 1
+
+
+def test_a_flask_view_must_enqueue_before_it_commits(load: Load) -> None:
+    shop = load_models(load)
+    load("integrations/flask.md", "def place_order")
+    shop.Base.metadata.create_all(shop.engine)
+    # This is how Flask-SQLAlchemy manages its session.
+    web, db = Flask("shop"), SimpleNamespace(session=scoped_session(sessionmaker(shop.engine)))
+    web.teardown_appcontext(lambda error: db.session.remove())
+
+    with shop.app.testing("sqlite:///shop.db") as jobs:
+        with web.app_context():
+            shop.place_order(db, shop.Order())
+            assert shop.send_receipt.using(tx=db.session).enqueue(2).id
+
+        assert jobs.enqueued() == [shop.send_receipt.item(1)]
+    shop.engine.dispose()
