@@ -40,6 +40,58 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="RotaNoWorker", alertstate="firing", severity="critical"}', value: 1}
 
+  - name: scaled to zero, until a job arrives and no worker starts
+    interval: 1m
+    input_series:
+      - {series: 'rota_queue_workers{instance="web", queue="mails"}', values: 0x40}
+      - {series: 'rota_queue_runnable_jobs{instance="web", queue="mails"}', values: 0x20 1x20}
+      # Neither delayed jobs nor a paused queue need a worker.
+      - {series: 'rota_queue_jobs{instance="web", queue="mails", state="pending"}', values: 5x40}
+      - {series: 'rota_queue_runnable_jobs{instance="web", queue="reports"}', values: 0x40}
+      - {series: 'rota_queue_jobs{instance="web", queue="reports", state="processing"}', values: 1x40}
+      - {series: 'rota_queue_paused{instance="web", queue="reports"}', values: 1x40}
+    promql_expr_test:
+      - {eval_time: 20m, expr: 'ALERTS{alertstate="firing"}'}
+      - {eval_time: 25m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 26m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RotaNoWorker", alertstate="firing", severity="critical"}', value: 1}
+
+  - name: scaled to zero with an empty store, until the dashboard goes down
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="web", job="shop-web"}', values: 1x20 0x20}
+      - {series: 'up{instance="db", job="postgres"}', values: 1x40}
+    promql_expr_test:
+      - {eval_time: 20m, expr: 'ALERTS{alertstate="firing"}'}
+      - eval_time: 30m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RotaNoWorker", alertstate="firing", severity="critical"}', value: 1}
+
+  - name: the last worker crashed during a job
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="web", job="shop-web"}', values: 1x10}
+      - {series: 'rota_queue_runnable_jobs{instance="web", queue="mails"}', values: 0x10}
+      - {series: 'rota_queue_jobs{instance="web", queue="mails", state="processing"}', values: 1x10}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RotaNoWorker", alertstate="firing", severity="critical"}', value: 1}
+
+  - name: the queues stay empty because no worker fires the schedules
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="web", job="shop-web"}', values: 1x60}
+    promql_expr_test:
+      - eval_time: 60m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="RotaSchedulesStopped", alertstate="firing", severity="warning"}', value: 1}
+
   - name: one worker cannot reach the store
     interval: 1m
     input_series:

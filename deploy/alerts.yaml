@@ -4,13 +4,33 @@ groups:
   - name: rota
     rules:
       # Celery's workers have no metrics endpoint, but the dashboard counts them.
+      # An autoscaler may stop every worker, so this stays quiet while the dashboard shows that there is no work.
+      # An empty store has no gauges, which leaves only `up`: replace "shop-web" with the dashboard's scrape job.
       - alert: RotaNoWorker
-        expr: absent(rota_worker_info) unless on () rota_queue_workers > 0
+        expr: >-
+          absent(rota_worker_info)
+          unless on () rota_queue_workers > 0
+          unless on () (
+            (rota_queue_runnable_jobs or up{job="shop-web"} == 1)
+            unless on () (
+              (rota_queue_runnable_jobs > 0 or rota_queue_jobs{state="processing"} > 0)
+              unless on (queue) rota_queue_paused == 1
+            )
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: No workers are running
           description: No worker has been seen for 5 minutes. Check `rota workers`.
+
+      # Workers fire the schedules, so without one the queues can stay empty. Delete this rule if you scale to zero.
+      - alert: RotaSchedulesStopped
+        expr: absent(rota_worker_info) unless on () rota_queue_workers > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: No worker has run for an hour, so schedules are not firing
+          description: Check `rota workers` and `rota schedules list`.
 
       - alert: RotaStoreDown
         expr: rota_worker_store_up == 0

@@ -3,8 +3,8 @@
 name: shop
 
 x-rota: &rota
+  # Without `image`, each service gets its own tag. Parallel builds of one tag can collide.
   build: .
-  image: shop
   environment: &environment
     ROTA_URL: postgresql://shop@db/shop
     PGPASSWORD: ${POSTGRES_PASSWORD:?set a long random value in .env}

@@ -8,7 +8,7 @@ metadata:
 spec:
   scaleTargetRef:
     name: shop-workers
-  # Workers fire the schedules. If you have none, 0 is safe.
+  # Workers fire the schedules. If you have none, 0 is safe: then delete RotaSchedulesStopped from alerts.yaml.
   minReplicaCount: 1
   maxReplicaCount: 20
   triggers:

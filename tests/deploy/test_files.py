@@ -89,3 +89,16 @@ def test_stop_timeouts_exceed_the_grace_period() -> None:
     for file, pattern in limits.items():
         (limit,) = re.findall(pattern, (DEPLOY / file).read_text(encoding="utf-8"), re.MULTILINE)
         assert int(limit) > grace + SHUTDOWN_TIMEOUT, file
+
+
+def test_the_service_hides_home_directories_without_denying_access() -> None:
+    """If it may not look for ~/.postgresql/postgresql.crt, libpq connects without TLS or not at all."""
+    unit = (DEPLOY / "rota.service").read_text(encoding="utf-8")
+
+    assert re.findall(r"^ProtectHome=(.*)$", unit, re.MULTILINE) == ["tmpfs"]
+
+
+def test_compose_services_do_not_build_the_same_tag() -> None:
+    compose = (DEPLOY / "compose.yaml").read_text(encoding="utf-8")
+
+    assert re.findall(r"^ +image: (\w+)", compose, re.MULTILINE) == ["postgres"]
