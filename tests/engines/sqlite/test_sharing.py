@@ -69,6 +69,7 @@ def test_switching_the_applications_file_to_wal_is_logged_once(
 
     (message,) = caplog.messages
     assert f"switched {path} to WAL" in message
+    assert "back it up with VACUUM INTO" in message
 
 
 def test_switching_rotas_own_file_is_not_logged(

@@ -149,7 +149,7 @@ class DatabaseFile:
         if migrations.has_other_tables(connection):
             logger.warning(
                 "Rota has switched %s to WAL mode. Recent commits are now in a -wal file beside it, so back it up with "
-                'SQLite\'s .backup instead of copying it. See "Sharing the file" in the SQLite guide.',
+                'VACUUM INTO instead of copying it. See "Sharing the file" in the SQLite guide.',
                 self.path,
             )
 
