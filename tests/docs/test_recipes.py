@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -192,3 +193,58 @@ def test_an_application_serves_the_metrics_of_its_process_tasks(tmp_path: Path) 
         until(lambda: "shop_receipts_total 1.0" in scrape())
         process.terminate()
         assert process.wait(WAIT_TIMEOUT) == 0
+
+
+def test_job_logs_do_not_silence_a_producer(tmp_path: Path) -> None:
+    (tmp_path / "chat.py").write_text(read_program("guides/streaming.md", "chat.py"))
+    program = """
+import logging, flask, chat
+
+chat.app.drain()
+web = flask.Flask("shop")
+web.get("/")(lambda: 1 / 0)
+web.test_client().get("/")
+logging.getLogger("billing").warning("card declined")
+"""
+    with running(["-c", program], tmp_path, ROTA_URL="memory://") as producer:
+        assert producer.wait(WAIT_TIMEOUT) == 0
+
+    assert "ZeroDivisionError" in (tmp_path / "log").read_text()
+    assert "card declined" in (tmp_path / "log").read_text()
+
+
+@pytest.mark.parametrize("processes", [False, True])
+def test_job_logs_reach_the_job_and_the_workers_log_once(processes: bool, tmp_path: Path) -> None:
+    program = read_program("guides/streaming.md", "chat.py")
+    (tmp_path / "chat.py").write_text(program.replace("@app.task", f"@app.task(processes={processes})"))
+    url = f"sqlite:///{tmp_path / 'chat.db'}"
+    with rota.open(url) as store:
+        job_id = rota.App(store).by_name("answer", keep_done=3600).enqueue(question="Why?").id
+        with running(["-m", "rota", "worker", "chat", "--burst"], tmp_path, ROTA_URL=url) as worker:
+            assert worker.wait(WAIT_TIMEOUT) == 0
+
+        (record,) = store.queue().logs(job_id)
+
+    assert record.endswith("answering 'Why?'")
+    assert (tmp_path / "log").read_text().count("answering 'Why?'") == 1
+
+
+def test_a_recurring_sqlite_backup_replaces_the_last_one_only_if_it_succeeds(tmp_path: Path) -> None:
+    blocks = read_blocks((DOCS / "operations/backups.md").read_text(encoding="utf-8"))
+    (script,) = [block.text for block in blocks if "VACUUM INTO" in block.text]
+    if not shutil.which("sqlite3"):
+        pytest.skip("needs the sqlite3 shell")
+
+    def back_up() -> int:
+        return subprocess.run(["sh", "-c", script], cwd=tmp_path, check=False).returncode
+
+    with rota.open(f"sqlite:///{tmp_path / 'shop.db'}") as store:
+        for order in (1, 2):
+            store.queue().enqueue(order)
+            (tmp_path / "backup.tmp").write_text("left by an interrupted backup")
+            assert back_up() == 0
+    (tmp_path / "shop.db").unlink()
+    assert back_up() != 0
+
+    with rota.open(f"sqlite:///{tmp_path / 'backup.db'}") as store:
+        assert sorted(claim.payload for claim in store.queue().claim_batch("worker", 10)) == [1, 2]
