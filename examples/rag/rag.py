@@ -13,6 +13,8 @@ from model import Model, StandIn
 URL = os.environ["ROTA_URL"]
 QUOTA = rota.Rate(3_000, per=60, burst=100)
 MAX_ANSWER_TOKENS = 50
+# Like a huge question, a huge document would use up the quota for hours.
+MAX_CONTEXT_CHARACTERS = 1_000
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS documents (id serial PRIMARY KEY, body text NOT NULL, embedding float8[]);
@@ -71,7 +73,7 @@ def embed(ids: list[int]) -> None:
 def retrieve(question: str) -> str:
     with database().connection() as db:
         row = db.execute(NEAREST, model.embed([question])).fetchone()
-    return row[0] if row else "There are no documents yet."
+    return row[0][:MAX_CONTEXT_CHARACTERS] if row else "There are no documents yet."
 
 
 @app.task(queue="answers")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import secrets
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,6 +16,9 @@ from starlette.routing import Route
 
 import rota
 
+# Every answer waits for the same token quota, so one huge question would hold up all the others.
+MAX_QUESTION_BYTES = 500
+
 # Job IDs are easy to guess, so the browser gets signed ones.
 signer = URLSafeSerializer(os.environ.get("SECRET_KEY") or secrets.token_hex(), salt="answers")
 
@@ -24,7 +28,12 @@ async def page(request: Request) -> Response:
 
 
 async def ask(request: Request) -> Response:
-    result = await answer.aenqueue((await request.body()).decode())
+    body = b""
+    async for chunk in request.stream():  # `request.body()` would hold an upload of any size in memory.
+        body = (body + chunk)[: MAX_QUESTION_BYTES + 1]
+    if len(body) > MAX_QUESTION_BYTES:
+        return Response(f"A question can have at most {MAX_QUESTION_BYTES} bytes.", status_code=413)
+    result = await answer.aenqueue(body.decode(errors="replace"))
     return JSONResponse({"events": f"/answers/{signer.dumps(result.id)}"})
 
 
@@ -34,8 +43,10 @@ async def follow(request: Request) -> Response:
     except BadSignature:
         return Response(status_code=404)
     # A browser sends this header when it reconnects.
-    after = int(request.headers.get("last-event-id", 0))
-    return StreamingResponse(events(result, after), media_type="text/event-stream")
+    after = request.headers.get("last-event-id", "0")
+    if not re.fullmatch(r"[0-9]{1,15}", after):
+        return Response("Last-Event-ID must be the ID of an event.", status_code=400)
+    return StreamingResponse(events(result, int(after)), media_type="text/event-stream")
 
 
 async def events(result: rota.Result[str], after: int) -> AsyncIterator[str]:

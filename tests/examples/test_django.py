@@ -24,7 +24,7 @@ sentry_sdk.init(
 
 @pytest.mark.long
 def test_the_projects_own_tests_pass(example: Callable[[str], Example]) -> None:
-    assert "Ran 3 tests" in example("django").run("python manage.py test")
+    assert "Ran 5 tests" in example("django").run("python manage.py test")
 
 
 @pytest.mark.long
@@ -42,6 +42,8 @@ def test_one_worker_runs_everything_that_views_commit(example: Callable[[str], E
 
     assert until(lambda: http(site, body={"address": "ada@example.org"})).status == 201
     assert http(site, body={"address": "nonsense"}).status == 400
+    assert http(site, body={"address": "ada@example.org"}).status == 400
+    assert http(site, body={"name": "Ada"}).status == 400
     assert show(1)["welcome"] == "READY"
 
     worker = django.start("python manage.py rota_worker")

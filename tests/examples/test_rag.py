@@ -12,6 +12,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 import psycopg
 import pytest
 
+import rota
 from support.ports import reserve_port
 from support.wait import WAIT_TIMEOUT
 
@@ -76,3 +77,32 @@ def test_answer_survives_a_killed_worker(example: Callable[[str], Example], empt
         if verb == "admitted":
             assert used <= (datetime.fromisoformat(at) - started_at).total_seconds() * TOKENS_PER_SECOND + BURST
         used += int(tokens) if verb == "admitted" else -int(tokens)
+
+
+@pytest.mark.long
+def test_huge_or_malformed_input_does_not_hold_up_answers(
+    example: Callable[[str], Example], empty_postgres_url: str
+) -> None:
+    rag, port = example("rag"), reserve_port()
+    rag.environment["ROTA_URL"], site = empty_postgres_url, f"http://127.0.0.1:{port}"
+    rag.run("rota migrate")
+    rag.run("python rag.py")
+    rag.start("uvicorn web:app --port 8000", instead=str(port))
+    until(lambda: http(site))
+
+    assert http(f"{site}/answers", body=b"why " * 250_000).status == 413
+    with rota.open(empty_postgres_url) as store:
+        assert store.queue("answers").jobs() == []
+        store.queue("embeddings").purge("pending")
+
+    with psycopg.connect(empty_postgres_url, autocommit=True) as db:
+        db.execute("INSERT INTO documents (body) VALUES (repeat('because ', 100000))")
+        worker = rag.start("rota worker rag")
+        until(lambda: db.execute("SELECT count(embedding) FROM documents").fetchall() == [(1,)])
+    url = site + json.loads(http(f"{site}/answers", body=b"why \xff\x00").text)["events"]
+
+    (admitted,) = until(lambda: re.findall(r"admitted (\d+) tokens", worker.output))
+    assert int(admitted) < 1_000
+    assert json.loads(next(read_events(url))["data"])["token"] == "because "
+    for last_id in ("first", "-1", "9" * 30):
+        assert http(url, headers={"Last-Event-ID": last_id}).status == 400

@@ -21,6 +21,22 @@ class SignupTests(TransactionTestCase):
         assert response.status_code == 400
         assert app.store.queue("default").jobs() == app.store.queue("mail").jobs() == []
 
+    def test_a_repeated_address_is_refused(self) -> None:
+        responses = [self.client.post("/signups", {"address": "ada@example.org"}) for _ in range(2)]
+
+        assert [response.status_code for response in responses] == [201, 400]
+        assert app.drain() == 2
+
+    def test_a_signup_outlives_its_tasks_result(self) -> None:
+        with app.testing() as jobs:
+            pk = self.client.post("/signups", {"address": "ada@example.org"}).json()["id"]
+            app.drain()
+            jobs.clock.advance(timedelta(days=2))
+            app.drain()
+            signup = self.client.get(f"/signups/{pk}").json()
+
+        assert signup == {"welcome": None, "company": "Example Ltd", "needs_review": False}
+
 
 class DigestTests(TestCase):
     def test_the_digest_is_sent_daily(self) -> None:
