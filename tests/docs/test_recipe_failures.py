@@ -273,6 +273,21 @@ def test_the_flight_is_refunded_if_the_hotel_fails_or_the_trip_is_cancelled(
     assert capsys.readouterr().out == "refunding flight-1\nrefunding hotel-1\n"
 
 
+def test_a_saga_compensates_after_a_crash_in_its_last_attempt(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+    saga = load("guides/sagas.md", "# stays.py")
+    load("guides/sagas.md", "@book_stay.on_dead")
+    with saga.app.testing() as jobs:
+        saga.book_stay.enqueue()
+        saga.app.drain()
+        jobs.clock.advance(HOUR)
+        while saga.app.store.queue().claim_one("crashes").attempts < 3:
+            jobs.clock.advance(HOUR)
+        jobs.clock.advance(HOUR)
+        saga.app.drain(raises=False)
+
+    assert capsys.readouterr().out.endswith("undoing dinner\nundoing room\n")
+
+
 # Listings
 
 
@@ -371,6 +386,8 @@ def test_the_session_fixture_shows_committed_jobs(load: Load, tmp_path: Path) ->
     load("integrations/sqlalchemy.md", "@pytest.fixture")
 
     with contextmanager(shop.session.__wrapped__)(tmp_path) as session:
+        session.add(shop.Order())
+        session.flush()  # Takes the write lock, so Rota's tables must exist by now.
         shop.send_receipt.using(tx=session).enqueue(1)
         session.commit()
 

@@ -3,6 +3,7 @@
 import importlib.util
 import re
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -42,12 +43,16 @@ def test_the_saga_undoes_its_bookings_after_a_failure_or_cancellation(example: C
     assert re.findall(r"(charged|refunded) trips-(\d)", worker.output) == [("charged", "1"), ("refunded", "2")]
 
 
-@pytest.mark.parametrize("ending", ["retry", "failure", "cancellation"])
-def test_a_charge_whose_response_is_lost_is_kept_only_for_a_booked_trip(ending: str) -> None:
+def load_trips() -> Any:
     spec = importlib.util.spec_from_file_location("trips", EXAMPLES / "workflow/trips.py")
     trips = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(trips)
-    calls, charges = [], set()
+    return trips
+
+
+@pytest.mark.parametrize("ending", ["retry", "failure", "cancellation"])
+def test_a_charge_whose_response_is_lost_is_kept_only_for_a_booked_trip(ending: str) -> None:
+    trips, calls, charges = load_trips(), [], set()
 
     def charge(card: str, idempotency_key: str | None = None) -> None:
         calls.append(card)
@@ -67,3 +72,18 @@ def test_a_charge_whose_response_is_lost_is_kept_only_for_a_booked_trip(ending: 
             trips.app.drain(raises=False)
 
     assert len(charges) == (1 if ending == "retry" else 0)
+
+
+def test_a_trip_is_undone_after_a_crash_in_the_last_attempt_of_its_charge() -> None:
+    trips, undone = load_trips(), []
+    trips.release = trips.refund = lambda key: undone.append(key)
+    with trips.app.testing() as jobs:
+        result = trips.book_trip.enqueue(1, "unlucky")
+        for _ in range(2):
+            trips.app.drain(raises=False)
+            jobs.clock.advance(10)
+        assert trips.app.store.queue().claim_one("crashes").attempts == 3
+        jobs.clock.advance(3600)
+        trips.app.drain(raises=False)
+
+    assert undone == ["hotel-1", "flight-1", f"trips-{result.id}-charge"]
