@@ -381,6 +381,26 @@ def test_a_task_that_rolls_its_session_back_fails_without_writing(shop: Any, wri
     assert (read_statuses(shop.engine), result.record().state) == ([], "dead")
 
 
+@pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
+def test_a_job_takes_no_write_lock_until_it_uses_its_session(shop: Any, load: Load) -> None:
+    load("integrations/sqlalchemy.md", "BEGIN IMMEDIATE", until=r"^with Session")
+
+    @shop.app.task(max_attempts=1)
+    def place_order() -> None:
+        rota.current_job().step("quote", int)
+        shop.send_receipt.enqueue(1)
+        shop.db().add(shop.Order(status="placed"))
+        with shop.db().begin_nested() as savepoint:
+            shop.db().add(shop.Order(status="undone"))
+            shop.db().flush()
+            savepoint.rollback()
+
+    place_order.enqueue()
+
+    assert shop.app.drain() == 2
+    assert read_statuses(shop.engine) == ["placed"]
+
+
 def test_the_session_fixture_shows_committed_jobs(load: Load, tmp_path: Path) -> None:
     shop = load_models(load)
     load("integrations/sqlalchemy.md", "@pytest.fixture")
