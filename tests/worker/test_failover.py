@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import signal
-import threading
+import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from typing import Any, NamedTuple
 
@@ -13,8 +14,9 @@ import pytest
 from redis.crc import key_slot
 
 import rota
+from rota.engines.valkey import executor
 from support.valkey import Cluster, Sentinel, Server
-from support.wait import WAIT_TIMEOUT, until
+from support.wait import until
 
 pytestmark = pytest.mark.long
 
@@ -24,6 +26,7 @@ class Deployment(NamedTuple):
     primary: Server
     replica: Server
     promote: Callable[[], None]
+    sentinel: Sentinel | None = None
 
 
 def with_sentinel(stack: ExitStack) -> Deployment:
@@ -36,7 +39,7 @@ def with_sentinel(stack: ExitStack) -> Deployment:
         sentinel.execute("SENTINEL", "REMOVE", "mymaster")
         sentinel.execute("SENTINEL", "MONITOR", "mymaster", "127.0.0.1", replica.port, 1)
 
-    return Deployment(sentinel.url(), primary, replica, promote)
+    return Deployment(sentinel.url(), primary, replica, promote, sentinel)
 
 
 def with_cluster(stack: ExitStack) -> Deployment:
@@ -76,35 +79,70 @@ def has_unread_enqueue(server: Server) -> bool:
     return any(row[1].endswith(f":{server.port:04X}") and int(row[4].partition(":")[2], 16) > 9000 for row in rows)
 
 
-def test_an_enqueue_that_a_stalled_primary_accepts_is_not_lost(deployment: Deployment, app: rota.App) -> None:
-    primary, receipts = deployment.primary, []
+def run_through_a_stall(app: rota.App, primary: Server, fail_over: Callable[[], None]) -> list[str]:
+    """Run a task whose enqueue meets a stalled primary, which `fail_over` resumes. Return its follow-ups' arguments."""
+    receipts: list[str] = []
+    failovers: list[Future[None]] = []
 
     @app.task
     def send_receipt(text: str) -> None:
         receipts.append(text)
 
-    def fail_over() -> None:
-        try:
-            until(lambda: has_unread_enqueue(primary))
-            deployment.promote()
-        finally:
-            primary.process.send_signal(signal.SIGCONT)
-
-    failover = threading.Thread(target=fail_over)
-
     @app.task(backoff=0)
     def charge() -> None:
-        if failover.ident is None:
+        if not failovers:
             primary.process.send_signal(signal.SIGSTOP)
             until(lambda: is_stopped(primary))
-            failover.start()
-        send_receipt.enqueue("x" * 10_000)
+            failovers.append(threads.submit(lambda: until(lambda: has_unread_enqueue(primary)) and fail_over()))
+        try:
+            send_receipt.enqueue("x" * 10_000)
+        finally:
+            failovers[0].result()
+
+    with ThreadPoolExecutor() as threads:
+        charge.enqueue()
+        app.drain(raises=False)
+    return receipts
+
+
+def test_an_enqueue_that_a_replaced_primary_accepts_is_not_lost(deployment: Deployment, app: rota.App) -> None:
+    def fail_over() -> None:
+        deployment.promote()
+        deployment.primary.process.send_signal(signal.SIGCONT)
+
+    assert run_through_a_stall(app, deployment.primary, fail_over)
+
+
+@pytest.mark.parametrize("deployment", [with_sentinel], indirect=True)
+def test_an_enqueue_waits_for_a_failover_in_progress(
+    deployment: Deployment, app: rota.App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The primary resumes after its replica was promoted, but before the sentinels say so."""
+    monkeypatch.setattr(executor, "MIN_STALL", 0)
+    monkeypatch.setattr(executor, "BRIEF_REPLICATION_TIMEOUT", 0.01)
+
+    def fail_over() -> None:
+        deployment.replica.execute("REPLICAOF", "NO", "ONE")
+        deployment.primary.process.send_signal(signal.SIGCONT)
+        time.sleep(1)
+        deployment.promote()
+
+    assert run_through_a_stall(app, deployment.primary, fail_over)
+
+
+@pytest.mark.parametrize("deployment", [with_sentinel], indirect=True)
+def test_a_job_can_enqueue_without_its_replica_and_the_sentinels(deployment: Deployment, app: rota.App) -> None:
+    receipt = app.task(name="receipt")(lambda: None)
+
+    @app.task(max_attempts=1)
+    def charge() -> None:
+        for server in deployment.replica, deployment.sentinel:
+            server.crash()
+        receipt.enqueue()
 
     charge.enqueue()
-    app.drain(raises=False)
-    failover.join(WAIT_TIMEOUT)
 
-    assert receipts
+    assert app.drain() == 2
 
 
 def test_a_missing_replica_stops_no_write_of_a_job(deployment: Deployment, app: rota.App, running: Any) -> None:

@@ -181,7 +181,7 @@ def test_read_only_role(postgres_url: str) -> None:
         with rota.open(postgres_url.replace("postgres@", "reader@")) as store:
             assert [job.payload for job in store.queue("mail").jobs()] == ["job"]
             assert store.queue("mail").stats().ready == store.overview()[0].ready == 1
-            (job,) = store.queue("mail").peek(5)
+            (job,) = store.queue("mail").jobs()
             assert store.session.engine.queue("mail", {}).watch(job.id) is not None
             with pytest.raises(EngineUnavailable, match="permission denied"):
                 store.queue("mail").enqueue("refused")

@@ -63,7 +63,6 @@ class Config:
         self.redact: Callable[[Any], Any] | None = (
             (lambda job: import_string(redact)(job)) if isinstance(redact, str) else redact
         )
-        self._alias = alias
         self._url: str | None = options.get("url")
 
     @property
@@ -78,8 +77,8 @@ class Config:
             return _database_url(self.database)
         if not self._url:
             raise ImproperlyConfigured(
-                f"the url in OPTIONS is {self._url!r}: set it to the store's URL in TASKS[{self._alias!r}], or remove "
-                "it to keep the jobs in Django's database"
+                f"the url in OPTIONS is {self._url!r}: set it to the store's URL in the TASKS setting, or remove it "
+                "to keep the jobs in Django's database"
             )
         return self._url
 
