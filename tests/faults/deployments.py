@@ -37,6 +37,8 @@ class Outage(NamedTuple):
     """The queues that must keep working meanwhile."""
     partitions: tuple[int, ...] | None = None
     """If given, only the jobs in these partitions of the partitioned queue may lose a lease."""
+    has_two_primaries: bool = False
+    """Whether workers can act on writes that are then discarded. This runs only on request, to check for lost work."""
 
 
 class Deployment(NamedTuple):
@@ -251,14 +253,26 @@ def valkey_sentinel(stack: ExitStack, folder: Path) -> Deployment:
     replicate()
     sentinel = stack.enter_context(closing(valkey.Sentinel(servers[0])))
 
+    def promote() -> None:
+        until(lambda: sentinel.execute("SENTINEL", "FAILOVER", "mymaster") == b"OK")
+        servers.reverse()
+        until(lambda: sentinel.primary_port() == servers[0].port)
+
     @contextmanager
     def failover(fleet: Fleet) -> Iterator[None]:
         servers[0].crash()
         yield
-        until(lambda: sentinel.execute("SENTINEL", "FAILOVER", "mymaster") == b"OK")
-        servers.reverse()
-        until(lambda: int(sentinel.execute("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1]) == servers[0].port)
+        promote()
         servers[1].start()
+        replicate()
+
+    @contextmanager
+    def stalled_primary(fleet: Fleet) -> Iterator[None]:
+        """The old primary resumes after the failover, and accepts the writes that were waiting for it."""
+        with frozen(psutil.Process(servers[0].process.pid)):
+            yield
+            promote()
+        time.sleep(1)
         replicate()
 
     @contextmanager
@@ -267,7 +281,11 @@ def valkey_sentinel(stack: ExitStack, folder: Path) -> Deployment:
             yield
         replicate()
 
-    outages = {"failover": Outage(failover), "missing replica": Outage(missing_replica, 0, ("threads", "cron"))}
+    outages = {
+        "failover": Outage(failover),
+        "stalled primary": Outage(stalled_primary, has_two_primaries=True),
+        "missing replica": Outage(missing_replica, 0, ("threads", "cron")),
+    }
     return Deployment(f"{sentinel.url()}&replicas=1&{TIMEOUTS}", outages)
 
 

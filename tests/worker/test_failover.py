@@ -14,7 +14,7 @@ import pytest
 from redis.crc import key_slot
 
 import rota
-from rota.engines.valkey import executor
+from rota.engines.valkey import connection, executor
 from support.valkey import Cluster, Sentinel, Server
 from support.wait import until
 
@@ -118,7 +118,7 @@ def test_an_enqueue_waits_for_a_failover_in_progress(
     deployment: Deployment, app: rota.App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The primary resumes after its replica was promoted, but before the sentinels say so."""
-    monkeypatch.setattr(executor, "MIN_STALL", 0)
+    monkeypatch.setattr(connection, "MIN_STALL", 0)
     monkeypatch.setattr(executor, "BRIEF_REPLICATION_TIMEOUT", 0.01)
 
     def fail_over() -> None:
