@@ -178,8 +178,8 @@ def test_prefetched_jobs_are_released_before_the_grace_period(store: rota.Store,
     run = running(worker)
     assert started.wait(WAIT_TIMEOUT)
     worker.stop()
-    until(lambda: queue.stats().processing == 1)
-    assert queue.stats().pending == 500
+    # A claim that was already under way can still lease some jobs, so read both counts at once.
+    until(lambda: ((stats := queue.stats()).processing, stats.pending) == (1, 500))
     assert run.is_alive()
     go.set()
     run.join()
