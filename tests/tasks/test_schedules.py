@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import rota
+from rota.testing import ManualClock
 
 DAY = 86_400
 RUNS: list[str] = []
@@ -79,6 +80,45 @@ def test_schedule_names_must_be_unique(app: rota.App) -> None:
     other = rota.JobSpec("x", name="digest")
     with pytest.raises(ValueError, match=r"two schedules are named 'digest'.*name="):
         app.schedule("@daily", other)
+
+
+@pytest.mark.parametrize("is_in_library", [False, True])
+def test_a_renamed_task_must_name_its_schedule(url: str, is_in_library: bool) -> None:
+    """Contract: S4."""
+    clock, runs = ManualClock(), []
+    with rota.open(url, clock=clock) as store:
+        old, new = rota.App(store), rota.App(store)
+        owner = rota.App() if is_in_library else new
+        if is_in_library:
+            new.include(owner)
+        old.schedule(DAY, old.task(name="bill")(lambda: runs.append("old")).item())
+        old.drain()
+        task = owner.task(name="bill_customers", aliases=["retired", "bill"])(lambda: runs.append("new"))
+
+        for app in (new, owner):
+            for item in (task.item(), task.using(priority=1).item(), new.by_name("bill_customers").item()):
+                with pytest.raises(ValueError, match=r"'bill_customers' has aliases.* name= that `rota schedules`"):
+                    app.schedule(DAY, item)
+        (listed,) = store.schedules.list()
+        owner.schedule(DAY, task.item(), name=listed.name)
+        new.drain()
+        clock.advance(DAY)
+        new.drain()
+        old.drain()
+
+        assert runs == ["new"]
+
+
+def test_a_schedule_that_a_rename_leaves_alone_needs_no_name(app: rota.App) -> None:
+    app.task(name="new", aliases=["old"])(lambda: RUNS.append("new"))
+    app.schedule(60, app.by_name("old").item())
+
+    with app.testing() as jobs:
+        app.drain()
+        jobs.clock.advance(60)
+        app.drain()
+
+    assert RUNS.count("new") == 1
 
 
 def test_a_declaration_may_be_repeated() -> None:

@@ -205,8 +205,9 @@ class Serializer:
 class TypedCodec(Generic[T]):
     """A codec for payloads of one type, such as a dataclass or a pydantic model.
 
-    Fields with defaults may be missing from stored payloads, so you can add fields while jobs are waiting. Job results
-    may be either of the same type or plain JSON.
+    Fields with defaults may be missing from stored payloads, so you can add fields while jobs are waiting. Deploy the
+    consumers first, because older ones refuse a dataclass's new field and drop a model's. Job results may be either of
+    the same type or plain JSON.
 
     Args:
         type_: The payload type: any annotation that pydantic can convert to JSON and back.
