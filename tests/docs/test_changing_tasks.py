@@ -1,0 +1,136 @@
+"""The advice in "Changing tasks safely" works, and its warnings are true. Contract: P5, P6, S4, K10, F1, F4, F9."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from datetime import UTC, datetime
+from pathlib import Path
+from textwrap import dedent
+from types import ModuleType
+from typing import Any
+
+import pytest
+from changes import CHANGES, DEAD, DJANGO_CHANGES, FAILS, PRELUDE, WAITS, Change
+from runner import read_blocks
+
+import rota
+from rota.testing import ManualClock
+from support.cli import Cli
+
+PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "changing-tasks.md").read_text(encoding="utf-8")
+(LOOKUP,) = read_blocks(PAGE)
+
+
+class Site:
+    """A store and its clock, which the releases of one application share."""
+
+    def __init__(self, url: str, cli: Cli, monkeypatch: pytest.MonkeyPatch, stack: ExitStack) -> None:
+        self._url, self._cli, self._monkeypatch, self._stack = url, cli, monkeypatch, stack
+        # The CLI uses the real time, so what it makes ready must be in this clock's past.
+        self.clock = ManualClock(datetime(2100, 1, 1, 12, tzinfo=UTC))
+        self.store = stack.enter_context(rota.open(url, clock=self.clock))
+        self.effects: list[Any] = []
+        self._django: dict[str, Any] = {}
+
+    def use_django(self) -> None:
+        from contrib.project import project
+
+        site = self._stack.enter_context(project(self._url, store={"clock": self.clock}))
+        self._django = {"app": site.app, "task": site.jobs.task}
+
+    def deploy(self, release: str) -> Any:
+        """Import a release as the module `shop`, in place of the previous one."""
+        module = ModuleType("shop")
+        self._monkeypatch.setitem(sys.modules, "shop", module)
+        names = {"app": rota.App(self.store), "clock": self.clock, "note": self.effects.append, "cli": self._cli}
+        vars(module).update(names | self._django)
+        exec(compile(PRELUDE + LOOKUP.text + dedent(release), "shop.py", "exec", dont_inherit=True), vars(module))
+        return module
+
+    def outcome(self) -> list[Any]:
+        jobs = [job for name in self.store.queues() for job in self.store.queue(name).jobs() if job.state != "done"]
+        return self.effects + [DEAD if job.state == "dead" else FAILS if job.attempts else WAITS for job in jobs]
+
+
+@pytest.fixture
+def site(url: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    monkeypatch.delenv("ROTA_URL", raising=False)
+    with ExitStack() as stack:
+        yield Site(url, Cli(url, capsys, monkeypatch), monkeypatch, stack)
+
+
+def find_change(row: str, case: str) -> Change:
+    (change,) = [change for change in CHANGES if (change.row, change.case) == (row, case)]
+    return change
+
+
+def test_every_row_has_cases() -> None:
+    rows = re.findall(r"^\| (?!Change \|)(.+?) \|", PAGE, re.MULTILINE)
+
+    assert rows == list(dict.fromkeys(change.row for change in CHANGES))
+
+
+@pytest.mark.parametrize("engine", ["sqlite"])
+@pytest.mark.parametrize("direction", ["upgrade", "rollback"])
+@pytest.mark.parametrize("change", CHANGES, ids=lambda change: f"{change.row}: {change.case}")
+def test_work_passes_between_releases_as_the_page_says(site: Site, change: Change, direction: str) -> None:
+    first, second = (change.old, change.new) if direction == "upgrade" else (change.new, change.old)
+    if change in DJANGO_CHANGES:
+        site.use_django()
+
+    started = site.deploy(first).start()
+    release = site.deploy(second)
+    release.resume(started)
+    release.app.drain(raises=False)
+
+    assert site.outcome() == getattr(change, direction)
+
+
+def test_a_job_that_waited_runs_on_a_new_worker_unless_it_is_a_day_old(site: Site) -> None:
+    change = find_change("Add a parameter or field", "parameters, at once")
+    old, new = site.deploy(change.old), site.deploy(change.new)
+    new.start()
+    site.clock.advance(86_401)
+    new.start()
+
+    old.app.drain(raises=False)
+    assert site.outcome() == [DEAD, WAITS]
+    site.clock.advance(60)
+    new.app.drain()
+    assert site.outcome() == [{"order": 7, "cents": 500}, DEAD]
+
+
+@pytest.mark.parametrize("keep_done", [0, 60])
+def test_the_error_for_a_moved_job_leads_to_it(site: Site, keep_done: int) -> None:
+    old, new = rota.App(site.store), rota.App(site.store)
+    new.queue("default")
+    job_id = old.task(name="report", keep_done=60)(lambda: "sales").enqueue().id
+    task = new.task(name="report", queue="billing", keep_done=keep_done)(lambda: "sales")
+    new.drain()
+
+    with pytest.raises(ValueError, match=r"other than 'billing', use task\.using\(queue=\.\.\.\)\.get_result\(id\)"):
+        task.get_result(job_id).get(0)
+    assert task.using(queue="default").get_result(job_id).get(0) == "sales"
+
+
+def test_the_error_for_changed_items_leads_to_a_recovery(site: Site) -> None:
+    change = find_change("Change the items of a `gather`", "a new field")
+    older = site.deploy(change.old).start()
+    new = site.deploy(change.new)
+    newer = new.start()
+    new.resume(older)
+    new.app.drain(raises=False)
+    error = site.store.get_job(older).last_error
+    assert re.search("new field of a dataclass.* restore the old items for the jobs that gathered before", error)
+
+    old_item = "rota.JobSpec({'line': {'sku': sku}}, name='by_value')"
+    new_item = "by_value.item(Value(sku))"
+    fixed = site.deploy(change.new.replace(new_item, f"({old_item} if job.id < {newer} else {new_item})"))
+    site.store.queue().redrive([older])
+    fixed.resume(newer)
+    fixed.app.drain()
+
+    assert site.outcome() == [[1, 2], [1, 2]]
