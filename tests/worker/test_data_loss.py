@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
@@ -11,7 +12,7 @@ import pytest
 import rota
 from rota.worker.maintenance import reporter
 from support.valkey import Server
-from support.wait import until
+from support.wait import FOREVER, until
 from support.workers import logged
 
 
@@ -88,3 +89,40 @@ def test_only_what_is_missing_is_restored(app: rota.App, server: Server) -> None
     assert (options(app, "limited").max_running, list(options(app, "limited").limits)) == (7, ["api"])
     assert [limit.rate for limit in app.store.limits()] == ["9/s"]
     assert app.store.schedules.get("yearly") == changed
+
+
+@pytest.mark.parametrize("partitions", [1, 2])
+def test_ordered_is_restored_once_the_queue_is_empty(
+    server: Server, running: Any, monkeypatch: pytest.MonkeyPatch, caplog: Any, partitions: int
+) -> None:
+    monkeypatch.setattr(reporter, "INTERVAL", 0.02)
+    reporting, step = threading.Lock(), reporter.Reporter.step
+
+    def locked_step(self: reporter.Reporter) -> float:
+        with reporting:
+            return step(self)
+
+    monkeypatch.setattr(reporter.Reporter, "step", locked_step)
+    with closing(rota.App(server.url())) as app, rota.open(server.url()) as producer:
+        app.queue("orders", ordered=True, partitions=partitions, rate_per_group="100/s")
+        app.task(name="apply", queue="orders")(lambda: None)
+        worker = running(app)
+        until(lambda: options(app, "orders").rate_per_group)
+        wait_for_reports(app)
+        with reporting:  # The producer must be there before the worker notices the loss.
+            server.execute("FLUSHDB")
+            job_id = producer.queue("orders").enqueue({}, name="apply", delay=FOREVER)
+        until(lambda: logged(caplog, "restore_failed") and options(app, "orders").rate_per_group)
+        wait_for_reports(app)
+        producer.configure("orders", rate_per_group=None)
+        assert not options(app, "orders").ordered
+
+        assert producer.queue("orders").run_now(job_id)
+
+        until(lambda: options(app, "orders").ordered)
+        assert options(app, "orders").rate_per_group is None
+        assert [len(logged(caplog, event)) for event in ("store_reset", "restore_failed")] == [1, 1]
+        producer.configure("orders", ordered=False)
+        wait_for_reports(app)
+        assert not options(app, "orders").ordered
+        worker.stop()
