@@ -385,3 +385,27 @@ def test_pydantic_models() -> None:
             models.encode(wrong)
     with pytest.raises(PayloadError, match=r"payload.n"):
         models.decode('{"n": "many"}')
+
+
+class Float64(float):
+    """Like `numpy.float64`, it has its own repr, and answers `==` with something other than a bool."""
+
+    __hash__ = float.__hash__
+
+    def __eq__(self, other: object) -> Any:
+        return int(float(self) == other)
+
+    def __repr__(self) -> str:
+        return f"Float64({float(self)})"
+
+
+@pytest.mark.parametrize("annotation", [float, int | float, Any], ids=str)
+def test_numpy_style_float_arrives_as_a_float(annotation: Any) -> None:
+    codec = TypedCodec(dict[str, annotation])
+
+    assert repr(codec.decode(codec.encode({"mean": Float64(0.5)}))) == "{'mean': 0.5}"
+
+
+def test_numpy_style_float_is_refused_if_it_would_change() -> None:
+    with pytest.raises(PayloadError, match="would arrive"):
+        TypedCodec(Annotated[float, pydantic.AfterValidator(lambda number: number * 2)]).encode(Float64(0.5))

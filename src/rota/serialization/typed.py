@@ -465,8 +465,11 @@ def _is_equal(sent: Any, received: Any) -> bool:
         return sent.isoformat() == received.isoformat() and (sent.tzinfo is None) == (received.tzinfo is None)
     if isinstance(sent, float | Decimal) and repr(sent) == repr(received):
         return True  # NaN is not equal to itself.
-    # Arrays and SQL expressions answer `==` with an object.
-    return (sent == received) is True
+    # Arrays and SQL expressions answer `==` with an object. So do numpy's subclasses of float and complex.
+    return (sent == received) is True or any(
+        isinstance(sent, kind) and isinstance(received, kind) and kind.__repr__(sent) == kind.__repr__(received)
+        for kind in (float, complex)
+    )
 
 
 def _describe_change(sent: Any, received: Any) -> str:
