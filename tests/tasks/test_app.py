@@ -158,6 +158,8 @@ def test_discovery_reports_name_clashes_and_empty_searches(shop: Any, module: st
         (lambda app, task: task.get_result(1).revoke(), ".cancel()"),
         (lambda app, task: app.task(bind=True), "current_job()"),
         (lambda app, task: app.task(max_retries=3), "max_attempts="),
+        (lambda app, task: app.task(time_limit=1), "timeout=..., processes=True"),
+        (lambda app, task: app.task(soft_time_limit=1), "timeout=..., processes=True"),
         (lambda app, task: app.on_failure, "on_dead"),
         (lambda app, task: app.send_task("send"), "by_name("),
         (lambda app, task: rota.App("shop", broker="redis://"), "first argument"),
@@ -171,6 +173,43 @@ def test_celery_habits_get_an_error_with_the_equivalent(
         habit(app, app.task(lambda order: None, name="send"))
 
     assert equivalent in str(caught.value)
+
+
+@pytest.mark.parametrize("option", [{"default_retry_delay": 60}, {"retry_kwargs": {"countdown": 60}}], ids=str)
+def test_the_hint_for_a_fixed_retry_delay_gives_one(app: rota.App, option: dict[str, Any]) -> None:
+    with pytest.raises(TypeError, match="backoff=lambda attempt, error: seconds"):
+        app.task(**option)
+    task = app.task(lambda: 1 / 0, name="divide", backoff=lambda attempt, error: 60)
+
+    with app.testing() as jobs:
+        result: Any = task.enqueue()
+        for _ in range(2):
+            app.drain(raises=False)
+            assert result.record().run_at - jobs.clock.now() == pytest.approx(60)
+            jobs.clock.advance(60)
+
+
+def test_the_hint_for_rate_limit_limits_the_task(app: rota.App) -> None:
+    with pytest.raises(TypeError, match=r"app.queue\(name, rate=...\), with queue=name on the task"):
+        app.task(rate_limit="1/h")  # type: ignore[call-overload]
+    app.queue("mail", rate="1/h")
+    task = app.task(lambda: None, name="send", queue="mail")
+
+    with app.testing():
+        app.enqueue_many([task.item(), task.item()])
+        assert app.drain() == 1
+
+
+@pytest.mark.parametrize("name", ["failed", "ready", "state", "status", "successful"])
+def test_the_hint_for_a_results_state_warns_that_the_record_may_be_gone(app: rota.App, name: str) -> None:
+    with app.testing():
+        dropped: Any = app.task(lambda: None, name="dropped").enqueue()
+        kept: Any = app.task(lambda: None, name="kept", keep_done=60).enqueue()
+        app.drain()
+
+        with pytest.raises(AttributeError, match=r"record\(\) is None once the job has succeeded.*keep_done="):
+            getattr(dropped, name)
+        assert (dropped.record(), kept.record().state) == (None, "done")
 
 
 @pytest.mark.parametrize(

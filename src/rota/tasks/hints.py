@@ -41,21 +41,22 @@ TASK_ATTRIBUTES = {
     "si": "use .item(...)",
     "signature": "use .item(...)",
 }
+_TIME_LIMIT = "use @app.task(timeout=..., processes=True), as threads cannot be stopped. Async tasks need only timeout="
 TASK_OPTIONS = {
     "acks_late": "remove it, jobs are always acknowledged after they have run",
     "autoretry_for": "use retry_on=",
     "base": "use task_defaults=, hooks such as @app.on_dead, or @app.around",
     "bind": "call rota.current_job() in the task",
-    "default_retry_delay": "use backoff=",
+    "default_retry_delay": "use backoff=lambda attempt, error: seconds, as a numeric backoff doubles with each retry",
     "dont_autoretry_for": "use fail_on=",
     "ignore_result": "use keep_done=0",
     "max_retries": "use max_attempts=, which also counts the first attempt",
-    "rate_limit": "use app.queue(name, rate=...)",
+    "rate_limit": "use app.queue(name, rate=...), with queue=name on the task",
     "retry_backoff": "use backoff=",
     "retry_jitter": "remove it, the backoff always has jitter",
-    "retry_kwargs": "use max_attempts= and backoff=",
-    "soft_time_limit": "use timeout=",
-    "time_limit": "use timeout=",
+    "retry_kwargs": "use max_attempts= and, for a fixed countdown, backoff=lambda attempt, error: seconds",
+    "soft_time_limit": _TIME_LIMIT,
+    "time_limit": _TIME_LIMIT,
 }
 _TASK_WIDE = ("timeout", "max_attempts", "backoff", "keep_done", "keep_dead", "retry_on", "fail_on", "processes")
 JOB_OPTIONS = {
@@ -69,14 +70,11 @@ JOB_OPTIONS = {
     "task_id": "use .using(unique_key=...) to deduplicate jobs",
     **{name: f"use @app.task({name}=...), which applies to all jobs of the task" for name in _TASK_WIDE},
 }
+_STATE = "use .record().state, but .record() is None once the job has succeeded, unless its result is kept (keep_done=)"
 RESULT_ATTRIBUTES = {
-    "failed": "use .record().state",
-    "ready": "use .record().state",
+    **dict.fromkeys(("failed", "ready", "state", "status", "successful"), _STATE),
     "result": "use .get(wait=...)",
     "revoke": "use .cancel()",
-    "state": "use .record().state",
-    "status": "use .record().state",
-    "successful": "use .record().state",
     "task_id": "use .id",
 }
 
