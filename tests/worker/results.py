@@ -67,12 +67,13 @@ FUNCTIONS: dict[str, Callable[[Any], Any]] = {
 }
 MESSAGES = {
     "coroutine": "returned a coroutine that was never awaited",
-    "generator": "returned a generator, so its body never ran",
-    "async_generator": "returned a generator, so its body never ran",
+    "generator": "returned a lazy generator that was never consumed",
+    "async_generator": "returned a lazy async_generator that was never consumed",
     "lazy": "returned a lazy map",
     "awaitable": "returned a Request that was never awaited",
     "outcome": "returned Fail(…): raise it",
 }
+NOT_RETRIED = ("generator", "async_generator", "lazy")
 
 
 class Unloadable:

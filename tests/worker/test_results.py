@@ -171,8 +171,30 @@ class TestUnfinishedWork:
             worker.close()
         else:
             running(worker)
-            until(lambda: counts(worker) == {"retried": 1})
+            until(lambda: counts(worker) == {"failed" if what in results.NOT_RETRIED else "retried": 1})
         self.check(queue)
+
+
+@pytest.mark.parametrize("iterator", [(n for n in [1]), map(str, [1]), filter(None, [1])], ids=["gen", "map", "filter"])
+def test_returning_a_lazy_iterator_does_not_repeat_the_work(style: str, iterator: Any) -> None:
+    """Contract: K12."""
+    app, sent = rota.App("memory://"), []
+
+    def send(mail: str) -> Any:
+        sent.append(mail)
+        return iterator if mail == "report" else list(iterator)
+
+    task = app.task(as_style(style, send), name="send", backoff=0, keep_done=60)
+    with app.testing():
+        result = task.enqueue("report")
+        app.drain(raises=False)
+        assert sent == ["report"]
+        with pytest.raises(rota.JobDead, match="collect its items in a list"):
+            result.get(wait=0)
+
+        result = task.enqueue("as advised")
+        app.drain()
+        assert isinstance(result.get(wait=0), list)
 
 
 def test_returning_a_running_asyncio_task_succeeds(manual_store: rota.Store) -> None:

@@ -77,8 +77,9 @@ def test_unfinished_work_is_an_error(running: Callable[..., WorkerThread]) -> No
     running(app)
     for number, (what, message) in enumerate(results.MESSAGES.items(), 1):
         result = act.enqueue("not done", what)
-        until(lambda number=number: counts(app) == {"retried": number})
+        until(lambda number=number: sum(counts(app).values()) == number)
         assert message in record(result).last_error
+        assert (record(result).state == "dead") == (what in results.NOT_RETRIED)
 
 
 @pytest.mark.long
