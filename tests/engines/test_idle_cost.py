@@ -14,7 +14,9 @@ import psycopg
 import pytest
 
 import rota
+from rota.client._sync.queue import sweep_jobs
 from rota.testing import ManualClock
+from rota.worker.maintenance import sweeper
 from support.wait import WAIT_TIMEOUT, until
 
 DAY = 86_400
@@ -64,8 +66,8 @@ def test_idle_workers_do_not_read_waiting_jobs(
 
     from rota.contrib.celery import Transport
 
-    swept, sweep = set[str](), rota.Queue.sweep_expired
-    monkeypatch.setattr(rota.Queue, "sweep_expired", lambda queue: (sweep(queue), swept.add(queue.name))[0])
+    swept = set[str]()
+    monkeypatch.setattr(sweeper, "sweep_jobs", lambda context: (sweep_jobs(context), swept.add(context.name))[0])
 
     def native_worker(queue: rota.Queue) -> None:
         app = rota.App(store)

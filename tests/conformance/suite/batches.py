@@ -450,6 +450,20 @@ def test_cancelling_a_batch_deletes_a_pending_callback(store: Any, queue: Any) -
         assert job is None or job.ack()
 
 
+def test_sweep_deletes_old_batches_and_their_dead_members(store: Any, queue: Any, clock: ManualClock) -> None:
+    """Contract: B3, Q12."""
+    queue.start_batch([JobSpec("member", keep_dead=DAY)], JobSpec("then"), when="settled")
+    assert queue.claim_one().fail()
+    clock.set(1000 + 7 * DAY - 0.000001)
+    queue.sweep_expired()
+    assert (len(store.batches()), queue.stats().dead) == (1, 1)
+
+    clock.set(1000 + 7 * DAY)
+
+    assert queue.sweep_expired() == 0
+    assert (len(store.batches()), queue.stats().dead) == (0, 0)
+
+
 def test_batch_is_deleted_a_week_after_it_finishes(store: Any, queue: Any, clock: ManualClock) -> None:
     """Contract: B3."""
     ended = queue.start_batch([], JobSpec("then"))

@@ -1,4 +1,4 @@
-"""Batches whose members finish in transactions that cannot see each other."""
+"""Batches whose members finish in transactions that cannot see each other, and the deletion of old batches."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import psycopg
 import pytest
 
 import rota
+from rota.model import rules
+from rota.testing import ManualClock
 from support.wait import until
 
 
@@ -108,3 +110,17 @@ def test_batch_that_is_cancelled_during_its_check_has_no_callback(store: rota.St
         connection.commit()
 
         assert count.result() == 0
+
+
+@pytest.mark.long
+def test_one_sweep_deletes_more_than_a_chunk_of_batches(postgres_url: str) -> None:
+    """Contract: B3, Q12."""
+    with rota.open(postgres_url, clock=(clock := ManualClock())) as store:
+        queue = store.queue("parts")
+        for _ in range(rules.CHUNK_SIZE + 1):
+            queue.start_batch([], rota.JobSpec("then"))
+        clock.advance(7 * 86_400)
+
+        queue.sweep_expired()
+
+        assert store.batches() == []

@@ -44,5 +44,7 @@ class PostgresBatches:
 
     @operation
     def maintain(self) -> Steps[int | None]:
-        ((next_call_at,),) = yield MAINTAIN, (self._now(),)
+        next_call_at = 0
+        while next_call_at == 0:
+            ((next_call_at,),) = yield MAINTAIN, (self._now(),)
         return None if next_call_at is None else int(next_call_at)
