@@ -175,11 +175,21 @@ def test_progress_in_a_transaction(store: Any, queue: Any) -> None:
     assert queue.get_job(job_id).progress == (0.5, "")
 
 
+def test_progress_allows_for_rounding_errors(queue: Any) -> None:
+    """Contract: Q16."""
+    job_id = queue.enqueue("x")
+    job = queue.claim_one()
+    for done, stored in ((1.0000000000000007, 1), (-7e-16, 0)):
+        job.progress(done)
+        assert job.heartbeat()
+        assert queue.get_job(job_id).progress == (stored, "")
+
+
 def test_progress_goes_from_0_to_1(queue: Any) -> None:
     """Contract: C6, Q16."""
     queue.enqueue("x")
     job = queue.claim_one()
-    for done in (-0.1, 1.1, float("nan"), float("inf")):
+    for done in (-0.01, 1.01, float("nan"), float("inf")):
         with pytest.raises(ValueError, match="from 0 to 1"):
             job.progress(done)
     for invalid in (("0.5", ""), (True, ""), (0.5, None)):

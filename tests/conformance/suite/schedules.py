@@ -388,6 +388,23 @@ def test_overlap_skip_waits_for_the_previous_job(store: Any, queue: Any, clock: 
     assert fire_times_of(queue) == ["1970-01-01T00:20:40Z"]
 
 
+@pytest.mark.parametrize(("lease", "is_skipped"), [(None, False), (59.999999, False), (60, True), (60.000001, True)])
+def test_overlap_skip_counts_an_expired_job_while_its_lease_is_valid(
+    store: Any, queue: Any, clock: ManualClock, tick: Tick, lease: float | None, is_skipped: bool
+) -> None:
+    """Contract: S6."""
+    store.schedules.put("sync", 60, JobSpec("digest", queue="mail", expires=50), overlap="skip")
+    clock.set(1060)
+    tick()
+    assert lease is None or queue.claim_one(visibility=lease)
+    clock.set(1120)
+    assert queue.claim_one() is None  # The engine may set the expired job aside.
+
+    tick()
+
+    assert claimed(queue) == ([] if is_skipped else ["digest"])
+
+
 def test_jitter_delays_the_job_but_not_its_fire_time(store: Any, queue: Any, clock: ManualClock, tick: Tick) -> None:
     """Contract: S6."""
     store.schedules.put("poll", 60, MAIL, jitter=30, missed="all")

@@ -50,6 +50,11 @@ def is_lease_expired(claim_expires_at: int, now: int) -> bool:
     return claim_expires_at < now
 
 
+def has_valid_lease(job: JobRow, now: int) -> bool:
+    """Return whether a worker holds a job, as it may even after the job has expired."""
+    return job.claim_expires_at is not None and not is_lease_expired(job.claim_expires_at, now)
+
+
 def is_exhausted(attempts: int, max_attempts: int | None) -> bool:
     """Return whether a job has no attempts left."""
     return max_attempts is not None and attempts >= max_attempts
@@ -190,6 +195,6 @@ def encode_progress(done: float, text: str) -> str:
     """Validate a progress report and encode it as the JSON list `[done, text]`."""
     if isinstance(done, bool) or not isinstance(done, int | float) or not isinstance(text, str):
         raise TypeError(f"progress takes a number from 0 to 1 and a str, got {done!r} and {text!r:.80}")
-    if not 0 <= done <= 1:
+    if not -1e-6 <= done <= 1 + 1e-6:  # A sum of fractions can overshoot by a rounding error.
         raise ValueError(f"progress must be from 0 to 1, got {done!r}")
-    return json.dumps([float(done), clean_error(text) or ""], ensure_ascii=False)
+    return json.dumps([float(min(max(done, 0), 1)), clean_error(text) or ""], ensure_ascii=False)
