@@ -6,11 +6,13 @@ import http.client
 import os
 import re
 import socket
+import subprocess
 import sys
 import threading
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -19,6 +21,7 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import httpx2
+import psycopg
 import pytest
 import requests
 import rq
@@ -30,7 +33,8 @@ from sqlalchemy.orm import scoped_session, sessionmaker
 
 import rota
 from rota.testing import Testing as Jobs
-from support.wait import WAIT_TIMEOUT
+from rota.worker import policy
+from support.wait import WAIT_TIMEOUT, until
 
 DOCS = Path(__file__).parents[2] / "docs"
 HOUR, DAY = 3600, 86_400
@@ -42,6 +46,11 @@ def read_block(page: str, marker: str) -> str:
     """Return the first Python block of a page that contains `marker`."""
     blocks = read_blocks((DOCS / page).read_text(encoding="utf-8"))
     return next(block.text for block in blocks if block.kind == "python" and marker in block.text)
+
+
+def read_inline_code(page: str, pattern: str) -> list[str]:
+    """Return the inline code spans of a page that match `pattern`."""
+    return re.findall(f"`({pattern})`", (DOCS / page).read_text(encoding="utf-8"))
 
 
 @pytest.fixture
@@ -212,6 +221,146 @@ def test_scheduled_and_deferred_rq_jobs_count_as_left(
     assert capsys.readouterr().out == "2 jobs left\n"
 
 
+# Ordered workflows
+
+
+class Account:
+    """A balance of 100, and a workflow that checks it, waits and withdraws 80. Only one such withdrawal may pass."""
+
+    def __init__(self) -> None:
+        self.app, self.balance, self.is_down = rota.App(), 100, False
+        options = ", ".join(read_inline_code("guides/workflow-limits.md", r'on_dead="\w+"(?=`, and redrive)'))
+        self.app.queue("accounts", ordered=True, **eval(f"dict({options})"))
+
+        @self.app.task(queue="accounts")
+        def withdraw() -> None:
+            job = rota.current_job()
+            if job.step("check", self.check):
+                job.sleep("cooling off", HOUR)
+                job.step("debit", self.debit)
+
+        self.withdraw = withdraw.using(group="account-1")
+
+    def check(self) -> bool:
+        if self.is_down:
+            self.is_down = False
+            raise rota.Fail("the bank is down")
+        return self.balance >= 80
+
+    def debit(self) -> None:
+        self.balance -= 80
+
+
+def finish_withdrawals(account: Account, jobs: Jobs) -> None:
+    for _ in range(3):
+        account.app.drain()
+        jobs.clock.advance(HOUR)
+    assert jobs.records() == []
+
+
+def test_a_redriven_workflow_does_not_run_during_the_wait_of_the_next_one() -> None:
+    account = Account()
+    with account.app.testing() as jobs:
+        account.is_down = True
+        first = account.withdraw.enqueue()
+        account.withdraw.enqueue()
+        account.app.drain(raises=False)
+
+        jobs.store.queue("accounts").redrive([first.id])
+        jobs.store.queue("accounts").resume("account-1")
+        finish_withdrawals(account, jobs)
+
+    assert account.balance == 20
+
+
+def test_a_workflow_that_commits_late_does_not_run_during_the_wait_of_the_next_one(postgres_url: str) -> None:
+    account, locks = Account(), read_inline_code("guides/workflow-limits.md", "SELECT [^`]+")
+
+    def request(connection: psycopg.Connection[Any]) -> None:
+        for lock in locks:
+            connection.execute(lock, [1])
+        account.withdraw.using(tx=connection).enqueue()
+
+    def request_and_commit() -> None:
+        request(fast)
+        fast.commit()
+
+    def is_blocked() -> bool:
+        return slow.execute("SELECT pg_blocking_pids(%s) != '{}'", [fast_pid]).fetchall() == [(True,)]
+
+    with (
+        account.app.testing(postgres_url) as jobs,
+        psycopg.connect(postgres_url) as fast,
+        ThreadPoolExecutor(1) as pool,
+        psycopg.connect(postgres_url) as slow,
+    ):
+        fast_pid = fast.info.backend_pid
+        slow.execute("CREATE TABLE accounts AS SELECT 1 AS id")
+        slow.commit()
+
+        request(slow)
+        second = pool.submit(request_and_commit)
+        until(lambda: second.done() or is_blocked())
+        account.app.drain()
+        slow.commit()
+        second.result(WAIT_TIMEOUT)
+        slow.execute("DROP TABLE accounts")
+        slow.commit()
+        finish_withdrawals(account, jobs)
+
+    assert account.balance == 20
+
+
+# Testing
+
+SHOP = """
+import rota
+
+app = rota.App()
+
+@app.task
+def send_welcome() -> None: ...
+"""
+
+TESTS_THAT_ENQUEUE_OUTSIDE_THE_FIXTURE = """
+import unittest
+import pytest
+from shop import app, send_welcome
+
+webhooks = app.store.queue("webhooks")
+
+@pytest.fixture(scope="module")
+def user():
+    send_welcome.enqueue()
+
+def test_order(user, jobs):
+    webhooks.enqueue("paid")
+    assert jobs.enqueued() == []
+
+class Users(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        send_welcome.enqueue()
+
+    def test_nothing(self): ...
+"""
+
+
+@pytest.mark.long
+def test_the_conftest_keeps_wider_fixtures_out_of_the_real_store(tmp_path: Path) -> None:
+    (tmp_path / "conftest.py").write_text(read_block("guides/testing.md", "# conftest.py"))
+    (tmp_path / "shop.py").write_text(SHOP)
+    (tmp_path / "test_shop.py").write_text(TESTS_THAT_ENQUEUE_OUTSIDE_THE_FIXTURE)
+    url = f"sqlite:///{tmp_path}/real.db"
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(("ROTA_", "PYTEST_"))}
+    environment |= {"ROTA_URL": url, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    with rota.open(url) as store:
+        subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=environment, check=True, timeout=120)
+
+        assert [job for name in store.queues() for job in store.queue(name).jobs()] == []
+
+
 # Sagas
 
 
@@ -286,6 +435,59 @@ def test_a_saga_compensates_after_a_crash_in_its_last_attempt(load: Load, capsys
         saga.app.drain(raises=False)
 
     assert capsys.readouterr().out.endswith("undoing dinner\nundoing room\n")
+
+
+@pytest.mark.long
+def test_a_saga_is_not_undone_while_its_timed_out_step_is_running(load: Load, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(policy, "MAX_OVERRUN", 0)  # Otherwise, the worker waits a minute for the thread.
+    events, has_died, may_book = [], threading.Event(), threading.Event()
+
+    def call_hotel(action: str, name: str) -> None:
+        if action == "booking":
+            may_book.wait(WAIT_TIMEOUT)
+        events.append(f"{action} {name}")
+
+    app = rota.App("memory://", task_defaults={"timeout": 1, "max_attempts": 1})
+    with monkeypatch.context() as patch:
+        patch.setattr(rota, "App", lambda: app)
+        load("guides/sagas.md", "# stays.py", print=call_hotel)
+    saga = load("guides/sagas.md", "@book_stay.on_dead")
+    saga.book_stay.on_dead(lambda job, error: has_died.set())  # Runs after the guide's hook.
+    result = saga.book_stay.enqueue()
+
+    with ThreadPoolExecutor(1) as pool:
+        worker = pool.submit(app.run)
+        try:
+            assert has_died.wait(WAIT_TIMEOUT)
+            until(lambda: events or result.record().state == "dead")
+            may_book.set()
+            until(lambda: "booking room" in events)
+            result.cancel()
+            until(lambda: result.record() is None)
+        finally:
+            may_book.set()
+            app.stop()
+        worker.result()
+    app.close()
+
+    assert events == ["booking room", "undoing room"]
+
+
+# Batches
+
+
+def test_a_callback_that_outlives_its_batch_succeeds(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+    load("guides/batches.md", "# shop.py")
+    shop = load("guides/batches.md", "def report", until="^rows =")
+    with shop.app.testing() as jobs:
+        shop.app.start_batch([shop.import_row.item("tea")], then=shop.report.using(delay=8 * DAY).item())
+        shop.app.drain()
+        jobs.clock.advance(8 * DAY)
+        jobs.store.session.engine.batches.maintain()
+
+        assert shop.app.drain() == 1
+
+    assert "no longer stored" in capsys.readouterr().out
 
 
 # Listings
@@ -379,6 +581,49 @@ def test_a_task_that_rolls_its_session_back_fails_without_writing(shop: Any, wri
     shop.app.drain(raises=False)
 
     assert (read_statuses(shop.engine), result.record().state) == ([], "dead")
+
+
+def test_the_next_job_is_hidden_until_the_session_is_committed(shop: Any) -> None:
+    # Only the guide's task, since the fixture has registered its middleware.
+    source = read_block("integrations/sqlalchemy.md", "def ship(")
+    exec(source[source.index("@app.task") : source.index("ship.enqueue")], vars(shop))
+    ready_before_the_commit = []
+
+    @shop.app.task(max_attempts=1)
+    def place_and_ship() -> None:
+        shop.db().add(shop.Order(id=1))
+        shop.db().commit()
+        shop.ship(1)
+        ready_before_the_commit.extend(shop.jobs.enqueued())
+
+    place_and_ship.enqueue()
+    shop.app.drain_one()
+
+    assert ready_before_the_commit == []
+    assert shop.jobs.enqueued() == [shop.send_receipt.item(1)]
+    assert read_statuses(shop.engine) == ["shipped"]
+
+
+def test_an_atomic_step_keeps_its_write_through_a_retry_and_a_wait(shop: Any) -> None:
+    (decorator,) = read_inline_code("integrations/sqlalchemy.md", r"@rota\.atomic[^`]+")
+    atomic = eval(decorator.removeprefix("@"), {"rota": rota, "sessionmaker": sessionmaker, "engine": shop.engine})
+    outages = [ConnectionError("the warehouse is restarting")]
+
+    @atomic
+    def add_order(session: Any) -> None:
+        session.add(shop.Order(status="placed"))
+
+    @shop.app.task
+    def place_order() -> None:
+        rota.current_job().step("add", add_order)
+        if outages:
+            raise outages.pop()
+        rota.current_job().sleep("cooling off", HOUR)
+
+    place_order.enqueue()
+    run_to_the_end(shop.app, shop.jobs)
+
+    assert (read_statuses(shop.engine), shop.jobs.records()) == (["placed"], [])
 
 
 @pytest.mark.parametrize("shop", ["sqlite"], indirect=True)

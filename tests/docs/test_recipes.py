@@ -296,6 +296,7 @@ def test_a_recurring_sqlite_backup_replaces_the_last_one_only_if_it_succeeds(tmp
             assert back_up() == 0
     (tmp_path / "shop.db").unlink()
     assert back_up() != 0
+    assert (tmp_path / "backup.db").stat().st_mode & 0o077 == 0
 
     with rota.open(f"sqlite:///{tmp_path / 'backup.db'}") as store:
         assert sorted(claim.payload for claim in store.queue().claim_batch("worker", 10)) == [1, 2]
