@@ -483,7 +483,7 @@ def test_a_callback_that_outlives_its_batch_succeeds(load: Load, capsys: pytest.
         shop.app.start_batch([shop.import_row.item("tea")], then=shop.report.using(delay=8 * DAY).item())
         shop.app.drain()
         jobs.clock.advance(8 * DAY)
-        jobs.store.session.engine.batches.maintain()
+        jobs.store.queue().sweep_expired()
 
         assert shop.app.drain() == 1
 

@@ -466,11 +466,9 @@ def _is_equal(sent: Any, received: Any) -> bool:
         return sent.isoformat() == received.isoformat() and (sent.tzinfo is None) == (received.tzinfo is None)
     if isinstance(sent, float | Decimal) and repr(sent) == repr(received):
         return True  # NaN is not equal to itself.
-    # Arrays and SQL expressions answer `==` with an object. So do numpy's subclasses of float and complex.
-    return (sent == received) is True or any(
-        isinstance(sent, kind) and isinstance(received, kind) and kind.__repr__(sent) == kind.__repr__(received)
-        for kind in (float, complex)
-    )
+    # Arrays and SQL expressions answer `==` with an object. So does numpy's subclass of float.
+    are_floats = isinstance(sent, float) and isinstance(received, float)
+    return (sent == received) is True or (are_floats and repr(float(sent)) == repr(float(received)))
 
 
 def _describe_change(sent: Any, received: Any) -> str:
