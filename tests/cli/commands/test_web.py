@@ -60,11 +60,10 @@ def test_missing_dependency_names_the_extra(missing: str, tmp_path: Path) -> Non
     assert f"needs the package {missing}: pip install 'rota-queue[web]'" in ended.stderr
 
 
-@pytest.mark.parametrize("source", ["app = library", "app = rota.App(); app.include(library); del library"])
-def test_the_apps_redaction_applies(
-    source: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    pages = []
+@pytest.fixture
+def pages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[str]:
+    """Make `rota web` run in `tmp_path`, add its job list to the result, and exit."""
+    pages: list[str] = []
 
     def visit(server: uvicorn.Server, sockets: object) -> None:
         pages.append(TestClient(server.config.app).get(f"/jobs?token={'x' * 16}").text)
@@ -74,6 +73,13 @@ def test_the_apps_redaction_applies(
     monkeypatch.delenv("ROTA_URL", raising=False)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
+    return pages
+
+
+@pytest.mark.parametrize("source", ["app = library", "app = rota.App(); app.include(library); del library"])
+def test_the_apps_redaction_applies(
+    source: str, pages: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     (tmp_path / "clinic.py").write_text(f"import rota\nlibrary = rota.App(redact=lambda job: 'withheld')\n{source}")
     monkeypatch.delitem(sys.modules, "clinic", raising=False)
     with rota.open() as store:
@@ -85,19 +91,7 @@ def test_the_apps_redaction_applies(
 
 
 @pytest.mark.parametrize("is_broken", [False, True])
-def test_a_librarys_redaction_spares_the_apps_task_modules(
-    is_broken: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    pages = []
-
-    def visit(server: uvicorn.Server, sockets: object) -> None:
-        pages.append(TestClient(server.config.app).get(f"/jobs?token={'x' * 16}").text)
-
-    monkeypatch.setattr(uvicorn.Server, "run", visit)
-    monkeypatch.setenv("ROTA_WEB_TOKEN", "x" * 16)
-    monkeypatch.delenv("ROTA_URL", raising=False)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.syspath_prepend(tmp_path)
+def test_a_librarys_redaction_spares_the_apps_task_modules(is_broken: bool, pages: list[str], tmp_path: Path) -> None:
     host = f"host_{is_broken}"
     (tmp_path / f"{host}.py").write_text(
         f"import rota\napp = rota.App(modules=['{host}_tasks'])\napp.include(rota.App(redact=lambda job: 'withheld'))"

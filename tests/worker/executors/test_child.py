@@ -307,7 +307,7 @@ import multiprocessing, sys
 import rota
 from rota.worker.executors import process
 
-process.START_RETRY_INTERVAL, process.MAX_START_FAILURES, process.MAX_TRANSIENT_START_FAILURES = 0, 1, 1
+process.START_RETRY_INTERVAL, process.MAX_START_FAILURES, process.MAX_SHORTAGE_START_FAILURES = 0, 1, 1
 app = rota.App("sqlite:///jobs.db")
 
 @app.resource

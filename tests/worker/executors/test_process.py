@@ -195,7 +195,7 @@ def test_worker_outlasts_short_lacks_of_descriptors_and_jobs_that_kill_their_chi
     """Contract: K11."""
     monkeypatch.setattr(process, "START_RETRY_INTERVAL", 0.01)
     monkeypatch.setattr(process, "MAX_START_FAILURES", 1)
-    monkeypatch.setattr(process, "MAX_TRANSIENT_START_FAILURES", 4)
+    monkeypatch.setattr(process, "MAX_SHORTAGE_START_FAILURES", 4)
     spawn, starts = multiprocessing.context.SpawnProcess.start, itertools.count(1)
 
     def start(child: Any) -> None:
