@@ -7,9 +7,12 @@ from collections.abc import Callable
 import pytest
 
 import rota
+import rota.web
+from rota.model.rules import SEARCH_LIMIT
+from rota.testing import ManualClock
 from support.probes import samples
 
-from .conftest import Client
+from .conftest import Client, read_only
 
 TOKEN = "0123456789abcdef"
 BEARER = {"Authorization": f"Bearer {TOKEN}"}
@@ -37,6 +40,24 @@ def test_runnable_jobs_leave_out_what_a_limit_holds_back(client: Client, store: 
 
     runnable = {dict(labels)["queue"]: n for (name, labels), n in gauges.items() if name == "rota_queue_runnable_jobs"}
     assert runnable == {"limited": 1, "free": 30}
+
+
+@pytest.mark.long
+def test_expired_jobs_do_not_hide_the_backlog_on_postgresql(postgres_url: str, clock: ManualClock) -> None:
+    """Contract: Q14."""
+    with rota.open(postgres_url, clock=clock) as store:
+        client, queue = Client(rota.web.app(store, authorize=read_only)), store.queue("push")
+
+        def runnable() -> float:
+            gauges = samples(client.get("/metrics").text)
+            return sum(value for (name, _), value in gauges.items() if name == "rota_queue_runnable_jobs")
+
+        queue.enqueue_many([rota.JobSpec(n, expires=10) for n in range(SEARCH_LIMIT)])
+        clock.advance(20)
+        queue.enqueue("later", delay=60)
+        assert runnable() == 0
+        queue.enqueue_many(range(5))
+        assert runnable() == 5
 
 
 def test_token_grants_only_the_gauges(make_client: Callable[..., Client]) -> None:
