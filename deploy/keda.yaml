@@ -16,11 +16,16 @@ spec:
       metadata:
         serverAddress: http://prometheus.monitoring:9090
         # Runnable and processing jobs of the unpaused queues. A crashed worker's job counts as processing.
+        # Under a rate limit both are nearly always 0, so ready jobs keep one worker running.
         # The last line makes an empty store 0, but leaves an outage without a value.
         query: |
           sum(
             (max by (queue) (rota_queue_runnable_jobs{job="shop-web"})
               + max by (queue) (rota_queue_jobs{job="shop-web", state="processing"}))
+            unless max by (queue) (rota_queue_paused{job="shop-web"}) == 1
+          ) > 0
+          or max(
+            max by (queue) (rota_queue_ready_jobs{job="shop-web"} > bool 0)
             unless max by (queue) (rota_queue_paused{job="shop-web"}) == 1
           )
           or 0 * max(up{job="shop-web"} == 1)

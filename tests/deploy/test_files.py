@@ -17,7 +17,7 @@ from support.probes import Samples, samples
 from support.wait import until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
-MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json", "keda.yaml")
+MONITORING = ("alerts.yaml", "alerts.test.yaml", "grafana.json", "keda.yaml", "keda.test.yaml")
 DASHBOARD_ONLY = {"rota_queue_runnable_jobs", "rota_queue_workers"}
 
 
