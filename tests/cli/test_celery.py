@@ -72,7 +72,7 @@ def test_bindings_are_hidden_and_left_alone(cli: Cli, store: rota.Store) -> None
         assert BINDINGS_QUEUE not in cli.ok(command).out
     for command in ("show", "cancel", "run-now", "purge"):
         assert cli(command, str(binding.id)).code
-    cli.ok("run-now", "--state", "scheduled")
+    cli.ok("run-now", "--state", "scheduled", "--yes")
 
     assert store.queue(BINDINGS_QUEUE).jobs() == [binding]
 

@@ -32,4 +32,4 @@ def test_an_outage_is_named_and_its_retries_can_run_now(cli: Cli, store: rota.St
     assert run_now("--error", "Error: the bank") == ids[:2]
     assert run_now("default", "--group", "shop-3") == [ids[2]]
     assert run_now("--name", "charge") == [ids[3]]
-    assert run_now("--state", "scheduled") == [scheduled]
+    assert run_now("--state", "scheduled", "--yes") == [scheduled]
