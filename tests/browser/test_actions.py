@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+import threading
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 from playwright.sync_api import BrowserContext, Page, expect
 
 import rota
+import rota.web
 from support.dashboard import Shop
+from support.wait import until
+
+from .server import serve
+
+RUN_SCHEDULE = "/actions/schedule?name=billing&operation=run"
 
 
 @pytest.fixture(params=[True, False], ids=["javascript", "no-javascript"])
@@ -67,6 +76,73 @@ def test_search_sort_and_delete_all_matches(page: Page, store: rota.Store) -> No
     assert [job.payload for job in queue.jobs()] == ["ham"]
 
 
+def test_bulk_action_keeps_the_filter(page: Page, store: rota.Store) -> None:
+    queue = store.queue("mails")
+    queue.enqueue_many([rota.JobSpec(n, name=name) for n in range(53) for name in ("spam", "invoice")])
+    page.goto("/jobs?queue=mails&state=pending&name=spam&refresh=off")
+    for count in (50, 3):
+        page.get_by_label("Select all").check()
+        page.get_by_role("button", name="Cancel").click()
+        confirm(page, f"Cancelled {count} jobs")
+
+    assert [job.name for job in queue.jobs(limit=200)] == ["invoice"] * 53
+
+
+def test_cancel_button_names_what_it_cancels(page: Page, store: rota.Store) -> None:
+    first, second = store.queue("mails").enqueue_many(range(2))
+    for query, label in [(f"id={first}", f"Cancel job {first}"), (f"id={first}&id={second}", "Cancel 2 jobs")]:
+        page.goto(f"/actions/cancel?queue=mails&{query}")
+        expect(page.locator("form[method=post] button")).to_have_text(label)
+
+
+def test_double_click_submits_once(page: Page, store: rota.Store) -> None:
+    store.schedules.put("billing", 3_600, rota.JobSpec(1, queue="bills"))
+    dashboard, may_respond = rota.web.app(store, authorize=lambda request, action: True), threading.Event()
+
+    async def slow_connection(scope: Any, receive: Any, send: Any) -> None:
+        async def send_later(message: Any) -> None:
+            await asyncio.to_thread(may_respond.wait)
+            await send(message)
+
+        await dashboard(scope, receive, send_later if scope["method"] == "POST" else send)
+
+    with serve(slow_connection) as site:
+        try:
+            page.goto(site + RUN_SCHEDULE)
+            box = page.locator("form[method=post] button").bounding_box()
+            assert box
+            page.mouse.click(box["x"] + 9, box["y"] + 9)
+            until(store.queue("bills").jobs)
+            page.mouse.click(box["x"] + 9, box["y"] + 9)
+        finally:
+            may_respond.set()
+        expect(page.get_by_role("status")).to_contain_text("Enqueued job")
+
+    assert len(store.queue("bills").jobs()) == 1
+
+
+def test_form_works_after_going_back(page: Page, store: rota.Store) -> None:
+    store.schedules.put("billing", 3_600, rota.JobSpec(1, queue="bills"))
+    page.goto(RUN_SCHEDULE)
+    confirm(page, "Enqueued job")
+    page.go_back()
+    confirm(page, "Enqueued job")
+
+    assert len(store.queue("bills").jobs()) == 2
+
+
+def test_form_works_after_a_restore_from_the_bfcache(page: Page, store: rota.Store) -> None:
+    """Playwright does not support the back/forward cache, so a 204 keeps the page, and the test fires the event."""
+    store.schedules.put("billing", 3_600, rota.JobSpec(1, queue="bills"))
+    page.goto(RUN_SCHEDULE)
+    page.route("**/actions/schedule", lambda route: route.fulfill(status=204), times=1)
+    with page.expect_response("**/actions/schedule"):
+        page.locator("form[method=post] button").click()
+    page.evaluate("dispatchEvent(new PageTransitionEvent('pageshow', {persisted: true}))")
+
+    confirm(page, "Enqueued job")
+
+
 def test_refresh_preserves_the_selection_and_typed_text(page: Page, store: rota.Store) -> None:
     queue = store.queue("mails")
     job_id = queue.enqueue(1)
@@ -90,6 +166,7 @@ def test_guided_redrive(any_page: Page, store: rota.Store) -> None:
         job.fail("Timeout: no response" if job.payload else "KeyError: 'vat_id'")
     page.goto("/")
     page.get_by_text("100 jobs dead-lettered").click()
+    page.goto("/failures?queue=mails&since=1h")
     page.get_by_role("link", name="Retry").first.click()
     page.get_by_role("button", name="Retry 10 jobs").click()
     expect(page.get_by_text("10 pending")).to_be_visible()
@@ -102,3 +179,4 @@ def test_guided_redrive(any_page: Page, store: rota.Store) -> None:
 
     expect(page.get_by_role("status")).to_contain_text("Requeued 89 jobs at 20/s")
     expect(page.get_by_text("1 job in 1 error group")).to_be_visible()
+    expect(page).to_have_url("/failures?queue=mails&since=1h")

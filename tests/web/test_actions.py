@@ -118,6 +118,7 @@ def snapshot(store: rota.Store) -> object:
     [
         ("cancel", "queue=orders&id={shop.blocked}"),
         ("run-now", "queue=mails&id={shop.scheduled}"),
+        ("run-now", "queue=mails&all=1&state=scheduled"),
         ("redrive", "queue=mails&id={shop.dead}"),
         ("redrive", "queue=mails&cause={shop.cause}&since=1h&rate=50"),
         ("purge", "queue=mails&state=dead&id={shop.dead}"),
@@ -170,7 +171,7 @@ def test_bulk_button_is_hidden_by_a_filter_that_it_does_not_know(
     client: Client, store: rota.Store, state: str, button: str
 ) -> None:
     store.queue("mails").enqueue(1, group="a", delay=60)
-    page = f"/jobs?queue=mails&state={state}&group=a&order=oldest&search="
+    page = f"/jobs?queue=mails&state={state}&group=a&order=oldest&refresh=off&search="
 
     assert client.link(page, button)
     assert not client.link(f"{page}&priority=5", button)
@@ -185,13 +186,37 @@ def test_error_group_buttons_keep_the_search(client: Client, store: rota.Store, 
             error = f'Traceback (most recent call last):\n  File "a.py", line 1, in f\nOSError: {group}'
             queue.claim_one().retry(error, delay=60)
     searched, spared = queue.jobs(group="searched"), queue.jobs(group="spared")
+    page = "/failures?error=searched&refresh=off"
 
-    form = client.get(str(client.link("/failures?error=searched", button))).text.rpartition("<form")[2]
+    form = client.get(str(client.link(page, button))).text.rpartition("<form")[2]
     fields = {name: html.unescape(value) for name, value in re.findall(r'name="(\w+)"[^>]* value="([^"]*)"', form)}
-    client.submit(f"/actions/{action}", **fields)
 
+    assert client.submit(f"/actions/{action}", **fields).headers["Location"] == page
     assert queue.jobs(group="searched") != searched
     assert queue.jobs(group="spared") == spared
+
+
+@pytest.mark.parametrize(
+    ("page", "button"),
+    [
+        ("/jobs?queue=mails&state=scheduled&name=send", "Run all now"),
+        ("/jobs?queue=mails&state=pending&order=oldest&refresh=off", "Delete all"),
+        ("/jobs?queue=mails&group=a&name=send", "Pause group"),
+        ("/batches?after=99", "Cancel"),
+    ],
+)
+def test_action_returns_to_its_list(client: Client, store: rota.Store, page: str, button: str) -> None:
+    store.queue("mails").start_batch([rota.JobSpec(1, name="send", group="a", delay=60)], rota.JobSpec(0))
+    confirmation = str(client.link(page, button))
+    path, _, query = confirmation.partition("?")
+
+    assert client.link(confirmation, "Back") == page
+    assert client.submit(path, **parse_qs(query)).headers["Location"] == page
+
+
+@pytest.mark.parametrize("back", ["https://evil.example/jobs?a=1", "//evil.example", "/actions/purge?all=1"])
+def test_action_returns_only_to_a_list(client: Client, back: str) -> None:
+    assert client.submit("/actions/cancel", queue="mails", id=1, back=back).headers["Location"] == "/jobs?queue=mails"
 
 
 def test_command_of_a_memory_store_does_not_reach_the_default_store(

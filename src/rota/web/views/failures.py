@@ -10,7 +10,7 @@ from starlette.exceptions import HTTPException
 from rota import AsyncStore, DeadLetterFilter
 from rota.client.options import ALL, given
 from rota.utils.commands import Command
-from rota.web.actions import filter_options
+from rota.web.actions import Link, filter_options, origin
 from rota.web.context import PAGE_SIZE, Context, Page
 from rota.web.error_groups import ErrorReport, load_errors
 from rota.web.health import has_worker
@@ -81,6 +81,7 @@ async def redrive(context: Context) -> Page:
         "failed_again": [job for job in sample if job and job.attempts and job.state in ("pending", "dead")],
         "has_worker": await has_worker(context.store, queue.name),
         "rate": _DEFAULT_RATE,
+        "failures": origin(context.text("back")) or Link("/failures"),
         "command": context.command_line(
             Command("redrive", queue.name, **filter_options(where), rate=f"{_DEFAULT_RATE}/s")
         ),
