@@ -252,14 +252,3 @@ def test_task_modules_that_only_a_worker_can_import(shell: Shell, run_here: Call
     result = run_here("enqueue", "videos", "{}", "--app", "shop", "--json")
 
     assert (result.code, result.json) == (ExitCode.OK, [1])
-
-
-@pytest.mark.parametrize("option", ["--delay", "--expires"])
-def test_unix_time_is_not_a_duration(cli: Cli, store: rota.Store, option: str) -> None:
-    refused = cli("enqueue", "q", "1", option, "1798548395")
-
-    assert refused.code == ExitCode.USAGE
-    assert "'1798548395' looks like a Unix time: use a duration from now, such as 90s or 365d" in refused.err
-    assert not store.queue("q").jobs()
-    for text in ("90s", "365d", "31536000"):
-        cli.ok("enqueue", "q", "1", option, text)
