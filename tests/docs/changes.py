@@ -175,6 +175,7 @@ def renamed_fields() -> Iterator[Change]:
 
 
 def dataclass_fields() -> Iterator[Change]:
+    """Removing a field is the rollback of adding it."""
     row, excluded = "Add or remove a dataclass field", "Annotated[int, pydantic.Field(exclude=True)] = 0"
     without, default, passed = {"order": 7}, {"order": 7, "cents": 0}, {"order": 7, "cents": 500}
     for release, count in ((takes, 1), (stores_everywhere, 4)):
@@ -183,9 +184,10 @@ def dataclass_fields() -> Iterator[Change]:
         stored = release(DATACLASS, "order: int; cents: int = 0", "order=7, cents=500")
         unused = release(DATACLASS, "order: int; cents: int = 0", "order=7")
         name, refused = release.__name__, [WAITS] if release is takes else ["unreadable event", FAILS]
-        yield Change(row, f"{name}, exclude it", stored, hidden, [passed] * count, [default] * count)
-        yield Change(row, f"{name}, delete it", hidden, absent, [without] * count, [default] * count)
-        yield Change(row, f"{name}, at once", unused, absent, refused, [default] * count)
+        yield Change(row, f"{name}, excluded", absent, hidden, [default] * count, [without] * count)
+        yield Change(row, f"{name}, plain", hidden, unused, [default] * count, [default] * count)
+        yield Change(row, f"{name}, set", unused, stored, [default] * count, [passed] * count)
+        yield Change(row, f"{name}, at once", absent, unused, [default] * count, refused)
 
 
 def named_tuples() -> Iterator[Change]:
@@ -213,6 +215,14 @@ def defaults() -> Iterator[Change]:
             yield Change(row, f"{name}, {kind}, omitted", *omitted, *(kept if kind in STORE_DEFAULTS else kept[::-1]))
         factories = (f"vat: int = pydantic.Field(default_factory=lambda: {vat})" for vat in (19, 21))
         yield Change(row, f"{name}, factory", *(release(MODEL, field, "") for field in factories), *kept)
+    scheduled = """
+        @app.task
+        def task(vat: int = {}): note(vat)
+        def start(): app.store.schedules.put("ada", DAY, task.item({}))
+        def resume(_): clock.advance(DAY)
+    """
+    yield Change(row, "a schedule, passed", scheduled.format(19, 19), scheduled.format(21, 21), [19], [21])
+    yield Change(row, "a schedule, omitted", scheduled.format(19, ""), scheduled.format(21, ""), [21], [19])
     empty, other = (f"tags: list[str] = pydantic.Field(default_factory={call})" for call in ("list", "lambda: ['a']"))
     yield Change(row, "empty factory", takes(MODEL, empty, ""), takes(MODEL, other, ""), *[[{"tags": ["a"]}]] * 2)
 
@@ -473,15 +483,18 @@ SEND, FINISH = "result.send(go, True)", "job.receive(go, timeout=DAY); note('don
 
 
 def added_steps() -> Iterator[Change]:
-    row, charge = "Add or rename a step or sleep", "job.step('charge', note, 'charge')"
+    row, charge = "Add, remove or rename a step", "job.step('charge', note, 'charge')"
     check = "job.step('check', note, 'check')"
     old, once = workflow(f"{charge}; {FINISH}", SEND), ["charge", "done"]
     body = f"version > 1 and {check}; {charge}; {FINISH}"
     ready, using = workflow(body, SEND), workflow(body, SEND, version=2)
     yield Change(row, "under a new version", old, ready, once, once)
     yield Change(row, "pass that version", ready, using, once, ["check", *once])
+    retired = workflow(f"{check}; {charge}; {FINISH}", SEND, version=2)
+    yield Change(row, "delete the old code", using, retired, ["check", *once], ["check", *once])
     added = workflow(f"{check}; {charge}; {FINISH}", SEND)
     yield Change(row, "add a step", old, added, ["charge", "check", "done"], ["check", *once])
+    yield Change(row, "remove a step", added, old, ["check", *once], ["charge", "check", "done"])
     renamed = workflow(f"job.step('pay', note, 'charge'); {FINISH}", SEND)
     yield Change(row, "rename a step", old, renamed, ["charge", *once], ["charge", *once])
     old, new = (workflow(f"job.sleep({name!r}, DAY); note('done')", "clock.advance(DAY)") for name in ("a", "b"))
@@ -499,6 +512,8 @@ def removed_sleeps() -> Iterator[Change]:
         old = workflow(sleep.format("DAY"), resume)
         yield Change(row, f"shorten, {action}", old, workflow(sleep.format("HOUR"), resume), outcome, ["done"])
         yield Change(row, f"remove, {action}", old, workflow("note('done')", resume), outcome, ["done"])
+    body, resume = sleep.format("HOUR if version > 1 else DAY"), "clock.advance(HOUR)"
+    yield Change(row, "a new version", workflow(body, resume), workflow(body, resume, version=2), [WAITS], ["done"])
 
 
 def renamed_signals() -> Iterator[Change]:
@@ -535,6 +550,9 @@ def gathers() -> Iterator[Change]:
     yield Change(row, "a new field, with IDs", release(before, by_id), release(after, by_id), done, done)
     yield Change(row, "a new field", old, release(after, by_value), [DEAD], [DEAD])
     yield Change(row, "IDs at once", old, release(before, by_id), [DEAD], [DEAD])
+    yield Change(row, "a new version, but the same class", ready, release(after, by_version, 2), [DEAD], done)
+    first, second = (release(before, f"by_id.item({sku})").replace(" for sku in (1, 2)", "") for sku in (1, 2))
+    yield Change(row, "a single item", first, second, [[1]], [[2]])
 
 
 # django.tasks. These releases are the module `shop`.
