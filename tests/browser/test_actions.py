@@ -131,6 +131,18 @@ def test_form_works_after_going_back(page: Page, store: rota.Store) -> None:
     assert len(store.queue("bills").jobs()) == 2
 
 
+def test_form_works_after_stopping_a_submit(page: Page, store: rota.Store) -> None:
+    store.schedules.put("billing", 3_600, rota.JobSpec(1, queue="bills"))
+    page.goto(RUN_SCHEDULE)
+    browser = page.context.new_cdp_session(page)
+    page.route("**/actions/schedule", lambda route: None, times=1)  # The request hangs.
+    with page.expect_request("**/actions/schedule"):
+        page.locator("form[method=post] button").click(no_wait_after=True)
+    browser.send("Page.stopLoading")
+
+    confirm(page, "Enqueued job")
+
+
 def test_form_works_after_a_restore_from_the_bfcache(page: Page, store: rota.Store) -> None:
     """Playwright does not support the back/forward cache, so a 204 keeps the page, and the test fires the event."""
     store.schedules.put("billing", 3_600, rota.JobSpec(1, queue="bills"))
