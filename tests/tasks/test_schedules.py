@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
@@ -107,6 +107,18 @@ def test_a_renamed_task_must_name_its_schedule(url: str, is_in_library: bool) ->
         old.drain()
 
         assert runs == ["new"]
+
+
+@pytest.mark.parametrize("start", [rota.App.drain, lambda app: app.run(burst=True)], ids=["drain", "run"])
+def test_a_schedule_must_be_named_even_if_its_renamed_task_comes_later(start: Callable[[rota.App], object]) -> None:
+    """Contract: S4."""
+    app, library = rota.App("memory://"), rota.App()
+    app.schedule(DAY, library.task(name="new", aliases=["old"])(lambda: None).item())
+    app.include(library)
+
+    with pytest.raises(ValueError, match="'new' has aliases"):
+        start(app)
+    assert app.store.schedules.list() == []
 
 
 def test_a_schedule_that_a_rename_leaves_alone_needs_no_name(app: rota.App) -> None:
