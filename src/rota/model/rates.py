@@ -19,9 +19,9 @@ class Rate:
     """A rate limit, enforced as a token bucket. The string `"60/m"` is shorthand for `Rate(60, per=60)`.
 
     Args:
-        count: Number of jobs that may start per period, evenly spaced.
+        count: Number of jobs that may be claimed per period, evenly spaced.
         per: The period in seconds.
-        burst: Number of jobs that may start at once after an idle period.
+        burst: Number of jobs that may be claimed at once after an idle period.
 
     Raises:
         ValueError: If an argument is not positive, or the rate exceeds 1,000,000 per second.

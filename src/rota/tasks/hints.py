@@ -53,7 +53,7 @@ TASK_OPTIONS = {
     "max_retries": "use max_attempts=, which also counts the first attempt",
     "rate_limit": "use app.queue(name, rate=...), with queue=name on the task",
     "retry_backoff": "use backoff=",
-    "retry_jitter": "remove it, the backoff always has jitter",
+    "retry_jitter": "remove it, a numeric backoff always has jitter",
     "retry_kwargs": "use max_attempts= and, for a fixed countdown, backoff=lambda attempt, error: seconds",
     "soft_time_limit": _TIME_LIMIT,
     "time_limit": _TIME_LIMIT,
