@@ -169,6 +169,9 @@ def renamed_fields() -> Iterator[Change]:
         unset = {} if kind == TYPED_DICT else {"cents": 0, "amount": 0}
         old, new = takes(kind, both, "cents=500"), takes(kind, both, "amount=500")
         yield Change(row, f"{kind}, with both", old, new, [unset | {"cents": 500}], [unset | {"amount": 500}])
+        if kind != DATACLASS:  # It stores the default of the old field too, so the next row applies.
+            deleted = takes(kind, "amount: int = 0", "amount=500")
+            yield Change(row, f"{kind}, delete the old one", new, deleted, [{"amount": 500}], [unset | {"amount": 500}])
         old, new = takes(kind, "cents: int = 0", "cents=500"), takes(kind, "amount: int = 0", "amount=500")
         outcomes = ([{"amount": 0}], [{"cents": 0}]) if kind == MODEL else ([WAITS], [WAITS])
         yield Change(row, f"{kind}, at once", old, new, *outcomes)
@@ -373,6 +376,28 @@ def renamed_schedules() -> Iterator[Change]:
         yield Change(row, f"{story}, aliases", ready, aliased, right, right)
 
 
+def changed_schedules() -> Iterator[Change]:
+    def release(team: str, survivor: str) -> str:
+        return f"""
+            app.queue("default")
+            def start_worker():
+                worker = rota.App(app.store)
+                worker.schedule(DAY, worker.task(name="digest")(lambda team: note(team)).item({team!r}))
+                worker.drain()
+                return worker
+            def start(): return start_worker(), start_worker
+            def resume(other):
+                running, restart = other
+                start_worker()
+                worker = {survivor}
+                clock.advance(DAY)
+                worker.drain()
+        """
+
+    for survivor, outcomes in (("restart()", (["old"], ["new"])), ("running", (["new"], ["old"]))):
+        yield Change("Change a schedule", survivor, release("old", survivor), release("new", survivor), *outcomes)
+
+
 def options() -> Iterator[Change]:
     names = ("max_attempts", "backoff", "priority", "expires", "keep_done", "keep_dead")
 
@@ -396,7 +421,7 @@ def options() -> Iterator[Change]:
         ("a dynamic schedule", put, run, 5, 9),
     ):
         old, new = release(5, start, resume), release(9, start, resume)
-        yield Change("Change options", case, old, new, [{upgrade}], [{rollback}])
+        yield Change("Change a task's options", case, old, new, [{upgrade}], [{rollback}])
 
 
 def moved_tasks() -> Iterator[Change]:
@@ -604,7 +629,7 @@ _VALUES = (
     enums,
     variadics,
 )
-_TASKS = (added_tasks, renamed_tasks, renamed_schedules, options, moved_tasks)
+_TASKS = (added_tasks, renamed_tasks, renamed_schedules, changed_schedules, options, moved_tasks)
 _WORKFLOWS = (added_steps, removed_sleeps, renamed_signals, gathers)
 DJANGO_CHANGES = [*django_parameters(), *django_renames()]
 CHANGES = [change for rows in (*_VALUES, *_TASKS, *_WORKFLOWS) for change in rows()] + DJANGO_CHANGES

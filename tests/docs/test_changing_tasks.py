@@ -103,6 +103,16 @@ def test_a_job_that_waited_runs_on_a_new_worker_unless_it_is_a_day_old(site: Sit
     assert site.outcome() == [{"order": 7, "cents": 500}, DEAD]
 
 
+def test_a_signal_that_does_not_fit_fails_the_attempt(site: Site) -> None:
+    change = find_change("Rename a signal", "keep its name")
+    job_id = site.deploy(change.old).start()
+    site.deploy(change.old).resume(job_id)
+
+    site.deploy(change.new.replace("'go', bool", "'go', str")).app.drain(raises=False)
+
+    assert site.outcome() == [FAILS]
+
+
 @pytest.mark.parametrize("keep_done", [0, 60])
 def test_the_error_for_a_moved_job_leads_to_it(site: Site, keep_done: int) -> None:
     old, new = rota.App(site.store), rota.App(site.store)
