@@ -121,6 +121,19 @@ def test_double_click_submits_once(page: Page, store: rota.Store) -> None:
     assert len(store.queue("bills").jobs()) == 1
 
 
+@pytest.mark.parametrize("key", ["ControlOrMeta", "Shift"])
+@pytest.mark.parametrize("click_count", [1, 2])
+def test_form_works_after_submitting_in_a_new_tab(page: Page, store: rota.Store, key: Any, click_count: int) -> None:
+    store.schedules.put("billing", 3_600, rota.JobSpec(1, queue="bills"))
+    page.goto(RUN_SCHEDULE)
+    page.locator("form[method=post] button").click(modifiers=[key], click_count=click_count)
+    until(store.queue("bills").jobs)
+    page.bring_to_front()
+    confirm(page, "Enqueued job")
+
+    assert len(store.queue("bills").jobs()) == 2
+
+
 def test_form_works_after_going_back(page: Page, store: rota.Store) -> None:
     store.schedules.put("billing", 3_600, rota.JobSpec(1, queue="bills"))
     page.goto(RUN_SCHEDULE)

@@ -70,6 +70,31 @@ def test_a_postponed_job_is_validated_immediately_but_has_no_id_yet(make: Callab
         assert [job.id for job in jobs.records()] == [result.id]
 
 
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+def test_a_postponed_write_has_no_truth_value_until_the_commit(
+    make: Callable[..., Project], tmp_path: Path, is_rolled_back: bool
+) -> None:
+    """Contract: X4."""
+    site, paid, answers = make(url=f"sqlite:///{tmp_path}/jobs.db"), rota.Signal("paid", str), []
+    task = site.app.task(lambda: None, name="collect")
+    first, second = task.enqueue(), task.enqueue()
+
+    with transaction.atomic(using=site.alias):
+        batch = site.app.start_batch([task.item()], then=task.item())
+        values = [first.send(paid, "a"), first.send(paid, "b"), second.cancel(), batch]
+        for value in values:
+            with pytest.raises(RuntimeError, match=r"has not committed.* transaction\.on_commit\(\)"):
+                bool(value)
+        transaction.on_commit(lambda: answers.extend(map(bool, values)), using=site.alias)
+        transaction.set_rollback(is_rolled_back, using=site.alias)
+
+    if is_rolled_back:
+        with pytest.raises(RuntimeError, match="has not committed"):
+            bool(values[0])
+    else:
+        assert answers == [bool(value) for value in values] == [True, False, True, True]
+
+
 def test_defaults_and_hooks_apply_to_both_kinds_of_task(make: Callable[..., Project]) -> None:
     site, calls = make(max_attempts=2), []
     site.app.on_enqueue(lambda spec: spec.headers.update(tenant="ada"))

@@ -83,3 +83,84 @@ def test_a_sync_task_sees_the_context_variables_of_async_middleware(app: rota.Ap
     result = identify.enqueue()
     app.drain()
     assert (result.get(wait=0), tenant.get()) == ("ada", "nobody")
+
+
+class Digests:
+    def send(self, user: int = 0) -> int:
+        return user
+
+    @passthrough
+    def send_decorated(self, user: int = 0) -> int:
+        return user
+
+    def send_as(self, cls) -> int:
+        return cls
+
+    @classmethod
+    def send_to_all(cls, user: int = 0) -> int:
+        return user
+
+    @staticmethod
+    def send_static(user: int = 0) -> int:
+        return user
+
+
+def bound_for_celery(self, user: int = 0) -> int:
+    return user
+
+
+def annotated_self(self: int) -> int:
+    return self
+
+
+def classify(cls) -> int:
+    return cls
+
+
+@pytest.mark.parametrize(
+    "function", [bound_for_celery, Digests.send, Digests.send_decorated, Digests.send_to_all.__func__]
+)
+def test_self_does_not_take_the_first_argument(app: rota.App, function: Any) -> None:
+    """Contract: P6."""
+    task = app.task(function)
+
+    for use in (lambda: task.enqueue(42), lambda: app.run(burst=True)):
+        with pytest.raises(TypeError, match=r"(self|cls) would receive the first argument.*current_job") as caught:
+            use()
+        assert ("__signature__" in str(caught.value)) == (function is Digests.send_decorated)
+    assert app.store.queues() == []
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        Digests().send,
+        Digests().send_decorated,
+        passthrough(Digests().send_as),
+        Digests.send_to_all,
+        Digests.send_static,
+        annotated_self,
+        classify,
+        functools.wraps(bound_for_celery)(lambda user: bound_for_celery(None, user)),
+    ],
+)
+def test_self_may_be_bound_supplied_or_annotated(app: rota.App, function: Any) -> None:
+    """Contract: P6."""
+    result = app.task(function).enqueue(42)
+    app.drain()
+
+    assert result.get(wait=0) == 42
+
+
+@pytest.mark.parametrize("target", [functools.partial(classify), int, functools.cache(classify)])
+def test_another_callable_runs_through_a_function(app: rota.App, target: Any) -> None:
+    with pytest.raises(TypeError, match="write a function that calls it"):
+        app.task(target)
+
+    @app.task
+    def call(value: int) -> int:
+        return target(value)
+
+    result = call.enqueue(42)
+    app.drain()
+    assert result.get(wait=0) == 42

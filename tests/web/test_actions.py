@@ -219,6 +219,14 @@ def test_action_returns_only_to_a_list(client: Client, back: str) -> None:
     assert client.submit("/actions/cancel", queue="mails", id=1, back=back).headers["Location"] == "/jobs?queue=mails"
 
 
+@pytest.mark.parametrize("name", ["_block_vars", "_loop_vars", "_Context__self", "self", "path", "query"])
+@pytest.mark.parametrize("page", ["/actions/cancel?queue=mails&id=1", "/failures/redrive?queue=mails&cause=x"])
+def test_link_back_keeps_a_parameter_of_any_name(client: Client, page: str, name: str) -> None:
+    label = "Back" if page.startswith("/actions") else "Back to failures"
+
+    assert client.link(f"{page}&back=/jobs?{name}=1", label) == f"/jobs?{name}=1"
+
+
 def test_command_of_a_memory_store_does_not_reach_the_default_store(
     client: Client, sqlite_file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections.abc import Callable
 
 import pytest
 
 import rota
 from rota.cli.errors import ExitCode
-from support.cli import Cli, dead_letter, make_dead_letters, states
+from rota.testing import ManualClock
+from support.cli import Cli, Shell, Terminal, dead_letter, make_dead_letters, states
 from support.workflows import finish_child_and_bystander
 
 
@@ -85,6 +87,25 @@ def test_sweep_dead_letters_expired_jobs(cli: Cli, store: rota.Store) -> None:
     assert cli.ok("sweep", "q").out == "Dead-lettered 1 expired job.\n"
     assert cli.ok("sweep", "--json").json == 1
     assert states(store) == ["dead"]
+
+
+@pytest.mark.parametrize("names", [[], ["mail"]])
+def test_sweep_deletes_the_old_batch_of_a_drained_queue_quietly(cli: Cli, store: rota.Store, names: list[str]) -> None:
+    with rota.open(cli.url, clock=ManualClock(time.time() - 9 * 86_400)) as past:
+        queue = past.queue("mail")
+        batch_id = queue.start_batch([1, 2], then=rota.JobSpec("summary")).id
+        while job := queue.claim_one():
+            job.ack()
+
+    assert cli.ok("sweep", *names).err == ""
+    assert store.batch(batch_id) is None
+    assert store.queues() == []
+
+
+def test_sweep_points_out_a_misspelled_queue_on_a_terminal(shell: Shell, terminal: Callable[..., Terminal]) -> None:
+    shell.enqueue(1)
+
+    assert "Did you mean 'q'?" in terminal("sweep", "qq").finish().out
 
 
 def test_pause_and_resume(cli: Cli, store: rota.Store) -> None:

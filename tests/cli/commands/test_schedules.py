@@ -6,7 +6,7 @@ import pytest
 
 import rota
 from rota.cli.errors import ExitCode
-from support.cli import Cli
+from support.cli import Cli, Shell
 
 
 @pytest.fixture
@@ -65,3 +65,20 @@ def test_pagination(cli: Cli, schedules: rota.types.Schedules) -> None:
     schedules.delete("poll")
     schedules.delete("digest")
     assert cli.ok("schedules", "list").out.startswith("No schedules.")
+
+
+def test_advice_for_an_unnamed_schedule_works_under_rota_app(shell: Shell) -> None:
+    with shell.open() as store:
+        store.schedules.put("send_bills", 3600, rota.JobSpec({}, name="send_bills"))
+    (shell.directory / "shop.py").write_text(
+        "import rota\n"
+        "app = rota.App()\n"
+        "@app.task(aliases=['send_bills'])\n"
+        "def bill(): ...\n"
+        "app.schedule(3600, bill.item())\n"
+    )
+    shell.env["ROTA_APP"] = "shop"
+
+    command = shell.run("worker", "--burst").err.split("`")[-2]
+
+    assert "send_bills" in shell.line(command.replace("URL", shell.url)).out

@@ -365,6 +365,29 @@ def test_import_error_shows_the_apps_traceback(shell: Shell, line: str) -> None:
     assert result.err.splitlines()[-1].startswith("Error: importing tasks failed: ")
 
 
+@pytest.mark.parametrize(
+    ("kind", "body"),
+    [
+        ("", "raise RuntimeError('boom'); yield"),
+        ("async ", "raise ValueError('boom'); yield"),
+        ("", "yield; raise OSError('boom')"),
+    ],
+)
+def test_resource_error_shows_its_traceback(shell: Shell, kind: str, body: str) -> None:
+    source = f"import rota\napp = rota.App()\n@app.resource\n{kind}def search_index():\n    {body}\n"
+    (shell.directory / "tasks.py").write_text(source + "@app.task\ndef work(): ...\n")
+    (shell.directory / "empty.py").write_text(source)
+
+    result, own = shell.run("worker", "tasks", "--burst"), shell.run("worker", "empty", "--burst")
+
+    assert result.code == own.code == ExitCode.FAILED
+    assert f"line 5, in search_index\n    {body}" in result.err
+    assert "rota/" not in result.err.partition("Traceback")[2].replace(str(shell.directory), "")
+    assert result.err.splitlines()[-1].startswith("Error: a resource failed: ")
+    assert "has no tasks" in own.err
+    assert "Traceback" not in own.err
+
+
 def test_worker_started_at_import_is_not_run_again(shell: Shell) -> None:
     write_tasks(shell, arguments='"sqlite:///rota.db"')
     with Path(shell.directory / "myapp" / "tasks.py").open("a") as file:
