@@ -1,5 +1,5 @@
 # Prometheus alerting rules for the metrics from `rota worker --health`. Every worker exports the same queue
-# gauges, so the rules aggregate them with max.
+# gauges, so the rules aggregate them with max. Add --app or --url to the commands that the alerts suggest.
 groups:
   - name: rota
     rules:

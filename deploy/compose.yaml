@@ -6,6 +6,7 @@ x-rota: &rota
   # Without `image`, each service gets its own tag. Parallel builds of one tag can collide.
   build: .
   environment: &environment
+    # An app with its own URL, or Django's, ignores this variable.
     ROTA_URL: postgresql://shop@db/shop
     PGPASSWORD: ${POSTGRES_PASSWORD:?set a long random value in .env}
   restart: unless-stopped

@@ -19,6 +19,7 @@ spec:
       containers:
         - name: migrate
           image: registry.example.org/shop:1
+          # This migrates the store in ROTA_URL. If your app ignores that variable, add --app with its module.
           args: [rota, migrate]
           env:
             - name: ROTA_URL

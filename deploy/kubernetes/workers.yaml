@@ -31,6 +31,7 @@ spec:
         - name: worker
           image: registry.example.org/shop:1
           env:
+            # An app with its own URL, or Django's, ignores this variable.
             - name: ROTA_URL
               valueFrom: {secretKeyRef: {name: shop, key: ROTA_URL}}
           ports:

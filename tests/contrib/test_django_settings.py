@@ -355,6 +355,19 @@ def test_worker_names_its_store_and_warns_like_rota_worker(tmp_path: Path, monke
 
 
 @pytest.mark.long
+def test_worker_shows_the_traceback_of_a_resource(tmp_path: Path) -> None:
+    project, settings = DiskProject(tmp_path, "rota.contrib.django"), tmp_path / "settings.py"
+    settings.write_text(f"{settings.read_text()}\nTASKS['default']['OPTIONS']['modules'] = ['search']")
+    (tmp_path / "search.py").write_text(
+        "from rota.contrib.django import app\n@app.resource\ndef index():\n    raise ValueError('boom')\n    yield\n"
+    )
+
+    _, output = project.manage("rota_worker --burst")
+
+    assert "line 4, in index" in output
+
+
+@pytest.mark.long
 def test_a_check_and_wrong_options_open_no_store(tmp_path: Path) -> None:
     wrong = {"--queue other": "'other'", "--concurrency 0": "concurrency", "--backend other": "other"}
     status, output = DiskProject(tmp_path, "rota.contrib.django").manage(

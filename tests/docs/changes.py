@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import date
+from itertools import pairwise
 from textwrap import dedent, indent
 from typing import Any, NamedTuple
 
 WAITS, FAILS, DEAD = "waits without using an attempt", "has used an attempt", "is a dead letter"
 
 PRELUDE = """
-import dataclasses, enum, pydantic, rota
+import dataclasses, enum, json, pydantic, rota
 from datetime import date
 from typing import Annotated, Literal, NamedTuple, NotRequired, TypedDict
 
@@ -179,7 +180,7 @@ def renamed_fields() -> Iterator[Change]:
 
 def dataclass_fields() -> Iterator[Change]:
     """Removing a field is the rollback of adding it."""
-    row, excluded = "Add or remove a dataclass field", "Annotated[int, pydantic.Field(exclude=True)] = 0"
+    row, excluded = "Add, remove or rename a dataclass field", "Annotated[int, pydantic.Field(exclude=True)] = 0"
     without, default, passed = {"order": 7}, {"order": 7, "cents": 0}, {"order": 7, "cents": 500}
     for release, count in ((takes, 1), (stores_everywhere, 4)):
         absent = release(DATACLASS, "order: int", "order=7")
@@ -191,6 +192,22 @@ def dataclass_fields() -> Iterator[Change]:
         yield Change(row, f"{name}, plain", hidden, unused, [default] * count, [default] * count)
         yield Change(row, f"{name}, set", unused, stored, [default] * count, [passed] * count)
         yield Change(row, f"{name}, at once", absent, unused, [default] * count, refused)
+
+        # A rename adds `amount`, and then removes `cents`.
+        stages = [
+            ("cents: int", "cents=500"),
+            (f"cents: int; amount: {excluded}", "cents=500"),
+            ("cents: int; amount: int = 0", "cents=500"),
+            ("cents: int; amount: int = 0", "cents=500, amount=500"),
+            ("cents: int = 0; amount: int = 0", "amount=500"),
+            (f"cents: {excluded}; amount: int = 0", "amount=500"),
+            ("amount: int = 0", "amount=500"),
+        ]
+        reader = "show = lambda value: vars(value).get('amount') or value.cents"
+        releases = [source(release(DATACLASS, *stage), reader) for stage in stages]
+        for number, pair in enumerate(pairwise(releases), start=1):
+            yield Change(row, f"{name}, rename, release {number}", *pair, [500] * count, [500] * count)
+        yield Change(row, f"{name}, rename without excluding", releases[4], releases[6], refused, [500] * count)
 
 
 def named_tuples() -> Iterator[Change]:
@@ -348,6 +365,22 @@ def renamed_tasks() -> Iterator[Change]:
     yield Change(row, "at once", old, release("new"), lost, lost)
 
 
+def microbatches() -> Iterator[Change]:
+    def release(*definitions: str, enqueues: str) -> str:
+        return source(*definitions, f"def start(): {enqueues}.enqueue(7)")
+
+    task = "@app.task\ndef index(order: int): note(order)"
+    batch = "@app.microbatch(size=10)\ndef {}(orders: list[int]): note(*orders)"
+    row, old, added = "Turn a task into a micro-batch", release(task, enqueues="index"), batch.format("index_many")
+    ready, using = release(task, added, enqueues="index"), release(task, added, enqueues="index_many")
+    replaced = release(batch.format("index"), enqueues="index")
+    yield Change(row, "add a new task", old, ready, [7], [7])
+    yield Change(row, "enqueue it", ready, using, [7], [7])
+    yield Change(row, "at once", old, replaced, [WAITS], [WAITS])
+    later = "def resume(_): clock.advance(DAY + 1)"
+    yield Change(row, "at once, a day later", source(old, later), source(replaced, later), [DEAD], [DEAD])
+
+
 def renamed_schedules() -> Iterator[Change]:
     stories = {
         "both releases run": ("pass", "app.drain(); clock.advance(DAY); other.drain()", ["ran"], ["ran", "ran"]),
@@ -479,6 +512,48 @@ def moved_tasks() -> Iterator[Change]:
     yield change("a dynamic schedule", schedules.format("pass"), old, new)
 
 
+def ordered_queues() -> Iterator[Change]:
+    def release(declarations: str, queue: str) -> str:
+        return f"""
+            {declarations}
+            @app.task(queue={queue!r})
+            def post(): note("ran")
+            def start(): post.using(group="ada").enqueue()
+            def resume(_):
+                try:
+                    start()
+                except ValueError:
+                    note("refused")
+        """
+
+    row, old, both = "Turn on `ordered`", release("", "ledger"), ["ran", "ran"]
+    queues = "app.queue('ledger'), app.queue('entries', ordered=True)"
+    ready, using = release(queues, "ledger"), release(queues, "entries")
+    yield Change(row, "declare a new queue", old, ready, both, both)
+    yield Change(row, "move the task", ready, using, both, both)
+
+
+def first_codecs() -> Iterator[Change]:
+    def release(encode: str | None, work: str) -> str:
+        codec = f"""
+            class Encrypted:
+                def encode(self, value): return {encode}
+                def decode(self, text): return json.loads(text[:0:-1] if text.startswith("!") else text)
+            app = open_app(codec=Encrypted())
+        """
+        return source(codec if encode else "", work)
+
+    row, plain, encrypted = "Add the first codec", "json.dumps(value)", "'!' + json.dumps(value)[::-1]"
+    job = takes(PARAMETERS, "order: int", "order=7")
+    children = "@app.task\ndef double(number: int) -> int: return 2 * number"
+    body = f"values = job.step('a', str, 1), job.gather('b', [double.item(n) for n in (1, 2)]); {FINISH}; note(values)"
+    flow = workflow(body, SEND, definitions=children)
+    for case, work, done in (("a job", job, [{"order": 7}]), ("a workflow", flow, ["done", ("1", [2, 4])])):
+        yield Change(row, f"{case}, only decode", release(None, work), release(plain, work), done, done)
+        yield Change(row, f"{case}, encode", release(plain, work), release(encrypted, work), done, done)
+    yield Change(row, "at once", release(None, job), release(encrypted, job), [{"order": 7}], [DEAD])
+
+
 # Workflows
 
 
@@ -505,6 +580,17 @@ def workflow(body: str, resume: str, *, version: int | None = None, definitions:
 
 
 SEND, FINISH = "result.send(go, True)", "job.receive(go, timeout=DAY); note('done')"
+
+
+def new_workflows() -> Iterator[Change]:
+    row, charge = "Turn a task into a workflow", "note('charge')"
+    steps = f"job.step('charge', note, 'charge'); {FINISH}"
+    old, new = workflow(charge, SEND), workflow(steps, SEND)
+    body = f"if version == 1: return {charge}\n            {steps}"
+    ready, using = workflow(body, SEND), workflow(body, SEND, version=2)
+    yield Change(row, "under a new version", old, ready, ["charge"], ["charge"])
+    yield Change(row, "pass that version", ready, using, ["charge"], ["charge", "done"])
+    yield Change(row, "at once", old, new, ["charge"], ["charge", "charge"])
 
 
 def added_steps() -> Iterator[Change]:
@@ -629,7 +715,17 @@ _VALUES = (
     enums,
     variadics,
 )
-_TASKS = (added_tasks, renamed_tasks, renamed_schedules, changed_schedules, options, moved_tasks)
-_WORKFLOWS = (added_steps, removed_sleeps, renamed_signals, gathers)
+_TASKS = (
+    added_tasks,
+    renamed_tasks,
+    microbatches,
+    renamed_schedules,
+    changed_schedules,
+    options,
+    moved_tasks,
+    ordered_queues,
+    first_codecs,
+)
+_WORKFLOWS = (new_workflows, added_steps, removed_sleeps, renamed_signals, gathers)
 DJANGO_CHANGES = [*django_parameters(), *django_renames()]
 CHANGES = [change for rows in (*_VALUES, *_TASKS, *_WORKFLOWS) for change in rows()] + DJANGO_CHANGES

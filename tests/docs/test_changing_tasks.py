@@ -21,7 +21,7 @@ from rota.testing import ManualClock
 from support.cli import Cli
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "changing-tasks.md").read_text(encoding="utf-8")
-(LOOKUP,) = read_blocks(PAGE)
+_, LOOKUP, UNVERSIONED, VERSIONED = read_blocks(PAGE)
 
 
 class Site:
@@ -46,9 +46,12 @@ class Site:
         module = ModuleType("shop")
         self._monkeypatch.setitem(sys.modules, "shop", module)
         names = {"app": rota.App(self.store), "clock": self.clock, "note": self.effects.append, "cli": self._cli}
-        vars(module).update(names | self._django)
+        vars(module).update(names | self._django, open_app=self._open_app)
         exec(compile(PRELUDE + LOOKUP.text + dedent(release), "shop.py", "exec", dont_inherit=True), vars(module))
         return module
+
+    def _open_app(self, **options: Any) -> rota.App:
+        return rota.App(self._stack.enter_context(rota.open(self._url, clock=self.clock, **options)))
 
     def outcome(self) -> list[Any]:
         jobs = [job for name in self.store.queues() for job in self.store.queue(name).jobs() if job.state != "done"]
@@ -68,7 +71,8 @@ def find_change(row: str, case: str) -> Change:
 
 
 def test_every_row_has_cases() -> None:
-    rows = re.findall(r"^\| (?!Change \|)(.+?) \|", PAGE, re.MULTILINE)
+    without_links = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", PAGE)
+    rows = re.findall(r"^\| (?!Change \|)(.+?) \|", without_links, re.MULTILINE)
 
     assert rows == list(dict.fromkeys(change.row for change in CHANGES))
 
@@ -101,6 +105,40 @@ def test_a_job_that_waited_runs_on_a_new_worker_unless_it_is_a_day_old(site: Sit
     site.clock.advance(60)
     new.app.drain()
     assert site.outcome() == [{"order": 7, "cents": 500}, DEAD]
+
+
+def test_a_version_changes_only_new_workflows(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    (final,) = re.findall(r"`(version: Literal\[2\])`", PAGE)
+    first = site.deploy(UNVERSIONED.text.replace("rota.App()", "app"))
+    second = site.deploy(VERSIONED.text)
+    third = site.deploy(VERSIONED.text.replace("version: int = 1", final).replace("version >= 2", "True"))
+
+    first.fulfil.enqueue(1)
+    first.app.drain()
+    second.fulfil.enqueue(2, version=2)
+    third.fulfil.enqueue(3, version=2)
+    second.app.drain()
+    site.clock.advance(3600)
+    third.app.drain(raises=False)
+    assert site.outcome() == [WAITS]  # The first workflow was overlooked.
+    site.clock.advance(60)
+    second.app.drain()
+
+    assert site.outcome() == []
+    assert capsys.readouterr().out == "charging 1\nchecking 2\ncharging 2\nchecking 3\ncharging 3\n"
+    with pytest.raises(TypeError, match="version"):
+        third.fulfil.enqueue(4)
+
+
+def test_turning_on_ordered_at_once_stalls_a_queue_that_has_jobs(site: Site) -> None:
+    old = find_change("Turn on `ordered`", "declare a new queue").old
+    site.deploy(old).start()
+    new = site.deploy(dedent(old) + "app.queue('ledger', ordered=True)")
+
+    for action in (new.start, lambda: new.app.run(burst=True)):
+        with pytest.raises(ValueError, match="ordered"):
+            action()
+    assert site.outcome() == [WAITS]
 
 
 def test_a_signal_that_does_not_fit_fails_the_attempt(site: Site) -> None:

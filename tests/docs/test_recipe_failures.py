@@ -13,8 +13,9 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
@@ -25,6 +26,7 @@ import psycopg
 import pytest
 import requests
 import rq
+from django.db import transaction
 from flask import Flask
 from redis import Redis
 from runner import read_blocks
@@ -32,6 +34,7 @@ from sqlalchemy import Engine, create_engine, make_url, text
 from sqlalchemy.orm import scoped_session, sessionmaker
 
 import rota
+from contrib.project import project
 from rota.testing import Testing as Jobs
 from rota.worker import policy
 from support.wait import WAIT_TIMEOUT, until
@@ -75,6 +78,13 @@ def run_to_the_end(app: rota.App, jobs: Jobs) -> None:
     while pending := jobs.records("pending"):
         jobs.clock.advance(max(min(job.run_at for job in pending) - jobs.clock.now(), 0) + 0.001)
         app.drain(raises=False)
+
+
+def make_environment(variables: dict[str, str]) -> dict[str, str]:
+    """Return the environment of a reader's shell, in which only these variables select a store."""
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("ROTA_", "PYTEST_"))}
+    path = f"{Path(sys.executable).parent}{os.pathsep}{kept['PATH']}"
+    return kept | {"PATH": path, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"} | variables
 
 
 # Webhooks
@@ -274,7 +284,7 @@ def test_a_redriven_workflow_does_not_run_during_the_wait_of_the_next_one() -> N
 
 
 def test_a_workflow_that_commits_late_does_not_run_during_the_wait_of_the_next_one(postgres_url: str) -> None:
-    account, locks = Account(), read_inline_code("guides/workflow-limits.md", "SELECT [^`]+")
+    account, locks = Account(), read_inline_code("guides/groups.md", "SELECT [^`]+")
 
     def request(connection: psycopg.Connection[Any]) -> None:
         for lock in locks:
@@ -352,13 +362,129 @@ def test_the_conftest_keeps_wider_fixtures_out_of_the_real_store(tmp_path: Path)
     (tmp_path / "shop.py").write_text(SHOP)
     (tmp_path / "test_shop.py").write_text(TESTS_THAT_ENQUEUE_OUTSIDE_THE_FIXTURE)
     url = f"sqlite:///{tmp_path}/real.db"
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(("ROTA_", "PYTEST_"))}
-    environment |= {"ROTA_URL": url, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment = make_environment({"ROTA_URL": url})
 
     with rota.open(url) as store:
         subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=environment, check=True, timeout=120)
 
         assert [job for name in store.queues() for job in store.queue(name).jobs()] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_own_url", [False, True])
+@pytest.mark.parametrize("task_works", [False, True])
+def test_the_real_worker_runs_only_the_tests_jobs(tmp_path: Path, has_own_url: bool, task_works: bool) -> None:
+    url = f"sqlite:///{tmp_path}/real.db"
+    for name in ("shop.py", "conftest.py", "test_worker.py"):
+        source = read_block("guides/testing.md", f"# {name}")
+        source = source.replace("rota.App()", f"rota.App({url!r})") if has_own_url else source
+        (tmp_path / name).write_text(source if task_works else source.replace("yield []", "yield None"))
+    environment = make_environment({} if has_own_url else {"ROTA_URL": url})
+
+    with rota.open(url) as store:
+        rota.App(store).by_name("send_receipt").enqueue(order=1)
+        test = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, env=environment, check=False, timeout=120)
+
+        assert test.returncode == (pytest.ExitCode.OK if task_works else pytest.ExitCode.TESTS_FAILED)
+        assert [(job.state, job.attempts) for job in store.queue().jobs()] == [("pending", 0)]
+
+
+# Switching databases
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_own_url", [False, True])
+def test_a_copied_job_runs_once_and_from_the_new_store(tmp_path: Path, has_own_url: bool) -> None:
+    page = (DOCS / "operations/backups.md").read_text(encoding="utf-8")
+    (copy,) = re.findall(r"^\$ (rota copy .*)", page, re.MULTILINE)
+    old, new = "sqlite:///rota.db", "sqlite:///new.db"
+
+    def run(command: str, url: str) -> str:
+        """Run a command, with the URL in the place that the app gets it from."""
+        (tmp_path / "shop.py").write_text(SHOP.replace("App()", f"App({url!r})") if has_own_url else SHOP)
+        variables = {"POSTGRES_URL": new, "PYTHONDONTWRITEBYTECODE": "1"} | ({} if has_own_url else {"ROTA_URL": url})
+        options = {"cwd": tmp_path, "env": make_environment(variables), "stderr": subprocess.STDOUT, "text": True}
+        return str(subprocess.check_output(["sh", "-c", command], timeout=120, **options))
+
+    run("python -c 'import shop; shop.send_welcome.enqueue()'", old)
+    run(copy, old)
+    log = run("rota worker shop --burst", new)
+
+    assert re.search(r"worker on sqlite:///.*/new\.db", log)
+    assert log.count("job_succeeded") == 1
+    with rota.open(f"sqlite:///{tmp_path}/rota.db") as source:
+        assert [job.attempts for job in source.queue().jobs()] == [0]
+
+
+# Workflow patterns
+
+
+def load_pattern(load: Load, *markers: str, **names: Any) -> Any:
+    for marker in markers:
+        recipe = load("guides/workflow-patterns.md", marker, until=r"^with app\.testing", DAY=DAY, **names)
+    return recipe
+
+
+def test_a_payment_reaches_a_workflow_in_another_queue(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+    recipe = load_pattern(load, "def collect(", "def on_payment(", app=rota.App())
+    recipe.app.queue("urgent")
+    with recipe.app.testing():
+        recipe.collect.using(queue="urgent", unique_key="invoice-7").enqueue(7)
+        recipe.app.drain()
+        recipe.on_payment(7, "payment-1", "urgent")
+        recipe.app.drain()
+
+    assert capsys.readouterr().out == "payment-1\n"
+
+
+def test_a_timer_reaches_a_workflow_in_another_queue(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+    recipe = load_pattern(load, "def trial(", app=rota.App())
+    recipe.app.queue("urgent")
+    with recipe.app.testing() as jobs:
+        recipe.set_timer(recipe.trial.using(queue="urgent").enqueue().id, "urgent", days=1)
+        jobs.clock.advance(DAY)
+        recipe.app.drain()
+
+    assert capsys.readouterr().out == "trial ended\n"
+
+
+@pytest.mark.parametrize("has_separate_store", [False, True])
+def test_a_django_view_refunds_only_a_late_payment(
+    load: Load, tmp_path: Path, has_separate_store: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    options = {"url": f"sqlite:///{tmp_path}/jobs.db"} if has_separate_store else {}
+    with project(f"sqlite:///{tmp_path}/site.db", **options) as site:
+        recipe = load_pattern(load, "def collect(", "def on_payment(", app=site.app)
+        recipe.collect.using(unique_key="invoice-7").enqueue(7)
+        site.app.drain()
+        capsys.readouterr()
+        if has_separate_store:
+            with pytest.raises(RuntimeError, match="on_commit"), transaction.atomic(using=site.alias):
+                recipe.on_payment(7, "payment-0", "default")
+        for payment in ("payment-1", "payment-2"):
+            with transaction.atomic(using=site.alias):
+                transaction.on_commit(partial(recipe.on_payment, 7, payment, "default"), using=site.alias)
+        site.app.drain()
+
+    assert capsys.readouterr().out == "refunding payment-2\npayment-1\n"
+
+
+def test_a_django_task_that_reads_the_current_state_does_not_need_commit_order(tmp_path: Path) -> None:
+    with project(f"sqlite:///{tmp_path}/site.db", url=f"sqlite:///{tmp_path}/jobs.db") as site:
+        site.app.queue("accounts", ordered=True)
+        account, synced = {"version": 0}, []
+        sync = site.app.task(lambda version: synced.append((version, account["version"])), name="sync")
+
+        def request(after_commit: Callable[[], object]) -> None:
+            with transaction.atomic(using=site.alias):
+                account["version"] += 1
+                transaction.on_commit(after_commit, using=site.alias)
+                sync.using(queue="accounts", group="account-1").enqueue(account["version"])
+
+        request(lambda: request(list))  # The second request runs between the first one's commit and its enqueue.
+        site.app.drain()
+
+    assert synced == [(2, 2), (1, 2)]
 
 
 # Sagas
@@ -371,7 +497,7 @@ def load_saga(load: Load, marker: str) -> Any:
 
 
 @pytest.mark.parametrize("answer", [True, False, None])
-@pytest.mark.parametrize(("task", "undone"), [("offer", "withdrawing the offer"), ("book_room", "undoing room")])
+@pytest.mark.parametrize(("task", "undone"), [("offer", "withdrawing the offer"), ("book_stay", "undoing room")])
 def test_a_saga_compensates_once_unless_it_is_confirmed(
     load: Load, task: str, undone: str, answer: bool | None, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -387,6 +513,18 @@ def test_a_saga_compensates_once_unless_it_is_confirmed(
     assert capsys.readouterr().out.count(undone) == (0 if answer else 1)
 
 
+def test_the_deadline_reaches_a_saga_in_another_queue(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+    saga = load_saga(load, "def offer(")
+    saga.app.queue("urgent")
+    with saga.app.testing() as jobs:
+        saga.offer.using(queue="urgent").enqueue()
+        saga.app.drain()
+        jobs.clock.advance(900)
+        saga.app.drain()
+
+    assert capsys.readouterr().out == "withdrawing the offer\n"
+
+
 def test_an_offer_that_is_confirmed_in_time_survives_a_backlog(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
     saga = load_saga(load, "def offer(")
     with saga.app.testing() as jobs:
@@ -394,7 +532,7 @@ def test_an_offer_that_is_confirmed_in_time_survives_a_backlog(load: Load, capsy
         saga.app.drain()
         result.send(saga.confirmed, True)
         jobs.clock.advance(900)
-        saga.cancel_offer(result.id)
+        saga.cancel_offer(result.id, "default")
         run_to_the_end(saga.app, jobs)
 
     assert capsys.readouterr().out == ""
@@ -422,14 +560,18 @@ def test_the_flight_is_refunded_if_the_hotel_fails_or_the_trip_is_cancelled(
     assert capsys.readouterr().out == "refunding flight-1\nrefunding hotel-1\n"
 
 
-def test_a_saga_compensates_after_a_crash_in_its_last_attempt(load: Load, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("queue", ["default", "urgent"])
+def test_a_saga_compensates_after_a_crash_in_its_last_attempt(
+    load: Load, queue: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     saga = load("guides/sagas.md", "# stays.py")
     load("guides/sagas.md", "@book_stay.on_dead")
+    saga.app.queue(queue)
     with saga.app.testing() as jobs:
-        saga.book_stay.enqueue()
+        saga.book_stay.using(queue=queue).enqueue()
         saga.app.drain()
         jobs.clock.advance(HOUR)
-        while saga.app.store.queue().claim_one("crashes").attempts < 3:
+        while saga.app.store.queue(queue).claim_one("crashes").attempts < 3:
             jobs.clock.advance(HOUR)
         jobs.clock.advance(HOUR)
         saga.app.drain(raises=False)
@@ -544,15 +686,15 @@ def read_statuses(engine: Engine) -> list[str]:
         return list(connection.scalars(text("SELECT status FROM orders ORDER BY id")))
 
 
-def test_a_task_that_commits_its_session_writes_once(shop: Any) -> None:
+def test_a_retried_task_writes_once(shop: Any) -> None:
     successes = []
     shop.app.on_success(lambda *args: successes.append(args))
 
     @shop.app.task(backoff=0)
     def place_orders() -> str:
-        shop.db().add(shop.Order(status="committed"))
+        shop.db().add(shop.Order(status="flushed"))
         shop.send_receipt.using(tx=shop.db()).enqueue(1)
-        shop.db().commit()
+        shop.db().flush()
         if rota.current_job().attempts == 1:
             raise ConnectionError("the warehouse is restarting")
         shop.db().add(shop.Order(status="not flushed"))
@@ -561,9 +703,43 @@ def test_a_task_that_commits_its_session_writes_once(shop: Any) -> None:
     result = place_orders.enqueue()
     shop.app.drain(raises=False)
 
-    assert read_statuses(shop.engine) == ["committed", "not flushed"]
+    assert read_statuses(shop.engine) == ["flushed", "not flushed"]
     assert result.get(wait=0) == "placed"
     assert len(successes) == 2  # The task, and one receipt.
+
+
+@pytest.mark.parametrize("is_caught", [False, True])
+@pytest.mark.parametrize("is_in_step", [False, True])
+def test_a_task_that_commits_its_session_fails_without_writing(shop: Any, is_in_step: bool, is_caught: bool) -> None:
+    def add_order() -> None:
+        shop.db().add(shop.Order())
+        shop.db().flush()
+        shop.db().commit()
+
+    @shop.app.task
+    def place_order() -> None:
+        with suppress(Exception) if is_caught else nullcontext():
+            rota.current_job().step("add", add_order) if is_in_step else add_order()
+
+    result = place_order.enqueue()
+    run_to_the_end(shop.app, shop.jobs)
+
+    assert (read_statuses(shop.engine), result.record().state) == ([], "dead")
+    assert is_caught or "use flush()" in result.record().last_error
+
+
+def test_a_task_that_leaves_the_ack_to_the_middleware_keeps_its_batch_and_its_writes(shop: Any) -> None:
+    @shop.app.task(backoff=0)
+    def import_orders() -> None:
+        shop.app.start_batch([shop.send_receipt.item(1)], then=shop.send_receipt.item(2), tx=shop.db())
+        shop.db().add(shop.Order(status="imported"))
+        if rota.current_job().attempts == 1:
+            raise ConnectionError("the warehouse is restarting")
+
+    import_orders.enqueue()
+
+    assert shop.app.drain(raises=False) == 4  # Two attempts, the member and the callback.
+    assert (read_statuses(shop.engine), shop.jobs.records()) == (["imported"], [])
 
 
 @pytest.mark.parametrize("writes_again", [False, True])
@@ -575,7 +751,7 @@ def test_a_task_that_rolls_its_session_back_fails_without_writing(shop: Any, wri
         shop.db().rollback()
         if writes_again:
             shop.db().add(shop.Order())
-            shop.db().commit()
+            shop.db().flush()
 
     result = place_orders.enqueue()
     shop.app.drain(raises=False)
@@ -592,7 +768,7 @@ def test_the_next_job_is_hidden_until_the_session_is_committed(shop: Any) -> Non
     @shop.app.task(max_attempts=1)
     def place_and_ship() -> None:
         shop.db().add(shop.Order(id=1))
-        shop.db().commit()
+        shop.db().flush()
         shop.ship(1)
         ready_before_the_commit.extend(shop.jobs.enqueued())
 
@@ -604,18 +780,22 @@ def test_the_next_job_is_hidden_until_the_session_is_committed(shop: Any) -> Non
     assert read_statuses(shop.engine) == ["shipped"]
 
 
-def test_an_atomic_step_keeps_its_write_through_a_retry_and_a_wait(shop: Any) -> None:
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_a_step_keeps_its_write_through_a_retry_and_a_wait(shop: Any, is_atomic: bool) -> None:
     (decorator,) = read_inline_code("integrations/sqlalchemy.md", r"@rota\.atomic[^`]+")
     atomic = eval(decorator.removeprefix("@"), {"rota": rota, "sessionmaker": sessionmaker, "engine": shop.engine})
     outages = [ConnectionError("the warehouse is restarting")]
 
-    @atomic
     def add_order(session: Any) -> None:
         session.add(shop.Order(status="placed"))
 
+    def add_in_own_session() -> None:
+        with sessionmaker(shop.engine).begin() as session:
+            add_order(session)
+
     @shop.app.task
     def place_order() -> None:
-        rota.current_job().step("add", add_order)
+        rota.current_job().step("add", atomic(add_order) if is_atomic else add_in_own_session)
         if outages:
             raise outages.pop()
         rota.current_job().sleep("cooling off", HOUR)

@@ -247,17 +247,17 @@ def test_the_celery_forwarder_passes_each_order_on_once_despite_outages_and_cras
 
 
 def test_job_logs_do_not_silence_a_producer(tmp_path: Path) -> None:
-    (tmp_path / "chat.py").write_text(read_program("guides/streaming.md", "chat.py"))
+    (tmp_path / "tickets.py").write_text(read_program("guides/streaming.md", "tickets.py"))
     program = """
-import logging, flask, chat
+import logging, flask, tickets
 
-chat.app.drain()
+tickets.app.drain()
 web = flask.Flask("shop")
 web.get("/")(lambda: 1 / 0)
 web.test_client().get("/")
 logging.getLogger("billing").warning("card declined")
 """
-    with running(["-c", program], tmp_path, ROTA_URL="memory://") as producer:
+    with running(["-c", program], tmp_path) as producer:
         assert producer.wait(WAIT_TIMEOUT) == 0
 
     assert "ZeroDivisionError" in (tmp_path / "log").read_text()
@@ -266,18 +266,18 @@ logging.getLogger("billing").warning("card declined")
 
 @pytest.mark.parametrize("processes", [False, True])
 def test_job_logs_reach_the_job_and_the_workers_log_once(processes: bool, tmp_path: Path) -> None:
-    program = read_program("guides/streaming.md", "chat.py")
-    (tmp_path / "chat.py").write_text(program.replace("@app.task", f"@app.task(processes={processes})"))
-    url = f"sqlite:///{tmp_path / 'chat.db'}"
+    program = read_program("guides/streaming.md", "tickets.py")
+    (tmp_path / "tickets.py").write_text(program.replace("@app.task(", f"@app.task(processes={processes}, "))
+    url = f"sqlite:///{tmp_path / 'tickets.db'}"
     with rota.open(url) as store:
-        job_id = rota.App(store).by_name("answer", keep_done=3600).enqueue(question="Why?").id
-        with running(["-m", "rota", "worker", "chat", "--burst"], tmp_path, ROTA_URL=url) as worker:
+        job_id = rota.App(store).by_name("escalate", keep_done=3600).enqueue(ticket=7).id
+        with running(["-m", "rota", "worker", "tickets", "--burst"], tmp_path) as worker:
             assert worker.wait(WAIT_TIMEOUT) == 0
 
         (record,) = store.queue().logs(job_id)
 
-    assert record.endswith("answering 'Why?'")
-    assert (tmp_path / "log").read_text().count("answering 'Why?'") == 1
+    assert record.endswith("escalating ticket 7")
+    assert (tmp_path / "log").read_text().count("escalating ticket 7") == 1
 
 
 def test_a_recurring_sqlite_backup_replaces_the_last_one_only_if_it_succeeds(tmp_path: Path) -> None:

@@ -131,6 +131,11 @@ def test_self_does_not_take_the_first_argument(app: rota.App, function: Any) -> 
     assert app.store.queues() == []
 
 
+def test_self_does_not_take_the_items_of_a_microbatch(app: rota.App) -> None:
+    with pytest.raises(TypeError, match="self would receive the first argument"):
+        app.microbatch(size=10)(bound_for_celery).enqueue(42)
+
+
 @pytest.mark.parametrize(
     "function",
     [

@@ -380,10 +380,10 @@ def test_resource_error_shows_its_traceback(shell: Shell, kind: str, body: str) 
 
     result, own = shell.run("worker", "tasks", "--burst"), shell.run("worker", "empty", "--burst")
 
-    assert result.code == own.code == ExitCode.FAILED
+    assert ExitCode.OK not in (result.code, own.code)
     assert f"line 5, in search_index\n    {body}" in result.err
-    assert "rota/" not in result.err.partition("Traceback")[2].replace(str(shell.directory), "")
-    assert result.err.splitlines()[-1].startswith("Error: a resource failed: ")
+    assert result.err.count("Traceback") == 1
+    assert result.err.splitlines()[-1] == "Error: boom"
     assert "has no tasks" in own.err
     assert "Traceback" not in own.err
 

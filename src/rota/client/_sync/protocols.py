@@ -86,7 +86,8 @@ class Transport(Protocol[T]):
 
         Args:
             group_id: The ordering key, such as an order or account ID.
-            event: Any value that the store's codec can encode. Without a codec, the object itself is delivered.
+            event: Any value that the store's codec can encode. In memory and without a codec, the object itself is
+                delivered.
             priority: The group's priority, which `claim` can filter on. It only applies if the group is empty.
 
         Returns:

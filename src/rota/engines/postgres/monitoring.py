@@ -11,8 +11,8 @@ from rota.engines.postgres.queries import decode_pause
 from rota.model.rows import AuditRow, MetricRow, OverviewRow, Resolution, WorkerReport, WorkerRow
 
 REPORT = Statement(f"SELECT queue, ready FROM {{schema}}.report(%s, %s, %s, {JSON}, {JSON})")
-# The outer joins return the time even if there are no rows.
 REGISTERED_AT = Statement("SELECT started_at FROM {schema}.workers WHERE id = %s")
+# The outer joins return the time even if there are no rows.
 WORKERS = Statement(
     f"""SELECT now, {column_list(WorkerRow._fields)}
     FROM {{schema}}.clock(%s) now LEFT JOIN {{schema}}.workers ON true ORDER BY id"""

@@ -15,6 +15,7 @@ from rota.cli.apps import (
     announce_store,
     exit_at_deadline,
     limit_exit_time,
+    showing_resource_tracebacks,
     warn_if_variable_is_ignored,
     worker_exit_code,
 )
@@ -97,7 +98,8 @@ class Command(BaseCommand):
                 announce_store(app, quiet=options["quiet"] or options["verbosity"] == 0)
             if self._owns_process and not options["reload"]:
                 exit_at_deadline(app)
-            app.run(**{name: options[name] for name in _RUN_OPTIONS})
+            with showing_resource_tracebacks(app, ImproperlyConfigured):
+                app.run(**{name: options[name] for name in _RUN_OPTIONS})
         except (ImproperlyConfigured, RotaError, RuntimeError, TypeError, ValueError, OSError) as error:
             raise CommandError("\n".join([str(error), *getattr(error, "__notes__", ())])) from error
         if exit_code := worker_exit_code(app):
