@@ -35,6 +35,7 @@ services:
 
   migrate:
     <<: *rota
+    # This migrates the store in ROTA_URL. If your app ignores that variable, add --app with its module.
     command: [rota, migrate]
     restart: on-failure
     healthcheck: {disable: true}
