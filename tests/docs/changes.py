@@ -519,11 +519,7 @@ def ordered_queues() -> Iterator[Change]:
             @app.task(queue={queue!r})
             def post(): note("ran")
             def start(): post.using(group="ada").enqueue()
-            def resume(_):
-                try:
-                    start()
-                except ValueError:
-                    note("refused")
+            def resume(_): start()
         """
 
     row, old, both = "Turn on `ordered`", release("", "ledger"), ["ran", "ran"]

@@ -16,6 +16,7 @@ import rota
 from conformance import suite
 from rota.engines import memory
 from rota.model import rules
+from support.scripts import shell_environment
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.md")])
@@ -51,10 +52,8 @@ def marks_of(page: Path) -> list[pytest.MarkDecorator]:
     "page", [pytest.param(page, marks=marks_of(page)) for page in PAGES if has_examples(page)], ids=path_of
 )
 def test_examples(page: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(("ROTA_", "PYTEST_"))}
-    path = f"{Path(sys.executable).parent}{os.pathsep}{environment['PATH']}"
     # Unbuffered output interleaves as it would on a terminal.
-    environment |= {"PATH": path, "COLUMNS": "100", "PYTHONUNBUFFERED": "1"}
+    environment = shell_environment() | {"COLUMNS": "100", "PYTHONUNBUFFERED": "1"}
     if page.name == "engines.md":
         environment["PYTHONPATH"] = os.pathsep.join([str(ROOT / "src"), str(ROOT / "tests")])
     for text, fixture in SERVERS.items():

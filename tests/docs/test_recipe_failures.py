@@ -37,6 +37,7 @@ import rota
 from contrib.project import project
 from rota.testing import Testing as Jobs
 from rota.worker import policy
+from support.scripts import shell_environment
 from support.wait import WAIT_TIMEOUT, until
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -82,9 +83,7 @@ def run_to_the_end(app: rota.App, jobs: Jobs) -> None:
 
 def make_environment(variables: dict[str, str]) -> dict[str, str]:
     """Return the environment of a reader's shell, in which only these variables select a store."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(("ROTA_", "PYTEST_"))}
-    path = f"{Path(sys.executable).parent}{os.pathsep}{kept['PATH']}"
-    return kept | {"PATH": path, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"} | variables
+    return shell_environment() | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"} | variables
 
 
 # Webhooks

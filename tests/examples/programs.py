@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -16,6 +14,7 @@ from urllib.parse import urlencode
 from urllib.request import ProxyHandler, Request, build_opener
 
 from support import wait
+from support.scripts import shell_environment
 from support.wait import WAIT_TIMEOUT
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -57,9 +56,7 @@ class Example:
         shutil.copytree(EXAMPLES / name, self.folder, ignore=shutil.ignore_patterns("__pycache__", "*.db*"))
         self._readme = (self.folder / "README.md").read_text(encoding="utf-8")
         self._programs: list[Program] = []
-        kept = {key: value for key, value in os.environ.items() if not key.startswith(("ROTA_", "PYTEST_", "DJANGO_"))}
-        path = f"{Path(sys.executable).parent}{os.pathsep}{kept['PATH']}"
-        self.environment = kept | {"PATH": path, "PYTHONUNBUFFERED": "1"}
+        self.environment = shell_environment("DJANGO_") | {"PYTHONUNBUFFERED": "1"}
 
     def start(self, command: str, *more: str, instead: str = "") -> Program:
         """Start a command from the README, optionally replacing its last argument with `instead`."""

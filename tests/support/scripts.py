@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -23,3 +24,13 @@ def run_python(directory: Path, *arguments: str) -> str:
     )
     assert process.returncode == 0, process.stdout + process.stderr
     return process.stdout
+
+
+def shell_environment(*more_prefixes: str) -> dict[str, str]:
+    """Return the environment of a reader's shell, with this Python's programs on the path.
+
+    Rota's and pytest's variables are left out, and so are those that start with one of `more_prefixes`.
+    """
+    excluded = ("ROTA_", "PYTEST_", *more_prefixes)
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(excluded)}
+    return kept | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{kept['PATH']}"}

@@ -97,7 +97,9 @@ def test_a_renamed_task_must_name_its_schedule(url: str, is_in_library: bool) ->
 
         for app in (new, owner):
             for item in (task.item(), task.using(priority=1).item(), new.by_name("bill_customers").item()):
-                with pytest.raises(ValueError, match=r"'bill_customers' has aliases.* name= that `rota schedules "):
+                with pytest.raises(
+                    ValueError, match=r"'bill_customers' has aliases.* name= that `rota schedules --url URL`"
+                ):
                     app.schedule(DAY, item)
         (listed,) = store.schedules.list()
         owner.schedule(DAY, task.item(), name=listed.name)
