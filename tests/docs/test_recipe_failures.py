@@ -11,14 +11,14 @@ import sys
 import threading
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
 from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import ModuleType
 from typing import Any
 
 import httpx2
@@ -27,11 +27,13 @@ import pytest
 import requests
 import rq
 from django.db import transaction
-from flask import Flask
+from flask_sqlalchemy import SQLAlchemy
 from redis import Redis
 from runner import read_blocks
-from sqlalchemy import Engine, create_engine, make_url, text
-from sqlalchemy.orm import scoped_session, sessionmaker
+from sqlalchemy import Engine, NullPool, create_engine, make_url, text
+from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
+from sqlalchemy.orm import sessionmaker
 
 import rota
 from contrib.project import project
@@ -805,6 +807,68 @@ def test_a_step_keeps_its_write_through_a_retry_and_a_wait(shop: Any, is_atomic:
     assert (read_statuses(shop.engine), shop.jobs.records()) == (["placed"], [])
 
 
+def read_hook_errors(caplog: pytest.LogCaptureFixture) -> list[type[BaseException]]:
+    return [record.exc_info[0] for record in caplog.records if getattr(record, "event", None) == "hook_failed"]
+
+
+@pytest.mark.parametrize("outcome", ["on_success", "on_retry", "on_dead"])
+def test_a_hook_writes_through_its_own_session_and_fails_through_the_jobs(
+    shop: Any, outcome: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    @shop.app.task(max_attempts=1 if outcome == "on_dead" else 2, backoff=HOUR)
+    def charge() -> None:
+        if outcome != "on_success":
+            raise ConnectionError("the bank is down")
+
+    @getattr(charge, outcome)
+    def use_the_jobs_session(*args: object) -> None:
+        shop.db().add(shop.Order(status="lost"))
+
+    @getattr(charge, outcome)
+    def use_own_session(*args: object) -> None:
+        with sessionmaker(shop.engine).begin() as session:
+            session.add(shop.Order(status="stored"))
+
+    charge.enqueue()
+    shop.app.run(burst=True)
+
+    assert (read_statuses(shop.engine), read_hook_errors(caplog)) == (["stored"], [InvalidRequestError])
+
+
+def test_an_async_hook_writes_through_its_own_session_and_fails_through_the_jobs(
+    shop: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    (open_session,) = read_inline_code("integrations/sqlalchemy.md", r"AsyncSession\(engine[^`]+")
+    driver = "sqlite+aiosqlite" if shop.engine.name == "sqlite" else "postgresql+psycopg"
+    engine = create_async_engine(shop.engine.url.set(drivername=driver), poolclass=NullPool)
+    names = {"AsyncSession": AsyncSession, "JobSession": shop.JobSession, "engine": engine}
+    app = rota.App(shop.jobs.store)
+
+    @app.around
+    async def db() -> AsyncIterator[AsyncSession]:
+        async with eval(open_session, names) as session, session.begin():
+            yield session
+            await rota.current_job().aack(tx=session)
+
+    @app.task(max_attempts=1)
+    async def charge() -> None:
+        raise ConnectionError("the bank is down")
+
+    @charge.on_dead
+    async def use_the_jobs_session(*args: object) -> None:
+        db().add(shop.Order(status="lost"))
+
+    @charge.on_dead
+    async def use_own_session(*args: object) -> None:
+        async with async_sessionmaker(engine).begin() as session:
+            session.add(shop.Order(status="stored"))
+
+    charge.enqueue()
+    app.run(burst=True)
+
+    assert (read_statuses(shop.engine), read_hook_errors(caplog)) == (["stored"], [InvalidRequestError])
+
+
 @pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
 def test_a_job_takes_no_write_lock_until_it_uses_its_session(shop: Any, load: Load) -> None:
     load("integrations/sqlalchemy.md", "BEGIN IMMEDIATE", until=r"^with Session")
@@ -838,18 +902,71 @@ def test_the_session_fixture_shows_committed_jobs(load: Load, tmp_path: Path) ->
         assert shop.app.drain() == 1
 
 
-def test_a_flask_view_must_enqueue_before_it_commits(load: Load) -> None:
-    shop = load_models(load)
-    load("integrations/flask.md", "def place_order")
+# Flask
+
+
+@pytest.fixture
+def flask_shop(load: Load, tmp_path: Path) -> Iterator[Any]:
+    """The Flask guide's application, with Flask-SQLAlchemy and the SQLAlchemy guide's model."""
+    url = f"sqlite:///{tmp_path}/shop.db"
+    load_models(load)
+    shop = load("integrations/flask.md", "# shop.py")
+    shop.web.config["SQLALCHEMY_DATABASE_URI"] = url
+    shop.db = SQLAlchemy(shop.web)
     shop.Base.metadata.create_all(shop.engine)
-    # This is how Flask-SQLAlchemy manages its session.
-    web, db = Flask("shop"), SimpleNamespace(session=scoped_session(sessionmaker(shop.engine)))
-    web.teardown_appcontext(lambda error: db.session.remove())
-
-    with shop.app.testing("sqlite:///shop.db") as jobs:
-        with web.app_context():
-            shop.place_order(db, shop.Order())
-            assert shop.send_receipt.using(tx=db.session).enqueue(2).id
-
-        assert jobs.enqueued() == [shop.send_receipt.item(1)]
+    with shop.tasks.testing(url) as shop.jobs:
+        yield shop
+    with shop.web.app_context():
+        shop.db.engine.dispose()
     shop.engine.dispose()
+
+
+def test_a_flask_view_must_enqueue_before_it_commits(flask_shop: Any, load: Load) -> None:
+    shop = flask_shop
+    load("integrations/flask.md", "def place_order")
+
+    with shop.web.app_context():
+        shop.place_order(shop.db, shop.Order())
+        assert shop.send_receipt.using(tx=shop.db.session).enqueue(2).id
+
+    assert shop.jobs.enqueued() == [shop.send_receipt.item(1)]
+
+
+@pytest.mark.parametrize(("follows_advice", "statuses"), [(True, ["shipped", "shipped"]), (False, ["new", "shipped"])])
+def test_a_parallel_flask_step_needs_its_own_context_to_survive_a_siblings_rollback(
+    flask_shop: Any, follows_advice: bool, statuses: list[str]
+) -> None:
+    shop, session = flask_shop, flask_shop.db.session
+    (advice,) = read_inline_code("integrations/flask.md", "with [^`]+:")
+    context = advice.removeprefix("with ").removesuffix(":") if follows_advice else "nullcontext()"
+    has_changed, has_rolled_back = threading.Event(), threading.Event()
+
+    def ship_first() -> None:
+        session.get_one(shop.Order, 1).status = "shipped"
+        has_changed.set()
+        assert has_rolled_back.wait(WAIT_TIMEOUT)
+        session.commit()
+
+    def ship_second() -> None:
+        assert has_changed.wait(WAIT_TIMEOUT)
+        session.get_one(shop.Order, 2).status = "shipped"
+        if not has_rolled_back.is_set():
+            session.rollback()
+            has_rolled_back.set()
+            raise ConnectionError("the warehouse is restarting")
+        session.commit()
+
+    def run_step(step: Callable[[], None]) -> None:
+        with eval(context, {"web": shop.web, "nullcontext": nullcontext}):
+            step()
+
+    @shop.tasks.task(backoff=0)
+    def ship_all() -> None:
+        rota.current_job().parallel({step.__name__: partial(run_step, step) for step in (ship_first, ship_second)})
+
+    with sessionmaker(shop.engine).begin() as setup:
+        setup.add_all([shop.Order(), shop.Order()])
+    ship_all.enqueue()
+    run_to_the_end(shop.tasks, shop.jobs)
+
+    assert (read_statuses(shop.engine), shop.jobs.records()) == (statuses, [])

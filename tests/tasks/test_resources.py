@@ -107,6 +107,27 @@ def test_a_resource_can_be_overridden(app: rota.App) -> None:
         assert result.get(wait=0) == "fake"
 
 
+def test_middleware_has_no_value_in_a_microbatch_call(app: rota.App) -> None:
+    @app.around
+    def session() -> Iterator[str]:
+        yield "real"
+
+    @app.microbatch(size=1, max_attempts=2, backoff=0, queue="rows")
+    def insert(rows: list[int]) -> list[str]:
+        return [session() for _ in rows]
+
+    with app.testing():
+        result = insert.enqueue(1)
+        app.run(burst=True)
+        message = "session has a value only inside a task that it wraps: in a test, use `with session.override(...):`"
+        assert message in result.record().last_error
+
+        with session.override("fake"):
+            result = insert.enqueue(2)
+            app.run(burst=True)
+        assert result.get(wait=0) == "fake"
+
+
 def test_a_resource_cannot_suppress_an_error(app: rota.App) -> None:
     @app.resource
     def pool() -> Iterator[None]:

@@ -335,6 +335,23 @@ def test_runs_due_before_a_pause_fire_after_resume(
     assert schedules.get("digest").next_at == 1540
 
 
+@pytest.mark.parametrize(
+    ("resumed_at", "fire_times"), [(1179.999999, ["17:40", "19:40"]), (1180, ["17:40"]), (1180.000001, ["17:40"])]
+)
+def test_run_due_exactly_at_the_resume_is_skipped(
+    store: Any, queue: Any, clock: ManualClock, tick: Tick, resumed_at: float, fire_times: list[str]
+) -> None:
+    """This holds even if an earlier run was overdue at the pause. Contract: S6."""
+    store.schedules.put("digest", 60, MAIL, missed="all")
+    clock.set(1070)
+    store.schedules.pause("digest")
+    clock.set(resumed_at)
+    store.schedules.resume("digest")
+    clock.set(1190)
+    tick()
+    assert fire_times_of(queue) == [f"1970-01-01T00:{fire_time}Z" for fire_time in fire_times]
+
+
 def test_run_now_does_not_advance_the_schedule(store: Any, queue: Any, clock: ManualClock) -> None:
     """It works while paused. Contract: S6."""
     store.schedules.put("digest", 60, MAIL)

@@ -55,7 +55,9 @@ class Failures:
             text, stored = self._progress.stored.get(f"failed:{key}"), None
             if isinstance(failure, StepFailed):
                 stored = StepError.decode(text or self._progress.unsaved[f"failed:{key}"])
-                # A replay lacks the original exception, so the workflow's own code must never see `__cause__`.
+                # Only the run in which the step failed has the original exception. A replay has just a stand-in, so a
+                # workflow that inspected `__cause__` could take another path there. That is why it is set only now,
+                # after the workflow's function has ended, for middleware, hooks and logs.
                 failure.__cause__ = self.causes.get(key) or errors.restore(stored)
             if failure is raised:
                 failure.reason = errors.explain(failure, stored, is_permanent=text is not None)
