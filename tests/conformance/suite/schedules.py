@@ -336,7 +336,7 @@ def test_runs_due_before_a_pause_fire_after_resume(
 
 
 @pytest.mark.parametrize(
-    ("resumed_at", "fire_times"), [(1179.999999, ["17:40", "19:40"]), (1180, ["17:40"]), (1180.000001, ["17:40"])]
+    ("resumed_at", "fire_times"), [(1119.999999, ["17:40", "18:40"]), (1120, ["17:40"]), (1120.000001, ["17:40"])]
 )
 def test_run_due_exactly_at_the_resume_is_skipped(
     store: Any, queue: Any, clock: ManualClock, tick: Tick, resumed_at: float, fire_times: list[str]
@@ -347,7 +347,7 @@ def test_run_due_exactly_at_the_resume_is_skipped(
     store.schedules.pause("digest")
     clock.set(resumed_at)
     store.schedules.resume("digest")
-    clock.set(1190)
+    clock.set(1130)
     tick()
     assert fire_times_of(queue) == [f"1970-01-01T00:{fire_time}Z" for fire_time in fire_times]
 
