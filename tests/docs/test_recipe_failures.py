@@ -812,9 +812,7 @@ def read_hook_errors(caplog: pytest.LogCaptureFixture) -> list[type[BaseExceptio
 
 
 @pytest.mark.parametrize("outcome", ["on_success", "on_retry", "on_dead"])
-def test_a_hook_writes_through_its_own_session_and_fails_through_the_jobs(
-    shop: Any, outcome: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_hook_needs_its_own_session(shop: Any, outcome: str, caplog: pytest.LogCaptureFixture) -> None:
     @shop.app.task(max_attempts=1 if outcome == "on_dead" else 2, backoff=HOUR)
     def charge() -> None:
         if outcome != "on_success":
@@ -835,9 +833,7 @@ def test_a_hook_writes_through_its_own_session_and_fails_through_the_jobs(
     assert (read_statuses(shop.engine), read_hook_errors(caplog)) == (["stored"], [InvalidRequestError])
 
 
-def test_an_async_hook_writes_through_its_own_session_and_fails_through_the_jobs(
-    shop: Any, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_async_hook_needs_its_own_session(shop: Any, caplog: pytest.LogCaptureFixture) -> None:
     (open_session,) = read_inline_code("integrations/sqlalchemy.md", r"AsyncSession\(engine[^`]+")
     driver = "sqlite+aiosqlite" if shop.engine.name == "sqlite" else "postgresql+psycopg"
     engine = create_async_engine(shop.engine.url.set(drivername=driver), poolclass=NullPool)

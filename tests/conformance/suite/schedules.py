@@ -341,7 +341,7 @@ def test_runs_due_before_a_pause_fire_after_resume(
 def test_run_due_exactly_at_the_resume_is_skipped(
     store: Any, queue: Any, clock: ManualClock, tick: Tick, resumed_at: float, fire_times: list[str]
 ) -> None:
-    """This holds even if an earlier run was overdue at the pause. Contract: S6."""
+    """The run of 1060 (17:40) is overdue at the pause, and the next is due at 1120 (18:40). Contract: S6."""
     store.schedules.put("digest", 60, MAIL, missed="all")
     clock.set(1070)
     store.schedules.pause("digest")
