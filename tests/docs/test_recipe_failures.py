@@ -41,6 +41,7 @@ from rota.testing import Testing as Jobs
 from rota.worker import policy
 from support.scripts import shell_environment
 from support.wait import WAIT_TIMEOUT, until
+from support.workers import logged
 
 DOCS = Path(__file__).parents[2] / "docs"
 HOUR, DAY = 3600, 86_400
@@ -808,7 +809,7 @@ def test_a_step_keeps_its_write_through_a_retry_and_a_wait(shop: Any, is_atomic:
 
 
 def read_hook_errors(caplog: pytest.LogCaptureFixture) -> list[type[BaseException]]:
-    return [record.exc_info[0] for record in caplog.records if getattr(record, "event", None) == "hook_failed"]
+    return [record.exc_info[0] for record in logged(caplog, "hook_failed")]
 
 
 @pytest.mark.parametrize("outcome", ["on_success", "on_retry", "on_dead"])
