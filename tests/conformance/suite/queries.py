@@ -328,6 +328,19 @@ def test_ready_count_includes_blocked_jobs(store: Any, clock: ManualClock) -> No
     assert queue.stats().ready == 8
 
 
+def test_ready_count_includes_every_job_that_has_come_due(large_queue: Any, clock: ManualClock) -> None:
+    """More are due than an engine handles in one chunk. Contract: Q14, W3."""
+    large_queue.enqueue_many(JobSpec(number, delay=10) for number in range(2_000))
+    large_queue.enqueue("later", delay=10.000001)
+
+    clock.advance(9.999999)
+    assert large_queue.stats().ready == 0
+    clock.advance(0.000001)
+    assert large_queue.stats().ready == 2_000
+    clock.advance(0.000001)
+    assert large_queue.stats().ready == 2_001
+
+
 def test_oldest_ready_age_ignores_processing_and_expired_jobs(store: Any, clock: ManualClock) -> None:
     """Contract: Q14, W3, W5."""
     queue = store.queue("mail", max_running_per_group=1)

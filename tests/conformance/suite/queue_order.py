@@ -42,6 +42,15 @@ def test_delayed_job_is_claimable_at_its_ready_time(queue: Any, clock: ManualClo
     assert queue.claim_one().payload == "x"
 
 
+def test_priority_holds_behind_many_due_jobs(large_queue: Any, clock: ManualClock) -> None:
+    """More are due than an engine handles in one chunk. Contract: L1, Q4."""
+    large_queue.enqueue_many(JobSpec(number, delay=10) for number in range(1_200))
+    large_queue.enqueue("urgent", delay=10, priority=1)
+    clock.advance(10)
+
+    assert claimed(large_queue, 3) == ["urgent", 0, 1]
+
+
 def test_groups_are_served_round_robin(queue: Any) -> None:
     """Contract: L2."""
     for group, n in (("ada", 3), ("bob", 2), ("eve", 2)):

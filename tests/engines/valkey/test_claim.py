@@ -51,9 +51,7 @@ def test_expired_jobs_are_skipped_in_short_calls(valkey_server: Server, store: r
 
 
 @pytest.mark.parametrize("groups", [900, 30])
-def test_ordered_jobs_can_finish_before_their_overdue_timers_run(
-    store: rota.Store, clock: ManualClock, groups: int
-) -> None:
+def test_ordered_jobs_that_come_due_out_of_order_all_finish(store: rota.Store, clock: ManualClock, groups: int) -> None:
     """Contract: C8, L5."""
     queue = store.queue("mail", ordered=True)
     queue.enqueue_many([JobSpec(n, group=str(n % groups), delay=2000 - n) for n in range(1800)])
@@ -64,6 +62,36 @@ def test_ordered_jobs_can_finish_before_their_overdue_timers_run(
         acked += queue.ack_batch(jobs, "worker")
 
     assert (acked, queue.stats().pending) == (1800, 0)
+
+
+def test_an_ordered_job_can_finish_before_its_timer_if_the_clock_goes_back(
+    store: rota.Store, clock: ManualClock
+) -> None:
+    """The timer must not outlive the job. Contract: L5."""
+    queue = store.queue("mail", ordered=True)
+    queue.enqueue_many([JobSpec("first", group="ada"), JobSpec("second", group="ada", delay=10)])
+    (first,) = queue.claim_batch("worker", 2)
+    clock.advance(11)
+    assert first.ack()
+    clock.advance(-2)
+    assert queue.ack_batch(queue.claim_batch("worker", 2), "worker") == 1
+    clock.advance(2)
+
+    assert queue.claim_one() is None
+
+
+def test_a_job_whose_expiry_the_clock_passes_twice_is_not_claimed(store: rota.Store, clock: ManualClock) -> None:
+    """Its timer ran the first time. Contract: Q3."""
+    queue = store.queue("mail")
+    queue.enqueue("x", expires=10)
+    (job,) = queue.claim_batch("worker", 1)
+    clock.advance(11)
+    assert queue.claim_one() is None
+    clock.advance(-2)
+    assert job.release()
+    clock.advance(2)
+
+    assert queue.claim_one() is None
 
 
 def test_polling_is_one_call_for_any_number_of_queues(valkey_server: Server, store: rota.Store) -> None:

@@ -146,7 +146,7 @@ function groups.offer_head(queue, group)
         return
     end
     if queue.config.ordered and queue.next_timer_at <= now then
-        -- The head may be claimed before its overdue timer runs.
+        -- If the clock goes back, the head may be claimed before its overdue timer runs.
         db.write('ZREM', queue.keys.delayed, util.to_ref(head.id))
     end
     group.entry = head_entry(queue, group)
