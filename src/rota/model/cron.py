@@ -45,7 +45,7 @@ def cron(expression: str, zone_name: str) -> Trigger:
     """Return the trigger for a cron expression.
 
     As in Vixie cron, a fixed time of day fires once per day across DST transitions, while an expression with a wildcard
-    minute or hour follows elapsed time.
+    minute or hour follows the wall clock: it skips a time that does not exist, and fires twice at one that repeats.
 
     Raises:
         ValueError: If the expression is invalid or never matches, or the time zone is unknown.
