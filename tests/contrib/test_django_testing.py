@@ -25,6 +25,7 @@ class Migration(migrations.Migration):
     operations = [migrations.RunPython(lambda apps, editor: note.enqueue("backfill"))]
 """,
     "shop/tasks.py": """
+import rota
 from django.contrib.auth.models import Group
 from rota.contrib.django import app
 
@@ -41,6 +42,10 @@ def create(name: str) -> None:
 @app.task
 def create_atomically(name: str) -> None:
     Group.objects.get_or_create(name=name, id=0)
+
+@app.task
+def flow() -> None:
+    rota.current_job().step("note", notes.append, "step")
 """,
     "checks.py": """
 from contextlib import suppress
@@ -49,7 +54,7 @@ from django.db import IntegrityError, connection, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 from django.utils.translation import gettext_lazy
 from rota.contrib.django import app
-from shop.tasks import create, create_atomically, note, notes
+from shop.tasks import create, create_atomically, flow, note, notes
 
 class WithoutDatabase(SimpleTestCase):
     def test_enqueue(self):
@@ -76,6 +81,10 @@ class Visibility:
                 transaction.set_rollback(True)
             assert self.jobs.records() == notes == []
         assert notes == ["kept"]
+
+    def test_steps_run_inside_the_tests_transaction(self):
+        flow.enqueue()
+        assert notes == ["step"]
 
     def test_the_connection_stays_open(self):
         connection.ensure_connection()

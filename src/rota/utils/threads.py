@@ -1,14 +1,12 @@
-"""An elastic pool of daemon threads, and cleanup for those that run an application's code."""
+"""An elastic pool of daemon threads."""
 
 from __future__ import annotations
 
 import math
-import sys
 import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import suppress
 from typing import TypeVar
 
 from rota.utils.clock import monotonic
@@ -118,24 +116,3 @@ def call_in_daemon_thread(name: str, call: Callable[[], T]) -> Future[T]:
     future: Future[T] = Future()
     threading.Thread(target=resolve, args=(future, call), name=name, daemon=True).start()
     return future
-
-
-def close_connections() -> None:
-    """Close the calling thread's Django connections, which would outlive it until a full garbage collection."""
-    if db := sys.modules.get("django.db"):
-        with suppress(Exception):
-            db.connections.close_all()
-
-
-def release_connections() -> None:
-    """Return the calling thread's pooled Django connections, and drop broken ones, unless they are in a transaction.
-
-    Call this before waiting for other threads. If the waiting threads held the whole pool, those could never finish.
-    """
-    if db := sys.modules.get("django.db"):
-        with suppress(Exception):
-            for connection in db.connections.all(initialized_only=True):
-                if connection.connection is None or connection.in_atomic_block or not connection.get_autocommit():
-                    continue
-                if getattr(connection, "pool", None) or (connection.errors_occurred and not connection.is_usable()):
-                    connection.close()
