@@ -123,9 +123,9 @@ def test_a_finished_step_is_refused_too(site: Project) -> None:
     assert_refused(site, result, "step 'write'")
 
 
-@pytest.mark.parametrize("run", ["drain", "adrain"])
+@pytest.mark.parametrize("run", ["drain", "adrain", "arun"])
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_block_around_a_drain_neither_counts_nor_hides_the_jobs_own(site: Project, run: str, is_async: bool) -> None:
+def test_a_block_around_a_drain_or_worker_neither_counts_nor_hides_the_jobs_own(site: Project, run: str, is_async: bool) -> None:
     app, block = rota.App("memory://"), atomic(site)  # Like a decorator, one object opens both blocks.
 
     def flow(opens_block: bool) -> str:
@@ -138,7 +138,10 @@ def test_a_block_around_a_drain_neither_counts_nor_hides_the_jobs_own(site: Proj
     task: Any = app.task(keep_done=60)(aflow if is_async else flow)
     accepted, refused = task.enqueue(False), task.enqueue(True)
     with block:
-        (app.drain if run == "drain" else async_to_sync(app.adrain))(raises=False)
+        if run == "arun":
+            async_to_sync(app.arun)(burst=True)
+        else:
+            (app.drain if run == "drain" else async_to_sync(app.adrain))(raises=False)
     assert accepted.get(wait=0) == "ran"
     assert_refused(site, refused, "step 'step'")
     app.close()

@@ -33,7 +33,11 @@ def release_connections() -> None:
 
 
 def remember_atomic_blocks() -> None:
-    """Record the `atomic` blocks that are open as a job begins, such as a `TestCase`'s or one around a drain."""
+    """Record in the current context which `atomic` blocks are not a job's, such as a `TestCase`'s.
+
+    A drain calls this before each job, because it runs jobs in its caller's thread. A worker has threads of its own, so
+    it calls this once, in the context that its jobs copy.
+    """
     if "django.db" in sys.modules:
         depths = _atomic_depths()
         _depths_before_job.set(depths)
