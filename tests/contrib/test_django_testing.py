@@ -26,6 +26,7 @@ class Migration(migrations.Migration):
 """,
     "shop/tasks.py": """
 import rota
+from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
 from rota.contrib.django import app
 
@@ -46,6 +47,11 @@ def create_atomically(name: str) -> None:
 @app.task
 def flow() -> None:
     rota.current_job().step("note", notes.append, "step")
+
+@app.task
+async def async_flow() -> None:
+    await Group.objects.acount()
+    await sync_to_async(rota.current_job().step)("note", notes.append, "step")
 """,
     "checks.py": """
 from contextlib import suppress
@@ -54,7 +60,7 @@ from django.db import IntegrityError, connection, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 from django.utils.translation import gettext_lazy
 from rota.contrib.django import app
-from shop.tasks import create, create_atomically, flow, note, notes
+from shop.tasks import async_flow, create, create_atomically, flow, note, notes
 
 class WithoutDatabase(SimpleTestCase):
     def test_enqueue(self):
@@ -84,6 +90,10 @@ class Visibility:
 
     def test_steps_run_inside_the_tests_transaction(self):
         flow.enqueue()
+        assert notes == ["step"]
+
+    async def test_steps_run_in_the_thread_of_an_async_test(self):
+        async_flow.enqueue()
         assert notes == ["step"]
 
     def test_the_connection_stays_open(self):

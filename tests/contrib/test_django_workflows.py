@@ -16,7 +16,7 @@ import rota
 
 from .project import Project, project
 
-ADVICE = "move the block from the task or its middleware into the step's function"
+ADVICE = "move the block into the step's function"
 
 
 @pytest.fixture
@@ -125,7 +125,9 @@ def test_a_finished_step_is_refused_too(site: Project) -> None:
 
 @pytest.mark.parametrize("run", ["drain", "adrain", "arun"])
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_block_around_a_drain_or_worker_neither_counts_nor_hides_the_jobs_own(site: Project, run: str, is_async: bool) -> None:
+def test_a_block_around_a_drain_or_worker_neither_counts_nor_hides_the_jobs_own(
+    site: Project, run: str, is_async: bool
+) -> None:
     app, block = rota.App("memory://"), atomic(site)  # Like a decorator, one object opens both blocks.
 
     def flow(opens_block: bool) -> str:

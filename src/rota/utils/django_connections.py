@@ -33,7 +33,7 @@ def release_connections() -> None:
 
 
 def remember_atomic_blocks() -> None:
-    """Record in the current context which `atomic` blocks are not a job's, such as a `TestCase`'s.
+    """Record in the current context which `atomic` blocks are not a job's, such as one around a drain.
 
     A drain calls this before each job, because it runs jobs in its caller's thread. A worker has threads of its own, so
     it calls this once, in the context that its jobs copy.
@@ -41,9 +41,9 @@ def remember_atomic_blocks() -> None:
     if "django.db" in sys.modules:
         depths = _atomic_depths()
         _depths_before_job.set(depths)
-        # Under `async_to_sync`, as in an async test, the job's `sync_to_async` calls go to the thread that is waiting
-        # there, which may have blocks open too. That thread takes calls in order, so it runs this one before any of
-        # the job's. Waiting for it could deadlock, because the thread may be busy waiting for this job.
+        # Under `async_to_sync`, a job's `sync_to_async` calls go to the thread that is waiting there, which may have
+        # blocks open too. That thread takes calls in order, so it runs this one before any of the job's. Waiting for it
+        # could deadlock, because the thread may be busy waiting for the job.
         with suppress(Exception):  # Usually there is no such thread, or it is this one.
             sys.modules["asgiref.sync"].AsyncToSync.executors.current.submit(lambda: depths.update(_atomic_depths()))
 
@@ -54,9 +54,14 @@ def find_job_atomic_block() -> str | None:
     return next((each.alias for each, depth in _atomic_depths().items() if depth > before.get(each, 0)), None)
 
 
+def own_atomic_blocks(connection: Any) -> list[Any]:
+    """Return a connection's open `atomic` blocks, without those of a `TestCase`."""
+    return [block for block in connection.atomic_blocks if not getattr(block, "_from_testcase", False)]
+
+
 def _atomic_depths() -> dict[Any, int]:
-    """Return the number of open `atomic` blocks by connection."""
+    """Return how many `atomic` blocks the application has open on each connection."""
     if db := sys.modules.get("django.db"):
         with suppress(Exception):
-            return {each: len(each.atomic_blocks) for each in db.connections.all(initialized_only=True)}
+            return {each: len(own_atomic_blocks(each)) for each in db.connections.all(initialized_only=True)}
     return {}

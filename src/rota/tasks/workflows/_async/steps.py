@@ -349,12 +349,14 @@ def _check_transaction(run: Run, key: str, tx: Tx) -> None:
 
 
 def _check_outside_atomic(key: str) -> None:
-    """Refuse a step in the job's Django transaction. Call this before `prepare`, which may wait for its SQLite lock."""
+    """Refuse a step in a Django transaction that its job opened: a rollback would not make the step run again.
+
+    Call this before `prepare`, which on SQLite could block on that transaction's write lock.
+    """
     if (alias := find_job_atomic_block()) is not None:
         raise UsageError(
-            f"{label(key)} is inside transaction.atomic() on the database {alias!r}, so a retry or a wait would undo "
-            "its writes without running it again: move the block from the task or its middleware into the step's "
-            "function"
+            f"{label(key)} is inside transaction.atomic() on the database {alias!r}, so a retry or a wait would lose "
+            "its writes: move the block into the step's function"
         )
 
 
