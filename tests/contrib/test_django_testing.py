@@ -92,10 +92,6 @@ class Visibility:
         flow.enqueue()
         assert notes == ["step"]
 
-    async def test_steps_run_in_the_thread_of_an_async_test(self):
-        async_flow.enqueue()
-        assert notes == ["step"]
-
     def test_the_connection_stays_open(self):
         connection.ensure_connection()
         driver = connection.connection
@@ -111,6 +107,13 @@ class InTestCase(Visibility, TestCase):
         assert Group.objects.count() == 1
 
 class InTransactionTestCase(Visibility, TransactionTestCase): ...
+
+class InAsyncTestCase(TestCase):
+    async def test_steps_run_in_the_tests_thread(self):
+        notes.clear()
+        with app.testing(eager=True):
+            async_flow.enqueue()
+        assert notes == ["step"]
 
 class WithWorker(TransactionTestCase):
     def test_child_process(self):

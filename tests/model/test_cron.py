@@ -48,7 +48,7 @@ def test_dst_transitions_in_prague(expression: str, spring: list[str], autumn: l
     assert times(expression, "Europe/Prague", AUTUMN) == autumn
 
 
-def test_hourly_schedule_follows_the_wall_clock() -> None:
+def test_hourly_schedule_fires_in_every_hour_of_a_short_or_long_day() -> None:
     for day, hours in ((SPRING, 23), (AUTUMN, 25)):
         assert len(times("0 * * * *", "Europe/Prague", day)) == hours
         assert len(times("@hourly", "Europe/Prague", day)) == hours
