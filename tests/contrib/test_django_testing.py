@@ -146,7 +146,7 @@ def test_tests_behave_like_production_and_leave_the_real_database_alone(tmp_path
     write_files(tmp_path, PROJECT | {"settings.py": f"{PROJECT['settings.py']}DATABASES = {{'default': {database}}}"})
     run_python(tmp_path, "-m", "django", "migrate", "--settings", "settings")
 
-    for labels in (["WithoutDatabase"], ["InTestCase", "InTransactionTestCase", "WithWorker"]):
+    for labels in (["WithoutDatabase"], ["InTestCase", "InAsyncTestCase", "InTransactionTestCase", "WithWorker"]):
         run_python(tmp_path, "-m", "django", "test", "--settings", "settings", *(f"checks.{name}" for name in labels))
 
     with rota.open(url) as store:
