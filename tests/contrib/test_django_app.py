@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 
 import rota
+from rota.worker.worker import SHUTDOWN_TIMEOUT
 from support.scripts import run_python, write_files
+from support.wait import WAIT_TIMEOUT, until
+from support.workers import WorkerThread
 
 from .project import Project
 
@@ -111,6 +115,36 @@ def test_defaults_and_hooks_apply_to_both_kinds_of_task(make: Callable[..., Proj
     site.drain(advance=True)
 
     assert calls == [("ada", 2, 5), ("ada", 2, 3), ("retry", site.jobs.Refused), ("dead", site.jobs.Refused)]
+
+
+@pytest.mark.parametrize("style", ["sync", "async"])
+def test_a_queue_that_the_settings_order_waits_out_a_shutdown(make: Callable[..., Project], style: str) -> None:
+    """Contract: K16."""
+    site = make(queues={"mails": {"ordered": True}})
+    started, go = threading.Event(), threading.Event()
+
+    def block() -> None:
+        started.set()
+        go.wait(WAIT_TIMEOUT)
+
+    async def block_in_thread() -> None:
+        await sync_to_async(block)()
+
+    task = site.app.task(name="block", queue="mails")(block if style == "sync" else block_in_thread)
+    first, _ = (task.using(group="ada").enqueue() for _ in range(2))
+    worker = WorkerThread(site.app)
+    try:
+        assert started.wait(WAIT_TIMEOUT)
+        site.app.stop(now=True)
+        until(lambda: first.record().state == "pending")
+    finally:
+        go.set()
+        worker.stop(now=True)
+
+    queue = site.store.queue("mails")
+    assert queue.claim_one() is None
+    site.clock.advance(SHUTDOWN_TIMEOUT)
+    assert [(job.id, job.attempts) for job in queue.claim_batch("next", 9)] == [(first.id, 1)]
 
 
 PROJECT = {
