@@ -24,6 +24,7 @@ def test_no_job_is_lost_and_the_suggested_command_works(shell: Shell) -> None:
 
     assert result.code == ExitCode.OK, result
     assert "SIGKILL" in result.out
+    assert "jobs_redelivered" not in result.err
     assert " 0 jobs were lost" in result.out
     assert " 0 jobs ran out of order" in result.out
     assert not (shell.directory / "production.db").exists()

@@ -1,6 +1,7 @@
 """The app that the workers of `rota demo` run."""
 
 import asyncio
+import logging
 import time
 
 import rota
@@ -8,6 +9,8 @@ import rota
 app = rota.App()
 # Short leases let the survivors take over a killed worker's jobs within seconds.
 app.queue("demo", concurrency=8, visibility=2)
+# The demo reports the recovered jobs itself, and this warning would break up its progress bar.
+logging.getLogger("rota.worker").addFilter(lambda record: getattr(record, "event", None) != "jobs_redelivered")
 
 
 @app.handler("demo")
