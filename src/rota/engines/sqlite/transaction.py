@@ -15,6 +15,7 @@ from rota.engines.sqlite import channels
 from rota.engines.sqlite.connection import MAX_RETRY_DELAY, Connection
 from rota.engines.sqlite.database import Database
 from rota.engines.sqlite.errors import translate
+from rota.engines.sqlite.gil import SlowWriteGuard
 from rota.engines.sqlite.queue import SqliteQueue
 from rota.engines.sqlite.schedules import SqliteSchedules
 from rota.errors import RotaError, TransactionAborted, TransactionError
@@ -80,6 +81,7 @@ class SqliteTransaction(BaseTransaction):
         self._cursor.execute("SAVEPOINT rota_transaction")
         self._pid = os.getpid()
         self._started_at = monotonic()
+        self._guard = SlowWriteGuard(self._started_at)
         self._is_open = True
         self._is_aborted = False
         self._has_partial_operation = False
@@ -96,7 +98,7 @@ class SqliteTransaction(BaseTransaction):
         def run() -> T:
             self._has_partial_operation = True
             self._cursor.execute("SAVEPOINT rota_operation")
-            result = operation(Database(self._cursor, self._writer.now()), *args)
+            result = operation(Database(self._cursor, self._writer.now(), self._guard), *args)
             self._cursor.execute("RELEASE rota_operation")
             self._has_partial_operation = False
             return result
@@ -149,7 +151,9 @@ class SqliteTransaction(BaseTransaction):
             )
         self._undo_partial_operation()
         try:
-            return action()
+            with self._guard:
+                self._guard.check()
+                return action()
         except sqlite3.Error as error:
             if self._in_transaction():
                 raise translate(error, self._writer.file.path) from error
@@ -169,7 +173,7 @@ class SqliteTransaction(BaseTransaction):
 
     def _rollback_keeping_ids(self, savepoint: str) -> None:
         """Roll back everything but the ID sequence, since the application has already seen those IDs."""
-        db = Database(self._cursor, self._writer.now())
+        db = Database(self._cursor, self._writer.now(), self._guard)
         last_id = db.last_id()
         db.execute(f"ROLLBACK TO {savepoint}")
         db.set_last_id(last_id)
@@ -183,7 +187,7 @@ class SqliteTransaction(BaseTransaction):
     def _rollback(self) -> None:
         try:
             if self._in_transaction():
-                with suppress(sqlite3.Error):
+                with suppress(sqlite3.Error), self._guard:
                     self._rollback_keeping_ids("rota_transaction")
                     self._cursor.execute("COMMIT")
         finally:
