@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
 from typing import Any
 
 from rota.client.context import QueueContext
 from rota.client.session import Session
-from rota.engines.protocol import Calls
 from rota.model import rules, schedules
 from rota.model.job_spec import JobSpec
 from rota.model.rows import QueueOptions, ScheduleRow
@@ -30,20 +28,15 @@ class DriftDetector:
     A limit that a deployment has removed from the code looks the same as one that an operator has set on purpose.
     """
 
-    def __init__(self, session: Session, consumers: Collection[Consumer]) -> None:
+    def __init__(self, session: Session) -> None:
         self._session = session
-        self._consumers = consumers
         self._logged: dict[tuple[str, str], Any] = {}
 
-    def check(self) -> None:
-        """Compare the options of every queue. One that cannot be read is left for the next check."""
-        self._session.engine.pipeline([self._check_queue(consumer) for consumer in self._consumers])
-
-    def _check_queue(self, consumer: Consumer) -> Calls[None]:
+    def check(self, consumer: Consumer, stored: QueueOptions, *, was_configured: bool) -> None:
+        """Compare a queue's options. `was_configured` is whether the worker stored its own before these were read."""
         declared = consumer.config.mutable_options
         # Until the worker has stored its declared options at start-up, a difference in them is not drift.
-        ignored = set() if consumer.has_stored_options else set(declared)
-        stored = yield consumer.engine.options, ()
+        ignored = set() if was_configured else set(declared)
         if stored.ordered:
             ignored.add("max_running_per_group")  # It is always 1.
         if "on_dead" not in declared:
