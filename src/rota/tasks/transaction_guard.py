@@ -1,0 +1,115 @@
+"""Rolls back the transactions that user code leaves open.
+
+Otherwise, later jobs would write in a Django `atomic` block that never commits, or wait for a store transaction's
+locks. The usual cause is a generator that is suspended inside the block, and that a traceback keeps alive.
+
+Exiting the block on its behalf is not enough. The garbage collector would end the generator later, in any thread, and
+Django would then roll back that thread's innermost block, whichever job it belongs to. So we first make the generator
+end, by dropping the traceback's variables, and then by collecting garbage in case it is in a reference cycle. Only the
+blocks that survive both are exited by force.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+import threading
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import Any
+
+from rota.client._async import runtime
+from rota.client._sync.transaction import Transaction
+from rota.client.session import begun_transactions, find_abandoned, is_open
+from rota.tasks.outcomes import Fail
+from rota.tasks.resources import run_on_loop
+from rota.utils.django_connections import atomic_blocks_since, atomic_depths
+from rota.utils.frames import drop_variables
+
+LEFT_OPEN = (
+    "a transaction was left open, so it was rolled back: exit its block before returning, and if a generator holds the "
+    "block, put it around the loop instead"
+)
+# `gc.collect` does nothing while another thread is collecting, so threads take turns. They do not wait forever, because
+# one generator's cleanup may need a database lock that the next one holds.
+_collection_lock = threading.RLock()
+COLLECTION_LOCK_TIMEOUT = 5.0
+
+
+class TransactionGuard:
+    """Rolls back what its `with` or `async with` block leaves open, and then raises `Fail` unless the block has raised.
+
+    `async with` covers only store transactions, because async code has its `atomic` blocks in other threads.
+    """
+
+    def __enter__(self) -> None:
+        self._depths = atomic_depths()
+        self._begun: dict[Any, Any] = {}
+        self._token = begun_transactions.set(self._begun)
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        begun_transactions.reset(self._token)
+        if self._begun or "django.db" in sys.modules:
+            roll_back(error, self._depths, find_abandoned(self._begun))
+
+    async def __aenter__(self) -> None:
+        self._begun = {}
+        self._token = begun_transactions.set(self._begun)
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if kind is GeneratorExit:  # An abandoned task is being closed, outside its context and its event loop.
+            return
+        begun_transactions.reset(self._token)
+        if self._begun and (transactions := find_abandoned(self._begun)):
+            await _aroll_back(error, transactions)
+            if error is None:
+                raise Fail(LEFT_OPEN)
+
+
+def roll_back(error: BaseException | None, depths: dict[Any, int], transactions: Sequence[Any] = ()) -> None:
+    """Roll back this thread's `atomic` blocks, and any store transactions, after user code has ended.
+
+    Args:
+        error: What that code raised, or `None` if it returned.
+        depths: `atomic_depths()` from before it ran. Those blocks stay open.
+        transactions: The store transactions that it has abandoned.
+
+    Raises:
+        Fail: If the code returned with something to roll back.
+    """
+
+    def open_blocks() -> list[Any]:
+        return atomic_blocks_since(depths) + [tx for tx in transactions if is_open(tx) and isinstance(tx, Transaction)]
+
+    if not transactions and not atomic_blocks_since(depths):
+        return
+    with ExitStack() as stack:
+        if _collection_lock.acquire(timeout=COLLECTION_LOCK_TIMEOUT):
+            stack.callback(_collection_lock.release)
+        drop_variables(error)
+        if open_blocks():
+            gc.collect()
+    for block in open_blocks():
+        with suppress(Exception):  # If the database is down, Django closes the connection and fails to open another.
+            block.__exit__(Fail, None, None)
+    if any(map(is_open, transactions)):  # Async middleware or a coroutine began these.
+        run_on_loop.get()(_aroll_back(error, transactions))
+    if error is None:
+        raise Fail(LEFT_OPEN)
+
+
+async def _aroll_back(error: BaseException | None, transactions: Sequence[Any]) -> None:
+    try:
+        for free_generators in (partial(drop_variables, error), gc.collect):
+            if any(map(is_open, transactions)):
+                free_generators()
+                # asyncio closes a freed async generator in a new task, which takes two turns of the loop to start.
+                await runtime.sleep(0)
+                await runtime.sleep(0)
+    finally:
+        for tx in filter(is_open, transactions):
+            if isinstance(tx, Transaction):
+                tx.rollback()
+            else:
+                await tx.rollback()
