@@ -16,6 +16,7 @@ ENDINGS = {
     "return": ("done", 1, None),
     "return None": ("done", 1, None),
     "return unstorable": ("dead", 1, None),
+    "return in a transaction": ("dead", 1, "Fail"),
     "raise": ("dead", 2, "KeyError"),
     "raise once": ("done", 2, "KeyError"),
     "raise unpicklable": ("dead", 2, "ValueError"),

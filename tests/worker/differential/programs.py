@@ -65,6 +65,8 @@ def end(key: str, ending: str) -> Any:
             raise ConnectionError("refused")
         except ConnectionError:
             raise rota.Retry() if ending.startswith("Retry") else rota.Fail()  # noqa: B904
+    if ending == "return in a transaction":
+        rota.open("memory://").transaction().__enter__()
     if ending in errors:
         raise errors[ending]
     return {"return None": None, "return unstorable": "x" * 2_000_000}.get(ending, {"answer": 42})
