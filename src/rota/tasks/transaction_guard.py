@@ -28,8 +28,8 @@ from rota.utils.django_connections import atomic_blocks_since, atomic_depths
 from rota.utils.frames import drop_variables
 
 LEFT_OPEN = (
-    "a transaction was left open, so it was rolled back: exit its block before returning, and if a generator holds the "
-    "block, put it around the loop instead"
+    "a transaction was left open, so it was rolled back: exit its block before returning, and put the block around a "
+    "loop, not in its generator"
 )
 # `gc.collect` does nothing while another thread is collecting, so threads take turns. They do not wait forever, because
 # one generator's cleanup may need a database lock that the next one holds.

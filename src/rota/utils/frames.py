@@ -20,7 +20,7 @@ def drop_variables(error: BaseException | None) -> None:
         if isinstance(error, BaseExceptionGroup):
             pending += error.exceptions
         if isinstance(error, AttributeError):
-            error.obj = None
+            error.obj = None  # The object that lacked the attribute is usually one of those variables.
         error.with_traceback(_without_variables(error.__traceback__))
 
 
