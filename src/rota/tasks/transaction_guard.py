@@ -14,14 +14,15 @@ from __future__ import annotations
 import gc
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 from rota.client._async import runtime
 from rota.client._sync.transaction import Transaction
-from rota.client.session import begun_transactions, find_abandoned, is_open
+from rota.client.session import begun_transactions, find_abandoned, is_open, running_job
 from rota.tasks.outcomes import Fail
 from rota.tasks.resources import run_on_loop
 from rota.utils.django_connections import atomic_blocks_since, atomic_depths
@@ -35,6 +36,7 @@ LEFT_OPEN = (
 # one generator's cleanup may need a database lock that the next one holds.
 _collection_lock = threading.RLock()
 COLLECTION_LOCK_TIMEOUT = 5.0
+_has_forced_exit: ContextVar[bool] = ContextVar("rota_has_forced_exit", default=False)
 
 
 class TransactionGuard:
@@ -51,7 +53,11 @@ class TransactionGuard:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         begun_transactions.reset(self._token)
         if self._begun or "django.db" in sys.modules:
+            # A step's guard cannot end a generator that its workflow still holds, so the job's guard tries again.
+            must_try_again = _has_forced_exit.get() and begun_transactions.get(None) is None
             roll_back(error, self._depths, find_abandoned(self._begun))
+            if must_try_again:
+                _end_generators(error, any_left=lambda: True)
 
     async def __aenter__(self) -> None:
         self._begun = {}
@@ -84,19 +90,28 @@ def roll_back(error: BaseException | None, depths: dict[Any, int], transactions:
 
     if not transactions and not atomic_blocks_since(depths):
         return
-    with ExitStack() as stack:
-        if _collection_lock.acquire(timeout=COLLECTION_LOCK_TIMEOUT):
-            stack.callback(_collection_lock.release)
-        drop_variables(error)
-        if open_blocks():
-            gc.collect()
+    _end_generators(error, any_left=open_blocks)
     for block in open_blocks():
+        if begun_transactions.get(None) is not None:  # Another guard encloses this code.
+            _has_forced_exit.set(True)
         with suppress(Exception):  # If the database is down, Django closes the connection and fails to open another.
             block.__exit__(Fail, None, None)
     if any(map(is_open, transactions)):  # Async middleware or a coroutine began these.
         run_on_loop.get()(_aroll_back(error, transactions))
     if error is None:
         raise Fail(LEFT_OPEN)
+
+
+def _end_generators(error: BaseException | None, any_left: Callable[[], object]) -> None:
+    workflow = getattr(running_job.get(), "workflow", None)
+    step_errors = workflow.failures.step_errors if workflow else []  # These are kept even if the workflow caught them.
+    with ExitStack() as stack:
+        if _collection_lock.acquire(timeout=COLLECTION_LOCK_TIMEOUT):
+            stack.callback(_collection_lock.release)
+        for each in (error, *step_errors):
+            drop_variables(each)
+        if any_left():
+            gc.collect()
 
 
 async def _aroll_back(error: BaseException | None, transactions: Sequence[Any]) -> None:

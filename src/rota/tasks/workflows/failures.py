@@ -15,6 +15,7 @@ class Failures:
 
     Attributes:
         causes: The original exceptions of the steps that failed in this run, by checkpoint key.
+        step_errors: Everything that the steps' functions have raised in this run.
         is_held_back: Whether a step has raised `Snooze`, or asked for a pause.
         retryable: The errors of the parallel steps that end this run. Only one is raised, but the worker honours the
             delays and pauses of all.
@@ -27,17 +28,17 @@ class Failures:
         self.retryable: list[BaseException] = []
         self.raised: list[tuple[str, Fail]] = []
         self._progress = progress
-        self._step_errors: list[BaseException] = []
+        self.step_errors: list[BaseException] = []
 
     def record_step_error(self, error: Exception) -> None:
         """Note an error that a step's function has raised, whether or not it will be retried."""
-        self._step_errors.append(error)
+        self.step_errors.append(error)
         if errors.holds_back_others(error):
             self.is_held_back = True
 
     def is_outage(self, error: BaseException) -> bool:
         """Return whether the store failed one of Rota's own calls, as opposed to one that a step's function made."""
-        return is_store_fault(error) and error not in self._step_errors
+        return is_store_fault(error) and error not in self.step_errors
 
     def find(self, key: str) -> str | None:
         """Return the failure that an earlier run has acted on."""
