@@ -25,6 +25,7 @@ class Migration(migrations.Migration):
     operations = [migrations.RunPython(lambda apps, editor: note.enqueue("backfill"))]
 """,
     "shop/tasks.py": """
+import functools
 import rota
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
@@ -39,6 +40,11 @@ def note(text: str) -> None:
 @app.task(processes=True)
 def create(name: str) -> None:
     Group.objects.create(name=name)
+
+async def count() -> int:
+    return await Group.objects.acount()
+
+decorated_count = app.task(functools.wraps(count)(lambda: count()))
 
 @app.task
 def create_atomically(name: str) -> None:
@@ -60,7 +66,7 @@ from django.db import IntegrityError, connection, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 from django.utils.translation import gettext_lazy
 from rota.contrib.django import app
-from shop.tasks import async_flow, create, create_atomically, flow, note, notes
+from shop.tasks import async_flow, create, create_atomically, decorated_count, flow, note, notes
 
 class WithoutDatabase(SimpleTestCase):
     def test_enqueue(self):
@@ -114,6 +120,12 @@ class InAsyncTestCase(TestCase):
         with app.testing(eager=True):
             async_flow.enqueue()
         assert notes == ["step"]
+
+    async def test_the_connection_stays_open(self):
+        await Group.objects.acreate(name="own")
+        with app.testing(eager=True, raises=True):
+            decorated_count.enqueue()
+        assert await Group.objects.acount() == 1
 
 class WithWorker(TransactionTestCase):
     def test_child_process(self):

@@ -13,64 +13,67 @@ from __future__ import annotations
 
 import gc
 import sys
-import threading
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
-from contextvars import ContextVar
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from rota.client._async import runtime
 from rota.client._sync.transaction import Transaction
-from rota.client.session import begun_transactions, find_abandoned, is_open, running_job
+from rota.client.session import current_guard, find_abandoned, is_open, running_job
 from rota.tasks.outcomes import Fail
 from rota.tasks.resources import run_on_loop
 from rota.utils.django_connections import atomic_blocks_since, atomic_depths
 from rota.utils.frames import drop_variables
+from rota.utils.garbage import exclusive_collection
 
 LEFT_OPEN = (
     "a transaction was left open, so it was rolled back: exit its block before returning, and put the block around a "
     "loop, not in its generator"
 )
-# `gc.collect` does nothing while another thread is collecting, so threads take turns. They do not wait forever, because
-# one generator's cleanup may need a database lock that the next one holds.
-_collection_lock = threading.RLock()
-COLLECTION_LOCK_TIMEOUT = 5.0
-_has_forced_exit: ContextVar[bool] = ContextVar("rota_has_forced_exit", default=False)
 
 
 class TransactionGuard:
     """Rolls back what its `with` or `async with` block leaves open, and then raises `Fail` unless the block has raised.
 
     `async with` covers only store transactions, because async code has its `atomic` blocks in other threads.
+
+    Attributes:
+        begun: The block's open store transactions, each with the asyncio task that began it, if any.
+        has_forced_exit: Whether a call inside the block, such as a step, had a transaction exited by force. The caller
+            may have held its generator, so this guard tries again to end it.
     """
+
+    has_forced_exit = False
 
     def __enter__(self) -> None:
         self._depths = atomic_depths()
-        self._begun: dict[Any, Any] = {}
-        self._token = begun_transactions.set(self._begun)
+        self.begun: dict[Any, Any] = {}
+        self._token = current_guard.set(self)
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        begun_transactions.reset(self._token)
-        if self._begun or "django.db" in sys.modules:
-            # A step's guard cannot end a generator that its workflow still holds, so the job's guard tries again.
-            must_try_again = _has_forced_exit.get() and begun_transactions.get(None) is None
-            roll_back(error, self._depths, find_abandoned(self._begun))
-            if must_try_again:
-                _end_generators(error, any_left=lambda: True)
+        current_guard.reset(self._token)
+        try:
+            if self.begun or "django.db" in sys.modules:
+                roll_back(error, self._depths, find_abandoned(self.begun))
+        finally:
+            if self.has_forced_exit:
+                _end_surviving_generators(error)
 
     async def __aenter__(self) -> None:
-        self._begun = {}
-        self._token = begun_transactions.set(self._begun)
+        self.begun = {}
+        self._token = current_guard.set(self)
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if kind is GeneratorExit:  # An abandoned task is being closed, outside its context and its event loop.
             return
-        begun_transactions.reset(self._token)
-        if self._begun and (transactions := find_abandoned(self._begun)):
+        current_guard.reset(self._token)
+        if transactions := self.begun and find_abandoned(self.begun):
             await _aroll_back(error, transactions)
-            if error is None:
-                raise Fail(LEFT_OPEN)
+        if self.has_forced_exit:  # Django refuses to exit a block on the event loop.
+            await runtime.run_blocking(partial(_end_surviving_generators, error))
+        if transactions and error is None:
+            raise Fail(LEFT_OPEN)
 
 
 def roll_back(error: BaseException | None, depths: dict[Any, int], transactions: Sequence[Any] = ()) -> None:
@@ -92,8 +95,7 @@ def roll_back(error: BaseException | None, depths: dict[Any, int], transactions:
         return
     _end_generators(error, any_left=open_blocks)
     for block in open_blocks():
-        if begun_transactions.get(None) is not None:  # Another guard encloses this code.
-            _has_forced_exit.set(True)
+        _report_forced_exit()
         with suppress(Exception):  # If the database is down, Django closes the connection and fails to open another.
             block.__exit__(Fail, None, None)
     if any(map(is_open, transactions)):  # Async middleware or a coroutine began these.
@@ -102,15 +104,24 @@ def roll_back(error: BaseException | None, depths: dict[Any, int], transactions:
         raise Fail(LEFT_OPEN)
 
 
+def _report_forced_exit() -> None:
+    if guard := current_guard.get():
+        guard.has_forced_exit = True
+
+
+def _end_surviving_generators(error: BaseException | None) -> None:
+    """Their blocks are gone, so nothing shows whether this succeeds, and the next guard must try too."""
+    _end_generators(error, any_left=lambda: True)
+    _report_forced_exit()
+
+
 def _end_generators(error: BaseException | None, any_left: Callable[[], object]) -> None:
-    workflow = getattr(running_job.get(), "workflow", None)
-    step_errors = workflow.failures.step_errors if workflow else []  # These are kept even if the workflow caught them.
-    with ExitStack() as stack:
-        if _collection_lock.acquire(timeout=COLLECTION_LOCK_TIMEOUT):
-            stack.callback(_collection_lock.release)
-        for each in (error, *step_errors):
-            drop_variables(each)
+    with exclusive_collection():
+        drop_variables(error)
         if any_left():
+            if workflow := getattr(running_job.get(), "workflow", None):
+                for step_error in workflow.failures.step_errors:  # These are kept even if the workflow caught them.
+                    drop_variables(step_error)
             gc.collect()
 
 

@@ -67,7 +67,7 @@ class ThreadPool:
                 wakeup.notify()
         for thread in threads:
             if (remaining := deadline - monotonic()) > 0:
-                thread.join(remaining)
+                thread.join(None if remaining == math.inf else remaining)
 
     def _start_thread(self) -> None:
         thread = threading.Thread(target=self._work, name=self._name, daemon=True)

@@ -28,11 +28,11 @@ class SlowWriteGuard:
     """Shortens the switch interval once a write is slow, and restores it at the end of the `with` block.
 
     Args:
-        locked_at: The monotonic time at which the write lock was taken, or infinity for a read.
+        started_at: The monotonic time from which the write's duration counts, or infinity for a read.
     """
 
-    def __init__(self, locked_at: float) -> None:
-        self._slow_at = locked_at + SLOW_WRITE_SECONDS
+    def __init__(self, started_at: float) -> None:
+        self._slow_at = started_at + SLOW_WRITE_SECONDS
 
     def check(self) -> None:
         """Shorten the interval if the write is slow by now."""
