@@ -28,20 +28,20 @@ from rota.utils.frames import drop_variables
 from rota.utils.garbage import exclusive_collection
 
 LEFT_OPEN = (
-    "a transaction was left open, so it was rolled back: exit its block before returning, and put the block around a "
-    "loop, not in its generator"
+    "a transaction was left open, so it was rolled back: exit its block before returning. If a generator holds the "
+    "block, put it around the loop instead"
 )
 
 
 class TransactionGuard:
-    """Rolls back what its `with` or `async with` block leaves open, and then raises `Fail` unless the block has raised.
+    """Rolls back the transactions that the code inside it leaves open, and then raises `Fail` if that code returned.
 
     `async with` covers only store transactions, because async code has its `atomic` blocks in other threads.
 
     Attributes:
-        begun: The block's open store transactions, each with the asyncio task that began it, if any.
-        has_forced_exit: Whether a call inside the block, such as a step, had a transaction exited by force. The caller
-            may have held its generator, so this guard tries again to end it.
+        begun: That code's open store transactions, each with the asyncio task that began it, if any.
+        has_forced_exit: Whether a nested call, such as a step, had a transaction exited by force. Its generator may
+            still be alive in the caller's variables, so this guard tries again to end it.
     """
 
     has_forced_exit = False
@@ -70,7 +70,7 @@ class TransactionGuard:
         current_guard.reset(self._token)
         if transactions := self.begun and find_abandoned(self.begun):
             await _aroll_back(error, transactions)
-        if self.has_forced_exit:  # Django refuses to exit a block on the event loop.
+        if self.has_forced_exit:  # A generator exits its `atomic` block, which Django refuses on the event loop.
             await runtime.run_blocking(partial(_end_surviving_generators, error))
         if transactions and error is None:
             raise Fail(LEFT_OPEN)
@@ -98,7 +98,7 @@ def roll_back(error: BaseException | None, depths: dict[Any, int], transactions:
         _report_forced_exit()
         with suppress(Exception):  # If the database is down, Django closes the connection and fails to open another.
             block.__exit__(Fail, None, None)
-    if any(map(is_open, transactions)):  # Async middleware or a coroutine began these.
+    if any(map(is_open, transactions)):  # Only async transactions remain, which must end on the event loop.
         run_on_loop.get()(_aroll_back(error, transactions))
     if error is None:
         raise Fail(LEFT_OPEN)
@@ -110,7 +110,10 @@ def _report_forced_exit() -> None:
 
 
 def _end_surviving_generators(error: BaseException | None) -> None:
-    """Their blocks are gone, so nothing shows whether this succeeds, and the next guard must try too."""
+    """Try to end the generators whose blocks were exited by force.
+
+    With those blocks gone, we cannot tell whether that has worked, so the enclosing guard must try too.
+    """
     _end_generators(error, any_left=lambda: True)
     _report_forced_exit()
 
@@ -120,7 +123,7 @@ def _end_generators(error: BaseException | None, any_left: Callable[[], object])
         drop_variables(error)
         if any_left():
             if workflow := getattr(running_job.get(), "workflow", None):
-                for step_error in workflow.failures.step_errors:  # These are kept even if the workflow caught them.
+                for step_error in workflow.failures.step_errors:  # Kept even if the task has caught them.
                     drop_variables(step_error)
             gc.collect()
 

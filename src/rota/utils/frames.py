@@ -25,9 +25,9 @@ def drop_variables(error: BaseException | None) -> None:
 
 
 def _without_variables(entry: TracebackType | None) -> TracebackType | None:
-    """Return a copy of a traceback with empty frames, and take the original apart, since `with` blocks still hold it.
+    """Return a copy of a traceback with empty frames. Unlink the original, which `__exit__` calls still refer to.
 
-    `traceback.clear_frames` would not do. A cleared frame keeps its function's closure, and before Python 3.13,
+    `traceback.clear_frames` is not enough. A cleared frame keeps its function's closure, and before Python 3.13,
     clearing the frame of a suspended coroutine, such as the worker's own, closes that coroutine.
     """
     entries, copy = [], None
@@ -44,7 +44,10 @@ def _without_variables(entry: TracebackType | None) -> TracebackType | None:
 
 
 def _empty_frame(entry: TracebackType) -> FrameType:
-    """Return a frame at the same file, function and line. That of an unstarted generator refers to no caller."""
+    """Return a frame with the same file, function and line, but no variables.
+
+    It comes from an unstarted generator, because such a frame has no `f_back` to keep its callers alive.
+    """
     original = entry.tb_frame.f_code
     code = (lambda: (yield)).__code__.replace(
         co_filename=original.co_filename, co_name=original.co_name, co_firstlineno=entry.tb_lineno

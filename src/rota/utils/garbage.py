@@ -13,15 +13,16 @@ TURN_TIMEOUT = 5.0
 
 _turn = forks.ProcessLocal(threading.RLock)
 _pause_lock = forks.ProcessLocal(threading.RLock)
-_was_enabled: list[bool] = []  # One entry per pause. Whichever pause ends last gets the application's setting.
+# `gc.isenabled()` at the start of each pause. The first entry is the application's setting, and it is popped last.
+_was_enabled: list[bool] = []
 
 
 @contextmanager
 def exclusive_collection() -> Iterator[None]:
     """Pause automatic garbage collection, and wait for this thread's turn to call `gc.collect`.
 
-    That call does nothing while another thread is collecting. The wait is limited, because a finalizer may need a
-    database lock that a waiting thread holds.
+    An automatic collection could run the caller's finalizers in any other thread, and `gc.collect` does nothing while
+    another thread is collecting. The wait is limited, because a finalizer may need a lock that a waiting thread holds.
     """
     with ExitStack() as stack:
         with _pause_lock.get():
