@@ -13,7 +13,7 @@ import pytest
 
 import rota
 from rota.engines.postgres import migrations
-from support.wait import WAIT_TIMEOUT
+from support.wait import WAIT_TIMEOUT, until
 
 Connection = psycopg.Connection[Any]
 
@@ -34,6 +34,8 @@ def new_role(admin: Connection) -> Iterator[Callable[[], str]]:
         return roles[-1]
 
     yield create
+    # A backend drops its temporary objects after its client has disconnected, which can deadlock with `DROP OWNED`.
+    until(lambda: not admin.execute("SELECT 1 FROM pg_stat_activity WHERE usename = ANY(%s)", [roles]).fetchall())
     for role in roles:
         admin.execute(f"DROP OWNED BY {role} CASCADE; DROP ROLE {role}".encode())
 
