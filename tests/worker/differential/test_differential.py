@@ -56,7 +56,7 @@ def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) ->
     seen, reference = ({**job, "errors": list(map(last_line, job["errors"]))} for job in (seen, reference))
     if program["ending"] == "time out":
         ignored.add("middleware")
-    if program["ending"] == "return in a transaction" and ("batch" in way or "decorated" in way):
+    if program["ending"] == "return in a transaction" and "batch" in way:
         ignored.add("middleware")
     if way == "process" and program["ending"] == "raise unpicklable":
         for kind in ("hooks", "worker log"):
