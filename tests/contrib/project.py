@@ -23,13 +23,22 @@ if not settings.configured:
     settings.configure(DATABASES={}, SECRET_KEY="for tests only", USE_TZ=True)
     django.setup()
 
-from django.db import connections
+from django.db import connections, models
 from django.test.utils import override_settings
 
 import rota.contrib.django as tasks
 from rota.contrib.django import application, framework
 
 _numbers = itertools.count()
+
+
+class Note(models.Model):
+    """A row of `notes`, for the tests that create that table."""
+
+    text = models.CharField(max_length=100, primary_key=True)
+
+    class Meta:
+        app_label, db_table = "notes", "notes"
 
 
 def database_settings(url: str) -> dict[str, Any]:

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import functools
+import sys
+from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
+from types import ModuleType
 
 import django
 import pytest
 
+import rota
 from support.workers import run_script
 
 PERSISTENT_CONNECTIONS_APP = """
@@ -86,3 +92,27 @@ def test_a_small_pool_is_reported_and_waiting_jobs_do_not_hold_it(tmp_path: Path
     assert result.stdout == "[5, 1]\n" * 2, result.stderr
     assert result.stderr.count("django_pool_too_small") == 1
     assert "database=default pool_size=1 threads=3" in result.stderr
+
+
+def test_a_job_runs_while_another_thread_is_importing_django(monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(rota.App("memory://")) as app:
+        app.task(name="healthy")(lambda: None).enqueue()
+        monkeypatch.setitem(sys.modules, "django.apps", ModuleType("django.apps"))
+        assert app.drain() == 1
+
+
+def test_without_django_a_frozen_exception_passes_through_a_sync_decorator(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Django's connections are managed with `contextlib`, which assigns to an exception's `__traceback__`."""
+
+    @dataclass(frozen=True)
+    class Declined(Exception):
+        code: int
+
+    async def work() -> None:
+        raise Declined(51)
+
+    monkeypatch.delitem(sys.modules, "django.apps", raising=False)
+    with closing(rota.App("memory://")) as app:
+        result = app.task(fail_on=Declined)(functools.wraps(work)(lambda: work())).enqueue()
+        app.drain(raises=False)
+        assert (result.record().state, result.record().attempts) == ("dead", 1)

@@ -97,3 +97,17 @@ def test_a_cancelled_enqueue_stays_cancelled_at_every_statement(tmp_path: Path) 
             assert [job.payload for job in await store.queue("mails").jobs()] == [number]
 
     asyncio.run(main())
+
+
+def test_a_larger_bulk_enqueue_needs_no_more_async_statements(tmp_path: Path) -> None:
+    """Each statement waits for the event loop's other tasks, while it holds the write lock."""
+
+    async def count_statements(jobs: int) -> int:
+        engine, statements = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/{jobs}.db"), []
+        event.listen(engine.sync_engine, "before_cursor_execute", lambda *args: statements.append(args))
+        async with rota.aopen(f"sqlite:///{tmp_path}/{jobs}.db") as store, engine.begin() as connection:
+            await store.queue("mails").enqueue_many(list(range(jobs)), tx=connection)
+        await engine.dispose()
+        return len(statements)
+
+    assert asyncio.run(count_statements(500)) == asyncio.run(count_statements(100))
