@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import nullcontext, suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -75,7 +75,7 @@ def commit_while_freeing(site: Project, abandoned: list[Any]) -> None:
 
 def enqueue(site: Project, place: str, work: Callable[[], Any]) -> rota.Result[Any]:
     async def awork(item: int) -> Any:
-        return await (asyncio.to_thread(work) if place == "to_thread" else sync_to_async(work)())
+        return await sync_to_async(work)()
 
     functions: dict[str, Any] = {
         "task": lambda item: work(),
@@ -122,9 +122,14 @@ def test_the_next_call_of_to_thread_commits(site: Project, leaves_block_open: bo
             abandoned.append(start_reading(site))
             raise ConnectionError
 
-    enqueue(site, "to_thread", export)
-    enqueue(site, "to_thread", lambda: commit_while_freeing(site, abandoned))
-    site.drain()
+    @site.app.task
+    async def work() -> None:
+        with suppress(ConnectionError):
+            await asyncio.to_thread(export)
+        await asyncio.to_thread(commit_while_freeing, site, abandoned)
+
+    work.enqueue()
+    site.app.run(burst=True)
 
     assert site.notes() == [*ROWS, "committed"]
 
@@ -148,26 +153,35 @@ def test_a_step_commits_after_another_has_abandoned_an_iterator(site: Project) -
     assert site.notes() == [*ROWS, "committed"]
 
 
-def test_closing_an_aiterator_after_its_job_does_not_wait_for_the_connection(site: Project) -> None:
+@pytest.mark.parametrize("place", ["task", "sync_to_async"])
+def test_freeing_an_iterator_after_its_job_does_not_wait_for_the_connection(site: Project, place: str) -> None:
+    abandoned, drivers = [], []
+
+    def export() -> None:
+        abandoned.append(start_reading(site))
+        drivers.append(site.connection.connection)
+
+    enqueue(site, place, export)
+    site.app.drain()
+
+    with ThreadPoolExecutor(1) as thread, drivers[0].lock:  # Another job holds this lock during each query.
+        assert wait([thread.submit(abandoned.clear)], WAIT_TIMEOUT).done
+
+
+def test_an_aiterator_leaves_no_cursor_for_the_event_loop_to_close(site: Project) -> None:
     abandoned = []
 
     @site.app.task
     async def export() -> None:
-        await anext(rows := Note.objects.using(site.alias).aiterator(chunk_size=1))
-        abandoned.extend([rows, await sync_to_async(lambda: site.connection.connection)()])
-
-    async def main() -> None:
-        await site.app.adrain()
-        rows, driver = abandoned
-        with ThreadPoolExecutor(1) as thread, driver.lock:  # As another job does during a query.
-            thread.submit(asyncio.run, close(rows)).result(WAIT_TIMEOUT)
-
-    async def close(rows: Any) -> None:
-        await rows.aclose()
+        abandoned.append(rows := Note.objects.using(site.alias).aiterator(chunk_size=1))
+        async for _ in rows:
+            break
 
     export.enqueue()
-    asyncio.run(main())
-    assert abandoned[0].ag_frame is None
+    result = enqueue(site, "task", lambda: query(site, "SELECT count(*) FROM pg_cursors"))
+    site.app.run(burst=True, concurrency=1)
+
+    assert (len(abandoned), result.get(0)) == (1, 0)
 
 
 def test_a_cursor_is_closed_although_its_job_has_returned_the_connection(site: Project) -> None:
