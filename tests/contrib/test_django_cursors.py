@@ -10,10 +10,11 @@ import asyncio
 import functools
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import nullcontext, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import django
 import psycopg
@@ -22,6 +23,7 @@ from asgiref.sync import sync_to_async
 from django.db import transaction
 
 import rota
+from support.proxy import proxy
 from support.scripts import run_python
 from support.wait import WAIT_TIMEOUT
 
@@ -184,17 +186,40 @@ def test_an_aiterator_leaves_no_cursor_for_the_event_loop_to_close(site: Project
     assert (len(abandoned), result.get(0)) == (1, 0)
 
 
-def test_a_cursor_is_closed_although_its_job_has_returned_the_connection(site: Project) -> None:
+def test_a_job_does_not_use_a_connection_that_it_has_returned_to_close_its_cursor(site: Project) -> None:
     abandoned = []
 
     def flow() -> None:
         abandoned.append(start_reading(site))
+        driver = site.connection.connection
         rota.current_job().parallel({"wait": lambda: None})
+        if site.connection.connection is None:
+            other_job.enter_context(driver.lock)
 
     enqueue(site, "task", flow)
-    site.app.drain()
+    with ThreadPoolExecutor(1) as thread, ExitStack() as other_job:
+        thread.submit(site.app.run, burst=True, signals=False).result(WAIT_TIMEOUT)
 
     assert query(site, "SELECT count(*) FROM pg_cursors") == 0
+
+
+@PERSISTENT
+def test_with_default_settings_a_job_ends_without_waiting_for_a_silent_server(site: Project, url: str) -> None:
+    abandoned = []
+
+    def export() -> None:
+        abandoned.append(start_reading(site))
+        network.freeze()
+
+    result = enqueue(site, "task", export)
+    with (
+        ThreadPoolExecutor(1) as thread,
+        proxy(url) as network,
+        patch.dict(site.connection.settings_dict, PORT=network.port, CONN_MAX_AGE=0),
+    ):
+        thread.submit(site.app.drain).result(WAIT_TIMEOUT)
+
+    assert result.record().state == "done"
 
 
 def test_a_connection_that_is_lost_before_the_close_fails_no_job(site: Project, url: str) -> None:
@@ -225,6 +250,18 @@ def test_an_iterator_stays_usable_across_steps_and_nested_blocks(site: Project) 
     site.app.drain()
 
     assert result.get(0) == [["b", ["b", "c"]], ["c", ["b", "c"]]]
+
+
+@PERSISTENT
+def test_parallel_steps_in_one_thread_share_an_iterator(site: Project) -> None:
+    def flow() -> list[str]:
+        rows = Note.objects.using(site.alias).order_by("text").iterator(chunk_size=1)
+        return rota.current_job().parallel(dict.fromkeys(ROWS, lambda: next(rows).text), limit=1)
+
+    result = enqueue(site, "task", flow)
+    site.app.drain()
+
+    assert result.get(0) == ROWS
 
 
 @PERSISTENT
