@@ -325,3 +325,50 @@ unittest.main()
 def test_a_test_cases_transaction_survives_an_abandoned_iterator(tmp_path: Path, url: str, driver: str) -> None:
     script = TEST_CASE.format(driver=driver, database=database_settings(url))
     assert run_python(tmp_path, "-c", script) == f"{driver}\n"
+
+
+THIRD_PARTY_POOL = """
+import django, rota
+from django.conf import settings
+from django.db import connection, models
+
+settings.configure(DATABASES=dict(default={database!r}))
+django.setup()
+app, abandoned = rota.App("memory://"), []
+
+class Language(models.Model):
+    oid = models.IntegerField(primary_key=True)
+
+    class Meta:
+        app_label, db_table = "shop", "pg_language"
+
+@app.task
+def export() -> None:
+    abandoned.append(rows := Language.objects.iterator(chunk_size=1))
+    next(rows)
+    if {returns_connection}:
+        connection.close()
+    raise rota.Fail("bad row")
+
+@app.task
+def count_cursors() -> int:
+    return connection.cursor().execute("SELECT count(*) FROM pg_cursors").fetchone()[0]
+
+failed, cursors = export.enqueue(), count_cursors.enqueue()
+app.run(burst=True, concurrency=1)
+print(failed.record().last_error, cursors.get(0), sep="; ")
+"""
+
+
+@pytest.mark.parametrize("returns_connection", [False, True])
+@pytest.mark.parametrize("max_age", [0, None])
+def test_with_a_third_party_pool_a_job_keeps_its_error_and_leaves_no_cursor(
+    tmp_path: Path, url: str, max_age: int | None, returns_connection: bool
+) -> None:
+    database = database_settings(url) | {
+        "ENGINE": "dj_db_conn_pool.backends.postgresql",
+        "POOL_OPTIONS": {"POOL_SIZE": 1, "MAX_OVERFLOW": 0},
+        "CONN_MAX_AGE": max_age,
+    }
+    script = THIRD_PARTY_POOL.format(database=database, returns_connection=returns_connection)
+    assert run_python(tmp_path, "-c", script) == "bad row; 0\n"

@@ -113,6 +113,11 @@ def test_repeated_hour_fires_even_on_a_yearly_date() -> None:
     assert fire_time.astimezone(UTC) == datetime(2026, 10, 25, 1, 0, tzinfo=UTC)
 
 
+def test_l_is_the_last_day_of_each_month() -> None:
+    since, until = datetime(2028, 1, 1, tzinfo=UTC), datetime(2028, 5, 1, tzinfo=UTC)
+    assert [fire_time.day for fire_time in fire_times("0 6 L * *", "UTC", since, until)] == [31, 29, 31, 30]
+
+
 @pytest.mark.parametrize(
     "expression",
     [
