@@ -37,17 +37,21 @@ WORKERS = {
 }
 
 
+def assert_refused(directory: Path, *arguments: str) -> None:
+    command = [sys.executable, *arguments]
+    process = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False)
+    assert process.returncode == 1
+    assert "a worker needs real threads" in process.stderr
+
+
 @PATCHES
 @pytest.mark.parametrize("worker", WORKERS)
 def test_patched_worker_claims_no_job(store: rota.Store, url: str, tmp_path: Path, patch: str, worker: str) -> None:
     write_files(tmp_path, {"shop.py": SHOP.format(url=url), "library.py": patch})
     job_id = store.queue().enqueue({}, name="greet")
 
-    command = [sys.executable, *WORKERS[worker]]
-    process = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False)
+    assert_refused(tmp_path, *WORKERS[worker])
 
-    assert process.returncode == 1
-    assert "a worker needs real threads" in process.stderr
     job = record(store.queue(), job_id)
     assert (job.state, job.attempts) == ("pending", 0)
 
@@ -71,3 +75,13 @@ def test_patched_process_can_drain(url: str, tmp_path: Path) -> None:
     write_files(tmp_path, {"shop.py": SHOP.format(url=url), "library.py": GEVENT})
 
     assert run_python(tmp_path, "-c", "import library, shop; shop.greet.enqueue(); shop.app.drain()") == "hello\n"
+
+
+def test_djangos_command_refuses_a_task_module_that_patches(url: str, tmp_path: Path) -> None:
+    backend = {"BACKEND": "rota.contrib.django.RotaBackend", "OPTIONS": {"url": url, "modules": ["library"]}}
+    # On Python 3.11, gevent's search for locks evaluates Django's lazy admin site, which raises unless it is installed.
+    apps = ["rota.contrib.django", "django.contrib.admin", "django.contrib.auth", "django.contrib.contenttypes"]
+    settings = f"INSTALLED_APPS = {apps}; TASKS = dict(default={backend})"
+    write_files(tmp_path, {"settings.py": settings, "library.py": GEVENT})
+
+    assert_refused(tmp_path, "-m", "django", "rota_worker", "--settings", "settings", "--skip-checks", "--burst")

@@ -15,6 +15,7 @@ from rota.cli.apps import (
     announce_store,
     exit_at_deadline,
     limit_exit_time,
+    registry,
     showing_resource_tracebacks,
     warn_if_variable_is_ignored,
     worker_exit_code,
@@ -97,6 +98,9 @@ class Command(BaseCommand):
                     warn_if_variable_is_ignored(app, StoreUrl(None), "Django")
                 announce_store(app, quiet=options["quiet"] or options["verbosity"] == 0)
             if self._owns_process and not options["reload"]:
+                # Import first, because `exit_at_deadline` starts a thread. A module that calls gevent's `patch_all`
+                # would then fail with an obscure lock error, instead of the worker's own message.
+                registry(app).import_modules()
                 exit_at_deadline(app)
             with showing_resource_tracebacks(app, ImproperlyConfigured):
                 app.run(**{name: options[name] for name in _RUN_OPTIONS})
