@@ -68,7 +68,9 @@ def test_handler_is_named_if_a_dead_job_reaches_it(
     app.run(burst=True, signals=False)
 
     reports = [(record.handler, record.levelname) for record in logged(caplog, "blocking_log_handler")]
-    assert reports == [("HTTPHandler", "INFO" if level == "WARNING" else "WARNING")] * sent.count("job_dead")
+    report = ("HTTPHandler", "INFO" if level == "WARNING" else "WARNING")
+    assert logged(caplog, "job_dead")
+    assert reports == ([report] if "job_dead" in sent else [])
     assert "blocking_log_handler" not in sent
 
 
