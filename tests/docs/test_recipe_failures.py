@@ -810,6 +810,34 @@ def test_a_step_keeps_its_write_through_a_retry_and_a_wait(shop: Any, is_atomic:
     assert (read_statuses(shop.engine), shop.jobs.records()) == (["placed"], [])
 
 
+@pytest.mark.parametrize(
+    ("until", "statuses"),
+    [(r"\Z", ["paid"]), (r"^@app\.around", ["declined", "paid"])],
+    ids=["recipe", "without its middleware"],
+)
+def test_a_scoped_session_drops_the_rows_of_a_job_that_fails_before_its_commit(
+    load: Load, until: str, statuses: list[str]
+) -> None:
+    shop, app = load_models(load), rota.App("memory://")
+    shop.Base.metadata.create_all(shop.engine)
+    load("integrations/sqlalchemy.md", "scoped_session(", until=until, app=app, Iterator=Iterator)
+
+    @app.task(max_attempts=1)
+    def place_order(status: str) -> None:
+        shop.db_session.add(shop.Order(status=status))
+        shop.db_session.flush()
+        if status == "declined":
+            raise ConnectionError("the bank is down")
+        shop.db_session.commit()
+
+    app.enqueue_many([place_order.item("declined"), place_order.item("paid")])
+    app.drain(raises=False)  # Unlike a worker, a drain is sure to run both jobs in the same thread.
+    app.close()
+
+    assert read_statuses(shop.engine) == statuses
+    shop.engine.dispose()
+
+
 def read_hook_errors(caplog: pytest.LogCaptureFixture) -> list[type[BaseException]]:
     return [record.exc_info[0] for record in logged(caplog, "hook_failed")]
 

@@ -71,6 +71,12 @@ def test_worker_runs_if_only_the_web_process_patches(store: rota.Store, url: str
     assert is_empty(store.queue())
 
 
+def test_worker_is_refused_if_gevent_patches_only_threads(url: str, tmp_path: Path) -> None:
+    write_files(tmp_path, {"shop.py": SHOP.format(url=url), "library.py": GEVENT.replace("patch_all", "patch_thread")})
+
+    assert_refused(tmp_path, *WORKERS["patched first"])
+
+
 def test_patched_process_can_drain(url: str, tmp_path: Path) -> None:
     write_files(tmp_path, {"shop.py": SHOP.format(url=url), "library.py": GEVENT})
 

@@ -124,3 +124,28 @@ def test_hung_resource_does_not_delay_the_exit(
 
     assert stop(worker)[0] == status
     assert store.queue("q").jobs() == []
+
+
+SLOW_LOG_HANDLER = """
+import logging.handlers
+import rota.cli.apps
+
+class SlowHandler(logging.handlers.MemoryHandler):
+    def flush(self):
+        time.sleep(0.2)
+        super().flush()
+
+logging.getLogger("rota").addHandler(SlowHandler(1000, logging.CRITICAL, logging.FileHandler("shipped.log")))
+rota.cli.apps._LOG_FLUSH_TIMEOUT *= 1000  # The flush must fit even on a busy machine.
+"""
+
+
+@SQLITE
+def test_exit_at_the_deadline_waits_for_the_logs_to_be_flushed(
+    store: rota.Store, url: str, start: Start, tmp_path: Path
+) -> None:
+    (tmp_path / "shop.py").write_text(SHOP + SLOW_LOG_HANDLER)
+
+    stop(start(COMMAND, url, [store.queue("q").enqueue("finish")], CLEANUP="blocks"))
+
+    assert "Exiting now" in (tmp_path / "shipped.log").read_text()

@@ -186,6 +186,8 @@ async def async_middleware() -> AsyncIterator[None]:
 
 def note_hook(name: str, job: rota.CurrentJob, outcome: Any) -> None:
     note("hooks", [name, job.attempts, outcome if name == "on_success" else type(outcome).__name__])
+    if frames := getattr(outcome, "__traceback__", None):
+        note("traceback starts in", frames.tb_frame.f_globals["__name__"])
 
 
 def note_event(event: Any, hint: Any) -> None:

@@ -52,7 +52,7 @@ def program_of(key: str, scenario: dict[str, Any]) -> Choice:
 
 def allow_differences(seen: Seen, reference: Seen, program: Choice, way: str) -> tuple[Seen, Seen]:
     """Remove the differences that the contract lists, and nothing else."""
-    ignored = {"hangs", "overlaps", "blocks the loop"}
+    ignored = {"hangs", "overlaps", "blocks the loop", "traceback starts in"}
     seen, reference = ({**job, "errors": list(map(last_line, job["errors"]))} for job in (seen, reference))
     if program["ending"] == "time out":
         ignored.add("middleware")
@@ -89,6 +89,8 @@ def broken_rules(seen: Seen, setup: Choice, program: Choice) -> Iterator[str]:
         yield "two attempts ran at once"
     if any(seen.get("blocks the loop", [])):
         yield "sync middleware ran on the event loop"
+    if any(module.startswith(("rota.worker", "asyncio", "asgiref")) for module in seen.get("traceback starts in", [])):
+        yield f"a hook got a traceback that starts in {seen['traceback starts in']}"
     if setup["sentry"] and len(seen.get("sentry", [])) != (seen["state"] == "dead"):
         yield f"Sentry got {seen.get('sentry')} for a job that is {seen['state']}"
     state, attempts, error = ENDINGS[program["ending"]]

@@ -1,0 +1,132 @@
+"""A project whose tasks commit many transactions. Its own process imports it, with the settings in `settings.json`."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+import django
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.db import OperationalError, connection, transaction
+
+import rota
+from rota.tasks.context import running_job
+from rota.testing import ManualClock
+
+settings.configure(INSTALLED_APPS=["rota.contrib.django"], **json.loads(Path("settings.json").read_text()))
+django.setup()
+
+from rota.contrib.django import app  # noqa: E402
+
+
+@contextmanager
+def manual_pauses(on_pause: Callable[[], object]) -> Iterator[ManualClock]:
+    """Call a function instead of each pause, and return the clock that schedules them."""
+    clock, sleeper = ManualClock(0), SimpleNamespace(sleep=lambda seconds: on_pause())
+    with patch.multiple("rota.contrib.django.write_lock", monotonic=clock.now, time=sleeper):
+        yield clock
+
+
+def run(task: Any, *args: Any) -> Any:
+    """Run a task in a worker, and return its result."""
+    result = task.enqueue(*args)
+    app.run(burst=True)
+    return result.get(0)
+
+
+@app.task
+def trace(actions: list[str]) -> list[str]:
+    """Perform the actions, and return the pauses and the statements that the application's own wrapper sees."""
+    seen = []
+
+    def record(execute: Callable[..., Any], sql: str, *args: Any) -> Any:
+        seen.append(sql.split()[0])
+        return execute(sql, *args)
+
+    # A job's connection opens inside this block, so Rota adds its wrapper while the application's is installed.
+    with manual_pauses(lambda: seen.append("pause")) as clock, connection.execute_wrapper(record):
+        for action in actions:
+            match action:
+                case "wait":
+                    clock.advance(0.4)
+                case "reconnect":
+                    connection.close()
+                case "query":
+                    connection.cursor().execute("SELECT 1")
+                case "transaction":
+                    with transaction.atomic(), transaction.atomic():
+                        pass
+    assert record not in connection.execute_wrappers
+    assert len(connection.execute_wrappers) <= 1
+    return seen
+
+
+@app.task
+async def trace_async(actions: list[str]) -> list[str]:
+    return await sync_to_async(trace)(actions)
+
+
+@app.task(processes=True)
+def trace_in_process(actions: list[str]) -> list[str]:
+    return trace(actions)
+
+
+@app.task
+def trace_in_step(actions: list[str]) -> list[str]:
+    return rota.current_job().step("import", lambda: trace(actions))
+
+
+@app.task
+def lose_the_lock(ending: str) -> tuple[str, int]:
+    """Have another writer take the lock in a pause. Return what the next `BEGIN` does, and after how many tries."""
+    tries = 0
+
+    def on_pause() -> None:
+        nonlocal tries
+        tries += 1
+        if tries == 1:
+            other.execute("BEGIN IMMEDIATE")
+        elif tries == 3:
+            endings[ending]()
+
+    with closing(sqlite3.connect("site.db")) as other, manual_pauses(on_pause) as clock, connection.cursor() as cursor:
+        endings = {
+            "lock is released": other.commit,
+            "job is lost": running_job.get().lost.set,
+            "time is up": lambda: clock.advance(301),
+            "another error": lambda: cursor.execute("PRAGMA query_only = ON"),
+        }
+        with transaction.atomic():
+            clock.advance(2)
+        cursor.execute("PRAGMA busy_timeout = 0")
+        try:
+            cursor.execute("BEGIN IMMEDIATE")  # What `atomic` does with `transaction_mode`, which needs Django 5.1.
+        except OperationalError as error:
+            return str(error), tries
+        cursor.execute("COMMIT")
+        return "begins", tries
+
+
+@app.task
+def import_rows(wanted: int) -> int:
+    """Commit up to 20 transactions back to back, until `wanted` heartbeats got in between. Return how many did."""
+    job, stored = rota.current_job(), set()
+    connection.cursor().execute("CREATE TABLE products (name)")
+    for chunk in range(20):
+        with transaction.atomic():
+            connection.cursor().execute("INSERT INTO products VALUES ('tea')")
+            job.progress(chunk / 20)  # This makes a heartbeat due every second.
+            if progress := app.store.queue().get_job(job.id).progress:
+                stored.add(repr(progress))
+            if len(stored) == wanted:
+                break
+            time.sleep(1.1)
+    return len(stored)
