@@ -85,34 +85,43 @@ def trace_in_step(actions: list[str]) -> list[str]:
 
 
 @app.task
-def lose_the_lock(ending: str) -> tuple[str, int]:
-    """Have another writer take the lock in a pause. Return what the next `BEGIN` does, and after how many tries."""
-    tries = 0
+def trace_in_parallel_step(actions: list[str]) -> list[str]:
+    return rota.current_job().parallel({"import": lambda: trace(actions)})[0]
 
-    def on_pause() -> None:
-        nonlocal tries
-        tries += 1
-        if tries == 1:
-            other.execute("BEGIN IMMEDIATE")
-        elif tries == 3:
-            endings[ending]()
 
-    with closing(sqlite3.connect("site.db")) as other, manual_pauses(on_pause) as clock, connection.cursor() as cursor:
-        endings = {
-            "lock is released": other.commit,
-            "job is lost": running_job.get().lost.set,
-            "time is up": lambda: clock.advance(301),
-            "another error": lambda: cursor.execute("PRAGMA query_only = ON"),
-        }
-        with transaction.atomic():
-            clock.advance(2)
-        cursor.execute("PRAGMA busy_timeout = 0")
+@app.task
+def lose_the_lock(case: str) -> tuple[str, int]:
+    """Write while another import has the lock. Return the outcome, and how often the database was locked."""
+    failures = 0
+
+    def run_other_import(execute: Callable[..., Any], *args: Any) -> Any:
+        nonlocal failures
         try:
-            cursor.execute("BEGIN IMMEDIATE")  # What `atomic` does with `transaction_mode`, which needs Django 5.1.
+            return execute(*args)
+        except OperationalError:
+            failures += 1
+            if case == "job is lost" and failures == 3:
+                running_job.get().lost.set()
+            if case != "holder is stuck" or failures == 5:
+                other.commit()
+            if failures < 5:
+                other.execute("INSERT INTO products VALUES ('coffee')")
+            raise
+
+    with closing(sqlite3.connect("site.db")) as other, manual_pauses(lambda: None) as clock:
+        with transaction.atomic():
+            connection.cursor().execute("CREATE TABLE IF NOT EXISTS products (name)")
+        clock.advance(0 if case == "no pause" else 2)
+        other.execute("INSERT INTO products VALUES ('coffee')")
+        try:
+            with connection.execute_wrapper(run_other_import), transaction.atomic():
+                if case == "executemany":
+                    connection.cursor().executemany("INSERT INTO products VALUES (%s)", iter([["tea"]]))
+                else:
+                    connection.cursor().execute("INSERT INTO products VALUES ('tea')")
         except OperationalError as error:
-            return str(error), tries
-        cursor.execute("COMMIT")
-        return "begins", tries
+            return str(error), failures
+        return "committed", failures
 
 
 @app.task

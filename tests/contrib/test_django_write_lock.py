@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import django
 import pytest
 
 from support.scripts import run_python
@@ -56,23 +57,29 @@ def test_heartbeats_get_in_between_back_to_back_transactions(evaluate: Evaluate)
 
 def test_a_job_pauses_once_a_second_wherever_it_runs(evaluate: Evaluate, seed: int) -> None:
     actions = ["wait"] * 3 + random.Random(seed).choices(["wait", "reconnect", "query", "transaction"], k=200)
+    tasks = "trace, trace_async, trace_in_process, trace_in_step, trace_in_parallel_step"
 
-    traces = evaluate(f"[run(task, {actions}) for task in (trace, trace_async, trace_in_process, trace_in_step)]")
+    traces = evaluate(f"[run(task, {actions}) for task in ({tasks})]")
 
-    assert traces == [list(expected_trace(actions))] * 4
+    assert traces == [list(expected_trace(actions))] * 5
 
 
-def test_a_job_waits_for_the_lock_that_it_gave_up(evaluate: Evaluate) -> None:
+@pytest.mark.parametrize("mode", ["default", "IMMEDIATE"] if django.VERSION >= (5, 1) else ["default"])
+def test_a_job_waits_for_the_lock_that_it_gave_up(evaluate: Evaluate, mode: str) -> None:
     outcomes = {
-        "lock is released": ["begins", 3],
+        "holder finishes": ["committed", 5],
+        "holder is stuck": ["database is locked", 2],
         "job is lost": ["database is locked", 3],
-        "time is up": ["database is locked", 3],
-        "another error": ["attempt to write a readonly database", 3],
+        "no pause": ["database is locked", 1],
+        "executemany": ["committed", 5] if mode == "IMMEDIATE" else ["database is locked", 1],
     }
+    options = {"timeout": 0} if mode == "default" else {"timeout": 0, "transaction_mode": mode}
     # Unlike a worker, a drain does not write in the background.
-    setup = f"results = [lose_the_lock.enqueue(ending) for ending in {list(outcomes)}]; app.drain()"
+    setup = f"results = [lose_the_lock.enqueue(case) for case in {list(outcomes)}]; app.drain()"
 
-    assert evaluate("[result.get(0) for result in results]", setup=setup) == list(outcomes.values())
+    results = evaluate("[result.get(0) for result in results]", setup=setup, database=SQLITE | {"OPTIONS": options})
+
+    assert results == list(outcomes.values())
 
 
 def test_nothing_pauses_outside_a_job(evaluate: Evaluate) -> None:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from django.db import OperationalError
 
@@ -19,28 +20,48 @@ from rota.utils.clock import monotonic
 # In seconds. The pause is twice as long as the SQLite engine sleeps between two attempts to take the write lock.
 PAUSE = 0.01
 PAUSE_INTERVAL = 1.0
-RESUME_TIMEOUT = 300.0
 
 # By job rather than by connection, because an import may reconnect, and short jobs may reuse a connection.
 _next_pause_at: WeakKeyDictionary[Any, float] = WeakKeyDictionary()
+_jobs_that_paused: WeakSet[Any] = WeakSet()
 
 
-def share_write_lock(execute: Callable[..., Any], sql: Any, *args: Any) -> Any:
+def share_write_lock(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
     """Pause between a job's transactions, at most once per `PAUSE_INTERVAL`. This is a Django execution wrapper."""
     job = running_job.get()
-    if job is None or not str(sql).startswith("BEGIN"):
-        return execute(sql, *args)
-    now = monotonic()
-    if now < _next_pause_at.setdefault(job, now + PAUSE_INTERVAL):
-        return execute(sql, *args)
-    _next_pause_at[job] = now + PAUSE_INTERVAL
-    while True:
-        time.sleep(PAUSE)
-        try:
-            return execute(sql, *args)
-        except OperationalError as error:
-            # Another import can take the lock during the pause, and keep it beyond the connection's timeout. Giving up
-            # then would fail this job halfway, and its retry would repeat the rows that it has committed.
-            is_locked = getattr(error.__cause__, "sqlite_errorname", None) == "SQLITE_BUSY"
-            if not is_locked or job.is_lost or monotonic() > now + RESUME_TIMEOUT:
-                raise
+    if job is not None and str(sql).startswith("BEGIN"):
+        now = monotonic()
+        if now >= _next_pause_at.setdefault(job, now + PAUSE_INTERVAL):
+            _next_pause_at[job] = now + PAUSE_INTERVAL
+            _jobs_that_paused.add(job)
+            time.sleep(PAUSE)
+    try:
+        return execute(sql, params, many, context)
+    except OperationalError as error:
+        # `executemany` is not safe to repeat, because it may have consumed some of its rows.
+        if many or job not in _jobs_that_paused or not _is_locked(error):
+            raise
+    return _retry_while_others_commit(lambda: execute(sql, params, many, context), context["connection"], job)
+
+
+def _retry_while_others_commit(statement: Callable[[], Any], connection: Any, job: Any) -> Any:
+    """Wait for the lock that a pause gave up.
+
+    Another import can take it, and keep it beyond the connection's timeout. Giving up would fail this job halfway, and
+    its next attempt would repeat the rows that it has committed. But if nothing is committed during a whole timeout,
+    the holder is stuck, and may even be waiting for this job.
+    """
+    # On the job's own connection, reading the version would pin the snapshot of a deferred transaction.
+    with closing(connection.Database.connect(connection.settings_dict["NAME"], uri=True)) as observer:
+        while True:
+            version = observer.execute("PRAGMA data_version").fetchall()
+            try:
+                return statement()
+            except OperationalError as error:
+                is_stuck = observer.execute("PRAGMA data_version").fetchall() == version
+                if is_stuck or job.is_lost or not _is_locked(error):
+                    raise
+
+
+def _is_locked(error: Exception) -> bool:
+    return getattr(error.__cause__, "sqlite_errorname", None) == "SQLITE_BUSY"
