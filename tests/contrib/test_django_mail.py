@@ -112,14 +112,19 @@ def test_a_mail_outage_loses_no_enqueue_in_a_separate_store(
     assert signal_failures(caplog) == [("mails", None, "ConnectionRefusedError")] * 3
 
 
-@pytest.mark.parametrize("has_cause", [False, True])
-def test_a_hooks_mail_masks_sensitive_arguments(
-    site: Project, monkeypatch: pytest.MonkeyPatch, has_cause: bool
-) -> None:
-    """If an error has a cause, Django reads its `__traceback__` instead of the traceback in the log record."""
+@pytest.fixture
+def mails(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
+    """The HTML mails that Django sends for the `dead_jobs` logger."""
     handler, mails = AdminEmailHandler(include_html=True), []
     monkeypatch.setattr(handler, "send_mail", lambda *args, html_message, **kwargs: mails.append(html_message))
     monkeypatch.setattr(logging.getLogger("dead_jobs"), "handlers", [handler])
+    with override_settings(ADMINS=["ops@example.org"]):
+        yield mails
+
+
+@pytest.mark.parametrize("has_cause", [False, True])
+def test_a_hooks_mail_masks_sensitive_arguments(site: Project, mails: list[str], has_cause: bool) -> None:
+    """If an error has a cause, Django reads its `__traceback__` instead of the traceback in the log record."""
 
     @site.app.task(max_attempts=2, backoff=0)
     @sensitive_variables("password")
@@ -134,7 +139,33 @@ def test_a_hooks_mail_masks_sensitive_arguments(
     # The mail quotes the source code around each frame, so these cannot be literals.
     user, password = secrets.token_hex(), secrets.token_hex()
     log_in.enqueue(user, password=password)
-    with override_settings(ADMINS=["ops@example.org"]):
-        site.app.run(burst=True, signals=False)
+    site.app.run(burst=True, signals=False)
 
     assert [(user in mail, password in mail) for mail in mails] == [(True, False)] * 2
+
+
+@pytest.mark.parametrize("has_middleware", [False, True], ids=["on the event loop", "in a thread"])
+def test_the_workers_frames_reveal_no_item_of_a_microbatch(
+    site: Project, mails: list[str], has_middleware: bool
+) -> None:
+    """A call's jobs share its exception, so one job's hook may see the frames that another's retry function does."""
+
+    def alert(attempt: int, error: BaseException) -> float:
+        logging.getLogger("dead_jobs").error("A call failed", exc_info=error)
+        return 0
+
+    def middleware() -> Iterator[None]:
+        yield
+
+    @site.app.microbatch(size=1, max_attempts=2, backoff=alert)
+    @sensitive_variables("tokens")
+    def revoke(tokens: list[str]) -> None:
+        raise ConnectionError("the directory is down")
+
+    if has_middleware:
+        site.app.around(middleware)
+    token = secrets.token_hex()
+    revoke.enqueue(token)
+    site.app.run(burst=True, signals=False)
+
+    assert {("microbatch.py" in mail, token in mail) for mail in mails} == {(True, False)}

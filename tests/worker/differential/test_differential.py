@@ -83,14 +83,16 @@ def last_line(error: str) -> str:
     return error.strip().rpartition("\n")[2]
 
 
-def broken_rules(seen: Seen, setup: Choice, program: Choice) -> Iterator[str]:
+def broken_rules(seen: Seen, setup: Choice, program: Choice, way: str) -> Iterator[str]:
     """Check what agreement cannot show, because a fault may be the same everywhere."""
     if any(seen.get("overlaps", [])):
         yield "two attempts ran at once"
     if any(seen.get("blocks the loop", [])):
         yield "sync middleware ran on the event loop"
-    if any(module.startswith(("rota.worker", "asyncio", "asgiref")) for module in seen.get("traceback starts in", [])):
-        yield f"a hook got a traceback that starts in {seen['traceback starts in']}"
+    # The jobs of a micro-batch call share its exception, and one may raise it while another's hook runs.
+    modules = [] if "batch" in way else seen.get("traceback starts in", [])
+    if any(module.startswith(("rota.worker", "asyncio", "asgiref")) for module in modules):
+        yield f"a hook got a traceback that starts in {modules}"
     if setup["sentry"] and len(seen.get("sentry", [])) != (seen["state"] == "dead"):
         yield f"Sentry got {seen.get('sentry')} for a job that is {seen['state']}"
     state, attempts, error = ENDINGS[program["ending"]]
@@ -112,7 +114,7 @@ def differences(
         number, way = key.split("/")
         program = programs[int(number)]
         label = f"{way}, { ({name: value for name, value in program.items() if value}) }"
-        found += [f"{label}: {rule}" for rule in broken_rules(job, setup, program)]
+        found += [f"{label}: {rule}" for rule in broken_rules(job, setup, program, way)]
         job, reference = allow_differences(job, seen[f"{number}/thread"], program, way)
         kinds = sorted(kind for kind in job | reference if job.get(kind) != reference.get(kind))
         found += [f"{label}: {kind} is {job.get(kind)}, but {reference.get(kind)} in a thread" for kind in kinds]
