@@ -148,7 +148,7 @@ def test_a_hooks_mail_masks_sensitive_arguments(site: Project, mails: list[str],
 def test_the_workers_frames_reveal_no_item_of_a_microbatch(
     site: Project, mails: list[str], has_middleware: bool
 ) -> None:
-    """A call's jobs share its exception, so one job's hook may see the frames that another's retry function does."""
+    """A hook sees the worker's frames only in a race with another job, whereas the retry function always does."""
 
     def alert(attempt: int, error: BaseException) -> float:
         logging.getLogger("dead_jobs").error("A call failed", exc_info=error)
