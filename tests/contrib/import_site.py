@@ -6,7 +6,7 @@ import json
 import sqlite3
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -29,9 +29,14 @@ from rota.contrib.django import app  # noqa: E402
 
 @contextmanager
 def manual_pauses(on_pause: Callable[[], object]) -> Iterator[ManualClock]:
-    """Call a function instead of each pause, and return the clock that schedules them."""
-    clock, sleeper = ManualClock(0), SimpleNamespace(sleep=lambda seconds: on_pause())
-    with patch.multiple("rota.contrib.django.write_lock", monotonic=clock.now, time=sleeper):
+    """Return a clock that schedules the pauses. Each of them advances it, and calls `on_pause`."""
+    clock = ManualClock(0)
+
+    def sleep(seconds: float) -> None:
+        clock.advance(seconds)
+        on_pause()
+
+    with patch.multiple("rota.contrib.django.write_lock", monotonic=clock.now, time=SimpleNamespace(sleep=sleep)):
         yield clock
 
 
@@ -102,7 +107,8 @@ def lose_the_lock(case: str) -> tuple[str, int]:
             failures += 1
             if case == "job is lost" and failures == 3:
                 running_job.get().lost.set()
-            if case != "holder is stuck" or failures == 5:
+            is_stuck = case == "holder is stuck" or (case == "holder gets stuck later" and failures >= 3)
+            if not is_stuck or failures == 5:
                 other.commit()
             if failures < 5:
                 other.execute("INSERT INTO products VALUES ('coffee')")
@@ -122,6 +128,30 @@ def lose_the_lock(case: str) -> tuple[str, int]:
         except OperationalError as error:
             return str(error), failures
         return "committed", failures
+
+
+@app.task
+def write_bad_json(starts_locked: bool) -> list[str]:
+    """Run a write that cannot succeed, while another connection commits. Return the error of each try."""
+    errors = []
+
+    def run_other_import(execute: Callable[..., Any], *args: Any) -> Any:
+        try:
+            return execute(*args)
+        except OperationalError as error:
+            errors.append(str(error))
+            if len(errors) < 5:
+                other.execute("INSERT INTO products VALUES ('coffee')")
+                other.commit()
+            raise
+
+    with closing(sqlite3.connect("site.db")) as other:
+        other.execute("CREATE TABLE IF NOT EXISTS products (name)")
+        if starts_locked:
+            other.execute("BEGIN IMMEDIATE")
+        with connection.execute_wrapper(run_other_import), suppress(OperationalError):
+            connection.cursor().execute("INSERT INTO products VALUES (json('tea'))")
+    return errors
 
 
 @app.task

@@ -1,4 +1,4 @@
-"""Django's error mails: a mail server that is down, and arguments that must stay masked. Contract: K5, K15, X4."""
+"""Django's error reports: failing receivers, mail outages, and masked arguments. Contract: K5, K15, X4."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import logging
 import secrets
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -46,11 +47,17 @@ def mail_outage(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         yield
 
 
-@contextmanager
-def broken_receiver(signal: str) -> Iterator[None]:
-    def receiver(**kwargs: Any) -> None:
-        raise TimeoutError("the metrics server is down")
+def send_metric(**kwargs: Any) -> None:
+    raise TimeoutError("the metrics server is down")
 
+
+class MetricSender:
+    def __call__(self, **kwargs: Any) -> None:
+        send_metric()
+
+
+@contextmanager
+def broken_receiver(signal: str, receiver: Callable[..., None] = send_metric) -> Iterator[None]:
     getattr(framework.signals, signal).connect(receiver)
     try:
         yield
@@ -61,6 +68,23 @@ def broken_receiver(signal: str) -> Iterator[None]:
 def signal_failures(caplog: pytest.LogCaptureFixture) -> list[tuple[str, int | None, str]]:
     records = logged(caplog, "django_signal_failed")
     return [(record.queue, record.job_id, record.error.partition(":")[0]) for record in records]
+
+
+@pytest.mark.parametrize("signal", ["task_enqueued", "task_started", "task_finished"])
+@pytest.mark.parametrize(
+    "receiver", [send_metric, partial(send_metric), MetricSender()], ids=["function", "partial", "object"]
+)
+def test_a_receivers_error_is_logged(
+    site: Project, caplog: pytest.LogCaptureFixture, signal: str, receiver: Callable[..., None]
+) -> None:
+    with broken_receiver(signal, receiver):
+        with transaction.atomic(using=site.alias):
+            result = site.jobs.add.enqueue(1, 2)
+        site.drain()
+
+    result.refresh()
+    assert result.status == "SUCCESSFUL"
+    assert caplog.text.count("TimeoutError: the metrics server is down") == 1
 
 
 @pytest.mark.usefixtures("mail_outage")

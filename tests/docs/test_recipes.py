@@ -44,6 +44,25 @@ def handle(*args):
 runpy.run_path("consumer.py", {"print": handle}, "__main__")
 """
 
+# This handler takes as many seconds as its payload says, on the store's clock. A slow call also stops the consumer.
+RUN_WITH_SLOW_HANDLER = """
+import functools, runpy, signal, time
+import rota
+from rota.testing import ManualClock
+
+clock = ManualClock(time.time())
+rota.open = functools.partial(rota.open, clock=clock)
+
+def handle(*args):
+    if seconds := args[-1]:
+        clock.advance(seconds)
+        with rota.open() as store:  # An event's expired lease can be acked until another consumer claims its group.
+            store.transport("orders").claim()
+        signal.raise_signal(signal.SIGTERM)
+
+runpy.run_path("consumer.py", {"print": handle}, "__main__")
+"""
+
 
 class Undecodable:
     """A codec whose output is not JSON."""
@@ -171,6 +190,25 @@ def test_a_consumer_fails_an_undecodable_payload(page: str, name: str, tmp_path:
             assert consumer.poll() is None
 
     assert (dead.attempts, "PayloadError" in dead.last_error) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("page", "warning"), [("events", "event 2 may be redelivered"), ("queues", "job 2 may run again")]
+)
+def test_a_consumer_warns_if_its_lease_has_expired(page: str, warning: str, tmp_path: Path) -> None:
+    (tmp_path / "consumer.py").write_text(read_program(f"guides/{page}.md", "consumer.py"))
+    url = f"sqlite:///{tmp_path / 'shop.db'}"
+    with rota.open(url) as store:
+        for seconds in 0, 3600:
+            if page == "events":
+                store.transport("orders").publish("a", seconds)
+            else:
+                store.queue("emails").enqueue(seconds)
+
+    with running(["-c", RUN_WITH_SLOW_HANDLER], tmp_path, ROTA_URL=url) as consumer:
+        assert consumer.wait(WAIT_TIMEOUT) == 0
+
+    assert (tmp_path / "log").read_text().splitlines() == [f"WARNING:root:{warning}: its ack was not confirmed"]
 
 
 def test_an_application_serves_the_metrics_of_its_process_tasks(tmp_path: Path) -> None:
